@@ -14,9 +14,15 @@ use serde_json::Value;
 
 use crate::harness::{Node, Output, command, form_cluster, in_parallel, wait_for};
 use crate::hosts;
+use crate::sandbox::can_use_namespaces;
 
 /// The gossip port.
 pub(crate) const PORT: u16 = 7946;
+
+/// Whether this machine can run a fleet. Else the test is skipped.
+pub(crate) fn can_run_fleet() -> bool {
+    can_use_namespaces(&["ip", "nft", "nsenter", "unshare", "hostname", "mount"])
+}
 
 /// The namespaces of one host.
 pub(crate) struct Namespace(hosts::Namespace);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use gossipd::record::Status;
 use nix::sys::signal::Signal;
 
-use crate::fleet::{Family, Fleet, Host, PORT, Stream, print_times};
+use crate::fleet::{Family, Fleet, Host, PORT, Stream, can_run_fleet, print_times};
 use crate::harness::{Node, wait_all_ready, wait_for, wait_for_probes, wait_for_status};
 use crate::sandbox;
 
@@ -17,10 +17,6 @@ use crate::sandbox;
 fn fault_duration() -> Duration {
     let is_long = std::env::var_os("GOSSIPD_TEST_LONG").is_some();
     Duration::from_secs(if is_long { 300 } else { 5 })
-}
-
-fn can_run_fleet() -> bool {
-    sandbox::can_use_namespaces(&["ip", "nft", "nsenter", "unshare", "hostname", "mount"])
 }
 
 /// The streams of all hosts but `excluded`.

@@ -8,10 +8,9 @@ use std::time::Duration;
 use gossipd::api::{Diagnosis, FindingCode};
 
 use crate::far_apart::spread;
-use crate::fleet::{Family, Fleet, Host};
+use crate::fleet::{Family, Fleet, Host, can_run_fleet};
 use crate::harness::{GOSSIPD, Node, in_parallel, wait_all_ready, wait_for};
 use crate::released_programs::released_programs;
-use crate::sandbox::can_use_namespaces;
 
 const NAMES: [&str; 3] = ["fra", "nyc", "syd"];
 /// The region of each host. One is alone.
@@ -47,7 +46,7 @@ fn wait_for_lossy_regions(host: &Host, expected: &[&str]) {
 
 #[test]
 fn cluster_over_three_regions_knows_distances_and_losses_and_only_the_killed_node_is_down() {
-    if !can_use_namespaces(&["ip", "nft", "nsenter", "unshare", "hostname", "mount"]) {
+    if !can_run_fleet() {
         return;
     }
     let mut fleet = Fleet::of(REGION_OF.len(), Family::V4);
@@ -86,7 +85,7 @@ fn cluster_over_three_regions_knows_distances_and_losses_and_only_the_killed_nod
 }
 
 /// Upgrades a released cluster over three regions, then takes it back to the released version. So each node is the first of its
-/// version, and the last of the other one, at some time. Nobody lists a node as down, until one vanishes.
+/// version, and the last of the other one, at some time. No node lists another one as down, until the test kills one.
 #[track_caller]
 fn upgrade_and_downgrade(released: &Path, profile: &'static str, delays_ms: [[u64; 3]; 3]) {
     let configure = |node: Node| {
@@ -102,7 +101,9 @@ fn upgrade_and_downgrade(released: &Path, profile: &'static str, delays_ms: [[u6
 
     let present = Path::new(GOSSIPD).parent().unwrap();
     let mut streams = fleet.watch_members();
-    for (programs, at) in [present, released].into_iter().flat_map(|programs| (0..3).map(move |at| (programs, at))) {
+    let steps = [present, released].into_iter().flat_map(|programs| (0..3).map(move |at| (programs, at)));
+    // At the end, nodes of both versions see the killed one.
+    for (programs, at) in steps.chain([(present, 0)]) {
         let node = &mut fleet.hosts[at].node;
         assert_eq!(node.terminate(), 0);
         node.set_programs(programs);
@@ -113,11 +114,6 @@ fn upgrade_and_downgrade(released: &Path, profile: &'static str, delays_ms: [[u6
         streams.iter().for_each(|stream| stream.assert_affected_only(&[]));
     }
 
-    let node = &mut fleet.hosts[0].node;
-    assert_eq!(node.terminate(), 0);
-    node.set_programs(present);
-    node.start();
-    wait_all_ready(&fleet.nodes());
     let observers = [fleet.hosts[0].watch("members"), fleet.hosts[1].watch("members")];
     let vanished = &mut fleet.hosts[2].node;
     vanished.kill();
@@ -130,7 +126,7 @@ fn upgrade_and_downgrade(released: &Path, profile: &'static str, delays_ms: [[u6
 #[test]
 fn cluster_over_near_regions_is_upgraded_and_downgraded_with_the_profile_lan_and_no_node_is_down() {
     let Some(released) = released_programs() else { return };
-    if can_use_namespaces(&["ip", "nft", "nsenter", "unshare", "hostname", "mount"]) {
+    if can_run_fleet() {
         upgrade_and_downgrade(&released, "lan", SHORT_DELAYS_MS);
     }
 }
@@ -138,7 +134,7 @@ fn cluster_over_near_regions_is_upgraded_and_downgraded_with_the_profile_lan_and
 #[test]
 fn cluster_over_far_regions_is_upgraded_and_downgraded_with_the_profile_wan_and_no_node_is_down() {
     let Some(released) = released_programs() else { return };
-    if can_use_namespaces(&["ip", "nft", "nsenter", "unshare", "hostname", "mount"]) {
+    if can_run_fleet() {
         upgrade_and_downgrade(&released, "wan", DELAYS_MS);
     }
 }

@@ -23,7 +23,7 @@ use super::members::foca_codec::Packet;
 use super::*;
 use crate::ca::fixture;
 use crate::record::spec::{Hlc, SpecEntry, SpecValue, Subject, Timestamp};
-use crate::record::{Availability, ClusterId, Details, Role, Status};
+use crate::record::{Availability, ClusterId, Details, Protocols, Role, Status};
 use crate::wire::evidence::{Evidence, Incarnation};
 use crate::wire::packet::{ProbeMessage, Writer, sections};
 use crate::wire::rpc::{Digest, Liveness, MemberEntry};
@@ -250,6 +250,13 @@ fn rpc_count(effects: &[Effect]) -> usize {
 
 fn datagram_count(effects: &[Effect]) -> usize {
     effects.iter().filter(|effect| matches!(effect, Effect::Send { .. })).count()
+}
+
+/// Node 1, whose peer, node 2, speaks these protocols.
+fn with_peer(protocols: Protocols) -> Harness {
+    let mut harness = Harness::new();
+    harness.receive(&meta_payload(&signed_meta(2, 2, &NodeMeta { protocols: Since(protocols), ..node_meta(2) })));
+    harness
 }
 
 /// A SWIM packet from node 2 to `to`.

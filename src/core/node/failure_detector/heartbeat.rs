@@ -35,8 +35,7 @@ use crate::node::context::Context;
 use crate::node::counters::PacketKind;
 use crate::node::members::distances::NEAR;
 use crate::node::members::foca_codec::Packet;
-use crate::node::members::member::Identity;
-use crate::node::members::member_list::{MemberList, MemberRef};
+use crate::node::members::member_list::MemberList;
 use crate::node::time::{Instant, Now, times};
 use crate::node::timer_table::Alarm;
 use crate::record::NodeId;
@@ -155,8 +154,8 @@ impl Heartbeats {
             || all.checked_div(self.far.len()).is_some_and(|share| turn.is_multiple_of(share.max(least)))
     }
 
-    /// Whether a member of this queue gets a heartbeat in that turn. Only a node that is alone sends two in one turn: nobody else
-    /// misses it as soon as its near members.
+    /// Whether a member of this queue gets a heartbeat in that turn. Only a node that is alone sends two in one turn: its near
+    /// members miss it sooner than all others.
     fn is_served(&self, is_far: bool, turn: usize) -> bool {
         self.is_far_turn(turn) == is_far || !is_far && self.is_alone()
     }
@@ -193,23 +192,9 @@ fn period(core: &Context, members: &MemberList) -> Duration {
     if is_longer { period + period / 16 } else { period }
 }
 
-/// In this time a node exchanges heartbeats with all members of its rotation.
-pub(super) fn turn(core: &Context) -> Duration {
+/// In this time a node sends a heartbeat to each member of its rotation.
+pub(super) fn cycle(core: &Context) -> Duration {
     times(core.config.probe_period, ROTATION_MAX)
-}
-
-/// Sends a heartbeat that says when the next one comes. Returns the number that the ack repeats.
-fn announce(core: &mut Context, members: &MemberList, to: Identity, next: Duration) -> u32 {
-    let nonce = core.next_nonce();
-    let next_ms = u32::try_from(next.as_millis()).unwrap_or(u32::MAX);
-    let is_told = |member: &MemberRef<'_>| members.has_far() && member.protocol() >= MEASURED;
-    let rtt = members.get(to.id).filter(is_told).and_then(|_| members.measured_rtt(to.id));
-    let message = match rtt.map(|rtt| u16::try_from(rtt.as_millis()).unwrap_or(u16::MAX)) {
-        Some(rtt_ms) => ProbeMessage::MeasuredHeartbeat { nonce, next_ms, rtt_ms },
-        None => ProbeMessage::Heartbeat { nonce, next_ms },
-    };
-    super::send(core, to, &message);
-    nonce
 }
 
 impl Detector {
@@ -229,27 +214,17 @@ impl Detector {
         let turn = heartbeats.turn;
         let mut served = vec![false, true];
         served.retain(|is_far| heartbeats.is_served(*is_far, turn));
-        let told: Vec<_> =
-            served.into_iter().filter_map(|is_far| self.send_next(core, members, now, slot, is_far)).collect();
+        let told: Vec<_> = served.into_iter().filter_map(|is_far| self.send_next(core, members, now, is_far)).collect();
         let rotation = self.heartbeats.near.iter().chain(&self.heartbeats.far).copied();
         for id in rotation.filter(|id| !told.contains(id) && added.contains(id)).collect::<Vec<_>>() {
-            let Some(periods) = self.heartbeats.periods_until(id) else { continue };
-            if let Some(member) = members.get(id).filter(|member| member.protocol() >= PROTOCOL) {
-                let nonce = announce(core, members, member.swim.identity, slot + times(period, periods) - now.mono);
+            if let Some(nonce) = self.announce(core, members, now, id) {
                 self.heartbeats.measure(now, id, nonce);
             }
         }
     }
 
-    /// Sends a heartbeat to the next member of a queue. `slot`: when it was due. Returns the member.
-    fn send_next(
-        &mut self,
-        core: &mut Context,
-        members: &MemberList,
-        now: Now,
-        slot: Instant,
-        is_far: bool,
-    ) -> Option<NodeId> {
+    /// Sends a heartbeat to the next member of a queue. Returns the member.
+    fn send_next(&mut self, core: &mut Context, members: &MemberList, now: Now, is_far: bool) -> Option<NodeId> {
         let heartbeats = &mut self.heartbeats;
         let queue = if is_far { &mut heartbeats.far } else { &mut heartbeats.near };
         let next = std::iter::from_fn(|| queue.pop_front());
@@ -257,10 +232,7 @@ impl Detector {
         let to = member.swim.identity;
         let queue = if heartbeats.is_far(members, to.id) { &mut heartbeats.far } else { &mut heartbeats.near };
         queue.push_back(to.id);
-        let nonce = if member.protocol() >= PROTOCOL {
-            let periods = heartbeats.periods_until(to.id).unwrap_or(1);
-            announce(core, members, to, slot + times(period(core, members), periods) - now.mono)
-        } else {
+        let nonce = self.announce(core, members, now, to.id).unwrap_or_else(|| {
             let nonce = core.next_nonce();
             let mut writer = core.writer();
             // A member that holds this node to be down says so only in answer to a SWIM packet.
@@ -269,25 +241,34 @@ impl Detector {
             writer.probe(&ProbeMessage::Ping { nonce, suspicion: None, challenge: None });
             core.send(to, PacketKind::IndirectProbe, writer);
             nonce
-        };
+        });
         let timeout = self.health.probe_timeout(&core.config) + members.trip(to.id);
         self.heartbeats.await_ack(core, now, to.id, nonce, timeout);
         Some(to.id)
     }
 
-    /// Announces the next heartbeat once more, with the measured round trip. Returns false if the member expects none.
-    pub(in crate::node) fn announce_again(
+    /// Sends a heartbeat that says when the next one comes, and to a far member how far away it is. Returns the number that the ack
+    /// repeats; none: the member does not know heartbeats, or gets none.
+    pub(in crate::node) fn announce(
         &self,
         core: &mut Context,
         members: &MemberList,
         now: Now,
         id: NodeId,
-    ) -> bool {
-        let member = members.get(id).filter(|member| member.protocol() >= PROTOCOL);
-        let Some((member, periods)) = member.zip(self.heartbeats.periods_until(id)) else { return false };
-        let at = self.heartbeats.due + times(period(core, members), periods - 1);
-        announce(core, members, member.swim.identity, at - now.mono);
-        true
+    ) -> Option<u32> {
+        let member = members.get(id).filter(|member| member.protocol() >= PROTOCOL)?;
+        let periods = self.heartbeats.periods_until(id)?;
+        let next = self.heartbeats.due + times(period(core, members), periods - 1) - now.mono;
+        let next_ms = u32::try_from(next.as_millis()).unwrap_or(u32::MAX);
+        let is_told = members.has_far() && member.protocol() >= MEASURED;
+        let rtt = members.measured_rtt(id).filter(|_| is_told);
+        let nonce = core.next_nonce();
+        let message = match rtt.map(|rtt| u16::try_from(rtt.as_millis()).unwrap_or(u16::MAX)) {
+            Some(rtt_ms) => ProbeMessage::MeasuredHeartbeat { nonce, next_ms, rtt_ms },
+            None => ProbeMessage::Heartbeat { nonce, next_ms },
+        };
+        super::send(core, member.swim.identity, &message);
+        Some(nonce)
     }
 
     /// Pings all far members at once: a region may be out of reach.

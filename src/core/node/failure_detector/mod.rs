@@ -9,8 +9,8 @@
 //! * At least two probers fail in the same round: the next stage begins. After *probing*, the target becomes `Suspect`
 //!   for all members, and is told so. After *suspected*, it becomes `Down`.
 //!
-//! This node tells up to 32 members at once whom it suspects. Those that exchange heartbeats with the suspect ping it, and send
-//! its signed refutation back. So a member is not lost because this node cannot reach it, even if only one other one does.
+//! This node tells up to 32 members at once whom it suspects. Members that exchange heartbeats with the suspect ping it, and
+//! send its signed refutation back. So a member is not lost because this node cannot reach it, even if only one other one does.
 //!
 //! A prober signs its failure report. Two reports, this node's and a prober's, prove a failure to all members.
 //!
@@ -441,7 +441,8 @@ impl Detector {
         if !self.health.is_reliable(now) {
             return self.defer(core, members, now, target);
         }
-        if trigger != Trigger::LateHeartbeatAck || !self.announce_again(core, members, now, target) {
+        let is_lost = trigger == Trigger::LateHeartbeatAck;
+        if !is_lost || self.announce(core, members, now, target).is_none() {
             self.ping(core, members, target);
         }
         if icmp_refused || self.searched_lately(core, now).is_some() {
@@ -594,10 +595,10 @@ impl Detector {
         }
     }
 
-    /// Another member suspects one that this node has heard since the last turn of heartbeats. This node tells it at once: gossip
+    /// Another member suspects one that this node has heard within the last cycle of heartbeats. This node tells it at once: gossip
     /// may be too slow, and the members that suspect it may not reach it. If it answers, this node spreads the refutation.
     pub(super) fn tell_suspect(&self, core: &mut Context, members: &MemberList, now: Now, suspect: Identity) {
-        let since = now.mono - heartbeat::turn(core);
+        let since = now.mono - heartbeat::cycle(core);
         let is_heard = members.get(suspect.id).is_some_and(|member| member.heard > since);
         // A probe under way tells it, too.
         if is_heard && core.phase.is_member() && !self.is_probing(suspect.id) {

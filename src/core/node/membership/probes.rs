@@ -282,7 +282,7 @@ impl Members {
             }
             // A far member has to know that before it expects the next heartbeat.
             if is_new && self.list.trip(sender) > Duration::ZERO {
-                parts.detector.announce_again(parts.core, &self.list, now, sender);
+                parts.detector.announce(parts.core, &self.list, now, sender);
             }
         }
         let accuser = self.list.accuser(sender);

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use super::*;
-use crate::record::Protocols;
 use crate::wire::packet::{ProbeResult, Suspicion};
 
 /// Node 2's challenge to a target.
@@ -448,7 +447,7 @@ fn accuser_gets_the_refutation_at_once() {
 }
 
 #[test]
-fn suspect_that_was_heard_since_the_last_turn_of_heartbeats_is_told() {
+fn suspect_that_was_heard_within_the_last_cycle_of_heartbeats_is_told() {
     let is_told_after = |ms| {
         let mut harness = Harness::new();
         hear_node_3(&mut harness);
@@ -492,9 +491,7 @@ fn pings_until(harness: &mut Harness, end_ms: u64) -> Vec<ProbeMessage> {
 #[test]
 fn heartbeat_announces_the_next_one_to_members_that_know_heartbeats() {
     let next_of = |protocols| {
-        let mut harness = Harness::new();
-        harness.receive(&meta_payload(&signed_meta(2, 2, &NodeMeta { protocols: Since(protocols), ..node_meta(2) })));
-        let next = pings_of_node_1(&mut harness).into_iter().map(|message| match message {
+        let next = pings_of_node_1(&mut with_peer(protocols)).into_iter().map(|message| match message {
             ProbeMessage::Heartbeat { next_ms, .. } => Some(Duration::from_millis(next_ms.into())),
             _ => None,
         });
@@ -511,9 +508,7 @@ fn heartbeat_announces_the_next_one_to_members_that_know_heartbeats() {
 
 #[test]
 fn heartbeat_without_an_ack_is_announced_again_for_the_same_time() {
-    let mut harness = Harness::new();
-    let speaks = Since(Protocol::SPOKEN);
-    harness.receive(&meta_payload(&signed_meta(2, 2, &NodeMeta { protocols: speaks, ..node_meta(2) })));
+    let mut harness = with_peer(Protocol::SPOKEN);
     let mut due = Vec::new();
     for ms in 0..400 {
         harness.node.handle_timeout(after(ms));
@@ -547,9 +542,7 @@ fn distances_told_by(harness: &mut Harness, rtt_ms: u64) -> Vec<Option<u16>> {
 
 /// The same for a node 2 that speaks these protocols.
 fn told_distances(protocols: Protocols, rtt_ms: u64) -> Vec<Option<u16>> {
-    let mut harness = Harness::new();
-    harness.receive(&meta_payload(&signed_meta(2, 2, &NodeMeta { protocols: Since(protocols), ..node_meta(2) })));
-    distances_told_by(&mut harness, rtt_ms)
+    distances_told_by(&mut with_peer(protocols), rtt_ms)
 }
 
 #[test]

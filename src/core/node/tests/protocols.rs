@@ -1,7 +1,6 @@
 //! Members that speak other protocols.
 
 use super::*;
-use crate::record::Protocols;
 
 /// Metadata that node `n` has signed as its `seq`th, and that names its protocols.
 fn speaking(n: u8, seq: u64, oldest: u8, latest: u8, left: bool) -> SignedMeta {

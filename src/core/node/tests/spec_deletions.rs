@@ -2,7 +2,6 @@
 
 use super::spec_anti_entropy::run_anti_entropy;
 use super::*;
-use crate::record::Protocols;
 use crate::wire::signed_spec::SpecVersion;
 
 /// An entry about register `x`, signed by manager `by`.
@@ -15,13 +14,6 @@ fn register(by: u8, ms: u64, value: Option<&str>) -> SignedSpec {
 fn later_entry() -> SignedSpec {
     let drain = SpecValue::Availability(Availability::Drain);
     sign_spec(&manager_credential(2), Hlc::from_ms(NOW.unix_ms + 1_000), Subject::Node(id(3)), drain)
-}
-
-/// Node 1, whose peer, node 2, speaks these protocols.
-fn with_peer(protocols: Protocols) -> Harness {
-    let mut harness = Harness::new();
-    harness.receive(&meta_payload(&signed_meta(2, 2, &NodeMeta { protocols: Since(protocols), ..node_meta(2) })));
-    harness
 }
 
 fn receive_all(harness: &mut Harness, specs: impl IntoIterator<Item = SignedSpec>) {
