@@ -51,6 +51,7 @@
 //! | module | part |
 //! |---|---|
 //! | `heartbeat` | sends and expects heartbeats |
+//! | `probers` | whom this node asks for indirect probes |
 //! | `decision` | the decision after a round (pure) |
 //! | `indirect_probe` | probes that this node makes for others |
 //! | `local_health` | whether this node works well enough to judge |
@@ -63,13 +64,11 @@ mod history;
 pub(in crate::node) mod indirect_probe;
 pub(in crate::node) mod local_health;
 mod preferred_relay;
+mod probers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
-
-use rand::RngExt as _;
-use rand::seq::SliceRandom;
 
 use self::decision::{Decision, QUORUM, Round, Stage, Tcp, answers_due, decide};
 use self::heartbeat::Heartbeats;
@@ -77,10 +76,10 @@ use self::history::History;
 use self::indirect_probe::{IndirectProbe, IndirectResult};
 use self::local_health::LocalHealth;
 use self::preferred_relay::PreferredRelay;
+use self::probers::Prober;
 use super::context::{Context, RpcPurpose};
 use super::counters::PacketKind;
 use super::events::{Degraded, Event, RpcError};
-use super::members::distances::NEAR;
 use super::members::member::{Identity, SwimState};
 use super::members::member_list::MemberList;
 use super::mutants::Mutant;
@@ -146,15 +145,6 @@ pub(super) enum Verdict {
     Alive(SwimState),
     /// The target runs in a generation that this node does not know. The named member has it.
     UnknownGeneration(Identity),
-}
-
-/// A member that probes a target for this node.
-#[derive(Debug)]
-struct Prober {
-    id: NodeId,
-    result: Option<ProbeResult>,
-    /// Its signed failure report about the suspect.
-    report: Option<FailureReport>,
 }
 
 /// All probes of one member since its ack was overdue: pings, TCP and indirect probes.
@@ -229,11 +219,10 @@ impl Probe {
         self.probers.iter().filter(|prober| prober.result.as_ref().is_some_and(&is_counted)).count()
     }
 
-    /// No prober has answered in time.
-    fn are_probers_silent(&self, core: &Context, now: Now) -> bool {
-        let due = self.round_started + answers_due(Detector::round_length(core, self));
-        let is_silent = self.probers.len() >= QUORUM && self.probers.iter().all(|prober| prober.result.is_none());
-        is_silent && now.mono >= due
+    /// Whether the round lasts until an answer could have come through a far prober. That takes two trips, so only a target that is
+    /// likely to need it gets the time: other members have reached it, or it was suspected wrongly and this is its second round.
+    fn awaits_detour(&self) -> bool {
+        self.is_relayed || self.stage == Stage::Probing && self.failed_rounds == 1
     }
 }
 
@@ -473,7 +462,7 @@ impl Detector {
 
     /// Length of one round. If members are far, `answers_due` is later by their trips; answers through other members take two.
     fn round_length(core: &Context, probe: &Probe) -> Duration {
-        Self::near_round_length(core, probe) + probe.trips * if probe.is_relayed { 8 } else { 4 } / 3
+        Self::near_round_length(core, probe) + probe.trips * if probe.awaits_detour() { 8 } else { 4 } / 3
     }
 
     /// Probers are asked when the target could have answered the first ping.
@@ -558,20 +547,6 @@ impl Detector {
         verdict
     }
 
-    /// If the probers of a target are silent, too, a region may be out of reach. Then this node finds out whom it reaches, and
-    /// asks these members next.
-    fn check_probers(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
-        let Some(probe) = self.probes.get(&target).filter(|probe| probe.are_probers_silent(core, now)) else { return };
-        let without_quorum = probe.rounds_without_quorum;
-        match self.searched_lately(core, now).filter(|searched| *searched >= probe.round_started) {
-            None => self.search_far_members(core, members, now),
-            Some(searched) if now.mono >= searched + Self::search_timeout(core, members) => {
-                self.restart_round(core, members, now, target, without_quorum);
-            }
-            Some(_) => {}
-        }
-    }
-
     /// Removes a probe that has no object any more: the target is down, has a new generation, or has refuted the
     /// suspicion.
     fn ended(&mut self, members: &MemberList, target: NodeId) -> bool {
@@ -648,99 +623,6 @@ impl Detector {
         let indirect = self.indirect.values().filter(|probe| probe.tcp == Tcp::Pending).count();
         own + indirect < CONNECTIONS_MAX
             && core.rpc(to.addr, Some(to.id), purpose, &Request::Alive { suspicion, challenge }, timeout)
-    }
-
-    /// Starts a round: chooses probers and asks them.
-    fn choose_probers(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
-        self.check_relay(target);
-        let without_quorum = self.probes.get(&target).map_or(0, |probe| probe.rounds_without_quorum);
-        let mut count = core.config.indirect_checks.max(1) * if without_quorum > 0 { 2 } else { 1 };
-        // Some more than needed: the target is left out, and members that are being probed come last.
-        let chosen = members.choose(&mut core.rng, count + self.probes.len().min(2 * count) + 1);
-        let mut chosen: Vec<_> = chosen.into_iter().map(|identity| identity.id).collect();
-        let searched = self.searched_lately(core, now);
-        // A suspect may be out of reach with the target, and stays one for longer if it is far.
-        let is_lost =
-            |id| members.has_far() && members.swim(id).is_some_and(|known| known.liveness == Liveness::Suspect);
-        let is_fit = |id: &NodeId| *id != target && !self.probes.contains_key(id) && !is_lost(*id);
-        // Near probers answer first. One random member may reach the target over another path.
-        if members.has_far() {
-            let since = if without_quorum > 0 { lately(core, now) } else { Instant::ZERO };
-            let mut near = heard_since(members, since, target);
-            let has_answered = |id| members.get(id).is_some_and(|member| searched.is_none_or(|at| member.heard > at));
-            near.retain(|id| is_fit(id) && (members.trip(*id) == Duration::ZERO || has_answered(*id)));
-            near.shuffle(&mut core.rng);
-            near.sort_by_key(|id| members.trip(*id).as_millis() / NEAR.as_millis());
-            let other = chosen.iter().copied().find(is_fit);
-            near.truncate(count);
-            near.extend(other);
-            count += 1;
-            chosen.splice(0..0, near);
-            let mut seen = BTreeSet::new();
-            chosen.retain(|id| seen.insert(*id));
-        } else if without_quorum > 0 || searched.is_some() {
-            // On the small side of a partition most members are out of reach. Those that were heard lately are asked
-            // first.
-            let since = searched.unwrap_or_else(|| lately(core, now));
-            let mut near = heard_since(members, since, target);
-            let (first, _) = near.partial_shuffle(&mut core.rng, count);
-            chosen.splice(0..0, first.iter().copied());
-            let mut seen = BTreeSet::new();
-            chosen.retain(|id| seen.insert(*id));
-        }
-        let (mut fit, unfit): (Vec<_>, Vec<_>) = chosen.into_iter().partition(is_fit);
-        fit.extend(unfit.into_iter().filter(|id| *id != target));
-        // First the member that reached this target before when this node could not, then the one that reached another.
-        let preferred = self.relay.get().filter(|id| is_fit(id));
-        for relay in preferred.into_iter().chain(self.history.relay(target)).filter(|id| is_active(members, *id)) {
-            fit.retain(|id| *id != relay);
-            fit.insert(0, relay);
-        }
-        fit.truncate(count);
-        let mut trips: Vec<_> = fit.iter().map(|id| members.trip(*id)).collect();
-        trips.sort_unstable();
-        let trips = members.trip(target) + trips.get(QUORUM - 1).or(trips.last()).copied().unwrap_or_default();
-        let (request_nonce, challenge) = (core.next_nonce(), core.rng.random());
-        if let Some(probe) = self.probes.get_mut(&target) {
-            probe.round_started = now.mono;
-            probe.trips = trips;
-            probe.request_nonce = request_nonce;
-            probe.challenge = challenge;
-            probe.probers = fit.into_iter().map(|id| Prober { id, result: None, report: None }).collect();
-        }
-        self.ask_probers(core, members, target);
-    }
-
-    /// A round ends: did the preferred relay fail in it?
-    fn check_relay(&mut self, target: NodeId) {
-        let Some(relay) = self.relay.get() else { return };
-        let Some(probe) = self.probes.get_mut(&target).filter(|probe| !probe.has_relay_failed) else { return };
-        let has_failed = |result: Option<ProbeResult>| matches!(result, None | Some(ProbeResult::Timeout));
-        if probe.probers.iter().any(|prober| prober.id == relay && has_failed(prober.result)) {
-            probe.has_relay_failed = true;
-            self.relay.failed();
-        }
-    }
-
-    /// Asks the probers that have not answered.
-    fn ask_probers(&self, core: &mut Context, members: &MemberList, target: NodeId) {
-        let Some(probe) = self.probes.get(&target) else { return };
-        let window = answers_due(Self::near_round_length(core, probe));
-        for prober in probe.probers.iter().filter(|prober| prober.result.is_none()) {
-            // The way from the prober to the target is not longer than the one through this node.
-            let window = window + members.trip(target) + members.trip(prober.id);
-            let request = ProbeMessage::IndirectRequest {
-                nonce: probe.request_nonce,
-                target,
-                generation: probe.target.generation,
-                suspicion: suspicion(members, probe.target),
-                window_ms: u16::try_from(window.as_millis()).unwrap_or(u16::MAX),
-                challenge: probe.challenge,
-            };
-            if let Some(swim) = members.swim(prober.id) {
-                send(core, swim.identity, &request);
-            }
-        }
     }
 
     // ---- decision ------------------------------------------------------------------------------------------------
