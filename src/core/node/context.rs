@@ -17,7 +17,7 @@ use super::events::{Effect, Event, Peer, RpcId};
 use super::members::member::{Identity, Member};
 use super::mutants::Mutant;
 use super::signer::Signer;
-use super::time::micros;
+use super::time::{Now, micros};
 use super::timer_table::TimerTable;
 use crate::record::{NodeId, Version};
 use crate::wire::Channel;
@@ -32,6 +32,8 @@ const EFFECTS_MAX: usize = 262_144;
 const EFFECTS_KEPT: usize = 64;
 /// RPCs under way at once, at most: each is a TLS connection. The failure detector leaves some of them free for state.
 const RPCS_MAX: usize = 48;
+/// A process whose timers are overdue for so long has stood still. One that is only busy is late for less, and needs its replies.
+const INTERRUPTION: Duration = Duration::from_secs(3);
 
 /// How far the spec entries of this node and a peer are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,6 +138,8 @@ pub(super) struct Context {
     effects: VecDeque<Effect>,
     rpcs: BTreeMap<RpcId, RpcPurpose>,
     rpc_count: u64,
+    /// The last RPC that began before this process stood still.
+    last_interrupted: RpcId,
     nonce: u32,
 }
 
@@ -163,6 +167,7 @@ impl Context {
             effects: VecDeque::new(),
             rpcs: BTreeMap::new(),
             rpc_count: 0,
+            last_interrupted: RpcId(0),
             nonce: 0,
         }
     }
@@ -252,6 +257,18 @@ impl Context {
     /// An RPC has ended: what it was for.
     pub(super) fn rpc_ended(&mut self, id: RpcId) -> Option<RpcPurpose> {
         self.rpcs.remove(&id)
+    }
+
+    /// Notes whether this process has stood still for long, which overdue timers show. Call it before they are handled.
+    pub(super) fn note_interruption(&mut self, now: Now) {
+        if self.timers.next_due().is_some_and(|due| now.mono - due > INTERRUPTION) {
+            self.last_interrupted = RpcId(self.rpc_count);
+        }
+    }
+
+    /// Whether the reply to an RPC may have waited while this process stood still.
+    pub(super) fn was_interrupted(&self, id: RpcId) -> bool {
+        id <= self.last_interrupted
     }
 
     /// RPCs under way.

@@ -378,6 +378,7 @@ impl Node {
     /// Handles the result of an [`Effect::Rpc`].
     pub fn handle_reply(&mut self, now: Now, id: RpcId, outcome: Result<(Peer, &[u8]), RpcError>) {
         let Some(purpose) = self.core.rpc_ended(id) else { return };
+        self.core.note_interruption(now);
         let outcome = outcome.and_then(|(peer, bytes)| {
             let reply = Reply::from_bytes(bytes).ok();
             // The only thing that a removed node can tell is that this node was removed, too.
@@ -401,6 +402,12 @@ impl Node {
             }
             Ok((peer, Some(Reply::Refused(why)))) if !is_probe => {
                 self.core.refusal = Some((peer.id, why.chars().take(REFUSAL_CHARS_MAX).collect()));
+                self.handle_failed_rpc(now, purpose);
+            }
+            // Their records may be deleted by now.
+            Ok((_, Some(Reply::Endpoints(EndpointReply::Deltas { .. }))))
+                if !is_probe && self.core.was_interrupted(id) =>
+            {
                 self.handle_failed_rpc(now, purpose);
             }
             outcome if is_probe => self.handle_probe_reply(now, purpose, outcome.map(|(_, reply)| reply)),
@@ -609,6 +616,7 @@ impl Node {
 
     /// Does what is due. Call it at [`Node::next_timeout`]; late calls are fine.
     pub fn handle_timeout(&mut self, now: Now) {
+        self.core.note_interruption(now);
         if let Some(due) = self.core.timers.next_due()
             && self.detector.health_mut().woken(now, now.mono - due)
         {

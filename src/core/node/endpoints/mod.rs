@@ -482,7 +482,12 @@ impl Endpoints {
             EndpointRequest::Compare(requested) => {
                 EndpointReply::Differences(self.store.differing_buckets(peer.id, &requested))
             }
-            EndpointRequest::Fetch { wants, deltas } => {
+            EndpointRequest::Fetch { wants, mut deltas } => {
+                if self.repair.was_stopped(core, now) {
+                    for delta in deltas.drain(..) {
+                        self.want(core, now, peer.id, TableId::of(&delta).at(delta.version()), true);
+                    }
+                }
                 let owners: BTreeSet<_> = deltas.iter().map(|delta| delta.owner).collect();
                 let was_new = self.apply_all(core, members, now, peer, deltas);
                 let uncompared = owners.into_iter().filter(|owner| !self.store.is_compared(*owner)).collect();

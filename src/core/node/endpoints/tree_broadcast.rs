@@ -11,8 +11,8 @@
 //! and are sent together. Owners take turns, and all of them share a byte budget, so membership traffic never waits for
 //! endpoints.
 //!
-//! A process that was stopped finds old deltas in its receive buffer. Their records may be deleted by now. It applies
-//! none of them, and asks their senders for the present version.
+//! A process that was stopped finds old deltas in its receive buffers, those of connections too. Their records may be
+//! deleted by now. It applies none of them, and asks their senders for the present version.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -22,6 +22,7 @@ use crate::record::network::{Endpoint, EndpointId, EndpointName};
 use crate::record::{NodeMeta, Role};
 use crate::wire::KeyAgreement;
 use crate::wire::endpoint_delta::{Body, Change};
+use crate::wire::rpc::Request;
 
 pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
 pub(super) const MS: u64 = 1_000;
@@ -356,6 +357,58 @@ fn large_record_arrives_over_tls() {
     world.run_for(60 * MS);
     assert_eq!(world.holders(0, 1), 12);
     assert_eq!(world.get(7, 0, 1), Some(large()));
+}
+
+/// Node 1 is stopped for a while, with this item waiting for it. Meanwhile node 0 deletes its record 1 and writes record 2.
+fn stop_with_waiting(world: &mut World, is_waiting: impl Fn(&Item) -> bool) -> Item {
+    let waiting = loop {
+        world.run_for(MS / 10);
+        assert_eq!(world.get(1, 0, 1), None, "no such item has come");
+        if let Some(key) = world.queue.iter().find(|(_, item)| is_waiting(item)).map(|(key, _)| *key) {
+            break world.queue.remove(&key).unwrap();
+        }
+    };
+    let stopped = world.nodes[1].take();
+    world.set(0, 1, None);
+    world.set(0, 2, Some(web(6)));
+    world.run_for(4_000 * MS);
+    world.nodes[1] = stopped;
+    world.wakes[1] = u64::MAX;
+    waiting
+}
+
+#[test]
+fn stopped_process_shows_no_deleted_record_from_a_reply_that_has_waited_for_it() {
+    for are_timers_first in [false, true] {
+        let mut world = World::attached(2);
+        world.set(0, 1, Some(large()));
+        let reply = stop_with_waiting(&mut world, |item| matches!(item, Item::Reply { to: 1, .. }));
+        if are_timers_first {
+            world.handle(Item::Wake(1));
+        }
+        world.handle(reply);
+        assert_eq!(world.get(1, 0, 1), None, "{are_timers_first}");
+        world.run_for(3_000 * MS);
+        assert_eq!((world.get(1, 0, 1), world.get(1, 0, 2)), (None, Some(web(6))));
+    }
+}
+
+#[test]
+fn stopped_process_shows_no_deleted_record_from_a_request_that_has_waited_for_it() {
+    let mut world = World::attached(2);
+    let since = world.node(1).endpoints().version(Scope::Network(net()), id(0));
+    world.deaf.insert(1);
+    world.set(0, 1, Some(web(5)));
+    let (deltas, _) =
+        world.node(0).endpoints().requested_deltas(&[IWant { scope: Scope::Network(net()), owner: id(0), since }]);
+    let request = Request::Endpoints(EndpointRequest::Fetch { wants: Vec::new(), deltas }).to_bytes();
+    world.submit(1_000, Item::Request { from: 0, to: 1, id: RpcId(u64::MAX), request });
+    let request = stop_with_waiting(&mut world, |item| matches!(item, Item::Request { to: 1, .. }));
+    world.deaf.clear();
+    world.handle(request);
+    assert_eq!(world.get(1, 0, 1), None);
+    world.run_for(3_000 * MS);
+    assert_eq!((world.get(1, 0, 1), world.get(1, 0, 2)), (None, Some(web(6))));
 }
 
 #[test]
