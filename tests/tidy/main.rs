@@ -127,7 +127,7 @@ fn parts_of_the_protocol_core_do_not_import_membership() {
 const CIRCLE_FILES_MAX: usize = 4;
 
 /// The files below a folder, but for tests and the doors of folders.
-fn texts(folder: &str) -> BTreeMap<String, String> {
+fn sources(folder: &str) -> BTreeMap<String, String> {
     let files = rust_files(folder).into_iter().filter(|file| !file.ends_with("mod.rs") && !file.ends_with("tests.rs"));
     let place = |file: &Path| file.strip_prefix(root().join(folder)).unwrap().with_extension("").display().to_string();
     files.map(|file| (place(&file), code_without_tests(&file))).collect()
@@ -136,8 +136,8 @@ fn texts(folder: &str) -> BTreeMap<String, String> {
 #[test]
 fn few_files_import_each_other() {
     for folder in ["src/core", "src/client", "src", "src/bin/gossipctl", "services/src", "sim/src"] {
-        let texts = texts(folder);
-        let circles = imports::circles(&texts);
+        let sources = sources(folder);
+        let circles = imports::circles(&sources);
         let large: Vec<_> = circles.iter().filter(|circle| circle.len() > CIRCLE_FILES_MAX).collect();
         assert!(large.is_empty(), "these files of {folder} import each other: {large:#?}");
     }

@@ -13,10 +13,10 @@ use crate::tables::SharedTables;
 
 /// The specs of this node's containers, by address. gossipd tells of an address only while its task takes traffic.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct OwnAddresses(Arc<Mutex<Known>>);
+pub(crate) struct OwnAddresses(Arc<Mutex<Assignments>>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Assignments {
     /// As each was when its container started: the service may be gone before that has ended.
     specs: BTreeMap<IpAddr, Arc<Value>>,
     /// The last number of the address that was chosen last.
@@ -24,7 +24,7 @@ struct Known {
 }
 
 impl OwnAddresses {
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, Assignments> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -43,9 +43,9 @@ impl OwnAddresses {
         self.hold_locked(self.lock(), address, spec)
     }
 
-    fn hold_locked(&self, mut known: MutexGuard<'_, Known>, address: IpAddr, spec: &Value) -> Held {
-        known.specs.insert(address, Arc::new(spec.clone()));
-        Held { address, known: self.clone() }
+    fn hold_locked(&self, mut assignments: MutexGuard<'_, Assignments>, address: IpAddr, spec: &Value) -> Held {
+        assignments.specs.insert(address, Arc::new(spec.clone()));
+        Held { address, own: self.clone() }
     }
 }
 
@@ -53,12 +53,12 @@ impl OwnAddresses {
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) address: IpAddr,
-    known: OwnAddresses,
+    own: OwnAddresses,
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.known.lock().specs.remove(&self.address);
+        self.own.lock().specs.remove(&self.address);
     }
 }
 
@@ -76,14 +76,14 @@ pub(crate) fn choose(tables: &SharedTables, subnet: &str, network: &Value, spec:
         used.extend(tables.tasks().iter().flat_map(|task| task.addresses().collect::<Vec<_>>()));
         tables.own_addresses.clone()
     };
-    let mut known = own.lock();
+    let mut assignments = own.lock();
     // The first one is that of the bridge.
-    let numbers = (known.last.saturating_add(1)..=254).chain(2..=known.last).filter(|number| *number > 1);
+    let numbers = (assignments.last.saturating_add(1)..=254).chain(2..=assignments.last).filter(|number| *number > 1);
     let all = numbers.filter_map(|number| Some((number, format!("{subnet}.{number}").parse::<IpAddr>().ok()?)));
-    let mut free = all.filter(|(_, address)| !used.contains(address) && !known.specs.contains_key(address));
+    let mut free = all.filter(|(_, address)| !used.contains(address) && !assignments.specs.contains_key(address));
     let (last, address) = free.next().with_context(|| format!("the subnet {subnet}.0/24 of this node is full"))?;
-    known.last = last;
-    Ok(own.hold_locked(known, address, spec))
+    assignments.last = last;
+    Ok(own.hold_locked(assignments, address, spec))
 }
 
 #[cfg(test)]
