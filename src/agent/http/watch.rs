@@ -286,7 +286,7 @@ mod tests {
     use axum::routing::get;
     use gossipd_client::api::watch::{Cause, Change, Values};
     use gossipd_core::record::Status;
-    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
     use tokio::net::{UnixListener, UnixStream};
 
     use super::*;
@@ -447,16 +447,19 @@ mod tests {
         assert!(event_log.enter().is_err());
         let stalled = streams.split_off(READERS - STALLED);
         let progress: Arc<Vec<AtomicU64>> = Arc::new(streams.iter().map(|_| AtomicU64::new(0)).collect());
+        let text = |revision| serde_json::to_string(&Line::Change(Box::new(change(revision)))).unwrap() + "\n";
+        let expected: Arc<[String]> = (1..=LAST).map(text).collect();
         let readers: Vec<_> = streams
             .into_iter()
             .enumerate()
             .map(|(at, mut stream)| {
-                let progress = Arc::clone(&progress);
+                let (progress, expected) = (Arc::clone(&progress), Arc::clone(&expected));
                 tokio::spawn(async move {
                     assert!(matches!(line(&mut stream).await, Some(Line::Synced(_))));
-                    for revision in 1..=LAST {
-                        let Some(Line::Change(change)) = line(&mut stream).await else { panic!("{at} at {revision}") };
-                        assert_eq!(change.revision, revision);
+                    for (revision, expected) in (1..).zip(expected.iter()) {
+                        let mut text = vec![0; expected.len()];
+                        stream.read_exact(&mut text).await.unwrap();
+                        assert_eq!(std::str::from_utf8(&text), Ok(expected.as_str()), "reader {at}");
                         progress[at].store(revision, Ordering::Relaxed);
                     }
                 })

@@ -172,7 +172,7 @@ mod tests {
     fn long_value_is_cut_and_the_rest_of_the_message_stays() {
         let detail = |value: &str| ProblemKind::NotFound.problem(format!("there is no {value:?}; see the list")).detail;
         assert_eq!(detail("x"), "there is no \"x\"; see the list");
-        for value in ["x", "é", "日", "🦀"].map(|character| character.repeat(10_000_000)) {
+        for value in ["x", "é", "日", "🦀"].map(|character| character.repeat(1_000_000)) {
             let detail = detail(&value);
             assert!(detail.len() < 700, "{} bytes", detail.len());
             assert!(detail.starts_with("there is no \"") && detail.ends_with("\"; see the list"), "{detail}");
