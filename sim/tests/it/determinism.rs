@@ -37,7 +37,7 @@ fn log_does_not_change_a_run() {
 }
 
 #[test]
-#[ignore = "half a minute unoptimised; `.ci/run` runs it with `cargo test --release`"]
+#[ignore = "a long run; `.ci/run` runs it with `cargo test --release`"]
 fn watchers_do_not_change_a_run() {
     let watched = plan("S44", 1);
     let unwatched = Plan { watchers: Vec::new(), ..watched.clone() };

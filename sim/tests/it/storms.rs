@@ -90,7 +90,7 @@ fn few_nodes_check_a_killed_process() {
 }
 
 #[test]
-#[ignore = "takes minutes unoptimised; `.ci/run` runs it with `cargo test --release`"]
+#[ignore = "long runs; `.ci/run` runs it with `cargo test --release`"]
 fn former_message_storms_do_not_occur() {
     let (scenario, variant) = catalogue::find("S46@16").unwrap();
     for seed in [14, 88, 99, 218] {

@@ -404,7 +404,7 @@ impl Node {
                 self.core.refusal = Some((peer.id, why.chars().take(REFUSAL_CHARS_MAX).collect()));
                 self.handle_failed_rpc(now, purpose);
             }
-            // Their records may be deleted by now.
+            // These deltas have waited while this process stood still. Their records may be deleted by now.
             Ok((_, Some(Reply::Endpoints(EndpointReply::Deltas { .. }))))
                 if !is_probe && self.core.was_interrupted(id) =>
             {

@@ -9,7 +9,7 @@
 //! * At least two probers fail in the same round: the next stage begins. After *probing*, the target becomes `Suspect`
 //!   for all members, and is told so. After *suspected*, it becomes `Down`.
 //!
-//! This node tells up to 32 members at once whom it suspects. Members that exchange heartbeats with the suspect ping it, and
+//! This node sends its suspicion to up to 32 members at once. Members that exchange heartbeats with the suspect ping it, and
 //! send its signed refutation back. So a member is not lost because this node cannot reach it, even if only one other one does.
 //!
 //! A prober signs its failure report. Two reports, this node's and a prober's, prove a failure to all members.
@@ -51,7 +51,7 @@
 //! | module | part |
 //! |---|---|
 //! | `heartbeat` | sends and expects heartbeats |
-//! | `probers` | whom this node asks for indirect probes |
+//! | `probers` | chooses the members that make indirect probes for this node |
 //! | `decision` | the decision after a round (pure) |
 //! | `indirect_probe` | probes that this node makes for others |
 //! | `local_health` | whether this node works well enough to judge |

@@ -130,8 +130,8 @@ impl Detector {
         nearest
     }
 
-    /// If the probers of a target are silent, too, a region may be out of reach. Then this node finds out whom it reaches, and
-    /// asks these members next.
+    /// If the probers of a target are silent, too, a region may be out of reach. Then this node pings the far members, and
+    /// asks the members that answer in the next round.
     pub(super) fn check_probers(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
         let Some(probe) = self.probes.get(&target).filter(|probe| probe.are_probers_silent(core, now)) else { return };
         let without_quorum = probe.rounds_without_quorum;
