@@ -261,7 +261,7 @@ impl Context {
 
     /// Notes whether this process has stood still for long, which overdue timers show. Call it before they are handled.
     pub(super) fn note_interruption(&mut self, now: Now) {
-        if self.timers.next_due().is_some_and(|due| now.mono - due > INTERRUPTION) {
+        if self.timers.overdue(now.mono) > INTERRUPTION {
             self.last_interrupted = RpcId(self.rpc_count);
         }
     }

@@ -617,9 +617,7 @@ impl Node {
     /// Does what is due. Call it at [`Node::next_timeout`]; late calls are fine.
     pub fn handle_timeout(&mut self, now: Now) {
         self.core.note_interruption(now);
-        if let Some(due) = self.core.timers.next_due()
-            && self.detector.health_mut().woken(now, now.mono - due)
-        {
+        if self.detector.health_mut().woken(now, self.core.timers.overdue(now.mono)) {
             self.process_was_stopped(now);
         }
         while let Some(timer) = self.core.timers.pop_due(now.mono) {

@@ -4,6 +4,7 @@
 //! others that may exist several times are only added; their handlers check whether they still matter.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::members::member::{FocaIdentity, Identity};
 use super::time::Instant;
@@ -135,6 +136,11 @@ impl TimerTable {
     /// The earliest deadline.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.queue.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    /// How long ago the earliest deadline was; zero if none has passed. Much more than zero shows that the process stood still.
+    pub(super) fn overdue(&self, now: Instant) -> Duration {
+        self.next_due().map_or(Duration::ZERO, |due| now - due)
     }
 
     /// Takes the earliest timer that is due.

@@ -157,8 +157,7 @@ impl LazyRepair {
 
     /// May a datagram that arrives now be old? The caller handles waiting datagrams before overdue timers.
     pub(super) fn was_stopped(&mut self, core: &Context, now: Now) -> bool {
-        let overdue = core.timers.next_due().map_or(Duration::ZERO, |due| now.mono - due);
-        if overdue > LATE {
+        if core.timers.overdue(now.mono) > LATE {
             self.distrust_buffer(now);
         }
         now.mono < self.stale_until

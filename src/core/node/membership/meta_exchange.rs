@@ -16,7 +16,7 @@ use crate::wire::rpc::Request;
 
 /// Time before missing metadata is asked for, and between two requests. A broadcast may bring it.
 const WANT_INTERVAL: Duration = Duration::from_millis(500);
-/// Up to so many queued broadcasts are sent in rounds four times as frequent.
+/// Up to so many queued broadcasts are sent in rounds four times as frequent. More are a backlog.
 const FAST_ROUNDS_MAX: usize = 32;
 /// Large metadata fetched at once, at most.
 pub(super) const FETCHES_MAX: usize = 64;
@@ -99,10 +99,25 @@ impl MetaExchange {
         self.broadcasts.next().copied()
     }
 
-    /// The metadata of the first `count` owners was sent. Once its broadcast is over, a certificate is not new any more.
+    /// The metadata of the first `count` owners was sent.
     pub(super) fn sent(&mut self, count: usize) {
         let sent: Vec<_> = self.next().take(count).collect();
-        self.broadcasts.sent_of(&sent);
+        self.count_as_sent(&sent);
+    }
+
+    /// A member's digest equals this node's, so it has the metadata of all active members. For a backlog, that counts as one send
+    /// of each. Otherwise nodes that have started together would send each other what all of them have, for minutes.
+    pub(super) fn digest_is_equal(&mut self, members: &MemberList) {
+        if self.broadcasts.len() > FAST_ROUNDS_MAX {
+            let is_in_digest = |id: &NodeId| members.swim(*id).is_none_or(|swim| swim.is_active());
+            let known: Vec<_> = self.next().filter(is_in_digest).collect();
+            self.count_as_sent(&known);
+        }
+    }
+
+    /// Once its broadcast is over, a certificate is not new any more.
+    fn count_as_sent(&mut self, sent: &[NodeId]) {
+        self.broadcasts.sent_of(sent);
         for id in sent.iter().filter(|id| !self.broadcasts.contains(id)) {
             self.new_certificates.remove(id);
         }

@@ -141,6 +141,7 @@ impl Members {
         let is_equal = self.state_digest(parts.core, parts.spec, sender).starts_with(&digest);
         if is_equal {
             parts.spec.digest_is_equal(sender);
+            self.metas.digest_is_equal(&self.list);
         }
         if self.sync.compared(now, is_equal)
             && let Some(swim) = swim

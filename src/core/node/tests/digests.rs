@@ -89,3 +89,23 @@ fn equal_endpoint_digest_cancels_anti_entropy() {
     harness.digest_replies(None, NONE);
     assert_eq!(anti_entropy_after_ms(&mut harness), None);
 }
+
+/// Node 1 broadcasts the metadata of so many new members, of which the first one has gone down since. Returns how many
+/// broadcasts are left after some digests.
+fn broadcasts_after_digests(members: u8, differs: Differs) -> usize {
+    let mut harness = Harness::new();
+    harness.receive_push(NOW, (3..3 + members).map(|n| member_entry(n, Liveness::Alive)).collect());
+    harness.node.apply(NOW, update(identity(3), 0, Liveness::Down), false, Cause::Gossip);
+    for _ in 0..20 {
+        assert_eq!(harness.digest_replies(None, differs), 0);
+    }
+    let [_, broadcasts, _] = harness.node.members.queue_lengths();
+    broadcasts
+}
+
+#[test]
+fn equal_digests_end_a_backlog_of_broadcasts_about_active_members() {
+    assert_eq!(broadcasts_after_digests(120, NONE), 1, "a digest tells nothing about a member that is down");
+    assert!(broadcasts_after_digests(120, MEMBERS) >= 120);
+    assert!(broadcasts_after_digests(10, NONE) >= 10, "a few broadcasts keep all their sends");
+}
