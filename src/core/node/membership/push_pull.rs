@@ -255,7 +255,9 @@ impl Members {
             let broadcast = parts.core.phase.is_joined();
             self.merge(parts, now, entry, broadcast);
         }
-        self.sync.synced(&parts.core.config, parts.core.revision != revision || !parts.core.phase.is_joined());
+        let changes = parts.core.revision - revision;
+        self.sync.synced(&parts.core.config, changes > 0 || !parts.core.phase.is_joined());
+        self.sync.catch_up(parts.core, now, changes);
         // They may be gone, and this node was cut off.
         for id in doubted {
             parts.detector.start(parts.core, &self.list, now, id, Trigger::Doubt);

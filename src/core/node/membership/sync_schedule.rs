@@ -25,6 +25,12 @@ const SEARCH_INTERVAL_SHARE: Duration = Duration::from_millis(100);
 const TRIES_PER_DOUBLING: u32 = 8;
 /// Time between two digest messages.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
+/// A sync that changes more members than this makes a node catch up.
+const MANY_CHANGES: u64 = 32;
+/// How long it does so at most. The limit is for clusters that change so often that digests are rarely equal.
+const CATCH_UP: Duration = Duration::from_secs(2);
+/// Time from one of its syncs to the next.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether anything can be sent to that address.
 pub(super) fn is_usable(addr: SocketAddr) -> bool {
@@ -47,6 +53,8 @@ pub(super) struct SyncSchedule {
     search_tries: u32,
     /// Time to the next full-state sync; short while syncs find differences.
     sync_interval: Duration,
+    /// Until then, a sync that finds a difference is followed by another one soon.
+    catch_up_until: Instant,
     backoff: SyncBackoff,
     digest_due: Instant,
     /// No earlier than this, a member that answers over TCP only is asked for session keys.
@@ -60,6 +68,7 @@ impl SyncSchedule {
             rejoin_interval: config.rejoin_interval,
             search_tries: 0,
             sync_interval: SYNC_INTERVAL_MIN,
+            catch_up_until: Instant::ZERO,
             backoff: SyncBackoff::default(),
             digest_due: now.mono,
             key_sync_due: Instant::ZERO,
@@ -167,6 +176,18 @@ impl SyncSchedule {
             self.backoff.repaired();
         } else {
             self.backoff.futile(config.sync_interval);
+        }
+    }
+
+    /// A sync with a node whose digest differed has changed so many members. After many changes, such syncs follow each other
+    /// closely: many nodes have started together, and gossip needs long for so much metadata.
+    pub(super) fn catch_up(&mut self, core: &mut Context, now: Now, changes: u64) {
+        if changes > MANY_CHANGES {
+            self.catch_up_until = now.mono + CATCH_UP;
+        }
+        if now.mono < self.catch_up_until {
+            let soon = core.jittered(CATCH_UP_INTERVAL);
+            core.timers.set_by(now.mono + soon, Alarm::Sync);
         }
     }
 

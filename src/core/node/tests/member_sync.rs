@@ -285,3 +285,26 @@ fn member_that_runs_for_a_while_and_was_never_heard_of_is_probed_at_once() {
     };
     assert!(is_probed(60_000) && !is_probed(1_000), "a node that has just started is no stranger");
 }
+
+/// Node 1 syncs at that time, and gets these members; `None` if the digests are equal. Returns whether it syncs again within a third
+/// of a second.
+fn syncs_again_soon(harness: &mut Harness, at_ms: u64, members: Option<std::ops::Range<u8>>) -> bool {
+    harness.node.core.timers.stop(Alarm::Sync);
+    harness.node.start_sync(addr(2), Some(id(2)));
+    let sync = first_rpc(&drain(&mut harness.node)).unwrap();
+    let members = members.map(|members| members.map(|n| member_entry(n, Liveness::Alive)).collect());
+    let reply = Reply::State { members, specs: [0; 16], endpoints: [0; 16] }.to_bytes();
+    harness.node.handle_reply(after(at_ms), sync, Ok((worker(2), &reply)));
+    drain(&mut harness.node);
+    harness.node.core.timers.due(Alarm::Sync).is_some_and(|due| due < after(at_ms + 333).mono)
+}
+
+#[test]
+fn sync_with_many_new_members_is_repeated_soon_while_digests_differ() {
+    let mut harness = Harness::new();
+    assert!(!syncs_again_soon(&mut harness, 0, Some(2..10)), "a few new members");
+    assert!(syncs_again_soon(&mut harness, 0, Some(2..60)));
+    assert!(syncs_again_soon(&mut harness, 300, Some(2..61)));
+    assert!(!syncs_again_soon(&mut harness, 600, None), "equal digests");
+    assert!(!syncs_again_soon(&mut harness, 2_100, Some(2..62)), "the many changes are long ago");
+}
