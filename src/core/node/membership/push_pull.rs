@@ -83,7 +83,7 @@ impl Members {
 
     /// This node trusts another CA: it fetches soon what it could not verify before.
     pub(in crate::node) fn sync_again(&mut self, core: &mut Context, now: Now) {
-        self.sync.synced(&core.config, true);
+        self.sync.repaired();
         self.sync.first_member(core, now);
     }
 
@@ -256,8 +256,7 @@ impl Members {
             self.merge(parts, now, entry, broadcast);
         }
         let changes = parts.core.revision - revision;
-        self.sync.synced(&parts.core.config, changes > 0 || !parts.core.phase.is_joined());
-        self.sync.catch_up(parts.core, now, changes);
+        self.sync.synced(parts.core, now, changes);
         // They may be gone, and this node was cut off.
         for id in doubted {
             parts.detector.start(parts.core, &self.list, now, id, Trigger::Doubt);

@@ -169,19 +169,20 @@ impl SyncSchedule {
         self.sync_interval = SYNC_INTERVAL_MIN;
     }
 
-    /// A sync is over. If this node lacked something, others may lack it too, and this node may lack more.
-    pub(super) fn synced(&mut self, config: &Config, has_repaired: bool) {
-        if has_repaired {
-            self.restart();
-            self.backoff.repaired();
-        } else {
-            self.backoff.futile(config.sync_interval);
-        }
+    /// This node lacked something. Others may lack it too, and this node may lack more.
+    pub(super) fn repaired(&mut self) {
+        self.restart();
+        self.backoff.repaired();
     }
 
     /// A sync with a node whose digest differed has changed so many members. After many changes, such syncs follow each other
     /// closely: many nodes have started together, and gossip needs long for so much metadata.
-    pub(super) fn catch_up(&mut self, core: &mut Context, now: Now, changes: u64) {
+    pub(super) fn synced(&mut self, core: &mut Context, now: Now, changes: u64) {
+        if changes > 0 || !core.phase.is_joined() {
+            self.repaired();
+        } else {
+            self.backoff.futile(core.config.sync_interval);
+        }
         if changes > MANY_CHANGES {
             self.catch_up_until = now.mono + CATCH_UP;
         }
