@@ -1,6 +1,4 @@
 //! One member of eight lies about others. Each test case measures what honest nodes then list.
-//!
-//! The table names the lies that still work. A protection shortens the list: no case may work again later.
 
 use gossip_sim::scenario::write_workload::{NETWORK, network_id};
 use gossip_sim::world::lying_member::Lie;
@@ -57,7 +55,7 @@ fn crashed() -> (World, Vec<HostId>) {
 }
 
 #[test]
-fn lies_that_still_work() {
+fn no_lie_of_one_member_deceives_the_others_for_long() {
     let is_overlay_redirected = |world: &World, host, [liar, victim]: [HostId; 2]| {
         let attachment = world.node(host).unwrap().endpoints().attachment(network_id(NETWORK), world.node_id(victim));
         attachment.is_some_and(|attachment| attachment.vtep == world.addr(liar).ip())
