@@ -15,3 +15,7 @@ pub mod node;
 pub mod record;
 #[cfg(feature = "node")]
 pub mod wire;
+
+/// Whether a broken invariant is a panic: in debug builds, in tests, and in the simulator, but never in a release.
+#[cfg(feature = "node")]
+const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, test, feature = "simulation"));

@@ -199,6 +199,6 @@ pub(crate) fn attachment_before_start(id: NodeId, vtep: std::net::IpAddr) -> Opt
     let name = format!("net{NETWORK}");
     let outcome = EndpointStore::new(id).attach(BEFORE, network_id(NETWORK), name, vtep, None).ok()?;
     let step = outcome.deltas.first()?;
-    debug_assert!(step.version() > Version::NONE);
+    assert!(step.version() > Version::NONE);
     Some((**step).clone())
 }

@@ -66,7 +66,9 @@ pub fn encode_into(value: &impl bincode::Encode, out: &mut Vec<u8>) {
     // The encoded types have no field that bincode refuses (`RefCell`, iterators without length), and the writer cannot
     // fail.
     let written = bincode::encode_into_writer(value, Append(out), standard());
-    debug_assert!(written.is_ok(), "encoding into memory failed: {written:?}");
+    if crate::CHECKS_INVARIANTS {
+        assert!(written.is_ok(), "encoding into memory failed: {written:?}");
+    }
 }
 
 /// Encodes `value`.

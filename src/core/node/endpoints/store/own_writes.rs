@@ -229,7 +229,9 @@ impl EndpointStore {
             if !history.is_empty() {
                 let records = records.map(|(key, body)| (key, body.clone())).collect();
                 let restored = draft.restore(scope, history.to_vec(), records);
-                debug_assert_eq!(restored, Ok(()), "an own table was refused");
+                if crate::CHECKS_INVARIANTS {
+                    assert_eq!(restored, Ok(()), "an own table was refused");
+                }
             }
         }
         draft
