@@ -9,6 +9,9 @@ use crate::cluster::wait_for;
 
 const STOP_FIRST: &str = "start, update: die start";
 const START_FIRST: &str = "start, update: start die";
+/// Options with which each failure of a new task causes a rollback. A busy engine reports a failure seconds late, and a Swarm
+/// ignores one that comes after the time of `--update-monitor`.
+const ROLLS_BACK: &str = "--update-failure-action rollback --update-monitor 1h --rollback-monitor 1s";
 
 pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -44,7 +47,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         |side| update_order(side, "asked", "--update-order start-first --mount type=bind,source=/run,target=/data"),
         START_FIRST,
     ),
-    same("update that fails, and rolls back", rollback, "other tasks run on"),
+    same("update that fails, and rolls back", rollback, "rollback_completed, other tasks run on"),
     same("update of the only task that fails, and rolls back", rollback_of_one, "rollback_completed"),
     same("update that goes on after failures", update_with_failures, "continue: completed, 0.5: completed"),
     same("stack that is deployed again without one of its services", redeploy, "same container, again_app"),
@@ -60,49 +63,53 @@ fn update_order(side: &Side<'_>, name: &str, options: &str) -> String {
     events.replacen("start ", "start, update: ", 1)
 }
 
+/// Waits for the end of an update, or of its rollback. Returns the state.
+#[track_caller]
+fn end_of_update(side: &Side<'_>, name: &str) -> String {
+    wait_for("the end of the update", || {
+        // A Swarm has no state until it begins the update.
+        let format = "'{{if .UpdateStatus}}{{.UpdateStatus.State}}{{end}}'";
+        let state = side.docker(&format!("service inspect --format {format} {name}"));
+        let is_going_on = matches!(state.as_str(), "" | "updating" | "rollback_started");
+        if is_going_on { Err(state + &side.docker(&format!("service ps --no-trunc {name}"))) } else { Ok(state) }
+    })
+}
+
 fn rollback(side: &Side<'_>) -> String {
     let run = "small sh -c '[ $V = bad ] && exit 1; trap exit TERM; /bin/busybox sleep 1000 & wait'";
-    let before = side.create(
-        "rolled",
-        6,
-        &format!(
-            "--replicas 6 --env V=good --update-monitor 2s --rollback-monitor 1s --update-failure-action rollback {run}"
-        ),
-    );
+    // The update waits after its first task, however late the engine reports the failure.
+    let options = format!("--replicas 6 --env V=good --update-delay 1h {ROLLS_BACK}");
+    let before = side.create("rolled", 6, &format!("{options} {run}"));
     side.docker("service update --detach --env-add V=bad rolled");
-    wait_for("the rollback", || {
-        let state = side.docker("service inspect --format '{{if .UpdateStatus}}{{.UpdateStatus.State}}{{end}}' rolled");
-        if state == "rollback_completed" { Ok(()) } else { Err(state + &side.docker("service ps --no-trunc rolled")) }
-    });
+    let state = end_of_update(side, "rolled");
     let after = wait_for("six containers", || {
         let now = side.containers("rolled");
         if now.len() == 6 { Ok(now) } else { Err(now.len().to_string()) }
     });
     side.docker("service rm rolled");
-    // How many the update had reached depends on the time.
-    if after.is_disjoint(&before) { "all tasks restart" } else { "other tasks run on" }.to_owned()
+    // With `start-first`, the first task runs on too if the new one fails soon enough.
+    match before.difference(&after).count() {
+        0 | 1 => format!("{state}, other tasks run on"),
+        replaced => format!("{state}, {replaced} tasks restart"),
+    }
 }
 
 /// An update whose tasks end at once. Returns how it ends.
 fn failing_update(side: &Side<'_>, name: &str, count: usize, options: &str) -> String {
     let run = "small sh -c '[ $V = $(/bin/busybox hostname) ] || [ $V = bad ] && exit 1; trap exit TERM; \
         /bin/busybox sleep 1000 & wait'";
-    let watched = "--env V=good --restart-delay 60s --rollback-monitor 1s --update-order stop-first";
+    let watched = "--env V=good --restart-delay 60s --update-order stop-first";
     side.create(name, count, &format!("--replicas {count} {watched} {options} {run}"));
     // Of two tasks, one fails.
     let value = if count == 1 { "bad" } else { "task-1" };
     side.docker(&format!("service update --detach --env-add V={value} {name}"));
-    let state = wait_for("the end of the update", || {
-        let state = side.docker(&format!("service inspect --format {{{{.UpdateStatus.State}}}} {name}"));
-        let is_going_on = matches!(state.as_str(), "updating" | "rollback_started");
-        if is_going_on { Err(state + &side.docker(&format!("service ps --no-trunc {name}"))) } else { Ok(state) }
-    });
+    let state = end_of_update(side, name);
     side.docker(&format!("service rm {name}"));
     state
 }
 
 fn rollback_of_one(side: &Side<'_>) -> String {
-    failing_update(side, "lonely", 1, "--update-failure-action rollback --update-monitor 20s")
+    failing_update(side, "lonely", 1, ROLLS_BACK)
 }
 
 fn update_with_failures(side: &Side<'_>) -> String {
