@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -182,12 +182,13 @@ fn node(side: &Side<'_>) -> String {
     let count = || side.containers("placed").len();
     side.create("placed", 1, RUN);
     let mut shown = Vec::new();
-    for (availability, wanted) in [("pause", 1), ("drain", 0), ("active", 1)] {
+    for (availability, on_swarm) in [("pause", 1), ("drain", 0), ("active", 1)] {
         side.docker(&format!("node update --availability {availability} {own}"));
-        // gossipd keeps the only task, so this waits until the end.
-        let end = Instant::now() + Duration::from_secs(if side.is_swarm() { 60 } else { 10 });
-        while count() != wanted && Instant::now() < end {
-            thread::sleep(Duration::from_millis(200));
+        // Only a Swarm stops a task that no other node can take.
+        if side.is_swarm() {
+            wait_for(availability, || if count() == on_swarm { Ok(()) } else { Err(count().to_string()) });
+        } else if availability == "drain" {
+            thread::sleep(Duration::from_secs(10));
         }
         shown.push(format!("{availability}: {}", count()));
     }

@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::cluster::{Running, wait_for};
 use crate::engine::Engine;
 use crate::hosts::{self, Namespace};
 
-/// How long a client outside tries to reach a port.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(8);
 /// What the hosts have in their `/etc/resolv.conf`.
 pub(super) const RESOLV_CONF: &str = "nameserver 10.130.0.9\n";
 /// A program that ends at once when it is told to.
@@ -158,17 +156,6 @@ impl<'a> Side<'a> {
         self.hosts.len() == 1
     }
 
-    /// Tries something for some seconds. Returns the first success, or the last error.
-    pub(super) fn soon<T>(attempt: impl Fn() -> Result<T, String>) -> Result<T, String> {
-        let end = Instant::now() + ANSWER_DEADLINE;
-        loop {
-            match attempt() {
-                Err(_) if Instant::now() < end => thread::sleep(Duration::from_millis(200)),
-                result => return result,
-            }
-        }
-    }
-
     /// The option that makes a port of a service reachable through all hosts.
     pub(super) fn publish(&self, port: u16, target: u16) -> String {
         // The routing mesh of a Swarm needs IPVS.
@@ -187,11 +174,11 @@ impl<'a> Side<'a> {
         if answers.iter().all(|answer| *answer == answers[0]) { answers[0].clone() } else { answers.join(" ") }
     }
 
-    /// Asks for some seconds, as a program needs a moment until it listens.
+    /// Asks until the port answers, as a program needs a moment until it listens.
     fn ask_host(&self, number: usize, port: u16) -> String {
         let request = format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | busybox nc -w 2 {} {port}", hosts::v4(number));
         let status = || self.outside.sh(&request).unwrap_or_default().split(' ').nth(1).map(str::to_owned);
-        Self::soon(|| status().ok_or("no answer".to_owned())).unwrap_or_else(|error| error)
+        wait_for(&format!("port {port} of host {number}"), || status().ok_or("no answer".to_owned()))
     }
 
     /// A file for `docker`.
