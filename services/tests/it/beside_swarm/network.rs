@@ -1,5 +1,6 @@
 //! Which clients reach which tasks: published ports, names, and rules of the firewall that other programs change.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use super::scenario::{Gossipd, Scenario, same};
@@ -89,18 +90,18 @@ fn first_name(side: &Side<'_>) -> String {
 fn last_name(side: &Side<'_>) -> String {
     side.docker("network create --driver overlay late");
     side.create("store", 1, &format!("--network late {RUN}"));
-    let ask =
-        "small sh -c 'trap \"/usr/bin/getent ahosts store >/run/found; exit\" TERM; /bin/busybox sleep 1000 & wait'";
-    let answer = side.write("found", "");
-    let mount = format!("--mount type=bind,source={},target=/run/found", answer.display());
-    side.create("saving", 1, &format!("--network late {mount} {ask}"));
+    let ask = "/usr/bin/getent ahosts store && echo found >/run/answer || echo nothing >/run/answer; exit";
+    let run = format!("small sh -c 'trap \"{ask}\" TERM; echo ready >/run/answer; /bin/busybox sleep 1000 & wait'");
+    let file = side.write("answer", "");
+    let answer = || fs::read_to_string(&file).unwrap().trim().to_owned();
+    let mount = format!("--mount type=bind,source={},target=/run/answer", file.display());
+    side.create("saving", 1, &format!("--network late {mount} {run}"));
+    // The first process of a container ignores the signal until it has a handler.
+    wait_for("the handler", || if answer() == "ready" { Ok(()) } else { Err(answer()) });
     side.docker("service rm saving");
-    let found = wait_for("the answer", || {
-        let text = fs::read_to_string(&answer).unwrap();
-        if side.containers("saving").is_empty() { Ok(text) } else { Err(text) }
-    });
+    side.wait_for_new("saving", &BTreeSet::new(), 0);
     side.docker("service rm store");
-    if found.is_empty() { "not found" } else { "found" }.to_owned()
+    answer()
 }
 
 /// Whether a container reaches others by their addresses, and a machine outside.
