@@ -143,8 +143,9 @@ fn names_of_container(side: &Side<'_>) -> String {
     side.docker("network create --driver overlay --attachable open");
     side.docker("network create --driver overlay --attachable annex");
     side.create("beside", 1, &format!("--network open {RUN}"));
-    let id = side.docker("run --detach --name visitor --network open --network-alias guest small sleep 1000");
-    side.docker("network connect --alias other annex visitor");
+    let id = side.docker("create --name visitor --network open --network-alias guest small sleep 1000");
+    side.attach("start visitor");
+    side.attach("network connect --alias other annex visitor");
     let ask = |name: &str| side.exec("beside", &format!("/usr/bin/getent ahosts {name}"));
     let names = ["visitor", "guest", "visitor.open", &id[..12]];
     for name in names {
@@ -161,7 +162,8 @@ fn names_of_container(side: &Side<'_>) -> String {
 
 fn used_network(side: &Side<'_>) -> String {
     side.docker("network create --driver overlay --attachable used");
-    side.docker("run --detach --name user --network used small sleep 1000");
+    side.docker("create --name user --network used small sleep 1000");
+    side.attach("start user");
     let result = |line: &str, done: &'static str| if side.try_docker(line).code == 0 { done } else { "refused" };
     let running = result("network rm used", "removed");
     side.docker("stop -t 0 user");

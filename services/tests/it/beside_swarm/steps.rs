@@ -75,6 +75,17 @@ impl<'a> Side<'a> {
         output.text.trim().to_owned()
     }
 
+    /// Runs a command that attaches a container to an overlay network. That can fail on a busy Swarm, which then gets the command
+    /// again. gossipd has one attempt.
+    #[track_caller]
+    pub(super) fn attach(&self, line: &str) {
+        wait_for(line, || {
+            let output = self.try_docker(line);
+            assert!(output.code == 0 || self.is_swarm(), "{line}: {}", output.text);
+            if output.code == 0 { Ok(()) } else { Err(output.text) }
+        });
+    }
+
     /// Removes a stack. A Swarm refuses to remove a network while a task that uses it is ending.
     #[track_caller]
     pub(super) fn remove_stack(&self, name: &str) {
