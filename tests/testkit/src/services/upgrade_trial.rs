@@ -114,7 +114,7 @@ fn containers(engines: &[Engine<'_>]) -> Vec<BTreeSet<String>> {
     engines.iter().map(|engine| engine.run("ps -q --no-trunc").lines().map(str::to_owned).collect()).collect()
 }
 
-/// Creates services that publish these ports, and waits until all their tasks run.
+/// Creates services that publish these ports, and waits until all their tasks run where they stay.
 fn create_services(cluster: &Cluster, engines: &[Engine<'_>], manager: &Swarm<'_>, (dir, ports): (&Path, &[u16])) {
     let program = std::env::current_exe().unwrap().display().to_string();
     let archive = pack(program.as_ref(), &dir.join("image"));
@@ -129,11 +129,15 @@ fn create_services(cluster: &Cluster, engines: &[Engine<'_>], manager: &Swarm<'_
             "service create --detach --name service{port} --replicas {REPLICAS} {role} {publish} {command}"
         ));
     }
-    let all = REPLICAS * ports.len();
-    wait_for("all tasks", || {
-        let running = containers(engines);
-        if running.iter().map(BTreeSet::len).sum::<usize>() == all { Ok(()) } else { Err(format!("{running:?}")) }
-    });
+    // A node that has not heard of the other agents yet takes all tasks of a service. One of them moves some seconds later.
+    for port in ports {
+        let list = format!("ps -q --filter label=com.docker.swarm.service.name=service{port}");
+        wait_for("tasks on different nodes", || {
+            let counts: Vec<_> = engines.iter().map(|engine| engine.run(&list).lines().count()).collect();
+            let is_spread = counts.iter().sum::<usize>() == REPLICAS && counts.iter().all(|count| *count <= 1);
+            if is_spread { Ok(()) } else { Err(format!("{counts:?}")) }
+        });
+    }
     cluster.wait_for_targets(REPLICAS);
 }
 
