@@ -2,7 +2,7 @@
 //!
 //! | module | promise |
 //! |---|---|
-//! | `client`, `client_0_2` | programs that use the released client compile |
+//! | `client`, `client_0_2`, `client_0_3` | programs that use the released client compile |
 //! | `openapi` | requests that were accepted are accepted, and answers have the fields that they had |
 //! | `state` | stored state opens, and says what it said |
 //!
@@ -10,6 +10,7 @@
 
 mod client;
 mod client_0_2;
+mod client_0_3;
 mod openapi;
 mod state;
 
