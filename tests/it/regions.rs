@@ -17,8 +17,6 @@ const NAMES: [&str; 3] = ["fra", "nyc", "syd"];
 const REGION_OF: [usize; 6] = [0, 0, 0, 1, 1, 2];
 /// Time from one region to another, in milliseconds.
 const DELAYS_MS: [[u64; 3]; 3] = [[0, 40, 120], [40, 0, 100], [120, 100, 0]];
-/// The profile `lan` of the released version is for round trips like these.
-const SHORT_DELAYS_MS: [[u64; 3]; 3] = [[0, 5, 15], [5, 0, 10], [15, 10, 0]];
 /// A node that is wrongly taken for a vanished one is down after less time, with the profile `wan`, too.
 const OBSERVED: Duration = Duration::from_secs(4);
 /// What a busy machine may add to a measured round trip, in milliseconds.
@@ -87,13 +85,13 @@ fn cluster_over_three_regions_knows_distances_and_losses_and_only_the_killed_nod
 /// Upgrades a released cluster over three regions, then takes it back to the released version. So each node is the first of its
 /// version, and the last of the other one, at some time. No node lists another one as down, until the test kills one.
 #[track_caller]
-fn upgrade_and_downgrade(released: &Path, profile: &'static str, delays_ms: [[u64; 3]; 3]) {
+fn upgrade_and_downgrade(released: &Path, profile: &'static str) {
     let configure = |node: Node| {
         // A busy machine may take long to start a process.
         node.with_programs(released).with_profile(profile).with_flags(&["--restart-grace", "60s"])
     };
     let mut fleet = Fleet::with(3, Family::V4, configure);
-    spread(&fleet, &[0, 1, 2], delays_ms);
+    spread(&fleet, &[0, 1, 2], DELAYS_MS);
     let manager = &fleet.hosts[0].node;
     manager.init();
     fleet.hosts[1..].iter().for_each(|host| host.node.join(manager, "manager"));
@@ -124,10 +122,10 @@ fn upgrade_and_downgrade(released: &Path, profile: &'static str, delays_ms: [[u6
 }
 
 #[test]
-fn cluster_over_near_regions_is_upgraded_and_downgraded_with_the_profile_lan_and_no_node_is_down() {
+fn cluster_over_far_regions_is_upgraded_and_downgraded_with_the_profile_lan_and_no_node_is_down() {
     let Some(released) = released_programs() else { return };
     if can_run_fleet() {
-        upgrade_and_downgrade(&released, "lan", SHORT_DELAYS_MS);
+        upgrade_and_downgrade(&released, "lan");
     }
 }
 
@@ -135,6 +133,6 @@ fn cluster_over_near_regions_is_upgraded_and_downgraded_with_the_profile_lan_and
 fn cluster_over_far_regions_is_upgraded_and_downgraded_with_the_profile_wan_and_no_node_is_down() {
     let Some(released) = released_programs() else { return };
     if can_run_fleet() {
-        upgrade_and_downgrade(&released, "wan", DELAYS_MS);
+        upgrade_and_downgrade(&released, "wan");
     }
 }
