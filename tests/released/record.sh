@@ -1,10 +1,10 @@
 #!/bin/bash
 # Records what the programs of a released version store, answer and print. README.md lists the files.
 #
-#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.1.0/bin 0.1.0
+#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.3.0/bin 0.3.0
 #
-# Needs root, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, and Docker with its client. Takes
-# two minutes.
+# Needs root, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
+# wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes two minutes.
 set -euo pipefail
 if [ -z "${INSIDE:-}" ]; then
   # All processes and files end with these namespaces.
@@ -92,10 +92,13 @@ done
 # Node 4 joins by its configuration file.
 mkdir -p $run/4/services.d
 echo "$token" >$run/4/token
+echo '{"v1": {"region": "eu-1", "availability_zone": "eu-1a"}}' >$run/4/instance-data.json
 cp "$out/services.toml" $run/4/services.d/
 gossipd run --config "$out/gossipd.toml" 2>$run/4/log &
 becomes 4 ready
 await "ctl 4 endpoint ls --node self | grep dns-1"
+# Nothing answers the two checks.
+await "get 4 '/v1/endpoints?node=self' | jq -e '[.endpoints[].labels[\"gossipd.check.failure\"] | values] | length == 2'"
 api 4 GET '/v1/endpoints?node=self'
 api 4 GET /v1/members/self
 
@@ -147,13 +150,13 @@ endpoint() {
   api "$1" POST /v1/networks/blue/endpoints "$(jq -cn --arg name "$2" '{wait: "5s", set: [{
     service: {id: "s1", $name, vip_v4: "10.0.9.2", vip_v6: "fd00:9::2"}, task: "\($name).1", addresses: ["10.0.9.5/24"],
     mac: "02:42:0a:00:09:05", ports: [{protocol: "udp", published: 8080, target: 80, mode: "host"}],
-    aliases: ["www"], task_aliases: ["first"], labels: {tier: "front"}}]}')"
+    aliases: ["www"], task_aliases: ["first"], labels: {tier: "front", "gossipd.prefer": "node", "gossipd.weight": "3"}}]}')"
 }
 endpoint 1 shop
 endpoint 2 other
 api 2 POST /v1/endpoints/other.1/remove
 endpoint 2 db
-for action in fail pass disable enable; do api 1 POST /v1/endpoints/shop.1/$action; done
+for action in fail pass 'fail?reason=full' pass disable enable; do api 1 POST "/v1/endpoints/shop.1/$action"; done
 get 1 /v1/lease "${json[@]}" '{"network": "blue", "endpoints": [{"task": "leased"}], "grace": "1s"}' >"$out/lease.ndjson" &
 get 1 /v1/leader "${json[@]}" '{"term": 7}' >$run/leader &
 await "ctl 2 members | grep Leader"
@@ -235,8 +238,19 @@ end
 swarm stack deploy --detach --compose-file $run/stack/stack.yaml shop
 await "test \$(swarm service ps --filter desired-state=running shop_web | grep -c Running) = 2"
 await "swarm service ps shop_job | grep Complete"
+# A database with a named volume and no constraint, in an internal and an encrypted network. It has a virtual address, and its client has none.
+swarm network create --driver overlay --internal inner
+swarm network create --driver overlay --opt encrypted --attachable sealed
+swarm service create --quiet --name store --network inner --network sealed --mount type=volume,source=rows,target=/rows \
+  busybox /busybox httpd -f -p 80
+swarm service create --quiet --name reader --network inner --endpoint-mode dnsrr busybox /busybox sleep 10000
+await "get 1 /v1/specs | grep vips/"
+# A job that is done. Its completions are in a register.
+swarm service create --quiet --name batch --mode replicated-job --replicas 3 --max-concurrent 2 busybox /busybox true
+await "swarm service ls | grep '3/3 completed' && get 1 /v1/specs | grep jobs/"
 for path in /nodes /nodes/self /info /swarm /services /services/web '/services/web?insertDefaults=true' '/services?filters={"name":["web"]}' \
   /tasks '/tasks?filters={"service":{"web":true}}' '/configs?filters={"name":["greeting"]}' /configs/greeting /networks/front \
+  /networks/inner /networks/sealed /services/store /services/batch '/services?status=true&filters={"name":["batch"]}' \
   /secrets /secrets/password /services/none; do
   engine GET "$path"
 done
@@ -245,7 +259,7 @@ engine POST /services/create '{"Name": "web"}'
 # ---- answers ---------------------------------------------------------------------------------------------------------
 for path in self status health members members/swarm2 specs registers/example networks networks/blue networks/blue/seen endpoints \
   endpoints/shop.1 join-tokens join-tokens/worker ca discovery/prometheus 'discovery/prometheus?service=web' members/none \
-  'members?status=lost'; do
+  'members?status=lost' 'endpoints?service=shop&near=true'; do
   api 1 GET "/v1/$path"
 done
 api 1 POST /v1/doctor '{}'
@@ -276,6 +290,8 @@ output gossipctl-service ls
 output gossipctl-service ps web
 output gossipctl-service inspect web
 output gossipctl-service inspect --pretty web
+output gossipctl-service ps batch
+output gossipctl-service inspect --pretty batch
 
 # ---- stored state ----------------------------------------------------------------------------------------------------
 await "grep 127.0.77.2 $run/1/state/contacts.json && grep 127.0.77.1 $run/2/state/contacts.json"

@@ -59,6 +59,35 @@ const RECORDS: &str = "
 0.2.0/state/2/node.json 335be824c85c6abb
 0.2.0/state/2/store.redb 5d9b0bdd44ab5b49
 0.2.0/watch.ndjson 724ec56a72744349
+0.3.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
+0.3.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
+0.3.0/agent/key 55632257cebc6477
+0.3.0/agent/secrets/07d4cdf15b4aa954c50a1c7696b53c95bee1dcc1dd211360543d2fec0d57f0c0 b003e234f0766ff4
+0.3.0/agent/secrets/23df7961daf4bb2a011d7c7ebdfff4eefa2817c3b0971f8efa8a5a60c5a004c6 d03b2d4b326d02d5
+0.3.0/agent/secrets/27ea9ab3bed0512eed908eafcaff61c610e2436077ba32bb1090c1b0512b6924 fc5388a6861fe893
+0.3.0/api.ndjson 700f6c30f1228f1d
+0.3.0/docker.ndjson 89f4854eba525271
+0.3.0/every-variable.j2 486f989fad12a189
+0.3.0/golden.txt 3b8e0d583696a941
+0.3.0/gossipd.toml 662156e20e65f18c
+0.3.0/help.txt 8832250406678c7b
+0.3.0/leader.ndjson 58862dde88584aa4
+0.3.0/lease.ndjson ab158d80bfcdc800
+0.3.0/metrics.txt 646c5259f4ab818e
+0.3.0/openapi.json 1329d02bb449ed97
+0.3.0/output.txt 49f19c9b507b6b82
+0.3.0/services.toml cd8809a35424753f
+0.3.0/state/1/applier af63ae4c86019e62
+0.3.0/state/1/cluster.json d610a90447d847b7
+0.3.0/state/1/contacts.json 905933240ba0d965
+0.3.0/state/1/metadata.json 62338f9cb6fb0ffc
+0.3.0/state/1/node.json 4453ea5f89c4633d
+0.3.0/state/1/store.redb 1a943f6d86598534
+0.3.0/state/2/cluster.json b9ce655a5851dda8
+0.3.0/state/2/contacts.json 9f8c57682c63c734
+0.3.0/state/2/node.json 4abb4a05026e5a5b
+0.3.0/state/2/store.redb 586109e96397d7a5
+0.3.0/watch.ndjson 77130d42fc5e5775
 ";
 
 /// FNV-1a, of the text without the difference between systems in line ends.
@@ -85,7 +114,7 @@ fn records_of_released_versions_never_change() {
     let golden = read("src/core/wire/golden.txt");
     let mut records = Vec::new();
     let mut rest = golden.as_str();
-    for (version, next) in [("0.1.0", "0.2.0"), ("0.2.0", "0.3.0")] {
+    for (version, next) in [("0.1.0", "0.2.0"), ("0.2.0", "0.3.0"), ("0.3.0", "0.4.0")] {
         let (part, later) = rest.split_once(&format!("# New in {next}.\n")).unwrap();
         records.push(format!("{version}/golden.txt {:016x}", hash_of(part.as_bytes())));
         rest = later;

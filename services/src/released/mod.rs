@@ -9,9 +9,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use gossipd::client::{Client, Update, WatchOptions};
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::released::fake::FakeDaemon;
-use testkit::released::recorded::{lines, lost, versions};
+use testkit::released::recorded::{is_before, lines, lost, versions};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
@@ -38,9 +38,15 @@ async fn tables(daemon: &FakeDaemon) -> (Client, SharedTables) {
 fn made_with(version: &Path) -> [&'static str; 4] {
     match version.file_name().unwrap().to_str().unwrap() {
         "0.1.0" => ["failing once web", "front", "greeting", ""],
-        _ => [
+        "0.2.0" => [
             "failing once private shop_job shop_web web",
             "front shop_back shop_default",
+            "greeting large shop_page",
+            "password shop_token",
+        ],
+        _ => [
+            "batch failing once private reader shop_job shop_web store web",
+            "front inner sealed shop_back shop_default",
             "greeting large shop_page",
             "password shop_token",
         ],
@@ -68,6 +74,29 @@ async fn services_configs_secrets_and_tasks_of_released_versions_are_read() {
         let is_read =
             |task: &ListedTask| !task.record.is_unreadable && tables.services.find(&task.service_id).is_some();
         assert!(tables.tasks().iter().all(is_read), "{:?}", tables.tasks());
+    }
+}
+
+/// Versions before 0.3.0 had none of these.
+#[tokio::test]
+async fn jobs_virtual_addresses_and_protected_networks_of_released_versions_are_read() {
+    for version in versions().iter().filter(|version| !is_before(version, "0.3.0")) {
+        let daemon = FakeDaemon::start(version);
+        let (_, tables) = tables(&daemon).await;
+        let tables = tables.lock();
+        let batch = tables.services.find("batch").unwrap();
+        assert_eq!(tables.completions.done(&batch.id, batch.revision), [0, 1, 2].into());
+
+        let store = tables.services.find("store").unwrap();
+        let shown = lines(version, "docker.ndjson").into_iter().find(|line| line["request"] == "GET /services/store");
+        let address = tables.virtual_addresses.of(&store.id).unwrap();
+        assert_eq!(shown.unwrap()["answer"]["Endpoint"]["VirtualIPs"][0]["Addr"], format!("{address}/16"));
+        let volume = json!([{ "Type": "volume", "Source": "rows", "Target": "/rows" }]);
+        assert_eq!(store.content["TaskTemplate"]["ContainerSpec"]["Mounts"], volume);
+
+        let network = |name| &tables.overlays.find(name).unwrap().content;
+        assert_eq!(network("inner")["Internal"], true);
+        assert_eq!(network("sealed")["Options"], json!({ "encrypted": "" }));
     }
 }
 
@@ -136,7 +165,7 @@ fn without_phantoms(answer: &Value) -> Value {
     answer
 }
 
-/// 0.1.0 said that the program of each ended task had the exit code 0, also if it had failed.
+/// 0.1.0 and 0.2.0 said that the program of each ended task had the exit code 0, also if it had failed.
 fn without_exit_codes(mut answer: Value) -> Value {
     for task in answer.as_array_mut().into_iter().flatten() {
         if let Some(status) = task.get_mut("Status").and_then(Value::as_object_mut)
@@ -213,15 +242,20 @@ async fn docker_api_answers_as_released_versions_do() {
         assert!(recorded.len() > 10);
         for line in recorded {
             let request = line["request"].as_str().unwrap();
-            let (status, answer) = ask(&socket, &request.replace('"', "%22"), &line["body"]).await;
+            let (status, mut answer) = ask(&socket, &request.replace('"', "%22"), &line["body"]).await;
             assert_eq!(Some(status), line["status"].as_u64(), "{request}: {answer}");
-            // The number of a version is for this client, which sends it back.
-            let answer = if version.ends_with("0.1.0") { with_first_network(answer) } else { answer };
-            let recorded = without_exit_codes(without_phantoms(&line["answer"]));
-            let recorded = with_present_mode(&with_network_ids(recorded, &networks));
-            // They named no containers of a network.
-            let answer = without_open_nodes(answer);
-            assert_eq!(lost(&recorded, &answer, &["Index", "Containers"]), [""; 0], "{request}");
+            let (mut recorded, mut changing) = (line["answer"].clone(), &[][..]);
+            if is_before(&version, "0.2.0") {
+                recorded = without_phantoms(&recorded);
+                answer = with_first_network(answer);
+            }
+            if is_before(&version, "0.3.0") {
+                recorded = with_present_mode(&with_network_ids(without_exit_codes(recorded), &networks));
+                answer = without_open_nodes(answer);
+                // They numbered the versions of an object in another way, and named no containers of a network.
+                changing = &["Index", "Containers"];
+            }
+            assert_eq!(lost(&recorded, &answer, changing), [""; 0], "{request}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use serde_json::Value;
-use testkit::released::recorded::{lost, read, versions};
+use testkit::released::recorded::{is_before, lost, read, versions};
 use testkit::released::{fake, help};
 
 use crate::cluster::AGENT;
@@ -38,11 +38,16 @@ fn tables_of_released_versions_are_the_same() {
         for part in text.split("$ gossipctl-service ").skip(1) {
             let (command, old) = part.split_once('\n').unwrap();
             let new = run(Command::new(AGENT).arg("--socket").arg(&daemon.socket).args(command.split(' ')));
-            // Without virtual addresses, names led to the tasks, whatever mode was shown.
-            match serde_json::from_str::<Value>(&old.replace(r#""Mode": "vip""#, r#""Mode": "dnsrr""#)) {
-                // The index of a version has another value, which JavaScript reads exactly.
+            // Before 0.3.0, names led to the tasks, whatever mode was shown. And the index of a version had another value, which
+            // JavaScript did not read exactly.
+            let (old, changing) = if is_before(&version, "0.3.0") {
+                (old.replace(r#""Mode": "vip""#, r#""Mode": "dnsrr""#), &["Index"][..])
+            } else {
+                (old.to_owned(), &[][..])
+            };
+            match serde_json::from_str::<Value>(&old) {
                 Ok(old) => {
-                    assert_eq!(lost(&old, &serde_json::from_str(&new).unwrap(), &["Index"]), [""; 0], "{command}")
+                    assert_eq!(lost(&old, &serde_json::from_str(&new).unwrap(), changing), [""; 0], "{command}")
                 }
                 Err(_) => assert_eq!(new.trim_end(), old.trim_end(), "{command}"),
             }

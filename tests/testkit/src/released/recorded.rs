@@ -15,6 +15,12 @@ pub fn versions() -> Vec<PathBuf> {
     versions
 }
 
+/// Whether the folder is that of an earlier version than `release`, such as "0.3.0".
+pub fn is_before(version: &Path, release: &str) -> bool {
+    let numbers = |text: &str| text.split('.').map(|number| number.parse().unwrap()).collect::<Vec<u32>>();
+    numbers(version.file_name().unwrap().to_str().unwrap()) < numbers(release)
+}
+
 /// The text of a file.
 pub fn read(version: &Path, file: &str) -> String {
     let path = version.join(file);
