@@ -132,7 +132,7 @@ fn register(name: &str, method: &str, body: &Value, state: &mut State) -> (u16, 
     }
     state.revision += 1;
     let new = json!({ "node": null, "field": "register", "key": name, "value": body["value"], "by": me(),
-        "at": "2026-03-12T15:00:00.000Z", "version": state.revision, "reason": null, "deadline": null });
+        "at": "2026-03-12T15:00:00.000Z", "version": state.revision, "reason": body["reason"], "deadline": null });
     state.registers.insert(name.to_owned(), new.clone());
     state.changes.push((state.revision, old, new.clone()));
     (200, json!({ "register": new, "unconfirmed": [] }))

@@ -118,6 +118,26 @@ async fn service_keeps_its_virtual_address_until_it_is_removed() {
 }
 
 #[tokio::test]
+async fn removal_of_a_service_deletes_its_pieces_and_no_register_of_a_user() {
+    let agent = Agent::start_manager().await;
+    let (client, users) = (&agent.api.client, ["services/web/owner", "services/web/team/a/0"]);
+    let id = agent.create("services", &service("web")).await;
+    for name in users {
+        let request = RegisterRequest { value: Some("ann".to_owned()), ..RegisterRequest::default() };
+        client.set_register(name, &request).await.unwrap();
+    }
+    let piece = format!("services/web/{}/a/0", &client.self_info().await.unwrap().id.to_string()[..8]);
+    assert_eq!(agent.ask("DELETE /services/web", &Value::Null).await.0, 200);
+    assert_eq!(client.register(&piece).await.unwrap().value, None);
+    for name in users {
+        assert_eq!(client.register(name).await.unwrap().value.as_deref(), Some("ann"), "{name}");
+    }
+    // Its address is known as an agent's, also to a process that has never seen the service.
+    let orphans = agent.api.tables.lock().virtual_addresses.orphans(|_| false, &[].into());
+    assert_eq!(orphans.into_keys().collect::<Vec<_>>(), [id]);
+}
+
+#[tokio::test]
 async fn id_from_an_answer_is_valid_in_the_next_request() {
     let agent = Agent::start_manager().await;
     // Ansible takes the ids of networks from their list, that of the machine included.

@@ -30,6 +30,9 @@ impl Noted {
     /// `first`: the first slot of the register.
     fn parse(text: &str, first: u32) -> Option<Self> {
         let (revision, digits) = text.split_once(' ')?;
+        if !digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
+            return None;
+        }
         let bits = digits.chars().flat_map(|digit| {
             let bits = digit.to_digit(16).unwrap_or(0);
             (0..4).map(move |bit| bits >> bit & 1 == 1)
@@ -60,6 +63,14 @@ fn parts(name: &str) -> Option<(&str, u32)> {
     let (service, rest) = name.split_once('/')?;
     let number: u32 = rest.rsplit_once('/')?.1.parse().ok()?;
     Some((service, number.checked_mul(SLOTS)?))
+}
+
+/// Whether a register has the name of an agent's: with the ids of a service and of a node. Users may have others below [`PREFIX`].
+fn is_of_agent(name: &str) -> bool {
+    let [service, writer, _] = name.split('/').collect::<Vec<_>>()[..] else { return false };
+    // Both kinds of ids have 25 digits of base 36.
+    let is_id = |id: &str| id.len() == 25 && id.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'z'));
+    is_id(service) && is_id(writer)
 }
 
 impl Completions {
@@ -113,10 +124,10 @@ impl Completions {
         numbers.into_iter().map(register).collect()
     }
 
-    /// The registers of services that are gone, by service.
+    /// The registers that agents have written for services that are gone, by service.
     pub(crate) fn orphans(&self, exists: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<String>> {
         let mut orphans = BTreeMap::<_, Vec<_>>::new();
-        for name in self.registers.keys() {
+        for name in self.registers.keys().filter(|name| is_of_agent(name)) {
             let service = name.split('/').next().unwrap_or_default();
             if !exists(service) {
                 orphans.entry(service.to_owned()).or_default().push(format!("{PREFIX}{name}"));
@@ -174,10 +185,23 @@ mod tests {
         let mut later = Completions::default();
         later.apply(&snapshot(&more));
         assert_eq!(later.done("s1", 7), [1, 2, 5].into());
-        let orphans = all.orphans(|service| service == "s2");
-        assert_eq!(
-            orphans.iter().map(|(service, names)| (service.as_str(), names.len())).collect::<Vec<_>>(),
-            [("s1", 4)]
-        );
+    }
+
+    #[test]
+    fn register_is_an_orphan_only_with_the_name_and_the_value_that_an_agent_writes() {
+        let (writer, gone, runs) = (NodeId::from_bytes([1; 16]), crate::ids::new_id(), crate::ids::new_id());
+        let own = |service| Completions::default().missing(writer, (service, 7), &[0, 1_600].into());
+        let of_users = [
+            ("jobs/backup/db/1".to_owned(), "1766739600 1"),
+            (format!("jobs/backup/{writer}/1"), "1766739600 1"),
+            (format!("jobs/{gone}/db/1"), "1766739600 1"),
+            (format!("jobs/{gone}/{writer}/db/1"), "1766739600 1"),
+            (format!("jobs/{gone}/{writer}/2"), "1766739600 ok"),
+        ];
+        let of_users = of_users.map(|(name, value)| (name, value.to_owned())).into();
+        let mut all = Completions::default();
+        all.apply(&snapshot(&[own(&gone), own(&runs), of_users].concat()));
+        let names = own(&gone).into_iter().map(|(name, _)| name).collect();
+        assert_eq!(all.orphans(|service| service == runs), [(gone.clone(), names)].into());
     }
 }

@@ -130,6 +130,12 @@ async fn lock() -> Result<Option<File>> {
     }
 }
 
+/// Whether the rest of a register's name, after that of a document, is that of a piece. Other registers there are those of users.
+fn is_piece(rest: &str) -> bool {
+    let ["", writer, "a" | "b" | "c", number] = rest.split('/').collect::<Vec<_>>()[..] else { return false };
+    writer.len() == 8 && number.parse::<usize>().is_ok()
+}
+
 /// The text in pieces, at boundaries of characters.
 fn split(text: &str) -> Vec<&str> {
     let (mut pieces, mut rest) = (Vec::new(), text);
@@ -327,9 +333,10 @@ impl Documents {
         let wait = Some(format!("{}ms", WAIT.as_millis()));
         let request = RegisterRequest { wait, ..RegisterRequest::default() };
         client.set_register(&format!("{}{name}", self.prefix), &request).await?;
-        let pieces = self.registers.iter().filter(|(key, entry)| {
-            key.strip_prefix(name).is_some_and(|rest| rest.starts_with('/')) && entry.value.is_some()
-        });
+        let pieces = self
+            .registers
+            .iter()
+            .filter(|(key, entry)| key.strip_prefix(name).is_some_and(is_piece) && entry.value.is_some());
         for (key, _) in pieces {
             client.set_register(&format!("{}{key}", self.prefix), &RegisterRequest::default()).await?;
         }

@@ -11,9 +11,14 @@ pub(super) const fn is_snapshot(update: &Update) -> bool {
 
 /// Reads the registers of an update: each with its name, and its value, if it has one now.
 pub(super) fn each_register(update: &Update, mut read: impl FnMut(&str, Option<&str>)) {
+    each_entry(update, |name, value, _| read(name, value));
+}
+
+/// The same, with the entry of each register.
+pub(super) fn each_entry(update: &Update, mut read: impl FnMut(&str, Option<&str>, &SpecEntry)) {
     let mut read = |entry: &SpecEntry, value| {
         if let Some(name) = entry.key.as_deref().filter(|_| entry.field == "register") {
-            read(name, value);
+            read(name, value, entry);
         }
     };
     match update {

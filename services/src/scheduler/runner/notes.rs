@@ -1,6 +1,6 @@
 //! What this node knows of jobs beyond the records of their tasks, and writes about them into registers
-//! ([`completions`](crate::scheduler::completions)). It also deletes the registers of services that are gone. One manager is enough for that;
-//! if several do it, no harm is done.
+//! ([`completions`](crate::scheduler::completions)). It also deletes the registers that agents have written for services that are gone.
+//! One manager is enough for that; if several do it, no harm is done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub(super) struct Notes {
     written: BTreeMap<String, Instant>,
     /// Since when there are registers of services that are gone.
     orphans: BTreeMap<String, Instant>,
+    /// The services that this process has seen, as long as they have a virtual address.
+    with_address: BTreeSet<String>,
 }
 
 impl Notes {
@@ -60,11 +62,16 @@ impl Notes {
         let exists = |id: &str| tables.services.all().any(|service| service.id == id);
         self.known.retain(|service, _| exists(service));
         self.written.retain(|service, _| exists(service));
+        let addressed: BTreeSet<_> = tables.virtual_addresses.all().map(|(_, service)| service).collect();
+        self.with_address.retain(|service| addressed.contains(service.as_str()));
+        let present = tables.services.all().map(|service| &service.id);
+        self.with_address.extend(present.filter(|id| addressed.contains(id.as_str())).cloned());
         // A service that this version cannot read may be one of them.
         let may_delete = decides && tables.services.unreadable().next().is_none();
         let mut orphans = BTreeMap::<_, Vec<_>>::new();
         if may_delete {
-            let all = tables.completions.orphans(exists).into_iter().chain(tables.virtual_addresses.orphans(exists));
+            let addresses = tables.virtual_addresses.orphans(exists, &self.with_address);
+            let all = tables.completions.orphans(exists).into_iter().chain(addresses);
             all.for_each(|(service, mut names)| orphans.entry(service).or_default().append(&mut names));
         }
         self.orphans.retain(|service, _| orphans.contains_key(service));
