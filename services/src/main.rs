@@ -47,7 +47,7 @@ use anyhow::Result;
 use clap::Parser as _;
 use gossipd::client::Client;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use self::args::{AgentArgs, Cli, Command};
 use self::blobs::Blobs;
@@ -59,6 +59,8 @@ use self::tables::SharedTables;
 
 /// Interval of looking whether gossipd answers.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an agent without the socket from systemd waits for gossipd: a script may start both at once.
+const START_GRACE: Duration = Duration::from_secs(5);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -84,7 +86,7 @@ async fn main() -> ExitCode {
 /// Connects to gossipd. Containers that have a socket of this agent reach their engine until then.
 async fn connect(socket: &Path, docker: &Docker, tasks: Option<&TaskSocket>) -> Result<Client> {
     let connected = Client::connect(socket).await;
-    let (Err(error), Some(tasks)) = (&connected, tasks) else { return Ok(connected?) };
+    let Err(error) = connected else { return Ok(connected?) };
     eprintln!("{error}");
     let answers = async {
         loop {
@@ -94,6 +96,7 @@ async fn connect(socket: &Path, docker: &Docker, tasks: Option<&TaskSocket>) -> 
             }
         }
     };
+    let Some(tasks) = tasks else { return Ok(timeout(START_GRACE, answers).await.map_err(|_| error)?) };
     tokio::select! {
         client = answers => Ok(client),
         never = tasks.forward_all(docker) => match never {},
@@ -147,6 +150,7 @@ async fn run_agent(socket: &Path, args: AgentArgs) -> Result<()> {
     };
     let agents = docker_api::agents::serve(socket, new_api(false));
     let exchange = blobs::exchange::run(client.clone(), tables.clone(), blobs.clone());
+    let keepers = blobs::keepers::watch(client.clone(), tables.clone(), blobs.clone());
     let (served, readonly) = (serve(args.docker_api.clone(), false), serve(args.docker_api_readonly.clone(), true));
     let pools = [args.default_addr_pool, args.vip_pool];
     // Its commands change the kernel's configuration, and hold up their thread meanwhile.
@@ -160,6 +164,7 @@ async fn run_agent(socket: &Path, args: AgentArgs) -> Result<()> {
         never = scheduler::runner::run(client.clone(), docker, tables.clone(), blobs) => match never {},
         never = recorded => match never {},
         never = api.attached.keep_endpoints(pools) => match never {},
+        never = keepers => match never {},
         done = exchange => done,
         done = served => done,
         done = readonly => done,

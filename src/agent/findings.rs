@@ -29,6 +29,7 @@ use super::protocol_task::errors::Stopped;
 use super::protocol_task::messages::IdentityConflict;
 use super::refusals::{Refusals, list, name, shortened};
 use super::security::restored::Restore;
+use super::services_data;
 use super::time::{rfc3339, unix_ms};
 use super::versions::Versions;
 
@@ -334,7 +335,10 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         service_errors: daemon.service_errors(),
         failing_checks,
         listen_errors: daemon.listen_errors(),
-        program_reports: daemon.program_reports.current(),
+        program_reports: services_data::waiting(&daemon.state)
+            .into_iter()
+            .chain(daemon.program_reports.current())
+            .collect(),
         health,
         clocks,
         is_joined: membership.is_joined(),

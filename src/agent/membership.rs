@@ -30,6 +30,8 @@ pub(super) struct Membership {
     pub leadership: Arc<Leadership>,
     /// Held from the comparison of a register's version until the new value is in force.
     pub register_lock: tokio::sync::Mutex<()>,
+    /// Held from the check that other managers have the secrets of a manager until it is none any more.
+    pub handover_lock: tokio::sync::Mutex<()>,
     /// Endpoints that are tied to connections.
     pub leases: Arc<Leases>,
     /// The history of the event stream.

@@ -21,6 +21,7 @@
 //! | `health_checks` | the task that checks this node's endpoints |
 //! | `endpoints` | which endpoints can take traffic; writes to those of this node |
 //! | `program_calls` | calls between programs of different nodes |
+//! | `services_data` | the secrets of the services agent: in backups, and when a manager goes |
 //! | `rpc_server`, `address_watch`, `maintenance` | the other tasks of a membership |
 //! | `daemon` | joins and leaves clusters |
 //! | `versions` | versions of gossipd among the members |
@@ -64,6 +65,7 @@ mod references;
 mod refusals;
 mod rpc_server;
 mod security;
+mod services_data;
 mod services_dir;
 mod storage;
 mod systemd;

@@ -89,7 +89,7 @@ pub(super) async fn answer(core: &CoreHandle, slots: &Semaphore, mut request: Re
 }
 
 /// Sends a request to a program of this machine. Its answer follows.
-async fn call_program(core: &CoreHandle, call: ProgramCall) -> Result<UnixStream, String> {
+pub(super) async fn call_program(core: &CoreHandle, call: ProgramCall) -> Result<UnixStream, String> {
     let ProgramCall { task, request } = call;
     let wanted = task.clone();
     let find = move |node: &Node| {

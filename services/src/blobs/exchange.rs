@@ -22,7 +22,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Blobs, Kind, Reference};
+use super::{Blobs, Kind, Reference, reference};
 use crate::ids::{fnv1a, new_id};
 use crate::json_fields::{field, text};
 use crate::protocol::{NETWORK, Rules, WORKER};
@@ -34,8 +34,11 @@ use crate::tables::{SharedTables, Tables};
 const NEEDS: &str = "needs";
 /// Label of [`NEEDS`]: hashes with commas between them.
 const HASHES_LABEL: &str = "gossipd.texts";
-/// Hashes in the label, at most. The others follow when these have arrived.
+/// Hashes in the label, at most. The others follow when these have arrived, or after [`NEEDS_TURN`].
 const NEEDS_MAX: usize = 16;
+const NEEDS_TURN: Duration = Duration::from_secs(5);
+/// Longest answer of an agent.
+const ANSWER_BYTES_MAX: u64 = 128 * 1024;
 /// Bytes of a blob in one call.
 const PIECE_BYTES: usize = 256 * 1024;
 /// Longest blob. Docker has configs of up to 1,000 KB.
@@ -103,6 +106,13 @@ pub(crate) fn receive(piece: &Piece, arriving: &mut Arriving, blobs: &Blobs, is_
     Ok(())
 }
 
+/// The answer of a node's agent to a request.
+pub(super) async fn call(client: &Client, node: NodeId, request: &serde_json::Value) -> Result<String> {
+    let (call, mut answer) = (CallRequest { task: WORKER.to_owned(), request: format!("{request}\n") }, String::new());
+    client.call(&node.to_string(), &call).await?.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
+    Ok(answer)
+}
+
 /// Sends a blob to the agent of a node.
 ///
 /// # Errors
@@ -113,14 +123,9 @@ pub(crate) async fn send(client: &Client, node: NodeId, kind: Kind, blob: &[u8])
     for (n, data) in blob.chunks(PIECE_BYTES).enumerate() {
         let (hash, data, from) = (hash.clone(), STANDARD.encode(data), n * PIECE_BYTES);
         let piece = Piece { hash, is_secret: kind == Kind::Secret, bytes, from, data, by: by.clone() };
-        let request = format!("{}\n", serde_json::json!({ "piece": piece }));
-        let call = CallRequest { task: WORKER.to_owned(), request };
-        let mut answer = String::new();
-        let called = timeout(CALL_TIMEOUT, async {
-            client.call(&node.to_string(), &call).await?.take(1_024).read_to_string(&mut answer).await?;
-            anyhow::Ok(())
-        });
-        called.await.context("the agent does not answer")??;
+        let request = serde_json::json!({ "piece": piece });
+        let answer =
+            timeout(CALL_TIMEOUT, call(client, node, &request)).await.context("the agent does not answer")??;
         if answer != TAKEN {
             bail!("{}", if answer.is_empty() { "the agent has ended" } else { answer.trim() });
         }
@@ -136,10 +141,6 @@ pub(crate) async fn answer(stream: &mut (impl tokio::io::AsyncWrite + Unpin), do
     let answer = done.map_or_else(|error| format!("{error:#}\n"), |()| TAKEN.to_owned());
     stream.write_all(answer.as_bytes()).await?;
     Ok(())
-}
-
-fn reference(document: &Document) -> Option<Reference> {
-    Reference::parse(text(field(&document.content, "Data")))
 }
 
 /// Whether a service's tasks need the blob of a secret.
@@ -170,7 +171,7 @@ fn may_have(tables: &Tables, node: NodeId, secret: &Document) -> bool {
 }
 
 /// What the other nodes lack: the node, the hash and the kind.
-fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
+pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
     let me = tables.own().map(|own| own.id);
     let needs = tables.network.endpoints().filter(|one| one.task.as_deref() == Some(NEEDS) && Some(one.node) != me);
     let mut found = Vec::new();
@@ -202,6 +203,13 @@ fn turn(tables: &Tables, node: NodeId) -> Option<u32> {
     managers.contains(&own.id).then(|| u32::try_from(before).unwrap_or(u32::MAX))
 }
 
+/// The hashes that a node asks for at a time. They take turns, or lost blobs would keep all others out of the label for ever.
+fn asked(missing: &[&str], after: Duration) -> String {
+    let turn = usize::try_from(after.as_secs() / NEEDS_TURN.as_secs()).unwrap_or(0);
+    let turn = turn.checked_rem(missing.len().div_ceil(NEEDS_MAX)).unwrap_or(0);
+    missing.chunks(NEEDS_MAX).nth(turn).unwrap_or_default().join(",")
+}
+
 /// Gets the blobs that this node lacks, and sends those that others lack, until the program ends.
 ///
 /// # Errors
@@ -210,7 +218,7 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
     let mut changes = tables.lock().changes();
     // An earlier process may have published something.
     let (mut published, mut seen) = (None, BTreeMap::<(NodeId, String), Instant>::new());
-    let mut cleaned = Instant::now();
+    let (started, mut cleaned) = (Instant::now(), Instant::now());
     let (mut sending, mut busy) = (JoinSet::new(), BTreeSet::new());
     loop {
         let (missing, needs) = {
@@ -221,10 +229,10 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
                 blobs.forget(|hash| wanted.contains_key(hash));
             }
             let missing = wanted.iter().filter(|(hash, kind)| !blobs.has(**kind, is_manager, hash));
-            let missing: Vec<_> = missing.take(NEEDS_MAX).map(|(hash, _)| hash.clone()).collect();
+            let missing: Vec<_> = missing.map(|(hash, _)| hash.as_str()).collect();
             let needs = needs_of_others(&tables).into_iter();
             let needs = needs.filter_map(|need| Some((turn(&tables, need.0)?, need))).collect::<Vec<_>>();
-            (missing.join(","), needs)
+            (asked(&missing, started.elapsed()), needs)
         };
         if published.as_ref() != Some(&missing) && publish(&client, &tables, &missing).await.is_ok() {
             published = Some(missing.clone());
@@ -287,6 +295,14 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
+
+    #[test]
+    fn node_that_lacks_many_lost_blobs_also_asks_for_the_others() {
+        let missing = [vec!["lost"; 2 * NEEDS_MAX], vec!["new"]].concat();
+        let turns = [0, 1, 2, 3].map(|turn| asked(&missing, NEEDS_TURN * turn).contains("new"));
+        assert_eq!(turns, [false, false, true, false]);
+        assert_eq!((asked(&["a", "b"], NEEDS_TURN), asked(&[], NEEDS_TURN)), ("a,b".to_owned(), String::new()));
+    }
 
     #[test]
     fn blob_is_taken_when_all_pieces_have_arrived_in_their_order() {

@@ -9,9 +9,11 @@
 //!
 //! The blob of a secret begins with [`SALT_BYTES`] random bytes. All nodes see its hash, and could guess a short password from it.
 
+pub(crate) mod backup;
 pub(crate) mod exchange;
+pub(crate) mod keepers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -25,6 +27,10 @@ use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
 use crate::crypto;
+use crate::json_fields::{field, text};
+use crate::scheduler::documents::Document;
+use crate::scheduler::spec;
+use crate::tables::Tables;
 
 /// Random bytes before the data of a secret.
 pub(crate) const SALT_BYTES: usize = 32;
@@ -48,6 +54,11 @@ pub(crate) struct Reference {
     pub(crate) bytes: usize,
 }
 
+/// Whether a text is a hash, and so a harmless name of a file.
+fn is_hash(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+}
+
 impl Reference {
     pub(crate) fn of(blob: &[u8]) -> Self {
         Self { hash: crypto::sha256(blob), bytes: blob.len() }
@@ -56,14 +67,54 @@ impl Reference {
     /// The reference that a document has; none: it has the data itself.
     pub(crate) fn parse(data: &str) -> Option<Self> {
         let (hash, bytes) = data.strip_prefix("sha256:")?.split_once(':')?;
-        let is_hash = hash.len() == 64 && hash.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-        Some(Self { hash: hash.to_owned(), bytes: bytes.parse().ok()? }).filter(|_| is_hash)
+        Some(Self { hash: hash.to_owned(), bytes: bytes.parse().ok()? }).filter(|_| is_hash(hash))
     }
 }
 
 impl std::fmt::Display for Reference {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "sha256:{}:{}", self.hash, self.bytes)
+    }
+}
+
+/// A blob that a document names.
+#[derive(Debug, Clone)]
+pub(crate) struct Item {
+    kind: Kind,
+    /// For people: `secret db_pw`.
+    name: String,
+}
+
+/// Blobs by their hashes.
+pub(crate) type Inventory = BTreeMap<String, Item>;
+
+fn reference(document: &Document) -> Option<Reference> {
+    Reference::parse(text(field(&document.content, "Data")))
+}
+
+/// All blobs of the cluster.
+pub(crate) fn inventory(tables: &Tables) -> Inventory {
+    let logins: BTreeMap<_, _> = tables.services.all().map(|one| (spec::login_name(&one.id), &one.name)).collect();
+    let configs = tables.configs.all().map(|one| (one, Kind::Config, format!("config {}", one.name)));
+    let secrets = tables.secrets.all().map(|one| {
+        let login = logins.get(&one.name).map(|service| format!("the login of service {service}"));
+        (one, Kind::Secret, login.unwrap_or_else(|| format!("secret {}", one.name)))
+    });
+    configs.chain(secrets).filter_map(|(one, kind, name)| Some((reference(one)?.hash, Item { kind, name }))).collect()
+}
+
+/// The names of blobs, as far as they have room in so many characters.
+pub(crate) fn names(blobs: &Inventory, chars_max: usize) -> String {
+    let all: BTreeSet<_> = blobs.values().map(|item| item.name.as_str()).collect();
+    let mut chars = 0;
+    let fits = |name: &&str| {
+        chars += name.len() + 2;
+        chars <= chars_max
+    };
+    let named: Vec<_> = all.iter().copied().take_while(fits).collect();
+    match all.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
     }
 }
 
@@ -74,6 +125,8 @@ pub(crate) struct Blobs {
     memory: PathBuf,
     /// Since when no document has named a blob.
     unnamed: Arc<Mutex<BTreeMap<String, Instant>>>,
+    /// Blobs whose files were found to be damaged.
+    damaged: Arc<Mutex<BTreeSet<String>>>,
     /// Tells that a blob has arrived.
     arrivals: Arc<watch::Sender<()>>,
 }
@@ -133,7 +186,12 @@ impl Blobs {
 
     fn at(dir: &Path, memory: &Path) -> Self {
         let (disk, memory) = (dir.to_owned(), memory.to_owned());
-        Self { disk, memory, unnamed: Arc::default(), arrivals: Arc::new(watch::Sender::new(())) }
+        let arrivals = Arc::new(watch::Sender::new(()));
+        Self { disk, memory, unnamed: Arc::default(), damaged: Arc::default(), arrivals }
+    }
+
+    fn damaged(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn unnamed(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
@@ -150,6 +208,9 @@ impl Blobs {
 
     /// The key of this machine. It is made with the first secret.
     fn key(&self) -> Result<Zeroizing<Vec<u8>>> {
+        // Two threads would make two keys.
+        static MAKING: Mutex<()> = Mutex::new(());
+        let _held = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
         let path = self.disk.join("key");
         if let Some(key) = read_file(&path)? {
             return Ok(key);
@@ -164,6 +225,9 @@ impl Blobs {
     /// # Errors
     /// It cannot be written.
     pub(crate) fn write(&self, kind: Kind, is_manager: bool, blob: &[u8]) -> Result<()> {
+        // A restore runs on another thread, and may write the same file.
+        static WRITING: Mutex<()> = Mutex::new(());
+        let _held = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         let hash = crypto::sha256(blob);
         match (kind, is_manager) {
             (Kind::Config, _) => write_file(&self.config(&hash), blob)?,
@@ -174,6 +238,7 @@ impl Blobs {
             }
         }
         self.unnamed().remove(&hash);
+        self.damaged().remove(&hash);
         self.arrivals.send_replace(());
         Ok(())
     }
@@ -194,10 +259,25 @@ impl Blobs {
 
     /// Whether this node has a blob. A manager has to have its own copy of a secret.
     pub(crate) fn has(&self, kind: Kind, is_manager: bool, hash: &str) -> bool {
-        match kind {
+        let exists = match kind {
             Kind::Config => self.config(hash).exists(),
             Kind::Secret => self.sealed(hash).exists() || !is_manager && self.memory.join(hash).exists(),
+        };
+        exists && !self.damaged().contains(hash)
+    }
+
+    /// A blob that this node can read, and that has its hash. Otherwise the node does not [have](Self::has) it, and asks for it again.
+    fn intact(&self, hash: &str) -> Option<Zeroizing<Vec<u8>>> {
+        let blob = self.read(hash).transpose()?.ok().filter(|blob| crypto::sha256(blob) == hash);
+        if blob.is_none() {
+            self.damaged().insert(hash.to_owned());
         }
+        blob
+    }
+
+    /// Whether a blob is intact on the disk of this node.
+    fn keeps(&self, kind: Kind, hash: &str) -> bool {
+        self.has(kind, true, hash) && self.intact(hash).is_some()
     }
 
     /// The data of a document, when it has arrived.
@@ -229,6 +309,7 @@ impl Blobs {
         let files = places.iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
         let files: Vec<_> =
             files.filter_map(|file| Some((file.file_name().to_str()?.to_owned(), file.path()))).collect();
+        self.damaged().retain(|hash| files.iter().any(|(name, _)| name == hash));
         let mut unnamed = self.unnamed();
         unnamed.retain(|hash, _| !is_wanted(hash) && files.iter().any(|(name, _)| name == hash));
         for (hash, path) in files.iter().filter(|(hash, _)| !is_wanted(hash)) {

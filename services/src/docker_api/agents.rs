@@ -1,5 +1,11 @@
 //! The socket on which an agent answers those of other nodes. They call through gossipd, which encrypts the connections, and lets only managers
-//! call. A request is a line of JSON: for logs ([`super::logs`]), or with a piece of a blob ([`crate::blobs::exchange`]).
+//! call. A request is a line of JSON: for logs ([`super::logs`]), or about blobs:
+//!
+//! | key | from | request |
+//! |---|---|---|
+//! | `piece` | an agent | take a piece of a blob ([`crate::blobs::exchange`]) |
+//! | `kept` | an agent | which of these hashes does this node keep? ([`crate::blobs::keepers`]) |
+//! | `handover`, `backup`, `restore` | gossipd | see `src/agent/services_data.rs` there |
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -7,23 +13,30 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use gossipd::record::Role;
-use serde_json::Value;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use zeroize::Zeroizing;
 
 use super::api::Api;
 use super::logs;
 use super::sockets::{accept, bind};
 use crate::blobs::exchange::{self, Arriving};
+use crate::blobs::{backup, inventory, keepers, names};
 use crate::protocol::{SOCKETS_DIR, socket_path};
 
 /// Longest request in bytes.
 const REQUEST_BYTES_MAX: u64 = 512 * 1024;
 /// Time limit for a request to arrive: gossipd has all of it when it connects.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for the archive of a backup to arrive or leave.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Characters of the list of what a backup lacks.
+const NAMES_CHARS_MAX: usize = 2_000;
 
 /// Answers other agents until the program ends. Only gossipd's user can connect.
 ///
@@ -51,6 +64,26 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
     let mut line = String::new();
     timeout(TIMEOUT, (&mut stream).take(REQUEST_BYTES_MAX).read_line(&mut line)).await??;
     let mut request: Value = serde_json::from_str(&line)?;
+    if let Some(asked) = request.get_mut("kept").map(Value::take) {
+        let asked = serde_json::from_value(asked)?;
+        let kept = spawn_blocking(move || keepers::kept(&api.blobs, asked)).await?;
+        return write_line(&mut stream, &json!(kept)).await;
+    }
+    if let Some(node) = request.get_mut("handover").map(Value::take) {
+        // Without any answer, gossipd would take an agent that ends meanwhile for one of an earlier version.
+        stream.write_all(b"\n").await?;
+        api.manager().await?;
+        let checked =
+            keepers::check_handover(&api.client, &api.tables, &api.blobs, serde_json::from_value(node)?).await;
+        return write_verdict(&mut stream, checked).await;
+    }
+    if request.get("backup").is_some() {
+        return timeout(ARCHIVE_TIMEOUT, back_up(&mut stream, api)).await?;
+    }
+    if let Some(bytes) = request.get("restore").and_then(Value::as_u64) {
+        let restored = timeout(ARCHIVE_TIMEOUT, restore(&mut stream, api, bytes)).await?;
+        return write_verdict(&mut stream, restored).await;
+    }
     let Some(piece) = request.get_mut("piece").map(Value::take) else {
         return logs::answer(stream, request, api.docker, api.tables).await;
     };
@@ -60,4 +93,42 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
         exchange::receive(&piece, &mut arriving, &api.blobs, is_manager)
     });
     exchange::answer(&mut stream, taken).await
+}
+
+async fn write_line(stream: &mut BufReader<UnixStream>, value: &Value) -> Result<()> {
+    Ok(stream.write_all(format!("{value}\n").as_bytes()).await?)
+}
+
+async fn write_verdict(stream: &mut BufReader<UnixStream>, done: Result<()>) -> Result<()> {
+    write_line(stream, &json!({ "refusal": done.err().map(|error| format!("{error:#}")) })).await
+}
+
+/// Sends the blobs of this manager, and says which ones it lacks.
+async fn back_up(stream: &mut BufReader<UnixStream>, api: Api) -> Result<()> {
+    let packed = async {
+        api.manager().await?;
+        let (blobs, all) = (api.blobs.clone(), inventory(&api.tables.lock()));
+        spawn_blocking(move || backup::pack(&blobs, all)).await?
+    };
+    let (archive, lacks) = match packed.await {
+        Ok((archive, lacking)) if lacking.is_empty() => (archive, None),
+        Ok((archive, lacking)) => {
+            let names = names(&lacking, NAMES_CHARS_MAX);
+            (
+                archive,
+                Some(format!("the data of {names}: this manager does not have it; 'gossipctl status' says what to do")),
+            )
+        }
+        Err(error) => (Zeroizing::default(), Some(format!("the data of all secrets and large configs: {error:#}"))),
+    };
+    write_line(stream, &json!({ "bytes": archive.len(), "lacks": lacks })).await?;
+    Ok(stream.write_all(&archive).await?)
+}
+
+/// Stores the blobs of a backup, whose archive has so many bytes.
+async fn restore(stream: &mut BufReader<UnixStream>, api: Api, bytes: u64) -> Result<()> {
+    ensure!(bytes <= backup::BYTES_MAX, "the archive has more than {} bytes", backup::BYTES_MAX);
+    let mut archive = Zeroizing::new(vec![0; usize::try_from(bytes)?]);
+    stream.read_exact(&mut archive).await?;
+    spawn_blocking(move || backup::unpack(&api.blobs, &archive)).await?
 }

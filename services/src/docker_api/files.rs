@@ -276,7 +276,8 @@ impl Api {
     pub(super) async fn write_login(&self, service: &str, header: &str) -> Result<(), Refusal> {
         let name = spec::login_name(service);
         let present = self.tables.lock().secrets.find(&name).cloned();
-        if let Some(known) = present.as_ref().map(|one| self.data(Kind::Secret, one)).transpose()?
+        // A login whose data is lost is replaced.
+        if let Some(known) = present.as_ref().and_then(|one| self.data(Kind::Secret, one).ok())
             && **known == *header.as_bytes()
         {
             return Ok(());

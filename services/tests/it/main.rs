@@ -16,6 +16,7 @@
 //! | `attached` | containers that users start in overlay networks |
 //! | `separation` | overlay networks: which containers reach each other |
 //! | `secrets` | secrets, large configs, logins at registries |
+//! | `keeping` | secrets through backups and changes of managers; the registers of users |
 //! | `stacks` | a stack file as those of Docker Swarm's users |
 //! | `tasks` | tasks that one node cannot start, that end by themselves, or whose container cannot be removed |
 //! | `upgrade` | an upgrade from the released programs and back, node by node |
@@ -34,6 +35,7 @@ mod documents;
 mod encryption;
 mod faults;
 mod jobs;
+mod keeping;
 mod mesh;
 mod near;
 mod package;

@@ -49,6 +49,7 @@ use super::rpc_server::{self, Service};
 use super::security::join::{self, JoinError, Joined};
 use super::security::join_token::{Token, TokenError};
 use super::security::{self, NewMembership, Trust, TrustError};
+use super::services_data;
 use super::storage::files::StateError;
 use super::storage::state_dir::{SharedState, StateDir};
 use super::time::{parse_duration, rfc3339};
@@ -562,7 +563,8 @@ impl Daemon {
             tokio::spawn(maintain(Arc::clone(&trust), core.clone(), Arc::clone(&self.state), stopped.clone()));
         let leases = Leases::resume(core.clone(), lock(&self.state).database());
         let checks = health_checks::run(core.clone(), Arc::clone(&event_log), stopped.clone());
-        let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks)];
+        let restore = services_data::restore(core.clone(), Arc::clone(&self.state), stopped.clone());
+        let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
         let system = interface_addrs();
         let mut must_have_address = is_local(addresses.advertise.ip(), &system);
         if let Ok(config) = AddressConfig::of_member(&stored, &self.settings)
@@ -579,6 +581,7 @@ impl Daemon {
         tracing::info!(%addr, advertise = %addresses.advertise, data_path = %addresses.data_path, generation, role = %stored.role, "gossip listens");
         let membership = Arc::new(Membership {
             register_lock: tokio::sync::Mutex::default(),
+            handover_lock: tokio::sync::Mutex::default(),
             trust,
             core,
             leadership: Arc::default(),
@@ -614,6 +617,9 @@ impl Daemon {
                 ));
             }
         }
+        let otherwise = "Use --force to leave anyway, and lose that data";
+        let _handover =
+            if force { None } else { Some(services_data::check_handover(&membership, self.me(), otherwise).await?) };
         let acknowledged = announce(&membership, Command::Leave, LEAVE_DEADLINE).await;
         membership.stop(CloseReason::Left).await;
         self.set_membership(None);

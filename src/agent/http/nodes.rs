@@ -21,6 +21,7 @@ use crate::agent::membership::Membership;
 use crate::agent::protocol_task::errors::AckError;
 use crate::agent::protocol_task::messages::AckTarget;
 use crate::agent::security::ca_rotation::new_ca;
+use crate::agent::services_data::check_handover;
 use crate::agent::time::unix_ms;
 
 /// Longest host name in the reason for a CA rotation, in bytes. A longer one is replaced by the node id.
@@ -90,6 +91,12 @@ async fn update(membership: &Membership, reference: &str, request: UpdateRequest
     let change = |value| SpecChange { subject: Subject::Node(node), value, reason: reason.clone(), deadline_ms };
     let changes = values.into_iter().map(change).collect();
     let (signed, rotates_ca) = if role == Some(Role::Worker) {
+        let otherwise = if is_gone(&listed) {
+            "If the node is gone for good, remove it with 'gossipctl node rm NODE'"
+        } else {
+            "The node stays a manager"
+        };
+        let _handover = check_handover(membership, node, otherwise).await?;
         change_and_rotate_ca(membership, &listed, changes, "demoted").await?
     } else {
         (membership.core.change_specs(changes).await?, false)

@@ -13,6 +13,11 @@ use super::files::{StateError, open_no_link};
 
 /// The archive while it is written.
 const ARCHIVE_FILE: &str = "backup.new";
+/// The file with the data of the services agent.
+pub(super) const SERVICES_FILE: &str = "services.tar";
+/// A tar archive consists of such blocks, and ends with two empty ones.
+const BLOCK_BYTES: u64 = 512;
+pub(crate) const END_BYTES: u64 = 2 * BLOCK_BYTES;
 
 /// Archives these files of the state directory `dir`, and the database. The returned file has no name, and its space is free when it is closed. `now_s`: the
 /// time, since the Unix epoch.
@@ -42,14 +47,29 @@ pub(super) fn archive(dir: &Path, files: &[&str], database: &Database, now_s: u6
     write().map_err(|source| StateError::Io { action: "back up", path: dir.to_owned(), source })
 }
 
-/// Appends a file, which belongs to root: users have other numbers on other machines.
-fn append(archive: &mut tar::Builder<File>, name: &str, time_s: u64, mut file: File) -> io::Result<()> {
-    let length = file.metadata()?.len();
+/// What comes before so many bytes of the services agent in the place of an archive's end, and the number of zeros that follow them.
+///
+/// # Errors
+/// None that can happen: the name is short.
+pub(crate) fn around_services_data(length: u64, time_s: u64) -> io::Result<(Vec<u8>, u64)> {
+    let mut header = header(length, time_s);
+    header.set_path(SERVICES_FILE)?;
+    header.set_cksum();
+    Ok((header.as_bytes().to_vec(), (BLOCK_BYTES - length % BLOCK_BYTES) % BLOCK_BYTES + END_BYTES))
+}
+
+/// The header of a file, which belongs to root: users have other numbers on other machines.
+fn header(length: u64, time_s: u64) -> tar::Header {
     let mut header = tar::Header::new_ustar();
     header.set_size(length);
     header.set_mode(0o600);
     header.set_mtime(time_s);
-    archive.append_data(&mut header, name, (&file).take(length))?;
+    header
+}
+
+fn append(archive: &mut tar::Builder<File>, name: &str, time_s: u64, mut file: File) -> io::Result<()> {
+    let length = file.metadata()?.len();
+    archive.append_data(&mut header(length, time_s), name, (&file).take(length))?;
     if file.stream_position()? < length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }

@@ -3,7 +3,7 @@
 //! [`state_dir`] holds small files that are replaced as a whole: identity, membership, contacts. [`database`] holds
 //! what grows and changes record by record: spec entries, own endpoints, leases. [`backup`] archives both.
 
-mod backup;
+pub(super) mod backup;
 pub(super) mod database;
 pub(super) mod files;
 pub(super) mod state_dir;

@@ -8,6 +8,7 @@
 //! contacts.json  addresses of other members, and the members as they were last known
 //! metadata.json  metadata that local programs attach to this node
 //! store.redb     spec entries, and this node's own endpoints (see `database`)
+//! services.tar   only after a restore: the secrets and large configs of the backup, until the services agent has stored them
 //! ```
 //! Every file except `store.redb` is replaced as a whole: written under another name, synced, renamed, and the
 //! directory synced. After a crash or with a full disk it has the old content or the new one. Files have mode 0600, the
@@ -389,6 +390,26 @@ impl StateDir {
         move |now_s| backup::archive(&path, &FILES, &database, now_s)
     }
 
+    /// The data for the services agent that a restored backup has brought, if it is still there.
+    ///
+    /// # Errors
+    /// [`StateError`] if the file exists and cannot be opened.
+    pub(crate) fn services_data(&self) -> Result<Option<File>, StateError> {
+        let path = self.path.join(backup::SERVICES_FILE);
+        match open_no_link(&path, OpenOptions::new().read(true)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => opened.map(Some).map_err(|source| StateError::Io { action: "read", path, source }),
+        }
+    }
+
+    /// Deletes that data.
+    ///
+    /// # Errors
+    /// [`StateError`]; the file stays.
+    pub(crate) fn remove_services_data(&self) -> Result<(), StateError> {
+        remove(&self.path.join(backup::SERVICES_FILE))
+    }
+
     /// Stores the node id of a new membership.
     ///
     /// # Errors
@@ -472,6 +493,9 @@ impl StateDir {
             tracing::warn!(%error, path = %path.display(), "the private keys of this membership are not overwritten on the disk");
         }
         remove(&path)?;
+        if let Err(error) = self.remove_services_data() {
+            tracing::warn!(%error, "secrets of the former cluster are still on the disk");
+        }
         self.is_database_lost = false;
         self.unknown_contacts.clear();
         remove(&self.path.join(CONTACTS_FILE))?;

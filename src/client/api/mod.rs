@@ -70,6 +70,9 @@ pub const DEFAULT_SOCKET: &str = "/run/gossipd/gossipd.sock";
 /// The header with which a program that serves other users names the one it acts for, as `UID:GID`. The request then has the rights
 /// of that user. Only callers that may write can use it.
 pub const CALLER_HEADER: &str = "gossipd-caller";
+
+/// The header with which the response to `GET /v1/backup` says what the backup lacks, and what to do. A complete backup has none.
+pub const BACKUP_LACKS_HEADER: &str = "gossipd-backup-lacks";
 /// Default gossip port, UDP and TCP.
 pub const DEFAULT_PORT: u16 = 7946;
 

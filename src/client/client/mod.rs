@@ -37,10 +37,11 @@ use self::transport::{Limits, LineStream, RawResponse, Server};
 pub use self::watch::{Feed, FeedEvent};
 pub use self::watch::{MemberTable, ResyncReason, Subscription, Update, WatchOptions};
 use crate::api::{
-    AppliedReport, CaResponse, Diagnosis, DoctorRequest, ForceClusterRequest, ForceClusterResponse, Health,
-    InitRequest, InitResponse, JoinRequest, JoinResponse, JoinToken, LeaveRequest, LeaveResponse, Member, MemberFilter,
-    Members, Metadata, ProgramReport, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse,
-    RotateCaRequest, RotateRequest, SelfInfo, SpecEntry, Specs, StatusReport, UpdateRequest, UpdateResponse,
+    AppliedReport, BACKUP_LACKS_HEADER, CaResponse, Diagnosis, DoctorRequest, ForceClusterRequest,
+    ForceClusterResponse, Health, InitRequest, InitResponse, JoinRequest, JoinResponse, JoinToken, LeaveRequest,
+    LeaveResponse, Member, MemberFilter, Members, Metadata, ProgramReport, RegisterRequest, RegisterResponse,
+    RemoveRequest, RemoveResponse, RotateCaRequest, RotateRequest, SelfInfo, SpecEntry, Specs, StatusReport,
+    UpdateRequest, UpdateResponse,
 };
 use crate::record::Role;
 
@@ -271,7 +272,7 @@ impl Client {
     /// Leaves the cluster. The daemon keeps running and waits for `init` or `join`.
     ///
     /// # Errors
-    /// A problem `not-in-cluster`, `conflict` (this is the last manager, and `force` is not set).
+    /// A problem `not-in-cluster`, `conflict` (this is the last manager, or the last one with some secrets, and `force` is not set).
     pub async fn leave(&self, request: &LeaveRequest) -> Result<LeaveResponse, ClientError> {
         self.post("/v1/cluster/leave", request, self.limits.cluster).await
     }
@@ -347,13 +348,26 @@ impl Client {
         self.text("/openapi.json").await
     }
 
-    /// Returns a backup of this node: a tar archive of its state directory, with its private keys.
+    /// Returns a backup of this node: a tar archive of its state directory, with its private keys. [`Client::checked_backup`] also
+    /// tells what it lacks.
     ///
     /// # Errors
     /// A problem `forbidden`. An error while reading means that the backup is not complete.
     pub async fn backup(&self) -> Result<impl AsyncRead + Send + Unpin + use<>, ClientError> {
+        Ok(self.checked_backup().await?.0)
+    }
+
+    /// Returns a backup as [`Client::backup`] does, and a text that says which secrets of services it lacks; `None`: it is complete, or
+    /// the daemon is older than gossipd 0.4.0, and backs up no secrets.
+    ///
+    /// # Errors
+    /// As [`Client::backup`].
+    pub async fn checked_backup(&self) -> Result<(impl AsyncRead + Send + Unpin + use<>, Option<String>), ClientError> {
         let opened = transport::open_stream(&self.server, Method::GET, "/v1/backup", None, self.limits);
-        self.within(self.limits.cluster, opened).await.map(ProgramAnswer)
+        let archive = self.within(self.limits.cluster, opened).await?;
+        let lacks =
+            archive.headers.get(BACKUP_LACKS_HEADER).map(|text| String::from_utf8_lossy(text.as_bytes()).into());
+        Ok((ProgramAnswer(archive), lacks))
     }
 
     /// Watches the cluster, from its current state or from [`WatchOptions::since`] on.

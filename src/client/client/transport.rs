@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Method, Request, Response, StatusCode, header};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::io::ReadBuf;
@@ -154,6 +154,7 @@ impl Server {
 pub(super) struct LineStream {
     /// `None` after the connection has ended. The buffered rest can still be read.
     connection: Option<Connection>,
+    pub(super) headers: HeaderMap,
     body: Incoming,
     buffer: BytesMut,
     /// Length of the start of `buffer` that has no line end.
@@ -187,9 +188,10 @@ pub(super) async fn open_stream(
     let response = response.map_err(|error| connection_error(&error))?;
     if response.status() == StatusCode::OK {
         let line_bytes_max = limits.line_bytes;
-        let (connection, body) = (Some(connection), response.into_body());
+        let (head, body) = response.into_parts();
         return Ok(LineStream {
-            connection,
+            connection: Some(connection),
+            headers: head.headers,
             body,
             buffer: BytesMut::new(),
             searched: 0,

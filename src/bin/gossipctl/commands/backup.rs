@@ -29,7 +29,8 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BackupArgs {
-    /// File for the backup. It contains private keys: of this node, and on a manager of the cluster's CA
+    /// File for the backup. It contains private keys: of this node, and on a manager of the cluster's CA. A manager's backup also
+    /// has the secrets, logins and large configs of services; a warning says if some are missing
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
@@ -38,14 +39,16 @@ pub(crate) struct BackupArgs {
 pub(crate) async fn run(socket: &Path, BackupArgs { file }: BackupArgs) -> Result<Outcome, Failure> {
     let name = file.display();
     let failed = |error: io::Error| Failure::new(Exit::Failed, format!("no backup in {name}: {error}"));
-    let archive = Client::connect(socket).await?.backup().await?;
+    let (archive, lacks) = Client::connect(socket).await?.checked_backup().await?;
     let mut new = NewFile::create(&file, 0o600).map_err(failed)?;
     copy(archive, new.file()).await.and_then(|()| new.finish()).map_err(failed)?;
-    if is_special(&file) {
-        // Text would be a part of an archive on stdout.
-        return Ok(Outcome::default());
+    let mut outcome = Outcome::default();
+    // Text would be a part of an archive on stdout.
+    if !is_special(&file) {
+        outcome.out = format!("Backup written to {name}. It contains the private keys of this node: keep it secret.\n");
     }
-    Ok(Outcome::data(format!("Backup written to {name}. It contains the private keys of this node: keep it secret.\n")))
+    outcome.warnings.extend(lacks.map(|lacks| format!("the backup lacks {lacks}")));
+    Ok(outcome)
 }
 
 async fn copy(mut archive: impl AsyncRead + Unpin, out: &mut File) -> io::Result<()> {

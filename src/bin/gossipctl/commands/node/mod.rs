@@ -30,7 +30,8 @@ pub(crate) enum NodeCommand {
     Activate(update::NodesArgs),
     /// Promote one or more nodes to manager, and wait until they are
     Promote(update::NodesArgs),
-    /// Demote one or more managers to worker, and rotate the CA, as they have held its key
+    /// Demote one or more managers to worker, and rotate the CA, as they have held its key. The last manager that has the
+    /// data of a secret is refused
     Demote(update::NodesArgs),
     /// Remove one or more nodes from the cluster permanently. Rotates the CA if one is a manager, as it has held the
     /// CA's key

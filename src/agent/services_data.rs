@@ -1,0 +1,268 @@
+//! The data that only the services agents of managers have: secrets, logins at registries, and large configs. The daemon asks an agent
+//! where it would lose them otherwise: for a backup, after a restore, and before a manager goes.
+//!
+//! A request is a line of JSON for the program behind the endpoint [`AGENT`] (`services/src/docker_api/agents.rs`):
+//!
+//! | request | answer |
+//! |---|---|
+//! | `{"backup":null}` | a line [`Offer`], then the data. The daemon does not look into it |
+//! | `{"restore":BYTES}`, then that data | a line [`Verdict`] |
+//! | `{"handover":NODE}` | an empty line at once; then a line [`Verdict`]: whether the other managers have all that this node has |
+//!
+//! An agent of gossipd 0.3.0 or earlier closes the connection without an answer.
+
+use std::fs::File;
+use std::time::Duration;
+
+use gossipd_client::api::{Member, Problem, ProblemKind};
+use gossipd_core::node::Node;
+use gossipd_core::record::spec::SpecValue;
+use gossipd_core::record::{NodeId, Role, Status};
+use gossipd_core::wire::program_call::ProgramCall;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader, Take, copy};
+use tokio::sync::{MutexGuard, watch};
+use tokio::time::{sleep, timeout};
+
+use super::membership::Membership;
+use super::mutex::lock;
+use super::program_calls::{self, Answer};
+use super::protocol_task::errors::Stopped;
+use super::protocol_task::handle::CoreHandle;
+use super::storage::state_dir::SharedState;
+
+/// The endpoint that names the socket of a node's agent. It exists while the agent and its Docker Engine answer.
+const AGENT: &str = "worker";
+/// What the names of the agents' registers begin with.
+const SECRETS: &str = "secrets/";
+const CONFIGS: &str = "configs/";
+/// Time limit of an answer. An agent waits for the other managers for 10 s.
+const ANSWER_DEADLINE: Duration = Duration::from_secs(20);
+/// Time limit for an agent to store the data of a backup.
+const RESTORE_DEADLINE: Duration = Duration::from_secs(300);
+/// Pauses between two tries to pass that data on: while there is no agent, and after it has failed.
+const RESTORE_INTERVAL: Duration = Duration::from_millis(500);
+const RESTORE_PAUSE: Duration = Duration::from_secs(10);
+/// Longest line of an agent, in bytes.
+const LINE_BYTES_MAX: u64 = 8 * 1024;
+/// Secrets that a message names, at most.
+const NAMES_MAX: usize = 10;
+
+/// What an agent has for a backup.
+#[derive(Deserialize)]
+struct Offer {
+    /// Length of the data.
+    bytes: u64,
+    /// What it lacks, in words.
+    lacks: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Verdict {
+    /// Why not; none: yes.
+    refusal: Option<String>,
+}
+
+/// Why an agent has not answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Silence {
+    /// It does not know the request.
+    Old,
+    /// It does not run, or has failed.
+    Away,
+}
+
+/// The agent's part of a backup.
+#[derive(Default)]
+pub(super) struct Part {
+    /// The data, as long as its limit.
+    pub data: Option<Take<BufReader<Answer>>>,
+    /// What the backup lacks and what to do, in words.
+    pub lacks: Option<String>,
+}
+
+fn request(value: &Value) -> ProgramCall {
+    ProgramCall { task: AGENT.to_owned(), request: format!("{value}\n") }
+}
+
+/// Reads the first line of an answer that is not empty.
+async fn read_line<T: DeserializeOwned>(answer: &mut BufReader<impl AsyncRead + Unpin>) -> Result<T, Silence> {
+    let (mut line, mut answer) = (String::new(), answer.take(LINE_BYTES_MAX));
+    while line.trim().is_empty() && answer.read_line(&mut line).await.map_err(|_| Silence::Away)? > 0 {}
+    serde_json::from_str(&line).map_err(|_| if line.is_empty() { Silence::Old } else { Silence::Away })
+}
+
+/// Asks the agent of a member. Returns the first line of the answer, and the rest.
+async fn ask<T: DeserializeOwned>(
+    Membership { trust, core, .. }: &Membership,
+    member: &Member,
+    question: &Value,
+) -> Result<(T, BufReader<Answer>), Silence> {
+    let asked = async {
+        let answer = program_calls::call(trust, core, member.id, member.address, request(question)).await;
+        let mut answer = BufReader::new(answer.map_err(|_| Silence::Away)?);
+        Ok((read_line(&mut answer).await?, answer))
+    };
+    timeout(ANSWER_DEADLINE, asked).await.unwrap_or(Err(Silence::Away))
+}
+
+/// The names of the cluster's secrets; none: it has no secrets, and no configs either.
+fn secrets(node: &Node) -> Option<Vec<String>> {
+    let specs = node.specs();
+    let registers = specs.iter().filter_map(|entry| match &entry.value {
+        SpecValue::Register(name, Some(_)) => Some(name),
+        _ => None,
+    });
+    let names = |prefix| {
+        registers.clone().filter_map(move |name: &String| name.strip_prefix(prefix)).filter(|name| !name.contains('/'))
+    };
+    let secrets: Vec<_> = names(SECRETS).map(str::to_owned).collect();
+    (!secrets.is_empty() || names(CONFIGS).next().is_some()).then_some(secrets)
+}
+
+fn listed(secrets: &[String]) -> String {
+    let named = secrets.get(..NAMES_MAX).unwrap_or(secrets).join(", ");
+    match secrets.len() {
+        1 => format!("secret {named}"),
+        ..=NAMES_MAX => format!("secrets {named}"),
+        count => format!("secrets {named} and {} more", count - NAMES_MAX),
+    }
+}
+
+/// Asks the agent of this node for its data. Called after the database is archived, so the agent knows all secrets that the archive
+/// names.
+///
+/// # Errors
+/// [`Stopped`].
+pub(super) async fn for_backup(membership: &Membership) -> Result<Part, Stopped> {
+    let Some(secrets) = membership.core.query(secrets).await? else { return Ok(Part::default()) };
+    let members = membership.members().await?.members;
+    let Some(own) = members.iter().find(|member| member.is_self) else { return Ok(Part::default()) };
+    let why = if own.role == Some(Role::Manager) {
+        match ask::<Offer>(membership, own, &json!({ "backup": null })).await {
+            Ok((Offer { bytes, lacks }, rest)) => {
+                return Ok(Part { data: (bytes > 0).then(|| rest.take(bytes)), lacks });
+            }
+            Err(Silence::Old) => "this node has an earlier version of gossipd-services; upgrade it, and back up again",
+            Err(Silence::Away) => {
+                "the services agent of this node, or its Docker Engine, does not answer; start both, and back up again"
+            }
+        }
+    } else {
+        "this node is a worker; back up a manager"
+    };
+    // Without any agent, the registers are those of another program.
+    let has_agents = members.iter().any(|member| member.services_agent.is_some());
+    let secrets = if secrets.is_empty() { String::new() } else { format!("{}, and of ", listed(&secrets)) };
+    Ok(Part { data: None, lacks: has_agents.then(|| format!("the data of {secrets}any large configs: {why}")) })
+}
+
+/// What is wrong and the remedy, while the data of a restored backup waits for the agent.
+pub(super) fn waiting(state: &SharedState) -> Option<(String, String)> {
+    let what = "the secrets and configs of the restored backup are still in services.tar in the state directory";
+    let remedy = "start the services agent and its Docker Engine here; if both run, the log of gossipd says why the agent has not stored them";
+    (!matches!(lock(state).services_data(), Ok(None))).then(|| (what.to_owned(), remedy.to_owned()))
+}
+
+/// Passes the data of a restored backup on to the agent, and deletes it when the agent has stored it.
+pub(super) async fn restore(core: CoreHandle, state: SharedState, mut stop: watch::Receiver<bool>) {
+    let mut logged = String::new();
+    let restored = async {
+        loop {
+            let opened = lock(&state).services_data();
+            let sent = match opened {
+                Ok(Some(file)) => timeout(RESTORE_DEADLINE, send(&core, file)).await,
+                Ok(None) => return,
+                Err(error) => Ok(Err((error.to_string(), RESTORE_PAUSE))),
+            };
+            let sent = sent.unwrap_or_else(|_| Err(("the agent does not answer".to_owned(), RESTORE_PAUSE)));
+            let removed = |()| lock(&state).remove_services_data().map_err(|error| (error.to_string(), RESTORE_PAUSE));
+            let Err((error, pause)) = sent.and_then(removed) else {
+                return tracing::info!("the services agent has the secrets and configs of the backup");
+            };
+            if error != logged {
+                tracing::warn!(error, "the secrets and configs of the backup wait for the services agent");
+                logged = error;
+            }
+            sleep(pause).await;
+        }
+    };
+    tokio::select! {
+        () = restored => {}
+        _ = stop.wait_for(|stop| *stop) => {}
+    }
+}
+
+/// Sends that data. The error has the pause before the next try.
+async fn send(core: &CoreHandle, file: File) -> Result<(), (String, Duration)> {
+    let failed = |error: String| (error, RESTORE_PAUSE);
+    let bytes = file.metadata().map_err(|error| failed(error.to_string()))?.len();
+    let agent = program_calls::call_program(core, request(&json!({ "restore": bytes }))).await;
+    let mut agent = agent.map_err(|error| (error, RESTORE_INTERVAL))?;
+    // If the agent has hung up, its answer says why.
+    let _ = copy(&mut tokio::fs::File::from_std(file), &mut agent).await;
+    match read_line(&mut BufReader::new(agent)).await {
+        Ok(Verdict { refusal: None }) => Ok(()),
+        Ok(Verdict { refusal: Some(why) }) => Err(failed(why)),
+        Err(_) => Err(failed("the agent has ended, or is of an earlier version".to_owned())),
+    }
+}
+
+/// Refuses to let a manager go while no other manager has its secrets. Waits some seconds for a new manager to get them. `otherwise`:
+/// the last sentence of the refusal.
+///
+/// The caller keeps the returned lock until the node is no manager: two nodes that go would rely on each other.
+///
+/// # Errors
+/// `conflict`.
+pub(super) async fn check_handover<'a>(
+    membership: &'a Membership,
+    node: NodeId,
+    otherwise: &str,
+) -> Result<MutexGuard<'a, ()>, Problem> {
+    let held = membership.handover_lock.lock().await;
+    let Some(secrets) = membership.core.query(secrets).await? else { return Ok(held) };
+    let mut managers = membership.members().await?.members;
+    managers.retain(|member| member.role == Some(Role::Manager) && member.status != Status::Left);
+    // The agent of this node knows the latest changes.
+    managers.sort_by_key(|member| !member.is_self);
+    // Other checks refuse the last manager, and changes by a worker.
+    let applies = managers.len() > 1 && managers.iter().any(|member| member.is_self);
+    let Some(leaver) = managers.iter().find(|member| applies && member.id == node) else { return Ok(held) };
+    let refuse = |why: String| Err(ProblemKind::Conflict.problem(format!("{why}. {otherwise}")));
+    let mut has_old_agent = false;
+    for manager in managers.iter().filter(|member| member.status.is_up()) {
+        match ask(membership, manager, &json!({ "handover": node })).await {
+            Ok((Verdict { refusal }, _)) => return refusal.map_or(Ok(held), refuse),
+            Err(silence) => has_old_agent |= silence == Silence::Old,
+        }
+    }
+    // Agents of an earlier version cannot tell, and managers have to be able to go during an upgrade.
+    if has_old_agent || secrets.is_empty() || leaver.services_agent.is_none() {
+        return Ok(held);
+    }
+    let name = leaver.hostname.clone().unwrap_or_else(|| node.to_string());
+    refuse(format!(
+        "{name} may be the last manager that has the data of {}: no services agent of a manager answers; start the agent and the Docker Engine on the managers",
+        listed(&secrets)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn agent_that_ends_while_it_waits_is_not_taken_for_an_earlier_version() {
+        let read = async |answer: &str| {
+            read_line::<Verdict>(&mut BufReader::new(answer.as_bytes())).await.map(|verdict| verdict.refusal)
+        };
+        assert_eq!(read("").await, Err(Silence::Old));
+        assert_eq!(read("\n").await, Err(Silence::Away));
+        assert_eq!(read(&"\n".repeat(100_000)).await, Err(Silence::Away));
+        assert_eq!(read("\n{\"refusal\":null}\n").await, Ok(None));
+        assert_eq!(read("\n{\"refusal\":\"no\"}\n").await, Ok(Some("no".to_owned())));
+    }
+}
