@@ -45,7 +45,7 @@ const CONFLICT_MS: u64 = 660_000;
 const SPEC_STORE_PERCENT_MIN: usize = 80;
 
 /// The remedy if no manager is reachable and the managers run at other addresses, or are lost.
-const MOVED_OR_LOST: &str = "if a manager runs at a new address, run 'gossipctl join ADDRESS' here; if all are gone for good, run 'gossipctl init --force-new-cluster' on one node that is left: it becomes the manager, and nothing else is lost";
+const MOVED_OR_LOST: &str = "if a manager runs at a new address, run 'gossipctl join ADDRESS' here; if all are gone for good, run 'gossipctl init --force-new-cluster' on one node that is left: it becomes the manager, and only the secrets of services are lost";
 
 /// The remedy if the other members run at other addresses.
 const MOVED: &str = "if the other machines have new addresses, run 'gossipctl join ADDRESS' with one of them";
