@@ -10,14 +10,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossipd_client::api::{Problem, ProblemKind, SOCKET_LABEL};
+use gossipd_client::api::{LEAVE_LABEL, Problem, ProblemKind, SOCKET_LABEL};
 use gossipd_core::node::Node;
 use gossipd_core::record::NodeId;
+use gossipd_core::record::network::Endpoint;
 use gossipd_core::wire::program_call::ProgramCall;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, copy, split};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, copy, sink, split};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::net::tcp::{Connection, Request, TIMEOUT_MAX};
@@ -28,6 +30,8 @@ use super::security::{Trust, join};
 pub(super) const CALLS_MAX: usize = 32;
 /// Time limit for a local program to accept the request.
 const PROGRAM_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a node that leaves waits for its programs. Clients wait a minute for the whole leave.
+const LEAVE_WAIT: Duration = Duration::from_secs(40);
 /// An answer may pause for hours. So the kernel checks after this time whether the other host still exists.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
@@ -88,15 +92,37 @@ pub(super) async fn answer(core: &CoreHandle, slots: &Semaphore, mut request: Re
     }
 }
 
+/// Tells the programs that have asked for it ([`LEAVE_LABEL`]) that this node is about to leave, and waits until they are done.
+pub(super) async fn before_leave(core: &CoreHandle) {
+    let call =
+        |one: Endpoint| Some(ProgramCall { request: format!("{}\n", one.labels.get(LEAVE_LABEL)?), task: one.task? });
+    let calls = core.query(move |node| own_endpoints(node).filter_map(call).take(CALLS_MAX).collect::<Vec<_>>()).await;
+    let mut waiting = JoinSet::new();
+    for call in calls.unwrap_or_default() {
+        match call_program(core, call).await {
+            Ok(mut program) => _ = waiting.spawn(async move { copy(&mut program, &mut sink()).await }),
+            Err(error) => tracing::warn!(error, "a program has not been told of the leave"),
+        }
+    }
+    if timeout(LEAVE_WAIT, waiting.join_all()).await.is_err() {
+        tracing::warn!("this node leaves although a program is not done yet");
+    }
+}
+
+fn own_endpoints(node: &Node) -> impl Iterator<Item = Endpoint> {
+    let (tables, me) = (node.endpoints(), node.identity().id);
+    let own = tables.networks().flat_map(|network| tables.endpoints(network)).filter(move |(name, _)| name.owner == me);
+    own.filter_map(|(_, body)| body.endpoint().ok())
+}
+
 /// Sends a request to a program of this machine. Its answer follows.
 pub(super) async fn call_program(core: &CoreHandle, call: ProgramCall) -> Result<UnixStream, String> {
     let ProgramCall { task, request } = call;
     let wanted = task.clone();
     let find = move |node: &Node| {
-        let (tables, me) = (node.endpoints(), node.identity().id);
-        let own = tables.networks().flat_map(|network| tables.endpoints(network)).filter(|(name, _)| name.owner == me);
-        let endpoints = own.filter_map(|(_, body)| body.endpoint().ok());
-        endpoints.filter(|one| one.task.as_ref() == Some(&wanted)).find_map(|one| one.labels.get(SOCKET_LABEL).cloned())
+        own_endpoints(node)
+            .filter(|one| one.task.as_ref() == Some(&wanted))
+            .find_map(|one| one.labels.get(SOCKET_LABEL).cloned())
     };
     let socket = core.query(find).await.map_err(|error| error.to_string())?;
     let socket = socket.ok_or_else(|| format!("no endpoint {task:?} of this node has the label {SOCKET_LABEL}"))?;

@@ -40,7 +40,7 @@ use super::net::addresses::{
 };
 use super::net::sockets::{BindError, Sockets};
 use super::net::tcp::Connection;
-use super::program_calls::CALLS_MAX;
+use super::program_calls::{self, CALLS_MAX};
 use super::program_reports::ProgramReports;
 use super::protocol_task::clock::Clock;
 use super::protocol_task::messages::CoreProgress;
@@ -620,6 +620,10 @@ impl Daemon {
         let otherwise = "Use --force to leave anyway, and lose that data";
         let _handover =
             if force { None } else { Some(services_data::check_handover(&membership, self.me(), otherwise).await?) };
+        tokio::select! {
+            () = program_calls::before_leave(&membership.core) => {}
+            () = self.stopping() => {}
+        }
         let acknowledged = announce(&membership, Command::Leave, LEAVE_DEADLINE).await;
         membership.stop(CloseReason::Left).await;
         self.set_membership(None);

@@ -43,8 +43,8 @@ pub use self::near::nearness;
 pub use self::network::{
     AttachRequest, AttachResponse, Attachment, CallRequest, Conflict, Endpoint, EndpointAcks, EndpointAcksQuery,
     EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints, EndpointsRequest, EndpointsResponse,
-    FILE_LABEL, FailQuery, LeaseLine, LeaseRequest, Network, Networks, Port, ReplaceRequest, SOCKET_LABEL, STAYS_LABEL,
-    Service, SetStateQuery, WaitQuery,
+    FILE_LABEL, FailQuery, LEAVE_LABEL, LeaseLine, LeaseRequest, Network, Networks, Port, REMOVAL_LABEL_PREFIX,
+    ReplaceRequest, SOCKET_LABEL, STAYS_LABEL, Service, SetStateQuery, WaitQuery,
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::publish::check_publish_agents;

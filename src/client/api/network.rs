@@ -20,6 +20,13 @@ pub const FILE_LABEL: &str = "gossipd.file";
 /// Label with the path of the Unix socket on which the program behind an endpoint answers calls of managers.
 pub const SOCKET_LABEL: &str = "gossipd.socket";
 
+/// Label of an endpoint with [`SOCKET_LABEL`]: a line that the daemon sends to the program before its node leaves the cluster. The node leaves
+/// when the program has closed the connection, or after 40 s.
+pub const LEAVE_LABEL: &str = "gossipd.before-leave";
+
+/// Beginning of a label of any endpoint. The id of a node follows. The value is a warning that `gossipctl node rm` prints for this node.
+pub const REMOVAL_LABEL_PREFIX: &str = "gossipd.on-removal.";
+
 /// Label of an endpoint that stays enabled on a drained node, with the reason: `its volume is on this node`.
 pub const STAYS_LABEL: &str = "gossipd.stays";
 

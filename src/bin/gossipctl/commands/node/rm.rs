@@ -8,7 +8,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCandidates;
 use gossipd::cli::table::printable;
 
-use crate::api::{RemoveRequest, RemoveResponse};
+use crate::api::{EndpointFilter, REMOVAL_LABEL_PREFIX, RemoveRequest, RemoveResponse};
 use crate::client::Client;
 use crate::commands::ca;
 use crate::complete;
@@ -52,6 +52,9 @@ pub(crate) async fn run(socket: &Path, args: RmArgs) -> Result<Outcome, Failure>
     reject_duration_as_name(&nodes, wait)?;
     let client = Client::connect(socket).await?;
     let mut outcome = Outcome::default();
+    // The endpoints of a node vanish with it.
+    let filter = EndpointFilter { state: Some("disabled".to_owned()), ..EndpointFilter::default() };
+    let endpoints = client.endpoints(&filter).await.map(|listed| listed.endpoints).unwrap_or_default();
     for node in &nodes {
         let request = RemoveRequest { force, reason: reason.clone(), wait: None };
         match client.remove_member(node, &request, wait).await {
@@ -62,6 +65,10 @@ pub(crate) async fn run(socket: &Path, args: RmArgs) -> Result<Outcome, Failure>
                     let others = node_names(&client, &same_name).await;
                     outcome.warnings.push(format!("other nodes with this host name are still listed: {others}"));
                 }
+                let label = format!("{REMOVAL_LABEL_PREFIX}{node_id}");
+                outcome.warnings.extend(
+                    endpoints.iter().find_map(|one| one.labels.get(&label)).map(|text| printable(text).to_string()),
+                );
                 outcome.warnings.extend(changes_ca.then(|| ca::rotation_warning(node)));
                 outcome.failures.extend(unconfirmed(&client, node, &missing).await);
             }
