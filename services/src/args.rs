@@ -53,6 +53,25 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
+    /// See which machines have named volumes, or give a volume up
+    #[command(subcommand)]
+    Volume(VolumeCommand),
+}
+
+#[derive(Subcommand)]
+pub(crate) enum VolumeCommand {
+    /// List the named volumes of all machines, also of those that are away
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Give up volumes of a machine: tasks that wait for them start without their data. Deletes nothing
+    Forget {
+        /// The machine, by host name or id
+        #[arg(long)]
+        node: String,
+        /// Volumes, by name
+        #[arg(required = true, value_name = "VOLUME")]
+        volumes: Vec<String>,
+    },
 }
 
 /// Options of `agent`.
@@ -85,7 +104,7 @@ pub(crate) struct AgentArgs {
     /// Create another socket that only lists nodes, services and tasks, for Prometheus and proxies
     #[arg(long, value_name = "SOCKET", requires = "docker_api")]
     pub(crate) docker_api_readonly: Option<PathBuf>,
-    /// Where the data of secrets and large configs is stored
+    /// Where the data of secrets and large configs is stored, and which machines have volumes
     #[arg(long, value_name = "PATH", env = "GOSSIPD_SERVICES_STATE_DIR", default_value = "/var/lib/gossipd-services")]
     pub(crate) state_dir: PathBuf,
     /// Remove everything that the agent has set up on this machine, and end

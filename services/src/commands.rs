@@ -1,4 +1,4 @@
-//! `gossipctl service ls, ps, inspect, scale, rm`: to look at services and repair them without Docker's client. They talk to gossipd
+//! `gossipctl service ls, ps, inspect, scale, rm, volume`: to look at services and repair them without Docker's client. They talk to gossipd
 //! only, so they work on nodes without an agent, too.
 
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use crate::docker_api::http::Request;
 use crate::json_fields::{self, field, path};
 use crate::scheduler::spec;
 use crate::tables::SharedTables;
+use crate::volumes;
 
 /// How long gossipd may take to list everything.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -238,6 +239,22 @@ pub(crate) async fn remove(socket: &Path, services: &[String]) -> Result<()> {
         println!("{service}");
     }
     Ok(())
+}
+
+/// Lists the named volumes of all machines.
+///
+/// # Errors
+/// gossipd does not answer.
+pub(crate) async fn list_volumes(socket: &Path) -> Result<()> {
+    let api = connect(socket).await?;
+    print_table(&volumes::commands::table(&api.tables.lock()));
+    Ok(())
+}
+
+/// See [`volumes::commands::forget`].
+pub(crate) async fn forget_volumes(socket: &Path, node: &str, names: &[String]) -> Result<()> {
+    let api = connect(socket).await?;
+    volumes::commands::forget(&api.client, &api.tables, node, names).await
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::UnixStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use self::images::Fetched;
@@ -41,12 +41,15 @@ pub(crate) struct Docker {
     pub(crate) task_socket: Option<PathBuf>,
     /// Held while the network of the tasks is created.
     pub(crate) network_lock: Arc<Mutex<()>>,
+    /// The engine has not listed its containers for a while.
+    pub(crate) is_away: watch::Sender<bool>,
     fetched: Fetched,
 }
 
 impl Docker {
     pub(crate) fn new(socket: PathBuf) -> Self {
-        Self { socket, task_socket: None, network_lock: Arc::default(), fetched: Fetched::default() }
+        let is_away = watch::Sender::new(false);
+        Self { socket, task_socket: None, network_lock: Arc::default(), is_away, fetched: Fetched::default() }
     }
 }
 

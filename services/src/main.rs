@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`mesh`] | the network agent: overlay subnets, and published ports on every node |
 //! | [`scheduler`] | which tasks run on this node, as containers |
+//! | [`volumes`] | which machine has which named volume |
 //! | [`attached`] | containers that users start in overlay networks |
 //! | [`docker_api`] | a socket for the stock Docker client |
 //! | [`dns`] | names of services for their containers |
@@ -37,6 +38,7 @@ mod scheduler;
 mod tables;
 mod tar;
 mod tools;
+mod volumes;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -49,7 +51,7 @@ use gossipd::client::Client;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use self::args::{AgentArgs, Cli, Command};
+use self::args::{AgentArgs, Cli, Command, VolumeCommand};
 use self::blobs::Blobs;
 use self::docker::Docker;
 use self::docker_api::api::Api;
@@ -73,6 +75,10 @@ async fn main() -> ExitCode {
         Command::Inspect { pretty, service } => commands::inspect(&socket, &service, pretty).await,
         Command::Scale { services } => commands::scale(&socket, &services).await,
         Command::Rm { services } => commands::remove(&socket, &services).await,
+        Command::Volume(VolumeCommand::Ls) => commands::list_volumes(&socket).await,
+        Command::Volume(VolumeCommand::Forget { node, volumes }) => {
+            commands::forget_volumes(&socket, &node, &volumes).await
+        }
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -133,7 +139,7 @@ async fn run_agent(socket: &Path, args: AgentArgs) -> Result<()> {
     let mut docker = Docker::new(engine);
     docker.task_socket = tasks.as_ref().map(|socket| socket.path.clone());
     let client = connect(socket, &docker, tasks.as_ref()).await?;
-    let blobs = Blobs::new(&args.state_dir);
+    let (blobs, memory) = (Blobs::new(&args.state_dir), volumes::memory::path(&args.state_dir));
     let api = Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone());
     let new_api = |is_readonly| Api { vip_pool: args.vip_pool, is_readonly, ..api.clone() };
     let tasks = sockets::serve_tasks(tasks, new_api(false));
@@ -161,7 +167,7 @@ async fn run_agent(socket: &Path, args: AgentArgs) -> Result<()> {
         ended = tables.follow(&client) => ended,
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names).await {} }) => done,
-        never = scheduler::runner::run(client.clone(), docker, tables.clone(), blobs) => match never {},
+        never = scheduler::runner::run(client.clone(), docker, tables.clone(), (blobs, memory)) => match never {},
         never = recorded => match never {},
         never = api.attached.keep_endpoints(pools) => match never {},
         never = keepers => match never {},

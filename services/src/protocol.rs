@@ -14,6 +14,7 @@ pub(crate) enum Rules {
     /// Those of gossipd 0.2.0, the first version whose agents are served.
     Second,
     Third,
+    Fourth,
 }
 
 impl Rules {
@@ -22,7 +23,8 @@ impl Rules {
         match number {
             ..2 => Self::First,
             2 => Self::Second,
-            _ => Self::Third,
+            3 => Self::Third,
+            _ => Self::Fourth,
         }
     }
 
@@ -46,6 +48,11 @@ impl Rules {
         self >= Self::Third
     }
 
+    /// Whether tasks start where their volumes are ([`homes`](crate::scheduler::homes)).
+    pub(crate) fn keep_homes(self) -> bool {
+        self >= Self::Fourth
+    }
+
     /// Whether tasks that mount the engine's socket get that of the agent.
     pub(crate) fn replace_engine_socket(self) -> bool {
         self > Self::First
@@ -53,7 +60,7 @@ impl Rules {
 }
 
 /// The number of the latest rules that this agent knows. All nodes list it.
-pub(crate) const AGENT_NUMBER: u16 = Rules::Third as u16;
+pub(crate) const AGENT_NUMBER: u16 = Rules::Fourth as u16;
 
 /// The network for overlay subnets, and the task that claims one.
 pub(crate) const NETWORK: &str = "ingress";
@@ -76,6 +83,9 @@ pub(crate) const WORKER: &str = "worker";
 
 /// Label of [`WORKER`]: the version of the node's Docker Engine.
 pub(crate) const ENGINE_LABEL: &str = "gossipd.docker.version";
+
+/// What gossipd sends to the agent of its node before it leaves the cluster.
+pub(crate) const LEAVE_REQUEST: &str = r#"{"leave":true}"#;
 
 /// The directory of the sockets on which agents answer each other.
 pub(crate) const SOCKETS_DIR: &str = "/run/gossipd-services";

@@ -12,6 +12,7 @@ use gossipd::record::network::{Cidr, EndpointId, EndpointState};
 use gossipd::record::{NodeId, Status};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use crate::attached::Attached;
 use crate::json_fields::field;
@@ -22,6 +23,7 @@ use crate::scheduler::documents::{Document, Documents};
 use crate::scheduler::record::TaskRecord;
 use crate::scheduler::virtual_addresses::VirtualAddresses;
 use crate::scheduler::{sameness, spec};
+use crate::volumes::known::KnownVolumes;
 
 /// Members, endpoints and documents.
 #[derive(Debug)]
@@ -41,8 +43,13 @@ pub(crate) struct Tables {
     /// What jobs have done.
     pub(crate) completions: Completions,
     pub(crate) virtual_addresses: VirtualAddresses,
+    pub(crate) volumes: KnownVolumes,
+    /// Services that are gone, while tasks of them are listed.
+    pub(crate) removed_services: Vec<Document>,
     /// What only this agent knows.
     pub(crate) own_addresses: OwnAddresses,
+    /// Until when this node counts as one that is about to leave its cluster.
+    pub(crate) leaves_until: Option<Instant>,
     /// See [`Tables::tasks`]. Empty after an update.
     tasks: OnceCell<Vec<ListedTask>>,
     /// See [`Tables::attached`]. Empty after an update.
@@ -91,7 +98,10 @@ impl Tables {
             cluster: Documents::new("swarm/"),
             completions: Completions::default(),
             virtual_addresses: VirtualAddresses::default(),
+            volumes: KnownVolumes::default(),
+            removed_services: Vec::new(),
             own_addresses: OwnAddresses::default(),
+            leaves_until: None,
             tasks: OnceCell::new(),
             attached: OnceCell::new(),
             resyncs: 0,
@@ -103,14 +113,19 @@ impl Tables {
     pub(crate) fn apply(&mut self, update: &Update) {
         self.members.apply(update);
         self.network.apply(update);
-        self.services.apply(update);
+        let mut removed = self.services.apply(update);
         self.overlays.apply(update);
         self.configs.apply(update);
         self.secrets.apply(update);
         self.cluster.apply(update);
         self.completions.apply(update);
         self.virtual_addresses.apply(update);
+        self.volumes.apply(update, &self.members, &self.network);
         self.tasks.take();
+        removed.append(&mut self.removed_services);
+        let has_tasks = |service: &Document| self.tasks().iter().any(|task| task.service_id == service.id);
+        removed.retain(|service| has_tasks(service) && !self.services.exists(&service.id, &service.name));
+        self.removed_services = removed;
         self.attached.take();
         self.resyncs += u64::from(matches!(update, Update::Resync { .. }));
         self.is_interrupted = false;
@@ -180,9 +195,19 @@ impl Tables {
 
     /// The host names of nodes whose tasks reach those of all networks, as their agents are from before [`Rules::Third`].
     pub(crate) fn open_nodes(&self) -> Vec<String> {
+        self.nodes_before(Rules::Third)
+    }
+
+    /// The host names of nodes whose agents do not know these rules.
+    pub(crate) fn nodes_before(&self, rules: Rules) -> Vec<String> {
         let present = self.members.iter().filter(|member| member.status != Status::Left);
-        let open = present.filter(|member| member.services_agent.is_some_and(|agent| Rules::of(agent) < Rules::Third));
+        let open = present.filter(|member| member.services_agent.is_some_and(|agent| Rules::of(agent) < rules));
         open.map(|member| self.host_name(member.id)).collect()
+    }
+
+    /// Whether this node is about to leave its cluster: its tasks end first.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaves_until.is_some_and(|until| until > Instant::now())
     }
 
     /// The address that a service keeps while its tasks change.

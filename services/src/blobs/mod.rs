@@ -132,7 +132,7 @@ pub(crate) struct Blobs {
 }
 
 /// Writes a file that is there whole, or not at all.
-fn write_file(path: &Path, data: &[u8]) -> Result<()> {
+pub(crate) fn write_file(path: &Path, data: &[u8]) -> Result<()> {
     let shown = || format!("cannot write {}", path.display());
     if let Some(dir) = path.parent() {
         DirBuilder::new().recursive(true).mode(0o700).create(dir).with_context(shown)?;

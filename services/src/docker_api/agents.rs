@@ -1,11 +1,12 @@
 //! The socket on which an agent answers those of other nodes. They call through gossipd, which encrypts the connections, and lets only managers
-//! call. A request is a line of JSON: for logs ([`super::logs`]), or about blobs:
+//! call. A request is a line of JSON: for logs ([`super::logs`]), or one of these:
 //!
 //! | key | from | request |
 //! |---|---|---|
 //! | `piece` | an agent | take a piece of a blob ([`crate::blobs::exchange`]) |
 //! | `kept` | an agent | which of these hashes does this node keep? ([`crate::blobs::keepers`]) |
 //! | `handover`, `backup`, `restore` | gossipd | see `src/agent/services_data.rs` there |
+//! | `leave` | gossipd | stop all tasks: this node is about to leave its cluster |
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -14,12 +15,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use gossipd::api::EndpointsRequest;
 use gossipd::record::Role;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
 use super::api::Api;
@@ -27,7 +29,7 @@ use super::logs;
 use super::sockets::{accept, bind};
 use crate::blobs::exchange::{self, Arriving};
 use crate::blobs::{backup, inventory, keepers, names};
-use crate::protocol::{SOCKETS_DIR, socket_path};
+use crate::protocol::{LEAVE_REQUEST, NETWORK, SOCKETS_DIR, socket_path};
 
 /// Longest request in bytes.
 const REQUEST_BYTES_MAX: u64 = 512 * 1024;
@@ -37,6 +39,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Characters of the list of what a backup lacks.
 const NAMES_CHARS_MAX: usize = 2_000;
+/// How long this node takes no tasks after gossipd has stopped waiting for their end. It has left by then.
+const LEAVE_TIME: Duration = Duration::from_secs(8);
+/// Interval of looking whether they have ended.
+const LEAVE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Answers other agents until the program ends. Only gossipd's user can connect.
 ///
@@ -60,9 +66,31 @@ pub(crate) async fn serve(gossipd: &Path, api: Api) -> Result<()> {
     }
 }
 
+/// This node is about to leave. Returns when all nodes know that its tasks have ended, or when gossipd closes the connection.
+async fn end_tasks(mut stream: BufReader<UnixStream>, api: &Api) -> Result<()> {
+    loop {
+        let has_tasks = {
+            let mut tables = api.tables.lock();
+            tables.leaves_until = Some(Instant::now() + LEAVE_TIME);
+            let me = tables.own().map(|own| own.id);
+            tables.tasks().iter().any(|task| Some(task.node) == me && task.record.state.is_live())
+        };
+        if !has_tasks {
+            api.client.set_endpoints(NETWORK, &EndpointsRequest::default(), Some(Duration::from_secs(2))).await?;
+            return Ok(());
+        }
+        if timeout(LEAVE_INTERVAL, stream.read_u8()).await.is_ok() {
+            return Ok(());
+        }
+    }
+}
+
 async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Arriving>) -> Result<()> {
     let mut line = String::new();
     timeout(TIMEOUT, (&mut stream).take(REQUEST_BYTES_MAX).read_line(&mut line)).await??;
+    if line.trim_end() == LEAVE_REQUEST {
+        return end_tasks(stream, &api).await;
+    }
     let mut request: Value = serde_json::from_str(&line)?;
     if let Some(asked) = request.get_mut("kept").map(Value::take) {
         let asked = serde_json::from_value(asked)?;

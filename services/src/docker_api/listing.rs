@@ -1,5 +1,6 @@
 //! Services and tasks as clients see them.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
@@ -19,11 +20,13 @@ use crate::scheduler::completions::Completions;
 use crate::scheduler::docker_network::DOCKER_NETWORK as NETWORK;
 use crate::scheduler::documents::{Document, Documents};
 use crate::scheduler::placement::able;
-use crate::scheduler::plan::{Mode, Resources, Service, State};
+use crate::scheduler::plan::{Mode, Obstacle, Resources, Service, State, obstacles};
 use crate::scheduler::record::TaskRecord;
-use crate::scheduler::service::{Version, planned_service};
+use crate::scheduler::service::{Version, is_pinned, planned_service};
+use crate::scheduler::view::Snapshot;
 use crate::scheduler::{placement, spec};
 use crate::tables::ListedTask;
+use crate::volumes::advice;
 
 /// The exit code that containerd gives if a program has never started, or if containerd does not know how it ended.
 const UNKNOWN_EXIT_CODE: i64 = 255;
@@ -62,6 +65,11 @@ pub(super) struct Listing {
     virtual_addresses: BTreeMap<String, Ipv4Addr>,
     /// The id of the network `host`, where a service uses it.
     host_network: Option<String>,
+    /// See [`Tables::removed_services`](crate::tables::Tables::removed_services).
+    pub(super) removed: Vec<Document>,
+    snapshot: Snapshot,
+    /// See [`Listing::data_obstacle`]: by service and slot.
+    obstacles: RefCell<BTreeMap<String, BTreeMap<u32, Obstacle>>>,
 }
 
 impl Listing {
@@ -79,6 +87,52 @@ impl Listing {
 
     fn version(&self, document: &Document) -> Version {
         Version::of(document, self.rules)
+    }
+
+    /// Why the next task of a slot waits because of its data.
+    fn data_obstacle(&self, document: &Document, slot: u32) -> Option<String> {
+        let mut known = self.obstacles.borrow_mut();
+        let of_service = known
+            .entry(document.id.clone())
+            .or_insert_with(|| obstacles(self.snapshot.view(), &self.planned(document)));
+        Some(advice::of_obstacle(&self.snapshot.storage.machines, of_service.get(&slot)?))
+    }
+
+    /// What people have to know of a live task.
+    fn remark(&self, task: &ListedTask, document: &Document) -> Option<String> {
+        let (record, is_pinned) = (&task.record, is_pinned(&document.content, self.version(document)));
+        if !self.is_up(task.node) {
+            let stays = if self.rules.keep_homes() { self.planned(document).has_homes() } else { is_pinned };
+            let is_bound = stays
+                && !record.data.volumes.iter().any(|name| self.snapshot.storage.machines.is_given_up(task.node, name));
+            return Some(
+                if is_bound {
+                    "the node is down; the task stays there, as its volume does"
+                } else {
+                    "the node is down"
+                }
+                .to_owned(),
+            );
+        }
+        if record.state != State::Claimed && !record.data.is_none() && !self.workers.contains(&task.node) {
+            return Some("state unknown: the Docker Engine does not answer, or the agent; the task keeps its slot, as it may still write".to_owned());
+        }
+        if let Some(obstacle) = self.data_obstacle(document, record.slot) {
+            return Some(if record.state == State::Claimed { obstacle } else { format!("its update {obstacle}") });
+        }
+        let is_drained =
+            self.members.get(&task.node).is_some_and(|member| member.availability == Some(Availability::Drain));
+        if is_pinned && is_drained {
+            return Some("not moved off the drained node, as its volume is there".to_owned());
+        }
+        let is_excluded = || self.workers.contains(&task.node) && !self.planned(document).eligible.contains(&task.node);
+        (is_pinned && is_excluded())
+            .then(|| "stays although its node does not meet the constraints, as its volume is there".to_owned())
+    }
+
+    /// Whether the container of a task whose service is gone may still run.
+    pub(super) fn is_ending(&self, task: &ListedTask) -> bool {
+        matches!(task.record.state, State::Starting | State::Running) && self.is_up(task.node)
     }
 
     fn is_up(&self, node: NodeId) -> bool {
@@ -209,17 +263,9 @@ impl Listing {
     pub(super) fn task(&self, task: &ListedTask, document: &Document) -> Value {
         let record = &task.record;
         let is_orphaned = record.state.is_live() && !self.is_up(task.node);
-        let member = self.members.get(&task.node);
-        let is_drained = member.is_some_and(|member| member.availability == Some(Availability::Drain));
-        let stays = record.state.is_live() && spec::is_pinned(&document.content, self.version(document).rules);
-        let (state, error) = match (is_orphaned, stays) {
-            (true, true) => ("orphaned", Some("the node is down; the task stays there, as its volume does".to_owned())),
-            (true, false) => ("orphaned", Some("the node is down".to_owned())),
-            (false, true) if is_drained => {
-                (state_word(record.state), Some("not moved off the drained node, as its volume is there".to_owned()))
-            }
-            _ => (state_word(record.state), record.error.clone()),
-        };
+        let state = if is_orphaned { "orphaned" } else { state_word(record.state) };
+        let remark = record.state.is_live().then(|| self.remark(task, document)).flatten();
+        let error = remark.or_else(|| record.error.clone());
         // It has left the mesh, and its container has not ended yet.
         let is_stopping = record.state == State::Running && task.addresses.is_empty();
         // A task of an earlier version has another image.
@@ -324,8 +370,11 @@ impl Listing {
         let finished: BTreeSet<_> = finished.into_iter().map(|task| task.record.slot).collect();
         let is_waiting = |slot: &u32| !live().any(|task| task.record.slot == *slot);
         let waiting = open_slots(&service, replicas, &finished).into_iter().filter(is_waiting).map(|slot| {
+            if let Some(obstacle) = self.data_obstacle(document, slot) {
+                return pending((slot, None), &obstacle);
+            }
             let is_away = |task: &ListedTask| task.record.slot == slot && task.record.state.is_live();
-            if service.is_exclusive && obstacle.is_empty() && own().any(is_away) {
+            if service.is_exclusive && !service.has_homes() && obstacle.is_empty() && own().any(is_away) {
                 let what = if service.job.is_some() { "run" } else { "write to the same folder" };
                 return pending((slot, None), &format!("waits 15 s for its node, which may still {what}"));
             }
@@ -372,6 +421,9 @@ impl Api {
             rules: tables.common_rules(),
             virtual_addresses: tables.virtual_services().map(|(address, one)| (one.id.clone(), address)).collect(),
             host_network: None,
+            removed: tables.removed_services.clone(),
+            snapshot: Snapshot::of(&tables),
+            obstacles: RefCell::default(),
         }
     }
 }

@@ -26,6 +26,8 @@ const OPEN: &str = "gossipd.open-on";
 const ENCRYPTED: &str = "encrypted";
 /// How long a new network waits until traffic is encrypted on all nodes.
 const ENCRYPTION_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a network waits for tasks that end, beyond their grace period.
+const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// How long an answer about the cluster waits for the engine.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -220,6 +222,28 @@ impl Api {
         Ok(json!({ "Id": id, "Warning": warnings.join("; ") }))
     }
 
+    /// Waits until the tasks of removed services in a network have ended: scripts wait for the end of a network before they deploy again.
+    /// `is_meant`: whether a name or id is that of the network.
+    async fn wait_for_removed_tasks(&self, is_meant: impl Fn(&str) -> bool) {
+        let mut changes = self.tables.lock().changes();
+        // The longest grace period of those tasks.
+        let grace = || {
+            let listing = self.present();
+            let is_ending =
+                |one: &&Document| listing.tasks.iter().any(|task| task.service_id == one.id && listing.is_ending(task));
+            let inside = listing.removed.iter().filter(|one| spec::networks(&one.content).any(&is_meant));
+            inside.filter(is_ending).map(|one| Duration::from_secs(spec::stop_grace_s(&one.content))).max()
+        };
+        let Some(limit) = grace() else { return };
+        let ended = async {
+            while grace().is_some() {
+                // The sender lives as long as the tables.
+                let _ = changes.changed().await;
+            }
+        };
+        let _ = timeout(limit.saturating_add(STOP_MARGIN), ended).await;
+    }
+
     /// Deletes an overlay network. None: the local engine has to know it.
     pub(super) async fn remove_network(&self, reference: &str) -> Option<Reply> {
         let networks = self.overlays().await;
@@ -236,6 +260,11 @@ impl Api {
         };
         if let Some(user) = user {
             return Some(Err(refuse(400, format!("{what} is in use by container {user}"))));
+        }
+        self.wait_for_removed_tasks(is_own).await;
+        // A service may have been created in it meanwhile.
+        if let Err(refusal) = self.check_unused(&what, |one| spec::networks(&one.content).any(is_own)) {
+            return Some(Err(refusal));
         }
         let removed = networks.remove(&self.client, &document.name).await;
         Some(removed.map(|()| Value::Null).map_err(Into::into))

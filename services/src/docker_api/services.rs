@@ -418,11 +418,15 @@ impl Api {
                 && filters.match_labels("label", &labels(&document.content))
                 && filters.match_start("runtime", "container")
         };
-        for document in documents.iter().filter(is_meant) {
+        let all = documents.iter().map(|one| (one, false)).chain(listing.removed.iter().map(|one| (one, true)));
+        for (document, is_removed) in all.filter(|(document, _)| is_meant(document)) {
             let is_new =
                 |task: &&ListedTask| !filters.is_set("_up-to-date") || task.record.version == document.revision;
             let own = listing.tasks.iter().filter(|task| task.service_id == document.id).filter(is_new);
-            let own = own.map(|task| listing.task(task, document)).chain(listing.unrecorded(document));
+            // 'docker stack rm' waits for the tasks that are still ending.
+            let own = own.filter(|task| !is_removed || listing.is_ending(task));
+            let unrecorded = if is_removed { Vec::new() } else { listing.unrecorded(document) };
+            let own = own.map(|task| listing.task(task, document)).chain(unrecorded);
             tasks.extend(own.filter(|task| {
                 let text = |name: &str| text(field(task, name));
                 let name = format!("{}.{}.{}", document.name, field(task, "Slot"), text("ID"));
@@ -440,7 +444,8 @@ impl Api {
         let listing = self.listing().await;
         let found = listing.tasks.iter().find(|task| task_id(&task.name).starts_with(reference));
         let task = found.ok_or_else(|| refuse(404, format!("task {reference} not found")))?;
-        Ok(listing.task(task, &self.document(&task.service_id)?))
+        let removed = listing.removed.iter().find(|one| one.id == task.service_id && listing.is_ending(task));
+        Ok(listing.task(task, &removed.cloned().map_or_else(|| self.document(&task.service_id), Ok)?))
     }
 }
 

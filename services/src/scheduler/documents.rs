@@ -153,8 +153,8 @@ impl Documents {
         Self { prefix, registers: BTreeMap::new(), documents: BTreeMap::new() }
     }
 
-    /// Applies an update. Reads the documents again that it changes.
-    pub(crate) fn apply(&mut self, update: &Update) {
+    /// Applies an update. Reads the documents again that it changes. Returns those that are gone.
+    pub(crate) fn apply(&mut self, update: &Update) -> Vec<Document> {
         let prefix = self.prefix;
         let name = |entry: &SpecEntry| {
             let key = entry.key.as_deref().filter(|_| entry.field == "register")?;
@@ -165,19 +165,19 @@ impl Documents {
                 self.registers = specs.iter().filter_map(|entry| Some((name(entry)?, entry.clone()))).collect();
                 let heads = self.registers.keys().filter(|name| !name.contains('/')).cloned();
                 let names: BTreeSet<_> = heads.chain(self.documents.keys().cloned()).collect();
-                names.iter().for_each(|name| self.read(name));
+                names.iter().filter_map(|name| self.read(name)).collect()
             }
             Update::Change(change) => {
-                let Values::Specs { old, new } = &change.values else { return };
-                let Some(name) = new.as_ref().or(old.as_ref()).and_then(|entry| name(entry)) else { return };
+                let Values::Specs { old, new } = &change.values else { return Vec::new() };
+                let Some(name) = new.as_ref().or(old.as_ref()).and_then(|entry| name(entry)) else { return Vec::new() };
                 let document = name.split('/').next().unwrap_or_default().to_owned();
                 match new {
                     Some(entry) => _ = self.registers.insert(name, SpecEntry::clone(entry)),
                     None => _ = self.registers.remove(&name),
                 }
-                self.read(&document);
+                self.read(&document).into_iter().collect()
             }
-            Update::Resumed { .. } | Update::Resync { .. } => {}
+            Update::Resumed { .. } | Update::Resync { .. } => Vec::new(),
         }
     }
 
@@ -192,11 +192,11 @@ impl Documents {
         if fnv1a(text.bytes()) == location.sum { serde_json::from_str(&text).ok() } else { None }
     }
 
-    /// Reads a document from its registers.
-    fn read(&mut self, name: &str) {
-        let Some((head, entry)) = self.head(name) else { return drop(self.documents.remove(name)) };
+    /// Reads a document from its registers. Returns the one that had the name before, if that is gone.
+    fn read(&mut self, name: &str) -> Option<Document> {
+        let Some((head, entry)) = self.head(name) else { return self.documents.remove(name) };
         // Without it, some pieces are on their way.
-        let Some(content) = self.text(&head.text) else { return };
+        let content = self.text(&head.text)?;
         let document = Document {
             name: name.to_owned(),
             version: entry.version,
@@ -209,7 +209,8 @@ impl Documents {
             content,
             id: head.id,
         };
-        self.documents.insert(name.to_owned(), document);
+        let id = document.id.clone();
+        self.documents.insert(name.to_owned(), document).filter(|before| before.id != id)
     }
 
     /// The names of all documents, also of those that this version cannot read.

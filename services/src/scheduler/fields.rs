@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use gossipd::api::check_traffic_labels;
 use serde_json::Value;
 
-use super::spec::traffic_labels;
+use super::spec::{CACHE, VOLUMES_LABEL, traffic_labels};
 use crate::json_fields::{field, is_blank, list, path, text};
 
 /// The fields of a `ServiceSpec` that have an effect, with all below them. Names of fields count in any case.
@@ -225,6 +225,10 @@ pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> 
     let labels = traffic_labels(spec);
     if labels != traffic_labels(before) {
         check_traffic_labels(&labels)?;
+    }
+    let [volumes, known] = [spec, before].map(|spec| field(spec, "Labels").get(VOLUMES_LABEL));
+    if let Some(value) = volumes.filter(|value| *value != CACHE && volumes != known) {
+        return Err(format!("label {VOLUMES_LABEL}={}: expected {CACHE}, or leave the label out", text(value)));
     }
     let known = unused_of_service(before);
     let new = unused_of_service(spec).into_iter().find(|name| !known.contains(name));

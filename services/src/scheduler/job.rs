@@ -4,6 +4,7 @@
 //! * A task is ready when its container is healthy, and its published TCP ports accept connections. Then it enters the mesh. It
 //!   counts as running when the agents of all nodes have that.
 //! * A task that stops leaves the mesh first. Its container stops when the agents of all nodes have that.
+//! * A task with data counts as ended only when its container is known to have ended. Without the engine, its [`processes`] tell.
 //!
 //! # Endpoint of a task that starts
 //! Each write travels to all nodes, so each one has a purpose there:
@@ -24,8 +25,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use gossipd::api::{EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName};
 use gossipd::client::Client;
-use gossipd::record::NodeId;
 use gossipd::record::network::{EndpointState, Protocol};
+use gossipd::record::{NodeId, Status};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -38,7 +39,7 @@ use super::plan::State;
 use super::record::{EXIT_ERROR, LABEL, TaskRecord};
 use super::task_files::ReadyFiles;
 use super::template::Names;
-use super::{addresses, mounted_files, spec};
+use super::{addresses, mounted_files, processes, spec};
 use crate::blobs::{Blobs, Reference, SALT_BYTES};
 use crate::dns::{find_services_with_any_option, name_servers};
 use crate::docker::{Docker, escape};
@@ -56,6 +57,9 @@ const LOGIN_WAIT: Duration = Duration::from_secs(10);
 /// Interval of looking whether a container is ready.
 const READY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// When the Docker Engine is told again to stop a container that it has not stopped.
+pub(super) const STOP_RETRY: Duration = Duration::from_secs(5);
+
 /// Label of a container: the id of its service.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 
@@ -66,6 +70,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Started {
     pub(super) container: String,
+    /// Its stop signal, which may be that of its image.
+    pub(super) signal: Option<String>,
     /// None: it has that of the node.
     pub(super) address: Option<Held>,
     pub(super) now: Now,
@@ -120,6 +126,8 @@ pub(super) struct Job {
     pub(super) record: TaskRecord,
     /// It keeps data on this node.
     pub(super) is_pinned: bool,
+    /// It writes data that a second task could harm.
+    pub(super) has_data: bool,
     /// No second task of its slot may run on this node.
     pub(super) is_alone: bool,
     /// The login at the registry that came with the service.
@@ -171,8 +179,52 @@ impl Job {
         if let Err(error) = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await {
             eprintln!("task {}: {error:#}", self.name);
         }
-        let had_ended = self.docker.stop(&self.name).await?;
-        Ok(Stopped { code: self.exit_code(&self.name).await, had_ended })
+        self.stop_container().await
+    }
+
+    async fn stop_container(&self) -> Result<Stopped> {
+        let by_engine = async {
+            let had_ended = self.docker.stop(&self.name).await?;
+            Ok(Stopped { code: self.exit_code(&self.name).await, had_ended })
+        };
+        let Some(container) = self.record.container.as_ref().filter(|_| self.has_data) else { return by_engine.await };
+        let mut is_away = self.docker.is_away.subscribe();
+        tokio::select! {
+            biased;
+            Ok(()) = async { is_away.wait_for(|is_away| *is_away).await.map(drop) } => {}
+            stopped = by_engine => return stopped,
+        }
+        let data = &self.record.data;
+        processes::stop(container, data.signal.as_deref(), Duration::from_secs(data.grace_s)).await?;
+        Ok(Stopped::default())
+    }
+
+    /// Stops the container of a task that has failed, or is no longer wanted. If it has data, this returns only when it has ended.
+    pub(super) async fn end(&self) -> Result<Stopped> {
+        loop {
+            match self.stop().await {
+                Err(error) if self.has_data => eprintln!("task {}: {error:#}", self.name),
+                stopped => return stopped,
+            }
+            sleep(STOP_RETRY).await;
+        }
+    }
+
+    /// Whether this task may begin to write. The other nodes have to know of it: this node may just have been cut off, or back with old
+    /// news. Otherwise they start another task, perhaps with another volume.
+    pub(super) async fn is_accepted(&self, me: NodeId) -> bool {
+        let is_told = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await.is_ok();
+        let tables = self.tables.lock();
+        let count =
+            |is_meant: fn(Status) -> bool| tables.members.iter().filter(|member| is_meant(member.status)).count();
+        let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
+        let mut others = tables.tasks().iter().filter(|task| task.node != me && task.service_id == self.service.0);
+        let has_rival = others.any(|task| {
+            task.record.slot == self.record.slot
+                && matches!(task.record.state, State::Starting | State::Running)
+                && is_up(task.node)
+        });
+        is_told && !has_rival && 2 * count(|status| status == Status::Ready) >= count(|status| status != Status::Left)
     }
 
     /// The exit code of a container that has stopped.
@@ -208,7 +260,7 @@ impl Job {
     }
 
     /// Starts the container. Returns when it takes traffic on all nodes, or has ended. `content`: with the values of this task.
-    pub(super) async fn start(&self, content: &Value, files: ReadyFiles, place: &Place) -> Result<Started> {
+    pub(super) async fn start(&mut self, content: &Value, files: ReadyFiles, place: &Place) -> Result<Started> {
         let host = if spec::uses_host_network(content) {
             Some(place.host.context("this node has no address for its tasks")?)
         } else {
@@ -260,23 +312,56 @@ impl Job {
         if self.is_alone {
             self.stop_earlier().await?;
         }
-        self.docker.post(&format!("/containers/{container}/start"), &Value::Null).await?;
-        if let Some(exit) = self.wait_until_healthy(&container, address).await? {
-            return Ok(Started { container, address: chosen, now: Now::Ended(exit) });
+        if self.has_data {
+            let found = self.docker.get(&format!("/containers/{container}/json")).await?;
+            self.record.data.signal = found.pointer("/Config/StopSignal").and_then(Value::as_str).map(str::to_owned);
+            // The next process of the agent may have to find it without the engine.
+            self.record.container = Some(container.clone());
+            self.publish(Some(address), false, Vec::new(), None).await?;
         }
-        let ports = spec::ports(content);
+        let started = self.docker.post(&format!("/containers/{container}/start"), &Value::Null).await;
+        self.follow(container, (address, chosen), spec::ports(content), started.map(drop)).await
+    }
+
+    /// Returns when a container takes traffic on all nodes, or has ended. `started`: what the engine has said to its start.
+    pub(super) async fn follow(
+        &self,
+        container: String,
+        (address, held): (IpAddr, Option<Held>),
+        ports: Vec<Port>,
+        started: Result<()>,
+    ) -> Result<Started> {
+        let now = match started {
+            Ok(()) => self.wait_until_ready(&container, address, ports).await,
+            Err(error) => Err(error),
+        };
+        if now.is_err() && self.has_data {
+            self.end().await?;
+        }
+        Ok(Started { container, signal: self.record.data.signal.clone(), address: held, now: now? })
+    }
+
+    async fn wait_until_ready(&self, container: &str, address: IpAddr, ports: Vec<Port>) -> Result<Now> {
+        if let Some(exit) = self.wait_until_healthy(container, address).await? {
+            return Ok(Now::Ended(exit));
+        }
         let tcp = ports.iter().filter(|port| port.protocol == Protocol::Tcp);
         let tcp: Vec<_> = tcp.map(|port| SocketAddr::new(address, port.target)).collect();
         if !tcp.is_empty() {
             // Until its ports accept connections, its peers already need its address.
-            self.publish(Some(address), false, Vec::new(), None).await?;
+            self.publish_address(address).await;
             tcp.into_iter().map(wait_for_port).collect::<JoinSet<_>>().join_all().await;
         }
         if let Err(error) = self.publish(Some(address), true, ports, Some(MESH_WAIT)).await {
             // The runner publishes it again.
             eprintln!("task {}: {error:#}", self.name);
         }
-        Ok(Started { container, address: chosen, now: Now::Serves(address) })
+        Ok(Now::Serves(address))
+    }
+
+    /// Tells the address of a task that takes no traffic yet. Returns whether gossipd has it: the task goes on while gossipd restarts.
+    async fn publish_address(&self, address: IpAddr) -> bool {
+        self.publish(Some(address), false, Vec::new(), None).await.is_ok()
     }
 
     /// The labels of the container: the scheduler's, and those that Docker Swarm sets.
@@ -299,27 +384,31 @@ impl Job {
     async fn wait_until_healthy(&self, container: &str, address: IpAddr) -> Result<Option<Exit>> {
         let mut is_published = false;
         loop {
-            let found = self.docker.get(&format!("/containers/{container}/json")).await?;
+            let found = tokio::select! {
+                found = self.inspect(container) => found?,
+                () = self.cancelled.notified() => {
+                    return Ok(Some(Exit { state: State::Shutdown, error: None, code: self.end().await?.code }));
+                }
+            };
             if found.pointer("/State/Running") != Some(&Value::Bool(true)) {
                 return Ok(Some(exit_of(&found)));
             }
             match found.pointer("/State/Health/Status").and_then(Value::as_str).unwrap_or_default() {
-                "starting" => {
-                    if !std::mem::replace(&mut is_published, true) {
-                        // Tasks that form a cluster find each other before they are healthy.
-                        self.publish(Some(address), false, Vec::new(), None).await?;
-                    }
-                    if timeout(READY_INTERVAL, self.cancelled.notified()).await.is_ok() {
-                        self.docker.stop(container).await?;
-                        let code = self.exit_code(container).await;
-                        return Ok(Some(Exit { state: State::Shutdown, error: None, code }));
-                    }
-                }
-                "unhealthy" => {
-                    self.docker.stop(container).await?;
-                    return Ok(Some(Exit { code: self.exit_code(container).await, ..unhealthy() }));
-                }
+                // Tasks that form a cluster find each other before they are healthy.
+                "starting" => is_published = is_published || self.publish_address(address).await,
+                "unhealthy" => return Ok(Some(Exit { code: self.end().await?.code, ..unhealthy() })),
                 _ => return Ok(None),
+            }
+            sleep(READY_INTERVAL).await;
+        }
+    }
+
+    /// What the engine says of a container. A task with data may be recovering it: while it runs, this waits for the engine.
+    async fn inspect(&self, container: &str) -> Result<Value> {
+        loop {
+            match self.docker.get(&format!("/containers/{container}/json")).await {
+                Err(_) if self.has_data && !processes::have_ended(container) => sleep(EXIT_TIMEOUT).await,
+                found => return found,
             }
         }
     }

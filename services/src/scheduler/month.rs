@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use gossipd::record::{Availability, NodeId};
 
+use super::homes::Storage;
 use super::plan::{Action, Mode, Node, OnFailure, Resources, Restart, Service, State, View, plan};
 use super::record::{Arrivals, Nodes, STABLE_RUN_MS, TaskRecord, outdated};
 use crate::protocol::{AGENT_NUMBER, Rules};
@@ -58,6 +59,8 @@ impl Month {
             availability: Availability::Active,
             is_manager: true,
             is_worker: true,
+            has_announced: true,
+            awaited_since_ms: None,
             capacity: Resources::default(),
             agent: AGENT_NUMBER,
         };
@@ -70,6 +73,7 @@ impl Month {
             is_complete: true,
             tasks: &tasks,
             rules: Rules::Third,
+            storage: &Storage::default(),
         };
         let actions = plan(view, service);
         let is_idle = actions.is_empty() && starting.is_empty();
@@ -122,6 +126,8 @@ fn service_that_fails_for_a_month_leaves_ten_ended_tasks_on_a_node_at_most() {
         failures_percent_max: 0,
         restart: Restart { after_failure: true, after_success: true, delay_ms: 30_000, attempts_max: None },
         is_pinned: false,
+        volumes: None,
+        shares_data: false,
         is_exclusive: false,
         runs: None,
         agent_min: 0,

@@ -22,6 +22,11 @@
 //!    others ([`EXCLUSIVE_GRACE_MS`]). When the node is back, the substitute stays, and the original stops at once.
 //! 7. **Jobs** ([`Service::job`]) are exclusive, too. Their slots begin in order, so many at once as the job allows. A slot whose task has ended
 //!    without an error is done: it gets no other task, and one that still runs there stops. An update stops all tasks of the earlier version.
+//! 8. **Volumes** ([`Service::volumes`]): a task starts where its data is, or waits ([`homes`](super::homes)). Tasks that write to them are
+//!    exclusive, and keep their slots while their nodes are down. A running task stays on a drained node, and is replaced only where the next
+//!    one may start.
+//! 9. **A task with data starts** when this node has heard the others for a while ([`INFORMED_MS`]), and no task of a removed service or node
+//!    may still write there ([`Planner::earlier_writer`]).
 //!
 //! # Versions
 //! A changed rule applies when the agents of all nodes know it ([`View::rules`]).
@@ -34,12 +39,15 @@
 //! # Clocks
 //! All times are those at which this node learned of something, on its own clock. A restart of the agent delays decisions only.
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::{Availability, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::data::Data;
+use super::homes::{Home, Search, Storage, Volumes, Wait};
 use crate::ids::fnv1a;
 use crate::protocol::Rules;
 
@@ -52,7 +60,13 @@ const SETTLE_MS: u64 = 600;
 const DOWN_GRACE_MS: u64 = 500;
 /// The same for exclusive services, whose tasks may write on where they are: as long as Docker Swarm waits. A short fault of the network
 /// starts no second task.
-const EXCLUSIVE_GRACE_MS: u64 = 15_000;
+pub(super) const EXCLUSIVE_GRACE_MS: u64 = 15_000;
+/// [`CLAIM_MS`] for a task that may create a volume: the services of a stack claim theirs one after the other, and may share it.
+const VOLUME_CLAIM_MS: u64 = 500;
+/// [`SETTLE_MS`] for tasks with data. A node that was away has the tasks and volumes of the others by then.
+const INFORMED_MS: u64 = 2_000;
+/// How long such tasks wait for the agent of a node that has just joined or come back, in milliseconds.
+const AGENT_WAIT_MS: u64 = 10_000;
 /// How long a task has to serve before another one gives way to it, in milliseconds.
 const SERVING_MS: u64 = 100;
 /// The same for a substitute that gives way to the original, and for rebalancing: nothing else has changed for so long.
@@ -72,7 +86,7 @@ thread_local! {
 }
 
 /// Whether a test has broken this rule.
-fn is_broken(_rule: &str) -> bool {
+pub(super) fn is_broken(_rule: &str) -> bool {
     #[cfg(test)]
     let is_broken = BROKEN_RULE.get() == _rule;
     #[cfg(not(test))]
@@ -184,9 +198,13 @@ pub(crate) struct Service {
     /// Failed slots that an update tolerates, in percent.
     pub(crate) failures_percent_max: u32,
     pub(crate) restart: Restart,
-    /// It keeps data on its node, so its tasks stay there.
+    /// Its tasks have volumes of their nodes, so running ones stay there.
     pub(crate) is_pinned: bool,
-    /// Its tasks share data with those of other nodes: no two tasks of one slot may run.
+    /// The volumes that decide where its tasks start.
+    pub(crate) volumes: Option<Volumes>,
+    /// It is replicated, and its tasks write to what other nodes may reach.
+    pub(crate) shares_data: bool,
+    /// No two tasks of one slot may run.
     pub(crate) is_exclusive: bool,
     /// What its tasks run ([`Task::runs`]), if a task of this node has an earlier version.
     pub(crate) runs: Option<u64>,
@@ -196,6 +214,17 @@ pub(crate) struct Service {
     pub(crate) may_move: bool,
     /// It is a job. Its slots begin with 0, as in a Swarm.
     pub(crate) job: Option<Job>,
+}
+
+impl Service {
+    /// Whether its tasks wait for the machines with their volumes.
+    pub(crate) fn has_homes(&self) -> bool {
+        self.volumes.as_ref().is_some_and(|volumes| volumes.is_written)
+    }
+
+    const fn has_data(&self) -> bool {
+        self.volumes.is_some() || self.shares_data
+    }
 }
 
 /// The state of a task.
@@ -246,6 +275,7 @@ pub(crate) struct Task {
     /// The [`fingerprint`](super::sameness::fingerprint) of the spec that it runs.
     pub(crate) runs: Option<u64>,
     pub(crate) reserved: Resources,
+    pub(crate) data: Data,
 }
 
 /// A member of the cluster that has not left.
@@ -257,6 +287,10 @@ pub(crate) struct Node {
     pub(crate) is_manager: bool,
     /// Its agent runs, and has an engine for containers. Otherwise it keeps its tasks, and gets no new ones.
     pub(crate) is_worker: bool,
+    /// Its agent has told its volumes.
+    pub(crate) has_announced: bool,
+    /// Since when it is up, but lacks one of these two.
+    pub(crate) awaited_since_ms: Option<u64>,
     /// What its machine has.
     pub(crate) capacity: Resources,
     /// The number of its agent's rules.
@@ -277,6 +311,7 @@ pub(crate) struct View<'a> {
     pub(crate) tasks: &'a [Task],
     /// The rules that the agents of all nodes know.
     pub(crate) rules: Rules,
+    pub(crate) storage: &'a Storage,
 }
 
 /// Why a task is stopped.
@@ -326,17 +361,38 @@ impl Action {
 }
 
 impl View<'_> {
-    fn is_up(&self, node: NodeId) -> bool {
+    pub(super) fn is_up(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.down_since_ms.is_none())
     }
 
-    /// Whether the tasks of a node count. A pinned service has no others.
-    fn counts(&self, node: NodeId, service: &Service) -> bool {
+    /// Whether a node is up, or has not been down for longer than this.
+    fn was_up(&self, node: NodeId, within_ms: u64) -> bool {
+        let is_recent = |since: u64| self.now_ms.saturating_sub(since) <= within_ms;
+        self.nodes.get(&node).is_some_and(|node| node.down_since_ms.is_none_or(is_recent))
+    }
+
+    /// Whether a live task occupies its slot. No other one can take the place of a task with data on its node.
+    fn counts(&self, task: &Task, service: &Service) -> bool {
+        let is_bound = if self.rules.keep_homes() {
+            let has_written = task.state != State::Claimed && !task.data.volumes.is_empty();
+            service.has_homes() && has_written && !self.storage.is_given_up(task)
+        } else {
+            service.is_pinned
+        };
         let is_exclusive = service.is_exclusive && self.rules.claim_before_stop();
         let grace_ms = if is_exclusive { EXCLUSIVE_GRACE_MS } else { DOWN_GRACE_MS };
-        self.nodes.get(&node).is_some_and(|node| {
-            service.is_pinned || node.down_since_ms.is_none_or(|since| self.now_ms.saturating_sub(since) <= grace_ms)
-        })
+        self.was_up(task.node, if is_bound { u64::MAX } else { grace_ms })
+    }
+
+    /// Whether this node knows enough to start a task with data. `is_first`: the task stays for good where it starts now, so each node
+    /// should have its chance.
+    fn is_informed(&self, is_first: bool) -> bool {
+        let since = self.membership_changed_ms.max(self.storage.informed_since_ms);
+        let is_awaited = |node: &Node| {
+            let is_new = node.awaited_since_ms.is_some_and(|since| self.now_ms.saturating_sub(since) <= AGENT_WAIT_MS);
+            is_new && (is_first || !node.has_announced && Rules::of(node.agent).keep_homes())
+        };
+        self.now_ms.saturating_sub(since) > INFORMED_MS && (!self.nodes.values().any(is_awaited) || is_broken("agents"))
     }
 
     /// Whether this node may fill slots of others.
@@ -359,8 +415,13 @@ impl View<'_> {
 
     /// Whether a node may keep tasks of a service.
     fn may_keep(&self, service: &Service, node: NodeId) -> bool {
+        service.is_pinned || self.is_welcome(service, node)
+    }
+
+    /// Whether a node is not drained, and meets the constraints of a service.
+    fn is_welcome(&self, service: &Service, node: NodeId) -> bool {
         let is_drained = self.nodes.get(&node).is_none_or(|node| node.availability == Availability::Drain);
-        service.is_pinned || !is_drained && service.eligible.contains(&node)
+        !is_drained && service.eligible.contains(&node)
     }
 
     /// Whether a node may get new tasks of a service.
@@ -395,6 +456,8 @@ struct Planner<'a> {
     ended: Vec<&'a Task>,
     /// Slots of a job that are done.
     done: BTreeSet<u32>,
+    /// See [`Planner::home`].
+    homes: OnceCell<BTreeMap<u32, Home>>,
     actions: Vec<Action>,
 }
 
@@ -403,7 +466,7 @@ pub(crate) fn plan(view: View<'_>, service: &Service) -> Vec<Action> {
     let mut planner = Planner::new(view, service);
     match service.mode {
         Mode::Replicated(replicas) => {
-            planner.fill(replicas);
+            planner.fill();
             planner.rebalance(replicas);
         }
         Mode::Global => planner.run_here(),
@@ -431,6 +494,30 @@ pub(crate) fn has_failed(view: View<'_>, service: &Service) -> bool {
     Planner::new(view, service).has_failed_update()
 }
 
+/// What keeps a slot from its next task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// The machine with its volumes takes no task.
+    Home(Wait),
+    /// An earlier task may still write to its data, on this node.
+    Writer(NodeId),
+}
+
+/// The slots whose next tasks wait because of their data.
+pub(crate) fn obstacles(view: View<'_>, service: &Service) -> BTreeMap<u32, Obstacle> {
+    let planner = Planner::new(view, service);
+    let slots = planner.slots().into_iter().filter(|_| service.has_data());
+    slots.filter_map(|slot| Some((slot, planner.obstacle(slot)?))).collect()
+}
+
+/// See [`Search::left_behind`].
+pub(crate) fn left_behind(view: View<'_>, service: &Service) -> BTreeMap<(NodeId, String), NodeId> {
+    let Some(volumes) = service.volumes.as_ref().filter(|one| one.is_written && service.job.is_none()) else {
+        return BTreeMap::new();
+    };
+    Search { view, volumes, takes_task: &|_| true, claim: None }.left_behind(&Planner::new(view, service).slots())
+}
+
 /// What this node does with tasks of services that no longer exist.
 pub(crate) fn orphans(view: View<'_>, services: &BTreeSet<String>) -> Vec<Action> {
     let own = view.tasks.iter().filter(|task| task.node == view.me && task.state.is_live());
@@ -444,7 +531,7 @@ impl<'a> Planner<'a> {
         let rules = if service.job.is_some() { view.rules.max(Rules::Third) } else { view.rules };
         let view = View { rules, ..view };
         let own = || view.tasks.iter().filter(|task| task.service == service.id);
-        let live = own().filter(|task| task.state.is_live() && view.counts(task.node, service));
+        let live = own().filter(|task| task.state.is_live() && view.counts(task, service));
         let ended: Vec<_> = own().filter(|task| matches!(task.state, State::Complete | State::Failed)).collect();
         let done = match (&service.job, service.mode) {
             (Some(job), Mode::Replicated(total)) => {
@@ -455,7 +542,7 @@ impl<'a> Planner<'a> {
             }
             _ => BTreeSet::new(),
         };
-        Self { view, service, live: live.collect(), ended, done, actions: Vec::new() }
+        Self { view, service, live: live.collect(), ended, done, homes: OnceCell::new(), actions: Vec::new() }
     }
 
     fn in_slot(&self, slot: u32) -> impl Iterator<Item = &'a Task> {
@@ -463,9 +550,9 @@ impl<'a> Planner<'a> {
     }
 
     /// Of two tasks of one slot, the lower one stays. If only one may run, the substitute does: the original's node was away.
-    fn order<'b>(&self, task: &'b Task) -> (Reverse<u64>, i32, &'b str) {
+    fn order<'b>(&self, task: &'b Task) -> (bool, Reverse<u64>, i32, &'b str) {
         let rank = if self.service.is_exclusive { -task.rank } else { task.rank };
-        (Reverse(task.version), rank, &task.id)
+        (self.service.has_homes() && self.view.storage.is_given_up(task), Reverse(task.version), rank, &task.id)
     }
 
     /// Time since this node learned of the task's state.
@@ -475,6 +562,77 @@ impl<'a> Planner<'a> {
 
     fn serves(&self, task: &Task) -> bool {
         task.state == State::Running && self.view.is_up(task.node)
+    }
+
+    /// Whether a task runs something else than the service wants.
+    fn is_outdated(&self, task: &Task) -> bool {
+        task.version < self.service.version && (task.runs.is_none() || task.runs != self.service.runs)
+    }
+
+    /// Whether a task, and the next one of its slot, may stay on their node.
+    fn stays(&self, task: &Task) -> bool {
+        let Self { view, service, .. } = self;
+        let must_move = || match self.home(task.slot) {
+            Home::Anywhere(_) => !view.is_welcome(service, task.node),
+            home => home.node().is_some_and(|home| home != task.node),
+        };
+        view.may_keep(service, task.node) && !(service.has_homes() && self.is_outdated(task) && must_move())
+    }
+
+    // ---- data --------------------------------------------------------------------------------------------------------
+
+    /// The homes of all slots. `claim`: see [`Search::claim`].
+    fn find_homes(&self, claim: Option<&Task>) -> BTreeMap<u32, Home> {
+        let Self { view, service, .. } = *self;
+        let Some(volumes) = service.volumes.as_ref().filter(|_| !is_broken("homes")) else { return BTreeMap::new() };
+        let has_room = |node| volumes.is_written || self.has_room(node) || self.live.iter().any(|one| one.node == node);
+        Search { view, volumes, takes_task: &|node| view.may_start(service, node) && has_room(node), claim }
+            .homes(&self.slots())
+    }
+
+    /// Where the next task of a slot starts.
+    fn home(&self, slot: u32) -> &Home {
+        static ANYWHERE: Home = Home::ANYWHERE;
+        self.homes.get_or_init(|| self.find_homes(None)).get(&slot).unwrap_or(&ANYWHERE)
+    }
+
+    /// The node of a task that may still write where a claimed one will: its service or its node was removed.
+    fn earlier_writer(&self, claim: &Task) -> Option<NodeId> {
+        let Self { view, service, .. } = self;
+        if claim.data.is_none() {
+            return None;
+        }
+        let is_removed = |id: &String| view.storage.removed.contains(id) && !is_broken("removed");
+        let writes = |task: &&Task| {
+            let may_run =
+                matches!(task.state, State::Starting | State::Running) && view.was_up(task.node, EXCLUSIVE_GRACE_MS);
+            let is_here = task.node == claim.node;
+            let meets = is_here && claim.data.shares_volume(&task.data)
+                || (is_here || service.shares_data) && claim.data.shares_folder(&task.data.folders);
+            may_run && meets && is_removed(&task.service)
+        };
+        let mut ending = view.storage.ending.iter().filter(|one| {
+            let is_before = one.service == service.id && one.slot == claim.slot || is_removed(&one.service);
+            service.shares_data && is_before && claim.data.shares_folder(&one.folders) && !is_broken("departed")
+        });
+        view.tasks.iter().find(writes).map(|task| task.node).or_else(|| ending.next().map(|one| one.node))
+    }
+
+    fn obstacle(&self, slot: u32) -> Option<Obstacle> {
+        let mut claims = self.in_slot(slot).filter(|task| task.state == State::Claimed);
+        if let Some(node) = claims.find_map(|claim| self.earlier_writer(claim)) {
+            return Some(Obstacle::Writer(node));
+        }
+        let is_served =
+            self.in_slot(slot).any(|task| self.view.is_up(task.node) && task.version == self.service.version);
+        let last = self.ended.iter().filter(|task| task.slot == slot && task.version == self.service.version);
+        let is_finished = last
+            .max_by_key(|task| task.failures)
+            .is_some_and(|last| !self.service.restart.follows(last.state, last.failures));
+        if is_served || is_finished {
+            return None;
+        }
+        if let Home::Waits(wait) = self.home(slot) { Some(Obstacle::Home(wait.clone())) } else { None }
     }
 
     // ---- slots that no node has --------------------------------------------------------------------------------------
@@ -491,7 +649,8 @@ impl<'a> Planner<'a> {
 
     /// The slots that should have a task. Those of a job that may not be tried again make room for others, and tasks of an earlier version
     /// take it until they have ended.
-    fn wanted_slots(&self, replicas: u32) -> Vec<u32> {
+    fn slots(&self) -> Vec<u32> {
+        let Mode::Replicated(replicas) = self.service.mode else { return Vec::new() };
         let Some(job) = &self.service.job else { return (1..=replicas).collect() };
         let restart = self.service.restart;
         let is_last =
@@ -524,8 +683,32 @@ impl<'a> Planner<'a> {
         self.service.reserved.is_none() || self.left(node, None).have(&self.service.reserved)
     }
 
+    /// Whether this node may begin a task in a slot. A task that stays with its volume needs no more than half of the nodes.
+    fn may_fill(&self, slot: u32) -> bool {
+        let Self { view, service, .. } = self;
+        let is_first = || service.volumes.is_some() && !matches!(self.home(slot), Home::Own(_));
+        view.may_fill()
+            && (!service.is_exclusive || service.has_homes() || view.may_fill_shared())
+            && (!service.has_data() || view.is_informed(is_first()))
+    }
+
+    /// The slots that get a task now. Those that have no choice of nodes come first.
+    fn open_slots(&self) -> Vec<u32> {
+        let Self { view, service, .. } = self;
+        let holds = |task: &Task| {
+            service.is_exclusive && !view.rules.claim_before_stop() || !view.is_up(task.node) || self.stays(task)
+        };
+        let mut slots = self.slots();
+        slots.retain(|slot| {
+            let is_due = || self.is_due(self.ended.iter().filter(|task| task.slot == *slot));
+            !self.in_slot(*slot).any(holds) && is_due() && self.may_fill(*slot)
+        });
+        slots.sort_by_key(|slot| self.home(*slot).node().is_none());
+        slots
+    }
+
     /// Rule 1.
-    fn fill(&mut self, replicas: u32) {
+    fn fill(&mut self) {
         let Self { view, service, .. } = *self;
         let mut loads = BTreeMap::<NodeId, ([u32; 3], Resources)>::new();
         for node in view.nodes.keys().filter(|node| view.may_start(service, **node)) {
@@ -540,21 +723,17 @@ impl<'a> Planner<'a> {
         }
         let mut groups = self.groups();
         let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some());
-        for slot in self.wanted_slots(replicas) {
-            let is_held = self.in_slot(slot).any(|task| {
-                service.is_exclusive && !view.rules.claim_before_stop()
-                    || !view.is_up(task.node)
-                    || view.may_keep(service, task.node)
-            });
-            let may_fill = view.may_fill() && (!service.is_exclusive || view.may_fill_shared());
-            if is_held || !may_fill || !self.is_due(self.ended.iter().filter(|task| task.slot == slot)) {
-                continue;
-            }
-            let free = loads.iter_mut().filter(|(_, ([_, of_service, _], left))| {
-                service.per_node_max.is_none_or(|max| *of_service < max) && left.have(&service.reserved)
+        for slot in self.open_slots() {
+            let home = self.home(slot);
+            let free = loads.iter_mut().filter(|(node, ([_, of_service, _], left))| {
+                service.per_node_max.is_none_or(|max| *of_service < max)
+                    && left.have(&service.reserved)
+                    && home.allows(**node)
             });
             let chosen = free.min_by_key(|(node, ([failures, of_service, all], _))| {
-                (*failures, groups.loads(**node), *of_service, *all, tie_breaker(&service.id, slot, **node))
+                let is_read_here = *of_service == 0 && matches!(home, Home::Anywhere(blank) if blank.contains(node));
+                let tie = tie_breaker(&service.id, slot, **node);
+                (*failures, !is_read_here, groups.loads(**node), *of_service, *all, tie)
             });
             let Some((node, ([_, of_service, all], left))) = chosen else { continue };
             (*of_service, *all) = (*of_service + 1, *all + 1);
@@ -646,7 +825,7 @@ impl<'a> Planner<'a> {
             State::Claimed => view.is_up(other.node) && self.order(other) < self.order(task),
             _ => {
                 let is_before = other.version >= task.version && other.rank <= task.rank;
-                let stays = view.is_up(other.node) && view.may_keep(service, other.node);
+                let stays = view.is_up(other.node) && self.stays(other);
                 // Nothing may run beside the other one.
                 stays && (is_before || service.is_exclusive && view.rules.claim_before_stop())
             }
@@ -655,7 +834,15 @@ impl<'a> Planner<'a> {
         if self.others(task).any(wins) || !view.may_keep(service, task.node) {
             return stop(task, Reason::ClaimLost);
         }
-        if self.age_ms(task) < CLAIM_MS {
+        let home = self.find_homes(Some(task)).remove(&task.slot);
+        // Its record names the data of its version.
+        if service.has_data() && task.version < service.version
+            || home.as_ref().is_some_and(|home| !home.allows(task.node))
+        {
+            return stop(task, Reason::ClaimLost);
+        }
+        let may_create = home.is_some_and(|home| !matches!(home, Home::Own(_)));
+        if self.age_ms(task) < if may_create { VOLUME_CLAIM_MS } else { CLAIM_MS } {
             return None;
         }
         let id = task.id.clone();
@@ -663,21 +850,20 @@ impl<'a> Planner<'a> {
             return Some(Action::Prepare { task: id });
         }
         let must_wait = service.is_exclusive && self.others(task).any(|other| other.state != State::Claimed);
-        (!must_wait || is_broken("exclusive")).then_some(Action::Start { task: id })
+        let is_free = self.earlier_writer(task).is_none() && (!service.has_data() || self.may_fill(task.slot));
+        (is_free && (!must_wait || is_broken("exclusive"))).then_some(Action::Start { task: id })
     }
 
     /// A task that does not serve yet holds up no update, which may be what cures it.
     fn next_of_starting(&self, task: &Task) -> Option<Action> {
-        let is_outdated =
-            task.version < self.service.version && (task.runs.is_none() || task.runs != self.service.runs);
-        if is_outdated && self.may_update(task) { stop(task, Reason::Outdated) } else { None }
+        if self.is_outdated(task) && self.may_update(task) { stop(task, Reason::Outdated) } else { None }
     }
 
     fn next_of_running(&self, task: &Task) -> Option<Action> {
         let Self { view, service, .. } = self;
         let others = || self.others(task);
-        let serving = |other: &&Task| self.serves(other) && view.may_keep(service, other.node);
-        if !view.may_keep(service, task.node) {
+        let serving = |other: &&Task| self.serves(other) && self.stays(other);
+        if !self.stays(task) {
             let is_replaced = others().filter(serving).any(|other| self.age_ms(other) > SERVING_MS);
             let is_excluded = service.eligible.is_empty() && task.version == service.version;
             // Nothing else may run beside it, so it makes room for one that is ready to take its place.
@@ -700,10 +886,7 @@ impl<'a> Planner<'a> {
         // Its node was away, and another one has taken over.
         let is_replaced = |other: &Task| {
             let has_begun = matches!(other.state, State::Starting | State::Running) && view.is_up(other.node);
-            other.node != task.node
-                && has_begun
-                && view.may_keep(service, other.node)
-                && self.order(other) < self.order(task)
+            other.node != task.node && has_begun && self.stays(other) && self.order(other) < self.order(task)
         };
         let must_end = service.is_exclusive && view.rules.claim_before_stop() && others().any(is_replaced);
         if must_end || others().filter(serving).any(is_beaten) {
@@ -714,7 +897,9 @@ impl<'a> Planner<'a> {
             return Some(Action::Keep { task: task.id.clone() });
         }
         let is_updated = others().any(|other| other.version > task.version);
-        (is_outdated && !is_updated && self.may_update(task)).then(|| Action::Update { task: task.id.clone() })
+        let is_at_home = || !service.has_homes() || self.home(task.slot).allows(task.node) && self.may_fill(task.slot);
+        (is_outdated && !is_updated && self.may_update(task) && is_at_home())
+            .then(|| Action::Update { task: task.id.clone() })
     }
 
     // ---- rolling update ----------------------------------------------------------------------------------------------
@@ -871,6 +1056,8 @@ mod tests {
             availability,
             is_manager: true,
             is_worker,
+            has_announced: true,
+            awaited_since_ms: None,
             capacity: Resources::default(),
             agent: 2,
         }
@@ -904,6 +1091,7 @@ mod tests {
             is_ready: false,
             runs: None,
             reserved: Resources::default(),
+            data: Data::default(),
         };
         let service = Service {
             id: "s1".to_owned(),
@@ -919,6 +1107,8 @@ mod tests {
             failures_percent_max: 0,
             restart: Restart { after_failure: true, after_success: true, delay_ms: 0, attempts_max: None },
             is_pinned: false,
+            volumes: None,
+            shares_data: false,
             is_exclusive: false,
             runs: None,
             agent_min: 0,
@@ -927,7 +1117,8 @@ mod tests {
         };
         let nodes = others.iter().copied().chain([(ME, node(Availability::Active, true))]).collect();
         let (now_ms, membership_changed_ms, is_complete, rules) = (60_000, 0, true, Rules::Third);
-        let view = View { me: ME, now_ms, nodes: &nodes, membership_changed_ms, is_complete, tasks: &[task], rules };
+        let (tasks, storage) = (&[task], &Storage::default());
+        let view = View { me: ME, now_ms, nodes: &nodes, membership_changed_ms, is_complete, tasks, rules, storage };
         call(view, &service)
     }
 

@@ -18,6 +18,7 @@ use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::data::Data;
 use super::plan::{Node, Resources, State, Task};
 
 /// How long a task has to run until its earlier failures are forgotten, in milliseconds, unless its service says something else.
@@ -67,6 +68,9 @@ pub(crate) struct TaskRecord {
     pub(crate) runs: Option<u64>,
     #[serde(default, skip_serializing_if = "Resources::is_none")]
     pub(crate) reserved: Resources,
+    /// Agents of 0.3.0 do not write it.
+    #[serde(default, skip_serializing_if = "Data::is_none")]
+    pub(crate) data: Data,
     #[serde(default)]
     pub(crate) image: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -98,6 +102,7 @@ impl TaskRecord {
             is_ready: false,
             runs: None,
             reserved: Resources::default(),
+            data: Data::default(),
             image,
             container,
             error,
@@ -197,11 +202,13 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Applies the present members. Those that are down are so since now, unless this node knew before.
+    /// Applies the present members. Those that are down, or awaited, are so since now, unless this node knew before.
     pub(crate) fn update(&mut self, now_ms: u64, members: impl IntoIterator<Item = (NodeId, Node)>) {
-        let old = |id: NodeId| self.all.get(&id).and_then(|node: &Node| node.down_since_ms);
         let node = |(id, node): (NodeId, Node)| {
-            (id, Node { down_since_ms: node.down_since_ms.map(|now| old(id).unwrap_or(now)), ..node })
+            let since =
+                |of: fn(&Node) -> Option<u64>| of(&node).map(|now| self.all.get(&id).and_then(of).unwrap_or(now));
+            let (down_since_ms, awaited_since_ms) = (since(|one| one.down_since_ms), since(|one| one.awaited_since_ms));
+            (id, Node { down_since_ms, awaited_since_ms, ..node })
         };
         let all: BTreeMap<_, _> = members.into_iter().map(node).collect();
         let states = |nodes: &BTreeMap<NodeId, Node>| -> Vec<_> {
@@ -230,7 +237,8 @@ impl Arrivals {
         let mut seen = BTreeMap::new();
         let mut tasks = Vec::new();
         for (node, id, service, record) in records {
-            let TaskRecord { slot, version, state, rank, failures, is_move, is_ready, runs, reserved, .. } = record;
+            let TaskRecord { slot, version, state, rank, failures, is_move, is_ready, runs, reserved, data, .. } =
+                record;
             let key = (node, id.clone());
             let known = self.seen.get(&key).filter(|(known, _)| *known == state);
             let since_ms = known.map_or(now_ms, |(_, since)| *since);
@@ -249,6 +257,7 @@ impl Arrivals {
                 is_ready,
                 runs,
                 reserved,
+                data,
             });
         }
         self.seen = seen;

@@ -5,12 +5,12 @@ use gossipd::api::watch::Values;
 use gossipd::client::Update;
 
 /// Whether an update has all registers. Others are gone then.
-pub(super) const fn is_snapshot(update: &Update) -> bool {
+pub(crate) const fn is_snapshot(update: &Update) -> bool {
     matches!(update, Update::Snapshot { .. })
 }
 
 /// Reads the registers of an update: each with its name, and its value, if it has one now.
-pub(super) fn each_register(update: &Update, mut read: impl FnMut(&str, Option<&str>)) {
+pub(crate) fn each_register(update: &Update, mut read: impl FnMut(&str, Option<&str>)) {
     each_entry(update, |name, value, _| read(name, value));
 }
 

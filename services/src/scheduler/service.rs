@@ -7,10 +7,11 @@ use serde_json::Value;
 
 use super::documents::Document;
 use super::fields::{agent_min, check_fields};
+use super::homes::Volumes;
 use super::plan::{Mode, OnFailure, Restart, Service};
 use super::spec::{
-    check_name, has_host_port, has_volume, is_job, is_pinned, job, milliseconds, mode, shares_files_across_nodes,
-    update_config,
+    check_name, has_caches, has_host_port, has_remote_volume, has_volume_of_node, is_job, job, milliseconds, mode,
+    shares_files_across_nodes, update_config, volumes_of_node,
 };
 use super::{placement, template};
 use crate::json_fields::{field, list, path, text};
@@ -51,10 +52,37 @@ pub(crate) fn check_spec(spec: &Value) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether a running task stays on its node, as it has a volume there.
+pub(crate) fn is_pinned(spec: &Value, Version { rules, common, .. }: Version) -> bool {
+    has_volume_of_node(spec, rules) && !(common.keep_homes() && has_caches(spec))
+}
+
+/// The volumes that decide where tasks start: those that they write, or else those that they read.
+pub(crate) fn volumes(id: &str, spec: &Value, version: Version) -> Option<Volumes> {
+    if !version.common.keep_homes() || has_caches(spec) || mode(spec) == Mode::Global {
+        return None;
+    }
+    [true, false].into_iter().find_map(|is_written| {
+        let sources: Vec<_> = volumes_of_node(spec, version.rules, is_written).map(str::to_owned).collect();
+        (!sources.is_empty()).then(|| Volumes {
+            service: (id.to_owned(), text(field(spec, "Name")).to_owned()),
+            labels: field(spec, "Labels").clone(),
+            sources,
+            is_written,
+        })
+    })
+}
+
+/// Whether tasks of a slot on two nodes would reach the same data.
+fn shares_data(spec: &Value, Version { rules, common, .. }: Version) -> bool {
+    has_remote_volume(spec, rules) || common.keep_folders_apart() && shares_files_across_nodes(spec)
+}
+
 /// Whether tasks of several nodes may not run in one slot at the same time, as they share data, or would do the same work twice.
-fn is_exclusive(spec: &Value, Version { rules, common, .. }: Version) -> bool {
-    let share_files = || common.keep_folders_apart() && shares_files_across_nodes(spec);
-    !is_pinned(spec, rules) && (is_job(spec) || has_volume(spec) || share_files())
+fn is_exclusive(spec: &Value, version: Version) -> bool {
+    let may_move = version.common.keep_homes() || !is_pinned(spec, version);
+    may_move && (is_job(spec) || shares_data(spec, version))
+        || volumes("", spec, version).is_some_and(|one| one.is_written)
 }
 
 /// Whether a node has a part in a job that began at this time. As in a Swarm, a global job runs on the nodes that were there.
@@ -133,7 +161,9 @@ pub(crate) fn planned_service<'a>(
             delay_ms: milliseconds(field(restart, "Delay")).unwrap_or(5_000),
             attempts_max: attempts.map(small),
         },
-        is_pinned: is_pinned(spec, rules),
+        is_pinned: is_pinned(spec, version),
+        volumes: volumes(id, spec, version),
+        shares_data: mode != Mode::Global && shares_data(spec, version),
         is_exclusive: is_exclusive(spec, version),
         runs: None,
         agent_min: agent_min(spec),
@@ -179,6 +209,40 @@ mod tests {
                 let version = Version { revision: 1, is_rollback: false, rules: Rules::Third, common: Rules::Third };
                 assert_eq!([starts_first(&spec, false), !is_exclusive(&spec, version)], expected, "{spec}");
             }
+        }
+    }
+
+    #[test]
+    fn only_writable_volumes_that_later_tasks_mount_again_have_homes() {
+        let volume =
+            |source: &str, is_read_only: bool| json!({ "Type": "volume", "Source": source, "ReadOnly": is_read_only });
+        let nfs = json!({ "Type": "volume", "Source": "data", "VolumeOptions": { "DriverConfig": { "Options": { "type": "nfs" } } } });
+        let (none, global) = (json!({}), json!({ "Mode": { "Global": {} } }));
+        let cache = json!({ "Labels": { "gossipd.volumes": "cache" } });
+        // Whether its tasks wait for a machine, and whether running ones stay on a drained node.
+        for (mounts, more, common, expected) in [
+            (json!([volume("data", false)]), &none, Rules::Fourth, [true, true]),
+            (
+                json!([volume("data-{{.Task.Slot}}", false), volume("static", true), nfs]),
+                &none,
+                Rules::Fourth,
+                [true, true],
+            ),
+            (json!([volume("data", false)]), &none, Rules::Third, [false, true]),
+            (json!([volume("data", false)]), &global, Rules::Fourth, [false, true]),
+            (json!([volume("data", false)]), &cache, Rules::Fourth, [false, false]),
+            (json!([volume("data", false)]), &cache, Rules::Third, [false, true]),
+            (json!([volume("data", true)]), &none, Rules::Fourth, [false, true]),
+            (json!([volume("data-{{.Task.ID}}", false)]), &none, Rules::Fourth, [false, true]),
+            (json!([volume("", false)]), &none, Rules::Fourth, [false, false]),
+            (json!([nfs]), &none, Rules::Fourth, [false, false]),
+        ] {
+            let template = json!({ "ContainerSpec": { "Mounts": mounts } });
+            let spec =
+                json!({ "TaskTemplate": template, "Mode": field(more, "Mode"), "Labels": field(more, "Labels") });
+            let version = Version { revision: 1, is_rollback: false, rules: Rules::Third, common };
+            let service = planned_service("s1", version, &spec, std::iter::empty());
+            assert_eq!([service.has_homes(), service.is_pinned], expected, "{spec}");
         }
     }
 

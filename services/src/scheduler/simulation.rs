@@ -4,6 +4,7 @@
 //! so they arrive late, and not at all during a partition. The clocks of the hosts differ by hours, and run at different rates.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "tests")]
 
+mod data;
 mod jobs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,11 +17,15 @@ use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd_core::node::{Degraded, Node as Core, Write};
 use gossipd_core::wire::endpoint_delta::Body;
 
+use self::data::service_id;
+use super::homes::Storage;
 use super::plan::{
-    Action, BROKEN_RULE, Mode, Node, OnFailure, Resources, Restart, Service, State, Task, View, orphans, plan,
+    Action, BROKEN_RULE, Mode, Node, OnFailure, Resources, Restart, Service, State, Task, View, obstacles, orphans,
+    plan,
 };
 use super::record::{Arrivals, Nodes, STABLE_RUN_MS, TaskRecord};
 use crate::protocol::Rules;
+use crate::volumes::announcement::Announcement;
 
 const MS: u64 = 1_000;
 /// Time between two looks of an agent.
@@ -54,6 +59,7 @@ struct Agent {
     containers: BTreeMap<String, Container>,
     arrivals: Arrivals,
     nodes: Nodes,
+    process: data::Process,
 }
 
 /// What the versions of the service run.
@@ -78,6 +84,7 @@ enum Said {
     /// Version and replicas that a manager wants.
     Wanted((u64, u32)),
     Task(String, TaskRecord),
+    Volumes(Announcement),
 }
 
 impl Said {
@@ -86,6 +93,9 @@ impl Said {
         if let Some(text) = endpoint.labels.get(SERVICE_LABEL) {
             let (version, replicas) = text.split_once(' ').unwrap();
             return Some(Self::Wanted((version.parse().unwrap(), replicas.parse().unwrap())));
+        }
+        if let Some(announcement) = Announcement::read([&endpoint.labels].into_iter()) {
+            return Some(Self::Volumes(announcement));
         }
         let task = endpoint.task.unwrap_or_default();
         let record = TaskRecord::read(&endpoint.labels, &task, true)?;
@@ -122,12 +132,14 @@ struct Cluster {
     contents: Contents,
     /// The service is a job.
     job: Option<jobs::JobRun>,
+    /// Its tasks have a volume or a folder.
+    data: Option<data::DataRun>,
 }
 
 fn service((version, replicas): (u64, u32), core: &Core) -> Service {
     let ids = core.members().into_iter().map(|member| member.swim.identity.id);
     Service {
-        id: "web".to_owned(),
+        id: service_id(version),
         version,
         mode: Mode::Replicated(replicas),
         eligible: ids.chain([core.identity().id]).collect(),
@@ -140,6 +152,8 @@ fn service((version, replicas): (u64, u32), core: &Core) -> Service {
         failures_percent_max: 0,
         restart: Restart { after_failure: true, after_success: true, delay_ms: 1_000, attempts_max: None },
         is_pinned: false,
+        volumes: None,
+        shares_data: false,
         is_exclusive: false,
         runs: None,
         agent_min: 0,
@@ -173,13 +187,14 @@ impl Cluster {
             fewest: 0,
             broken,
             failing: BTreeSet::new(),
-            rules: Rules::Third,
+            rules: Rules::Fourth,
             groups: BTreeMap::new(),
             reserved: Resources::default(),
             is_exclusive: false,
             seen: BTreeMap::new(),
             contents: Contents::default(),
             job: None,
+            data: None,
         }
     }
 
@@ -231,6 +246,7 @@ impl Cluster {
 
     fn begin(&mut self, host: HostId, mut record: TaskRecord) -> String {
         record.runs = self.contents.of(host, record.version);
+        record.data = self.data.as_ref().map(data::DataRun::data).unwrap_or_default();
         self.next_id += 1;
         // Ids of different nodes have no order.
         let id = format!("{:08x}", self.next_id.wrapping_mul(0x9e37_79b1));
@@ -249,11 +265,16 @@ impl Cluster {
         let agent = self.agents.get_mut(&host).unwrap();
         let TaskRecord { slot, version, .. } = agent.records[id];
         agent.containers.insert(id.to_owned(), Container { slot, version, begins_ms, ready_ms, ends_ms: None });
+        self.mount(host, slot);
+    }
+
+    fn stop_ms(&self) -> u64 {
+        self.data.as_ref().map_or(if self.is_exclusive { STOP_MS } else { 0 }, data::DataRun::stop_ms)
     }
 
     /// Begins to stop a container. Returns when it has ended. Until then, its task keeps the slot if no other one may run.
     fn stop_container(&mut self, host: HostId, id: &str) -> u64 {
-        let ends_ms = self.now_ms() + if self.is_exclusive { STOP_MS } else { 0 };
+        let ends_ms = self.now_ms() + self.stop_ms();
         let container = self.agents.get_mut(&host).unwrap().containers.get_mut(id);
         container.map_or(ends_ms, |one| *one.ends_ms.get_or_insert(ends_ms))
     }
@@ -276,6 +297,7 @@ impl Cluster {
         let seen = hosts.filter(|(one, other)| sees(*one, *other) && sees(*other, *one));
         let seen: BTreeMap<_, _> = seen.map(|pair| (pair, self.seen.get(&pair).copied().unwrap_or(now_ms))).collect();
         self.seen = seen;
+        let notice_ms = NOTICE_MS - STOP_MS + self.stop_ms();
         let runs = |one: &&Container| one.begins_ms <= now_ms;
         let all =
             self.agents.iter().flat_map(|(host, agent)| agent.containers.values().filter(runs).map(|one| (*host, one)));
@@ -283,14 +305,14 @@ impl Cluster {
         for (n, (host, one)) in all.iter().enumerate() {
             for (other_host, other) in all[..n].iter().filter(|(_, other)| other.slot == one.slot) {
                 let since = self.seen.get(&(*host, *other_host));
-                let is_wrong = host == other_host || since.is_some_and(|since| now_ms - since > NOTICE_MS);
+                let is_wrong = host == other_host || since.is_some_and(|since| now_ms - since > notice_ms);
                 assert!(!is_wrong, "two tasks run in slot {}: {one:?}, {other:?}", one.slot);
             }
         }
     }
 
-    /// What an agent does in one look.
-    fn look(&mut self, host: HostId) {
+    /// Containers of a host become ready, fail, or end.
+    fn follow_containers(&mut self, host: HostId) {
         self.end_work(host);
         let now_ms = self.now_ms();
         let has_ended = |one: &Container| one.ends_ms.is_some_and(|at| at <= now_ms);
@@ -308,11 +330,15 @@ impl Cluster {
                 }
             }
         }
-        let now_ms = self.clock_ms(host);
-        let Some(core) = self.world.node(host) else { return };
-        let agent = self.agents.get_mut(&host).unwrap();
-        let me = core.identity().id;
-        let (mut records, mut wanted) = (Vec::new(), (0, 0));
+    }
+
+    /// What a host has been told: the tasks of the others, the wanted version with its replicas, and announcements.
+    fn told(
+        &mut self,
+        host: HostId,
+    ) -> (Vec<(NodeId, String, TaskRecord)>, (u64, u32), BTreeMap<NodeId, Announcement>) {
+        let core = self.world.node(host).unwrap();
+        let (mut records, mut wanted, mut heard) = (Vec::new(), (0, 0), BTreeMap::new());
         for (name, body) in core.endpoints().endpoints(network_id(NETWORK)) {
             if !self.read.contains_key(body.as_bytes()) {
                 self.read.insert(body.as_bytes().to_vec(), Said::read(body));
@@ -320,44 +346,74 @@ impl Cluster {
             match &self.read[body.as_bytes()] {
                 Some(Said::Wanted(newer)) => wanted = wanted.max(*newer),
                 // Its own tasks are those that it has decided on, not those that are on the disk.
-                Some(Said::Task(id, record)) if name.owner != me => {
-                    records.push((name.owner, id.clone(), "web".to_owned(), record.clone()));
+                Some(Said::Task(id, record)) if name.owner != core.identity().id => {
+                    records.push((name.owner, id.clone(), record.clone()));
                 }
+                Some(Said::Volumes(announcement)) => _ = heard.insert(name.owner, announcement.clone()),
                 _ => {}
             }
         }
-        let own = agent.records.iter().map(|(id, record)| (me, id.clone(), "web".to_owned(), record.clone()));
-        records.extend(own);
+        (records, wanted, heard)
+    }
+
+    /// What an agent does in one look.
+    fn look(&mut self, host: HostId) {
+        if self.world.node(host).is_none() || self.data.as_ref().is_some_and(|run| run.asleep.contains(&host)) {
+            return;
+        }
+        self.follow_containers(host);
+        let (now_ms, (records, wanted, heard)) = (self.clock_ms(host), self.told(host));
+        let (core, agent) = (self.world.node(host).unwrap(), self.agents.get_mut(&host).unwrap());
+        let me = core.identity().id;
+        let own = agent.records.iter().map(|(id, record)| (me, id.clone(), record.clone()));
+        let records =
+            records.into_iter().chain(own).map(|(node, id, record)| (node, id, service_id(record.version), record));
         let tasks = agent.arrivals.update(now_ms, records);
         let members = core.members().into_iter().filter(|member| member.status != Status::Left).map(|member| {
-            let availability = member.availability().unwrap_or(Availability::Active);
-            let down_since_ms = (member.status == Status::Down).then_some(now_ms);
-            let agent = self.rules as u16;
-            let is_manager = member.role() == Some(Role::Manager);
-            let node = Node { down_since_ms, availability, is_manager, is_worker: true, capacity: CAPACITY, agent };
-            (member.swim.identity.id, node)
+            let (id, is_down) = (member.swim.identity.id, member.status == Status::Down);
+            let is_worker = self.data.is_none() || heard.contains_key(&id);
+            let node = Node {
+                down_since_ms: is_down.then_some(now_ms),
+                availability: member.availability().unwrap_or(Availability::Active),
+                is_manager: member.role() == Some(Role::Manager),
+                is_worker,
+                has_announced: is_worker,
+                awaited_since_ms: (!is_down && !is_worker).then_some(now_ms),
+                capacity: CAPACITY,
+                agent: self.rules as u16,
+            };
+            (id, node)
         });
         agent.nodes.update(now_ms, members);
-        let is_complete = core.is_joined() && !core.health().reasons.contains(&Degraded::Isolated);
         let view = View {
             me,
             now_ms,
             nodes: &agent.nodes.all,
             membership_changed_ms: agent.nodes.changed_ms,
-            is_complete,
+            is_complete: core.is_joined() && !core.health().reasons.contains(&Degraded::Isolated),
             tasks: &tasks,
             rules: self.rules,
+            storage: &Storage::default(),
         };
-        let (actions, notes) = match wanted {
-            (0, _) => (orphans(view, &BTreeSet::new()), Vec::new()),
-            wanted => {
-                let (groups, reserved, is_exclusive) = (self.groups.clone(), self.reserved, self.is_exclusive);
-                let runs = self.contents.of(host, wanted.0);
-                let service = Service { groups, reserved, is_exclusive, runs, ..service(wanted, core) };
-                let service = jobs::service(self.job.as_ref(), core, service);
-                (plan(view, &service), jobs::notes(core, view, &service))
-            }
-        };
+        let present = service_id(wanted.0);
+        let looked = self.data.as_mut().map(|run| run.look((host, &mut agent.process), view, (&heard, &present)));
+        let (storage, announcement) = looked.unwrap_or_default();
+        let view = View { storage: &storage, ..view };
+        let mut actions = orphans(view, &(wanted.0 > 0).then_some(present).into_iter().collect());
+        let mut notes = Vec::new();
+        if wanted.0 > 0 {
+            let (groups, reserved, is_exclusive) = (self.groups.clone(), self.reserved, self.is_exclusive);
+            let runs = self.contents.of(host, wanted.0);
+            let service = Service { groups, reserved, is_exclusive, runs, ..service(wanted, core) };
+            let service = jobs::service(self.job.as_ref(), core, service);
+            let service = self.data.iter().fold(service, |service, run| run.service(service));
+            actions.extend(plan(view, &service));
+            (notes, agent.process.obstacles) = (jobs::notes(core, view, &service), obstacles(view, &service));
+        }
+        if let Some(announcement) = announcement {
+            let labels = announcement.endpoints().unwrap().remove(0).labels;
+            self.write(host, "volumes", Some(Endpoint { labels, ..Endpoint::default() }));
+        }
         self.note(host, notes);
         actions.into_iter().for_each(|action| self.act(host, wanted.0, &tasks, action));
     }
@@ -413,6 +469,7 @@ impl Cluster {
             if self.is_exclusive {
                 self.check_exclusive();
                 self.check_job();
+                self.check_writers();
             }
             self.fewest = self.fewest.min(self.served().len());
         }
@@ -840,7 +897,7 @@ fn rollback_restarts_only_the_tasks_that_have_changed() {
 #[test]
 fn cluster_with_an_agent_of_the_version_before_keeps_its_rules() {
     let mut cluster = Cluster::new(1, 3);
-    cluster.rules = Rules::Second;
+    cluster.rules = Rules::Third;
     cluster.want(1, 6);
     cluster.run_for(10_000);
     cluster.crash(2);
@@ -866,30 +923,39 @@ fn scaling_starts_and_stops_only_the_difference() {
 /// Random crashes, restarts, partitions, drains, updates and scalings for a minute. After 30 s of calm all is in order.
 fn random_events(mut cluster: Cluster, seed: u64) -> Cluster {
     let (mut number, mut cut, mut version) = (seed, None, 1);
+    // A slot that begins during a partition may get two volumes. The runner prevents that, not the planner.
+    let (fewest, replicas) = if cluster.data.is_some() { (1, cluster.wanted.1) } else { (3, 6) };
     let mut random = |below: u64| {
         number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (number >> 33) % below
     };
     for _ in 0..15 {
         let host = usize::try_from(random(4)).unwrap() + 1;
-        match random(6) {
+        match random(if cluster.data.is_some() { 8 } else { 6 }) {
             0 if cluster.world.is_running(cluster.hosts[host]) => cluster.crash(host),
             0 => cluster.boot(host),
             1 => match cut.take() {
                 Some(cut) => cluster.world.heal(cut),
                 None => {
+                    cluster.data.iter_mut().for_each(|run| run.was_cut = true);
                     let hosts = cluster.hosts.clone();
                     cut = Some(cluster.world.split(&hosts[..host], &hosts[host..]));
                 }
             },
             2 if cluster.world.is_running(cluster.hosts[(host + 1) % 5]) => {
+                cluster.data.iter_mut().for_each(|run| run.may_change = true);
                 cluster.set(host, if random(2) == 0 { Availability::Drain } else { Availability::Active });
             }
             3 => {
                 version += 1;
-                cluster.want(version, 6);
+                cluster.want(version, replicas);
             }
-            4 => cluster.want(version, 3 + u32::try_from(random(6)).unwrap()),
+            4 => cluster.want(version, fewest + u32::try_from(random(u64::from(replicas))).unwrap()),
+            6 if cluster.world.is_running(cluster.hosts[host]) => cluster.fail(host),
+            7 => {
+                version += 100;
+                cluster.want(version, replicas);
+            }
             _ => {}
         }
         cluster.run_for(4_000);
@@ -902,7 +968,7 @@ fn random_events(mut cluster: Cluster, seed: u64) -> Cluster {
     }
     cluster.run_for(2_000);
     (0..5).for_each(|host| cluster.set(host, Availability::Active));
-    cluster.want(version + 1, 6);
+    cluster.want(version + 1, replicas);
     cluster.run_for(45_000);
     cluster
 }
@@ -920,13 +986,19 @@ fn tasks_that_share_data_never_run_twice_during_random_events() {
 #[test]
 fn simulation_finds_each_broken_rule() {
     type Scenario = fn(u64);
-    let cases: [(&str, Scenario); 6] = [
+    let cases: [(&str, Scenario); 12] = [
         ("half", minority),
         ("order", create_in_both_halves),
         ("drain", drain_and_activate),
         ("parallelism", update_and_crash),
         ("exclusive", drain_exclusive),
         ("notes", jobs::vanishing_nodes),
+        ("homes", data::task_ends_in_each_way),
+        ("slots", data::task_ends_in_each_way),
+        ("waits", data::home_boots_last),
+        ("agents", data::agents_start_late),
+        ("removed", data::service_is_created_again),
+        ("departed", data::node_is_removed),
     ];
     for (rule, scenario) in cases {
         BROKEN_RULE.set(rule);

@@ -11,7 +11,9 @@ use gossipd::record::Role;
 use gossipd::record::network::{Protocol, PublishMode};
 use serde_json::{Value, json};
 
+use super::data::Data;
 use super::plan::{Job, Mode};
+use super::template::Names;
 use crate::json_fields::{field, field_mut, is_blank, list, path, path_mut, text};
 use crate::protocol::Rules;
 use crate::tar::{File, PATH_BYTES_MAX};
@@ -25,6 +27,9 @@ pub(super) fn milliseconds(value: &Value) -> Option<u64> {
 const PUBLISH_LABELS: &str = "gossipd.publish.";
 /// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that.
 const SOCKET_LABEL: &str = "gossipd.docker-socket";
+/// Label of a service: [`CACHE`] if its tasks can start with empty volumes on any node.
+pub(crate) const VOLUMES_LABEL: &str = "gossipd.volumes";
+pub(crate) const CACHE: &str = "cache";
 /// Where programs find the Docker Engine.
 const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 /// Checks the name of a service, network or config. `what` is its description for the error, `max` the number of characters.
@@ -145,9 +150,51 @@ fn is_remote(volume: &Value) -> bool {
     !matches!(text(field(driver, "Name")), "" | "local") || ["nfs", "nfs4", "cifs"].contains(&kind)
 }
 
-/// Whether a task keeps data on its node. By the first rules, each volume does that.
-pub(crate) fn is_pinned(spec: &Value, rules: Rules) -> bool {
-    volumes(spec).any(|volume| rules.pin_remote_volumes() || !is_remote(volume))
+/// Whether a volume is one of the task's node. By the first rules, each volume is.
+fn is_of_node(volume: &Value, rules: Rules) -> bool {
+    rules.pin_remote_volumes() || !is_remote(volume)
+}
+
+/// Whether a task has a named volume of its node.
+pub(super) fn has_volume_of_node(spec: &Value, rules: Rules) -> bool {
+    volumes(spec).any(|volume| is_of_node(volume, rules))
+}
+
+/// Whether it has one that other nodes reach.
+pub(super) fn has_remote_volume(spec: &Value, rules: Rules) -> bool {
+    volumes(spec).any(|volume| !is_of_node(volume, rules))
+}
+
+/// The names of the volumes that later tasks of a slot mount again, with templates. Only those that are (`is_written`) or are not writable.
+fn volume_names(spec: &Value, is_meant: impl Fn(&Value) -> bool, is_written: bool) -> impl Iterator<Item = &str> {
+    let meant = volumes(spec).filter(move |one| is_meant(one) && (*field(one, "ReadOnly") != true) == is_written);
+    meant.map(|volume| text(field(volume, "Source"))).filter(|source| !is_unique(source))
+}
+
+/// The same for volumes of the node.
+pub(crate) fn volumes_of_node(spec: &Value, rules: Rules, is_written: bool) -> impl Iterator<Item = &str> {
+    volume_names(spec, move |volume| is_of_node(volume, rules), is_written)
+}
+
+/// Whether the user says that the volumes of a service are caches.
+pub(crate) fn has_caches(spec: &Value) -> bool {
+    field(spec, "Labels").get(VOLUMES_LABEL).is_some_and(|value| value == CACHE)
+}
+
+/// Where a task writes. `names`: its values for templates.
+pub(crate) fn data(spec: &Value, rules: Rules, names: &Names) -> Data {
+    let expand = |source: &str| names.expand(source).ok();
+    let remote = volume_names(spec, |volume| !is_of_node(volume, rules), true).filter_map(expand);
+    let paths = shared_files(spec).filter(|_| !asks_for_two(spec, false)).filter_map(expand);
+    Data {
+        volumes: volumes_of_node(spec, rules, true).filter_map(expand).collect(),
+        folders: paths.chain(remote.map(|name| format!("volume:{name}"))).collect(),
+        grace_s: stop_grace_s(spec),
+        signal: path(spec, "TaskTemplate.ContainerSpec.StopSignal")
+            .as_str()
+            .filter(|name| !name.is_empty())
+            .map(str::to_owned),
+    }
 }
 
 /// Whether tasks that mount the engine's socket get it, and not the agent's.
@@ -356,7 +403,7 @@ pub(crate) fn image(spec: &Value) -> &str {
 }
 
 /// How long a task may take to stop, in seconds.
-fn stop_grace_s(spec: &Value) -> u64 {
+pub(crate) fn stop_grace_s(spec: &Value) -> u64 {
     milliseconds(path(spec, "TaskTemplate.ContainerSpec.StopGracePeriod")).map_or(10, |ms| ms.div_ceil(1_000))
 }
 

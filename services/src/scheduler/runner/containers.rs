@@ -2,6 +2,7 @@
 //! task.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,8 +13,11 @@ use super::jobs::{ENGINE_GRACE, Jobs};
 use super::marker::Marker;
 use super::own_tasks::OwnTasks;
 use crate::docker::Docker;
+use crate::json_fields::{field, path, text};
 use crate::protocol::WORKER;
+use crate::scheduler::docker_network::DOCKER_NETWORK;
 use crate::scheduler::plan::State;
+use crate::scheduler::processes;
 use crate::tables::ListedTask;
 use crate::tools::LastError;
 
@@ -44,6 +48,8 @@ pub(super) struct Containers {
     pub(super) is_listing: bool,
     /// It has not listed them since this process began.
     is_first_list: bool,
+    /// Containers that belong to no task, and have not ended yet.
+    pub(super) has_strays: bool,
     last_error: LastError,
     /// Containers that the Docker Engine was told to stop or remove, and when.
     told: BTreeMap<String, Instant>,
@@ -59,6 +65,7 @@ impl Containers {
             is_old: true,
             is_listing: false,
             is_first_list: true,
+            has_strays: false,
             last_error: LastError::default(),
             told: BTreeMap::new(),
         }
@@ -72,6 +79,11 @@ impl Containers {
     /// Whether the Docker Engine has listed its containers, and still does.
     pub(super) const fn are_known(&self) -> bool {
         !self.is_first_list && self.failed_since.is_none()
+    }
+
+    /// Whether it has been silent for so long that this node takes no tasks.
+    pub(super) fn is_engine_away(&self) -> bool {
+        *self.docker.is_away.borrow()
     }
 
     /// Asks for the containers if the last list is old.
@@ -103,22 +115,26 @@ impl Containers {
         let was_away = !self.are_known();
         if is_ready {
             (self.failed_since, self.is_first_list) = (None, false);
+            self.docker.is_away.send_replace(false);
         } else if self.failed_since.get_or_insert(asked).elapsed() < ENGINE_GRACE {
             return listed.map(drop);
         } else {
-            for id in own.idle(|own| own.record.state.is_live()) {
-                own.set_state(&id, State::Shutdown, Some("the Docker Engine does not answer".to_owned()));
-                own.publish(&id).await?;
-            }
+            self.docker.is_away.send_replace(true);
+            end_tasks_without_engine(own).await?;
         }
         if own.me().is_some() {
-            if is_ready {
+            if is_ready && !own.access.tables.lock().is_leaving() {
                 self.marker.keep(&own.access.client, &self.docker);
-            } else if self.marker.end() {
-                own.remove(WORKER).await?;
+            } else {
+                self.withdraw(own).await?;
             }
         }
         self.compare(own, &listed?, asked, was_away).await
+    }
+
+    /// Tells the other nodes that this one takes no tasks.
+    pub(super) async fn withdraw(&mut self, own: &mut OwnTasks) -> Result<()> {
+        if self.marker.end() { own.remove(WORKER).await } else { Ok(()) }
     }
 
     /// Finds tasks whose containers have ended, and containers without a task.
@@ -128,13 +144,16 @@ impl Containers {
             listed.as_array().into_iter().flatten().filter_map(|one| Some((name(one)?, one))).collect();
         self.told.retain(|name, _| containers.contains_key(name));
         end_unreadable_tasks(own, &containers).await?;
-        for name in containers.keys() {
+        self.has_strays = false;
+        for (name, container) in &containers {
             // Endpoints that are no tasks to this version, too.
             if own.get(name).is_none() && own.access.tables.lock().endpoint_id(own.me(), name).is_none() {
-                self.remove(name);
+                let is_running = lives(text(field(container, "State")));
+                self.has_strays |= is_running;
+                self.remove(name, is_running);
             }
         }
-        let (mut left, mut ended) = (Vec::new(), Vec::new());
+        let (mut left, mut ended, mut starting) = (Vec::new(), Vec::new(), Vec::new());
         for (id, task) in own.iter().filter(|(_, task)| !task.is_busy && task.changed < asked) {
             let container = containers.get(id);
             let word = |name: &str| container.and_then(|one| one.get(name)?.as_str()).unwrap_or_default();
@@ -145,6 +164,13 @@ impl Containers {
                 }
                 // The last process was stopping it.
                 State::Running if task.address.is_none() => left.push(id.clone()),
+                // The last process has started it, or the engine may be doing so.
+                State::Starting if is_alive || word("State") == "created" && own.has_data(id) => {
+                    match container.and_then(|one| address(own, one)).filter(|_| is_alive) {
+                        Some(address) => starting.push((id.clone(), word("Id").to_owned(), address)),
+                        None => left.push(id.clone()),
+                    }
+                }
                 // A job of the last process, or one that could not begin. The work of a Docker job may be done.
                 State::Starting => ended.push((id.clone(), word("State") == "exited" && own.is_of_job(id))),
                 State::Shutdown | State::Complete | State::Failed if is_alive => left.push(id.clone()),
@@ -158,6 +184,9 @@ impl Containers {
                 own.set_state(&id, State::Shutdown, None);
                 own.publish(&id).await?;
             }
+        }
+        for (id, container, address) in starting {
+            self.jobs.resume(own, &id, container, address);
         }
         for id in left {
             if self.may_tell(&id) {
@@ -177,11 +206,33 @@ impl Containers {
     }
 
     /// Removes a container.
-    pub(super) fn remove(&mut self, name: &str) {
+    pub(super) fn remove(&mut self, name: &str, is_running: bool) {
         if self.may_tell(name) {
-            self.jobs.remove(&self.docker, name);
+            self.jobs.remove(&self.docker, name, is_running);
         }
     }
+}
+
+/// The address of a listed container.
+fn address(own: &OwnTasks, container: &Value) -> Option<IpAddr> {
+    let networks = path(container, "NetworkSettings.Networks");
+    if field(networks, "host").is_null() {
+        text(field(field(networks, DOCKER_NETWORK), "IPAddress")).parse().ok()
+    } else {
+        own.access.tables.lock().host_address(own.me()?)
+    }
+}
+
+/// The engine is away. Tasks with data end with their processes, and all others now.
+async fn end_tasks_without_engine(own: &mut OwnTasks) -> Result<()> {
+    for id in own.idle(|own| own.record.state.is_live()) {
+        let container = own.get(&id).and_then(|own| own.record.container.as_deref());
+        if !own.has_data(&id) || container.is_none_or(processes::have_ended) {
+            own.set_state(&id, State::Shutdown, Some("the Docker Engine does not answer".to_owned()));
+            own.publish(&id).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Tasks whose records this version cannot read end with their containers.

@@ -6,19 +6,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::api::Member;
 use gossipd::client::Client;
-use gossipd::record::{Availability, NodeId, Role, Status};
+use gossipd::record::{NodeId, Role, Status};
 use tokio::time::Instant;
 
 use super::notes::Notes;
 use super::own_tasks::{OwnTask, OwnTasks};
 use crate::ids::now_unix_ms;
 use crate::json_fields::field;
+use crate::protocol::Rules;
+use crate::scheduler::departures::Departures;
 use crate::scheduler::documents::{Change, Document, Documents};
-use crate::scheduler::placement;
-use crate::scheduler::plan::{Action, Node, OnFailure, Resources, View, has_failed, is_updating, orphans, plan};
+use crate::scheduler::plan::{
+    Action, Obstacle, OnFailure, Resources, Service, View, has_failed, is_updating, left_behind, obstacles, orphans,
+    plan,
+};
 use crate::scheduler::record::{Arrivals, Nodes};
+use crate::scheduler::report::Problem;
 use crate::scheduler::service::{Version, check_spec, planned_service};
+use crate::scheduler::{placement, service, view};
 use crate::tables::{ListedTask, Tables};
+use crate::volumes::advice;
+use crate::volumes::announcement::Ending;
 
 #[derive(Debug)]
 pub(super) struct Decisions {
@@ -28,6 +36,11 @@ pub(super) struct Decisions {
     nodes: Nodes,
     /// The tables of the other nodes are complete, and this node hears others.
     pub(super) is_complete: bool,
+    /// Since when that is so, without a pause.
+    informed_since_ms: u64,
+    departures: Departures,
+    /// What is wrong with volumes. None: the next pass finds out.
+    pub(super) problems: Option<Vec<Problem>>,
     /// Services whose update is under way, if this node may have to roll it back.
     updating: BTreeSet<String>,
     /// Services whose earlier spec this node brings back, with the version that has failed.
@@ -42,6 +55,9 @@ impl Decisions {
             arrivals: Arrivals::default(),
             nodes: Nodes::default(),
             is_complete: false,
+            informed_since_ms: 0,
+            departures: Departures::default(),
+            problems: None,
             updating: BTreeSet::new(),
             rolled_back: BTreeMap::new(),
             notes: Notes::default(),
@@ -53,31 +69,40 @@ impl Decisions {
         node.and_then(|node| self.nodes.all.get(&node)).map(|node| node.capacity).unwrap_or_default()
     }
 
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// This node may have missed something until now.
+    pub(super) fn interrupt(&mut self) {
+        self.informed_since_ms = self.now_ms();
+    }
+
+    /// See [`Departures::ending`].
+    pub(super) fn ending(&self) -> Vec<Ending> {
+        self.departures.ending().cloned().collect()
+    }
+
     /// The next actions of this node, each with its service; none: the service is gone.
     pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks) -> Vec<(Option<Document>, Action)> {
-        let now_ms = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = self.now_ms();
+        if !self.is_complete {
+            self.interrupt();
+        }
         let tables = own.access.tables.lock();
         let members: Vec<&Member> = tables.members.iter().filter(|member| member.status != Status::Left).collect();
         let secret_workers = tables.secret_workers();
         let mut workers = tables.workers();
         workers.insert(me);
-        let node = |member: &&Member| {
-            let node = Node {
-                down_since_ms: (member.status == Status::Down).then_some(now_ms),
-                availability: member.availability.unwrap_or(Availability::Active),
-                is_manager: member.role == Some(Role::Manager),
-                is_worker: workers.contains(&member.id),
-                capacity: placement::capacity(member),
-                agent: placement::agent(member),
-            };
-            (member.id, node)
-        };
-        self.nodes.update(now_ms, members.iter().map(node));
+        self.nodes.update(now_ms, view::nodes(&tables, &workers, now_ms));
         let is_other = |task: &&ListedTask| task.node != me || own.is_unreadable(task);
         let others = tables.tasks().iter().filter(is_other).cloned();
         let others = others.map(|task| (task.node, task.name, task.service_id, task.record));
         let of_node = own.iter().map(|(id, own)| (me, id.clone(), own.service.0.clone(), own.record.clone()));
         let tasks = self.arrivals.update(now_ms, others.chain(of_node));
+        self.departures.update(now_ms, &self.nodes.all, &tasks);
+        let mut storage = view::storage(&tables, &self.nodes.all, self.ending());
+        storage.informed_since_ms = self.informed_since_ms;
         let view = View {
             me,
             now_ms,
@@ -86,7 +111,9 @@ impl Decisions {
             is_complete: self.is_complete,
             tasks: &tasks,
             rules: tables.common_rules(),
+            storage: &storage,
         };
+        let mut problems = self.problems.is_none().then(|| Vec::from_iter(unprotected(&tables)));
         let mut actions: Vec<(Option<Document>, Action)> = Vec::new();
         let decides = decides(&members, &workers, me);
         let mut updating = BTreeSet::new();
@@ -107,9 +134,11 @@ impl Decisions {
                     roll_back(client, documents, document.clone(), me, &mut self.rolled_back);
                 }
             }
+            problems.iter_mut().for_each(|problems| problems.extend(problems_of(view, &service, &document.name)));
             actions.extend(plan(view, &service).into_iter().map(|action| (Some(document.clone()), action)));
         }
         self.updating = updating;
+        self.problems = self.problems.take().or(problems);
         if self.is_complete {
             self.notes.clean_up(&own.access.client, &tables, decides);
             let services = own.present_services(&tables);
@@ -118,6 +147,28 @@ impl Decisions {
         actions.retain(|(_, action)| action.task().is_none_or(|task| own.get(task).is_some()));
         actions
     }
+}
+
+/// That volumes have no homes, as some node has an earlier agent.
+fn unprotected(tables: &Tables) -> Option<Problem> {
+    let earlier = tables.nodes_before(Rules::Fourth);
+    let has_homes = |one: &Document| {
+        let version = Version::of(one, Rules::Fourth);
+        service::volumes(&one.id, &one.content, version).is_some_and(|volumes| volumes.is_written)
+    };
+    (!earlier.is_empty() && tables.services.all().any(has_homes)).then(|| advice::of_earlier_agents(&earlier))
+}
+
+/// The slots of a service that wait for their volumes, and the volumes that it has left behind.
+fn problems_of(view: View<'_>, service: &Service, name: &str) -> Vec<Problem> {
+    let machines = &view.storage.machines;
+    let waiting = obstacles(view, service).into_iter().filter_map(|(slot, obstacle)| {
+        let Obstacle::Home(wait) = obstacle else { return None };
+        let (what, remedy) = advice::of_wait(machines, &wait);
+        Some((format!("task {name}.{slot} {what}"), remedy))
+    });
+    let left = left_behind(view, service);
+    waiting.chain(left.iter().map(|(copy, home)| advice::of_left_behind(machines, name, copy, *home))).collect()
 }
 
 /// The services by id, without those of another program that this one cannot run.

@@ -1,6 +1,7 @@
 //! Jobs: what takes time runs in a task of its own, and its result comes back through a channel.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -14,18 +15,15 @@ use crate::docker::{Docker, escape};
 use crate::mesh::listeners;
 use crate::protocol::Rules;
 use crate::scheduler::documents::Document;
-use crate::scheduler::job::{Exit, Job, Place, Started, Stopped, read_exit};
+use crate::scheduler::job::{Exit, Job, Place, STOP_RETRY, Started, Stopped, read_exit};
 use crate::scheduler::plan::State;
 use crate::scheduler::record::LABEL;
 use crate::scheduler::task_files::{ReadyFiles, TaskFiles};
-use crate::scheduler::template::{Names, expand_spec};
+use crate::scheduler::template::expand_spec;
 use crate::scheduler::{mounted_files, spec};
 
 /// How long the Docker Engine may be silent until this node's tasks count as ended.
 pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
-
-/// When the Docker Engine is told again to stop a container that it has not stopped.
-const STOP_RETRY: Duration = Duration::from_secs(5);
 
 /// What a job has done.
 pub(super) enum Done {
@@ -60,6 +58,11 @@ pub(super) enum Done {
     Listed {
         asked: Instant,
         containers: Result<Value>,
+    },
+    /// The same for its volumes.
+    ListedVolumes {
+        asked: Instant,
+        volumes: Result<Value>,
     },
 }
 
@@ -96,8 +99,15 @@ impl Jobs {
         });
     }
 
-    /// Starts the container of a task. `first_stops`: the task in whose place it comes.
-    pub(super) fn start(&self, own: &mut OwnTasks, id: &str, document: &Document, first_stops: Option<String>) {
+    /// Starts the container of a task. `first_stops`: the task in whose place it comes. `asks`: see [`Job::is_accepted`].
+    pub(super) fn start(
+        &self,
+        own: &mut OwnTasks,
+        id: &str,
+        document: &Document,
+        first_stops: Option<String>,
+        asks: bool,
+    ) {
         let Some(needs) = Needs::of(own, id, document) else { return };
         let first_stops = first_stops.map(|old| {
             own.set_busy(&old);
@@ -107,8 +117,7 @@ impl Jobs {
             return;
         }
         own.set_busy(id);
-        own.set_runs(id, document);
-        let (job, results, id) = (own.job(id), self.0.clone(), id.to_owned());
+        let (mut job, results, id) = (own.job(id), self.0.clone(), id.to_owned());
         tokio::spawn(async move {
             // The old task stops only if the new one has what it needs.
             let prepared = async {
@@ -116,6 +125,9 @@ impl Jobs {
                     ready = needs.get(&job) => ready?,
                     () = job.cancelled.notified() => return Ok(None),
                 };
+                if asks && !job.is_accepted(needs.place.node).await {
+                    return Ok(None);
+                }
                 let how = match &first_stops {
                     Some(old) => old.stop().await?,
                     None => Stopped::default(),
@@ -141,26 +153,52 @@ impl Jobs {
         });
     }
 
+    /// Goes on with a container that the last process has started, and that does not take traffic yet.
+    pub(super) fn resume(&self, own: &mut OwnTasks, id: &str, container: String, address: IpAddr) {
+        own.set_busy(id);
+        let (held, ports) = own.resume(id, &container, address);
+        let (job, results, id) = (own.job(id), self.0.clone(), id.to_owned());
+        tokio::spawn(async move {
+            let container = job.follow(container, (address, held), ports, Ok(())).await;
+            let _ = results.send(Done::Started { id, container }).await;
+        });
+    }
+
     /// Asks how the container of a task has ended. `was_away`: the Docker Engine may have ended it.
     pub(super) fn read_exit(&self, own: &mut OwnTasks, id: &str, was_away: bool) {
         own.set_busy(id);
         let is_job = own.is_of_job(id);
-        let (docker, results, id) = (own.access.docker.clone(), self.0.clone(), id.to_owned());
+        let (job, results, id) = (own.job(id), self.0.clone(), id.to_owned());
         tokio::spawn(async move {
-            let exit = read_exit(&docker, &id, was_away, is_job).await;
+            let mut exit = read_exit(&job.docker, &id, was_away, is_job).await;
+            // It is unhealthy, or the engine has not answered.
+            if job.has_data && exit.state == State::Failed && exit.code.is_none() {
+                exit.code = job.end().await.ok().and_then(|stopped| stopped.code);
+            }
             let _ = results.send(Done::Ended { id, exit }).await;
         });
     }
 
-    /// Removes a container, with its files in memory.
-    pub(super) fn remove(&self, docker: &Docker, container: &str) {
+    /// Removes a container, with its files in memory. One that runs gets its stop signal and its grace period.
+    pub(super) fn remove(&self, docker: &Docker, container: &str, is_running: bool) {
         let (docker, results, id) = (docker.clone(), self.0.clone(), container.to_owned());
         tokio::spawn(async move {
+            if is_running && let Err(error) = docker.stop(&id).await {
+                eprintln!("task {id}: {error:#}");
+            }
             let result = docker.remove(&id).await;
             if result.is_ok() {
                 mounted_files::remove(&id);
             }
             let _ = results.send(Done::Removed { id, result }).await;
+        });
+    }
+
+    /// Asks for all volumes.
+    pub(super) fn list_volumes(&self, docker: &Docker) {
+        let (docker, results, asked) = (docker.clone(), self.0.clone(), Instant::now());
+        tokio::spawn(async move {
+            let _ = results.send(Done::ListedVolumes { asked, volumes: docker.get("/volumes").await }).await;
         });
     }
 
@@ -210,12 +248,11 @@ impl Needs {
 /// What a task needs to know of this node.
 fn place(own: &OwnTasks, id: &str, document: &Document) -> Option<Place> {
     let (me, tables) = (own.me()?, own.access.tables.lock());
-    let member = tables.members.iter().find(|member| member.id == me)?;
     Some(Place {
         node: me,
         subnet: tables.subnet(me)?,
         host: tables.host_address(me),
-        names: Names::new(&document.content, &document.id, member, id),
+        names: own.names(&tables, id, document)?,
         has_cluster_api: Rules::of(document.rules).replace_engine_socket()
             && !spec::wants_engine_socket(&document.content),
     })

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gossipd::api::{EndpointSpec, LeaseRequest, SOCKET_LABEL};
+use gossipd::api::{EndpointSpec, LEAVE_LABEL, LeaseRequest, SOCKET_LABEL};
 use gossipd::client::Client;
 use gossipd::record::network::EndpointState;
 use tokio::task::JoinHandle;
@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::docker::Docker;
 use crate::json_fields::field;
-use crate::protocol::{ENGINE_LABEL, NETWORK, WORKER, socket_path};
+use crate::protocol::{ENGINE_LABEL, LEAVE_REQUEST, NETWORK, WORKER, socket_path};
 
 /// How long this node counts as one that can run tasks after its agent has ended.
 const AGENT_GRACE: Duration = Duration::from_secs(5);
@@ -46,7 +46,10 @@ async fn hold(client: Client, docker: Docker) {
         let marker = EndpointSpec {
             task: Some(WORKER.to_owned()),
             state: EndpointState::Disabled,
-            labels: std::iter::once(socket.clone()).chain(version).collect(),
+            labels: [socket.clone(), (LEAVE_LABEL.to_owned(), LEAVE_REQUEST.to_owned())]
+                .into_iter()
+                .chain(version)
+                .collect(),
             ..EndpointSpec::default()
         };
         let grace = Some(format!("{}s", AGENT_GRACE.as_secs()));

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`own_tasks`] | the tasks of this node, and their endpoints |
 //! | [`containers`] | what the Docker Engine has, and whether it answers |
+//! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
 //! | [`decisions`] | what the planner needs from one pass to the next |
 //! | [`notes`] | what this node knows of jobs |
 //! | [`marker`] | the endpoint that says that this node can run tasks |
@@ -14,7 +15,10 @@
 //!
 //! # Restarts
 //! Containers run on while the agent does not. It finds its tasks in gossipd, and their containers by name. Containers with its
-//! label that belong to no task are removed. Its node gets no new tasks meanwhile.
+//! label that belong to no task are stopped and removed. Its node gets no new tasks meanwhile.
+//!
+//! # Tasks with data
+//! Such a task ([`OwnTasks::has_data`]) is live until its container is known to have ended: a live task holds its slot on all nodes.
 
 mod containers;
 mod decisions;
@@ -22,11 +26,13 @@ mod jobs;
 mod marker;
 mod notes;
 mod own_tasks;
+mod own_volumes;
 #[cfg(test)]
 mod tests;
 
 use std::convert::Infallible;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -40,10 +46,12 @@ use self::containers::Containers;
 use self::decisions::Decisions;
 use self::jobs::{Done, Jobs};
 use self::own_tasks::{Access, OwnTask, OwnTasks};
+use self::own_volumes::OwnVolumes;
 use super::documents::Document;
 use super::job::{Exit, Now, Started};
-use super::plan::{Action, Reason, State};
+use super::plan::{Action, Mode, Reason, State};
 use super::record::{LABEL, TaskRecord};
+use super::report::{Problem, Report};
 use super::start_failures::StartFailures;
 use super::{mounted_files, spec};
 use crate::blobs::Blobs;
@@ -57,6 +65,10 @@ const TICK: Duration = Duration::from_millis(100);
 const CALM_AFTER: Duration = Duration::from_secs(5);
 /// Interval of asking the daemon whether it hears others, and the Docker Engine for its containers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// After a longer time between two answers of the daemon, one of the two programs has stood still.
+const PAUSE_MIN: Duration = Duration::from_millis(2_800);
+/// Findings about volumes, at most. The last one says how many more there are.
+const VOLUME_REPORTS: [&str; 4] = ["volumes-1", "volumes-2", "volumes-3", "volumes-4"];
 /// How long the daemon has to be in no cluster until this node's containers end.
 const LEAVE_GRACE: Duration = Duration::from_secs(10);
 /// Longest error of a task, in characters.
@@ -69,28 +81,47 @@ const RESULTS_MAX: usize = 64;
 struct Runner {
     own: OwnTasks,
     containers: Containers,
+    volumes: OwnVolumes,
     decisions: Decisions,
     jobs: Jobs,
     start_failures: StartFailures,
+    /// That of [`StartFailures`], and those about volumes.
+    reports: (Report, [Report; VOLUME_REPORTS.len()]),
+    /// When the daemon has last answered.
+    answered: Instant,
     /// Since when the daemon is in no cluster.
     left_since: Option<Instant>,
 }
 
-/// Runs the tasks of this node until the program ends.
-pub(crate) async fn run(client: Client, docker: Docker, tables: SharedTables, blobs: Blobs) -> Infallible {
-    let happened = Notify::new();
+/// What tells that something has happened in the engine.
+#[derive(Default)]
+struct Happened {
+    containers: Notify,
+    volumes: Notify,
+}
+
+/// Runs the tasks of this node until the program ends. `memory`: the file with the machines that have volumes.
+pub(crate) async fn run(
+    client: Client,
+    docker: Docker,
+    tables: SharedTables,
+    (blobs, memory): (Blobs, PathBuf),
+) -> Infallible {
+    let happened = Happened::default();
     let access = Access { client, docker: docker.clone(), tables, blobs };
+    let containers = format!(r#"{{"type":["container"],"label":["{LABEL}"]}}"#);
     tokio::select! {
-        never = follow_containers(&docker, &happened) => never,
-        never = run_tasks(access, &happened) => never,
+        never = follow(&docker, &containers, &happened.containers) => never,
+        never = follow(&docker, r#"{"type":["volume"],"event":["create","destroy"]}"#, &happened.volumes) => never,
+        never = run_tasks(access, memory, &happened) => never,
     }
 }
 
-/// Tells when something happens to a container of a task.
-async fn follow_containers(docker: &Docker, happened: &Notify) -> Infallible {
-    let filters = format!(r#"{{"type":["container"],"label":["{LABEL}"]}}"#);
+/// Tells of the engine's events that match these filters.
+async fn follow(docker: &Docker, filters: &str, happened: &Notify) -> Infallible {
     loop {
-        if let Ok(mut events) = docker.events(&filters).await {
+        if let Ok(mut events) = docker.events(filters).await {
+            happened.notify_one();
             while let Ok(Some(_)) = events.next_line().await {
                 happened.notify_one();
             }
@@ -100,10 +131,10 @@ async fn follow_containers(docker: &Docker, happened: &Notify) -> Infallible {
     }
 }
 
-async fn run_tasks(access: Access, happened: &Notify) -> Infallible {
+async fn run_tasks(access: Access, memory: PathBuf, happened: &Happened) -> Infallible {
     let mut changes = access.tables.lock().changes();
     let (results, mut done) = mpsc::channel(RESULTS_MAX);
-    let mut runner = Runner::new(access, results);
+    let mut runner = Runner::new(access, memory, results);
     let (mut polled, mut last_error) = (Instant::now(), LastError::default());
     let mut changed_at = Instant::now();
     loop {
@@ -114,8 +145,12 @@ async fn run_tasks(access: Access, happened: &Notify) -> Infallible {
                 runner.finished(done).await;
                 true
             }
-            () = happened.notified() => {
+            () = happened.containers.notified() => {
                 runner.containers.set_old();
+                true
+            }
+            () = happened.volumes.notified() => {
+                runner.volumes.set_old();
                 true
             }
             () = sleep(interval) => false,
@@ -136,14 +171,17 @@ async fn run_tasks(access: Access, happened: &Notify) -> Infallible {
 }
 
 impl Runner {
-    fn new(access: Access, results: mpsc::Sender<Done>) -> Self {
+    fn new(access: Access, memory: PathBuf, results: mpsc::Sender<Done>) -> Self {
         let jobs = Jobs(results);
         Self {
             containers: Containers::new(access.docker.clone(), jobs.clone()),
             own: OwnTasks::new(access),
+            volumes: OwnVolumes::new(memory),
             decisions: Decisions::new(),
             jobs,
             start_failures: StartFailures::default(),
+            reports: (Report::new("services"), VOLUME_REPORTS.map(Report::new)),
+            answered: Instant::now(),
             left_since: None,
         }
     }
@@ -153,8 +191,11 @@ impl Runner {
         self.containers.set_old();
         self.decisions.is_complete = false;
         let daemon = self.own.access.client.self_info().await?;
+        if std::mem::replace(&mut self.answered, Instant::now()).elapsed() > PAUSE_MIN {
+            self.decisions.interrupt();
+        }
         let Some(cluster) = daemon.cluster else {
-            self.leave();
+            self.leave().await;
             return Ok(());
         };
         self.left_since = None;
@@ -164,21 +205,69 @@ impl Runner {
         }
         self.decisions.is_complete = cluster.joined && !cluster.degraded.contains(&Degraded::Isolated);
         if self.own.me() != Some(daemon.id) {
+            // The event stream of a new membership may not be open yet.
+            if tables.lock().own().is_none_or(|own| own.id != daemon.id) {
+                self.decisions.is_complete = false;
+                if tables.lock().is_interrupted() {
+                    tables.reconnect();
+                }
+                return Ok(());
+            }
             self.own.adopt(daemon.id);
+            self.volumes.adopt(&mut tables.lock(), cluster.id, daemon.id);
+            self.decisions.interrupt();
         }
         self.own.publish_rest().await?;
         let is_present = |service: &str, version| {
             tables.lock().services.find(service).is_some_and(|one| one.name == service && one.revision == version)
         };
-        self.start_failures.report(&self.own.access.client, is_present).await;
+        let problem = self.start_failures.problem(is_present);
+        self.reports.0.tell(&self.own.access.client, problem).await;
+        if let Some(problems) = self.decisions.problems.take() {
+            self.report_volumes(
+                self.volumes.problem(self.containers.are_known()).into_iter().chain(problems).collect(),
+            )
+            .await;
+        }
         Ok(())
     }
 
+    async fn report_volumes(&mut self, mut problems: Vec<Problem>) {
+        let more = problems.len().saturating_sub(VOLUME_REPORTS.len());
+        if let Some((what, _)) = problems.get_mut(VOLUME_REPORTS.len() - 1).filter(|_| more > 0) {
+            what.push_str(&format!(" (and {more} more)"));
+        }
+        let mut problems = problems.into_iter();
+        for report in &mut self.reports.1 {
+            report.tell(&self.own.access.client, problems.next()).await;
+        }
+    }
+
     /// This node is in no cluster: its tasks end. Not at once, as the daemon may have started a moment ago.
-    fn leave(&mut self) {
+    async fn leave(&mut self) {
         if self.left_since.get_or_insert_with(Instant::now).elapsed() >= LEAVE_GRACE {
-            self.own.forget_all();
+            if self.stop_all() {
+                self.own.forget_all();
+            }
             self.containers.list();
+            self.report_volumes(Vec::new()).await;
+        }
+    }
+
+    /// Stops all tasks of this node. Returns whether they have ended.
+    fn stop_all(&mut self) -> bool {
+        let live = self.own.iter().filter(|(_, own)| own.record.state.is_live());
+        let live: Vec<_> = live.map(|(id, _)| id.clone()).collect();
+        live.iter().for_each(|id| self.stop(id));
+        live.is_empty()
+    }
+
+    /// Stops a task, unless a job does so already. It is live until its container has ended.
+    fn stop(&mut self, id: &str) {
+        match self.own.get(id) {
+            Some(own) if !own.is_busy => self.jobs.stop(&mut self.own, id),
+            Some(own) if own.record.state == State::Starting => own.cancelled.notify_one(),
+            _ => {}
         }
     }
 
@@ -187,19 +276,26 @@ impl Runner {
         let subnet = |me: NodeId| Some((me, self.own.access.tables.lock().subnet(me)?));
         let Some((me, subnet)) = self.own.me().and_then(subnet) else { return Ok(()) };
         self.containers.refresh();
+        self.volumes.refresh(&self.own, &self.jobs);
         self.end_tasks_of_old_subnet(me, &subnet).await?;
-        if !self.containers.are_known() {
-            return Ok(());
+        if self.own.access.tables.lock().is_leaving() {
+            self.stop_all();
+            return self.containers.withdraw(&mut self.own).await;
         }
-        let actions = self.decisions.next(me, &self.own);
+        let mut actions = self.decisions.next(me, &self.own);
+        let published = self.volumes.publish(&self.own, self.decisions.ending()).await;
+        if !self.containers.are_known() {
+            // Only tasks with data are left then.
+            actions.retain(|(_, action)| matches!(action, Action::Stop { .. }) && self.containers.is_engine_away());
+        }
         // The next pass follows at once.
         for (document, action) in actions.into_iter().take(ACTIONS_MAX) {
             self.act(document, action).await?;
         }
-        for id in self.own.outdated(self.decisions.is_complete) {
-            self.containers.remove(&id);
+        if self.containers.are_known() {
+            self.own.outdated(self.decisions.is_complete).iter().for_each(|id| self.containers.remove(id, false));
         }
-        Ok(())
+        published
     }
 
     /// After a conflict over its subnet, this node has another one. The old addresses lead elsewhere.
@@ -208,6 +304,10 @@ impl Runner {
         let prefix = format!("{subnet}.");
         let is_present = |address: IpAddr| address.to_string().starts_with(&prefix) || Some(address) == host;
         for id in self.own.idle(|own| own.address.is_some_and(|address| !is_present(address))) {
+            if self.own.has_data(&id) {
+                self.stop(&id);
+                continue;
+            }
             self.own.set_state(&id, State::Shutdown, Some("the node has another subnet".to_owned()));
             self.own.publish(&id).await?;
         }
@@ -237,10 +337,15 @@ impl Runner {
                     self.own.publish(&task).await?;
                 }
             }
+            // A container from before this node joined again may write there. The other nodes have to know the volumes first.
+            (_, Action::Start { task } | Action::Update { task })
+                if self.own.has_data(&task) && (self.containers.has_strays || !self.volumes.is_published()) => {}
             (Some(document), Action::Start { task }) => {
                 self.own.set_state(&task, State::Starting, None);
+                self.own.set_runs(&task, &document);
                 self.own.publish(&task).await?;
-                self.jobs.start(&mut self.own, &task, &document, None);
+                let is_shared = self.own.get(&task).is_some_and(|own| !own.record.data.folders.is_empty());
+                self.start(&task, &document, None, is_shared).await?;
             }
             (Some(document), Action::Update { task }) => {
                 let Some(OwnTask { record, is_busy: false, .. }) = self.own.get(&task) else { return Ok(()) };
@@ -248,28 +353,40 @@ impl Runner {
                 let starts_first =
                     spec::starts_first(&document.content, document.is_rollback) && self.has_room(&document);
                 let new = self.own.create(&document, record).await?;
-                let first_stops = (!starts_first).then_some(task);
-                self.jobs.start(&mut self.own, &new, &document, first_stops);
+                self.own.set_runs(&new, &document);
+                self.start(&new, &document, (!starts_first).then_some(task), false).await?;
             }
             (document, Action::Stop { task, reason }) => {
                 let Some(own) = self.own.get(&task) else { return Ok(()) };
-                if own.is_busy {
-                    if own.record.state == State::Starting {
-                        own.cancelled.notify_one();
-                    }
-                    return Ok(());
-                }
-                if reason == Reason::ClaimLost && own.record.container.is_none() {
+                if !own.is_busy && reason == Reason::ClaimLost && own.record.container.is_none() {
                     return self.own.remove(&task).await;
                 }
-                // While another task could meet it, it keeps its slot until its container has ended.
-                if document.is_none_or(|one| spec::allows_two_on_node(&one.content, false)) {
+                // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
+                let may_meet = document.is_none_or(|one| !spec::allows_two_on_node(&one.content, false));
+                if !own.is_busy && !may_meet && !self.own.has_data(&task) {
                     self.own.set_state(&task, State::Shutdown, None);
                 }
-                self.jobs.stop(&mut self.own, &task);
+                self.stop(&task);
             }
             (None, _) => {}
         }
+        Ok(())
+    }
+
+    /// Starts a task, when the other nodes have its volumes. `is_shared`: another node could start one for the same data meanwhile.
+    async fn start(
+        &mut self,
+        id: &str,
+        document: &Document,
+        first_stops: Option<String>,
+        is_shared: bool,
+    ) -> Result<()> {
+        let is_new_home = self.volumes.mount(&self.own, id, document);
+        if self.own.has_data(id) {
+            self.volumes.publish(&self.own, self.decisions.ending()).await?;
+        }
+        let asks = (is_shared || is_new_home) && spec::mode(&document.content) != Mode::Global;
+        self.jobs.start(&mut self.own, id, document, first_stops, asks);
         Ok(())
     }
 
@@ -279,9 +396,10 @@ impl Runner {
             Done::Listed { asked, containers } => {
                 return self.containers.listed(&mut self.own, asked, containers).await;
             }
+            Done::ListedVolumes { asked, volumes } => return self.volumes.listed(&self.own, asked, volumes),
             Done::Removed { id, result } => return self.container_removed(&id, result).await,
-            Done::Started { id, container: Ok(Started { container, address, now }) } => {
-                self.own.set_container(&id, container, address);
+            Done::Started { id, container: Ok(Started { container, signal, address, now }) } => {
+                self.own.set_container(&id, (container, signal), address);
                 match now {
                     Now::Ended(exit) if exit.state == State::Failed => self.start_failed(&id, exit),
                     Now::Ended(exit) if exit.state == State::Shutdown => self.own.set_ended(&id, exit),

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::Result;
-use gossipd::api::{EndpointsRequest, check_traffic_labels};
+use gossipd::api::{EndpointsRequest, Port, check_traffic_labels};
 use gossipd::client::Client;
 use gossipd::record::NodeId;
 use tokio::sync::Notify;
@@ -19,11 +19,13 @@ use crate::ids::{new_id, now_unix_ms};
 use crate::json_fields::{field, text};
 use crate::protocol::NETWORK;
 use crate::scheduler::addresses::Held;
+use crate::scheduler::data::Data;
 use crate::scheduler::documents::Document;
 use crate::scheduler::job::{Exit, Job, Stopped};
 use crate::scheduler::plan::{Resources, State};
 use crate::scheduler::record::{STABLE_RUN_MS, TaskRecord, outdated};
-use crate::scheduler::service::Version;
+use crate::scheduler::service::{Version, is_pinned};
+use crate::scheduler::template::Names;
 use crate::scheduler::{placement, spec};
 use crate::tables::{ListedTask, SharedTables, Tables};
 
@@ -83,6 +85,7 @@ impl OwnTasks {
     /// Reads the tasks of the last process. Later, this node knows them better than the event stream.
     pub(super) fn adopt(&mut self, me: NodeId) {
         self.forget_all();
+        self.me = Some(me);
         let tables = self.access.tables.lock();
         for task in tables.tasks().iter().filter(|task| task.node == me) {
             if let (true, Some(reason)) = (task.record.is_unreadable, &task.record.error) {
@@ -94,12 +97,17 @@ impl OwnTasks {
             // gossipd 0.2.0 does not write it.
             let present = tables.services.find(&service.0).filter(|one| one.revision == record.version);
             record.runs = record.runs.or_else(|| Some(tables.fingerprint(&present?.content)));
+            // Nor does 0.3.0 write that.
+            let document = tables.services.find(&service.0).filter(|_| record.data.is_none());
+            record.data = document.and_then(|one| self.data(&tables, &task.name, one)).unwrap_or(record.data);
+            let is_unpublished =
+                record.state == State::Running && record.data != task.record.data && !record.data.is_none();
             let address = task.addresses().next();
             let held = address.zip(tables.services.find(&task.service_id));
             let held = held.map(|(address, service)| Arc::new(tables.own_addresses.hold(address, &service.content)));
-            self.tasks.insert(task.name.clone(), OwnTask { held, ..OwnTask::new(record, service, address) });
+            self.tasks
+                .insert(task.name.clone(), OwnTask { held, is_unpublished, ..OwnTask::new(record, service, address) });
         }
-        self.me = Some(me);
     }
 
     /// This node is no member any more.
@@ -135,6 +143,32 @@ impl OwnTasks {
         document.is_some_and(|one| spec::is_job(&one.content))
     }
 
+    /// Whether a task writes data that a second one could harm. It keeps its slot until its container is known to have ended.
+    pub(super) fn has_data(&self, id: &str) -> bool {
+        self.get(id).is_some_and(|own| {
+            let has_caches = || {
+                self.access
+                    .tables
+                    .lock()
+                    .services
+                    .find(&own.service.0)
+                    .is_some_and(|one| spec::has_caches(&one.content))
+            };
+            !own.record.data.folders.is_empty() || !own.record.data.volumes.is_empty() && !has_caches()
+        })
+    }
+
+    /// The values of a task for templates.
+    pub(super) fn names(&self, tables: &Tables, id: &str, document: &Document) -> Option<Names> {
+        Some(Names::new(&document.content, &document.id, tables.members.get(self.me?)?, id))
+    }
+
+    /// Where a task with this spec writes.
+    fn data(&self, tables: &Tables, id: &str, document: &Document) -> Option<Data> {
+        let rules = Version::of(document, tables.common_rules()).rules;
+        Some(spec::data(&document.content, rules, &self.names(tables, id, document)?))
+    }
+
     /// The services of this node's tasks that are not gone: their specs may not have arrived yet, or be of a later version.
     pub(super) fn present_services(&self, tables: &Tables) -> BTreeSet<String> {
         let services = self.tasks.values().map(|own| &own.service);
@@ -168,6 +202,7 @@ impl OwnTasks {
         (record.at_ms, record.created_ms) = (now_unix_ms(), now_unix_ms());
         record.image = spec::image(&document.content).to_owned();
         record.reserved = placement::reserved(&document.content);
+        record.data = self.data(&self.access.tables.lock(), &name, document).unwrap_or_default();
         let service = (document.id.clone(), document.name.clone());
         self.tasks.insert(name.clone(), OwnTask::new(record, service, None));
         self.publish(&name).await?;
@@ -229,11 +264,25 @@ impl OwnTasks {
         }
     }
 
-    pub(super) fn set_container(&mut self, id: &str, container: String, address: Option<Held>) {
+    pub(super) fn set_container(
+        &mut self,
+        id: &str,
+        (container, signal): (String, Option<String>),
+        address: Option<Held>,
+    ) {
         if let Some(own) = self.tasks.get_mut(id) {
             own.held = address.map(Arc::new);
-            own.record.container = Some(container);
+            (own.record.container, own.record.data.signal) = (Some(container), signal);
         }
+    }
+
+    /// The last process has started this container for a task. Returns its address, which is taken from now on, and its ports.
+    pub(super) fn resume(&mut self, id: &str, container: &str, address: IpAddr) -> (Option<Held>, Vec<Port>) {
+        let tables = self.access.tables.lock();
+        let Some(own) = self.tasks.get_mut(id) else { return (None, Vec::new()) };
+        (own.held, own.record.container) = (None, Some(container.to_owned()));
+        let Some(Document { content, .. }) = tables.services.find(&own.service.0) else { return (None, Vec::new()) };
+        ((!spec::uses_host_network(content)).then(|| tables.own_addresses.hold(address, content)), spec::ports(content))
     }
 
     /// This node has all that a claimed task needs.
@@ -245,8 +294,10 @@ impl OwnTasks {
 
     /// The task starts with this spec.
     pub(super) fn set_runs(&mut self, id: &str, document: &Document) {
+        let tables = self.access.tables.lock();
+        let data = self.data(&tables, id, document).unwrap_or_default();
         if let Some(own) = self.tasks.get_mut(id) {
-            own.record.runs = Some(self.access.tables.lock().fingerprint(&document.content));
+            (own.record.runs, own.record.data) = (Some(tables.fingerprint(&document.content)), data);
         }
     }
 
@@ -282,17 +333,26 @@ impl OwnTasks {
             let tables = self.access.tables.lock();
             tables.services.find(&own.service.0).map(|document| spec::ports(&document.content)).unwrap_or_default()
         };
-        let done = self.job(id).publish(own.address, own.address.is_some(), ports, None).await;
+        let is_enabled = own.address.is_some() && own.record.state == State::Running;
+        let done = self.job(id).publish(own.address, is_enabled, ports, None).await;
         if let Some(own) = self.tasks.get_mut(id) {
             own.is_unpublished = done.is_err();
         }
         done
     }
 
-    /// Writes the endpoints that gossipd has not taken before.
+    /// Writes the endpoints that gossipd has not taken before, and removes those that it has kept: they would hold their slots for ever.
     pub(super) async fn publish_rest(&mut self) -> Result<()> {
         for id in self.idle(|own| own.is_unpublished) {
             self.publish(&id).await?;
+        }
+        let is_left = |task: &&ListedTask| {
+            Some(task.node) == self.me && !task.record.is_unreadable && self.get(&task.name).is_none()
+        };
+        let left: Vec<_> =
+            self.access.tables.lock().tasks().iter().filter(is_left).map(|task| task.name.clone()).collect();
+        for id in left {
+            self.remove(&id).await?;
         }
         Ok(())
     }
@@ -308,13 +368,12 @@ impl OwnTasks {
 
     /// What a job needs to know of a task.
     pub(super) fn job(&self, id: &str) -> Job {
-        let own = self.tasks.get(id).cloned();
+        let (own, has_data) = (self.tasks.get(id).cloned(), self.has_data(id));
         let record = own.as_ref().map_or_else(|| TaskRecord::new(0, (0, 0), State::Shutdown), |own| own.record.clone());
         let (service, cancelled) = own.map(|own| (own.service, own.cancelled)).unwrap_or_default();
         let tables = self.access.tables.lock();
         let document = tables.services.find(&service.0);
-        let is_pinned =
-            document.is_some_and(|one| spec::is_pinned(&one.content, Version::of(one, tables.common_rules()).rules));
+        let is_pinned = document.is_some_and(|one| is_pinned(&one.content, Version::of(one, tables.common_rules())));
         let is_alone = document.is_some_and(|one| !spec::allows_two_on_node(&one.content, one.is_rollback));
         let login = tables.secrets.find(&spec::login_name(&service.0));
         let login = login.and_then(|secret| Reference::parse(text(field(&secret.content, "Data"))));
@@ -326,6 +385,7 @@ impl OwnTasks {
             service,
             record,
             is_pinned,
+            has_data,
             is_alone,
             login: login.map(|login| (self.access.blobs.clone(), login)),
             // Services that gossipd 0.2.0 has stored may have other values.

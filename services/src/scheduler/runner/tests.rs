@@ -88,7 +88,7 @@ impl Machine {
         let client = Client::connect(&path).await.unwrap();
         let (jobs, done) = mpsc::channel(RESULTS_MAX);
         let (docker, tables, blobs) = (Docker::new(path), SharedTables::new(), Blobs::new(dir.path()));
-        let runner = Runner::new(Access { client, docker, tables, blobs }, jobs);
+        let runner = Runner::new(Access { client, docker, tables, blobs }, dir.path().join("volumes.json"), jobs);
         Self { runner, changes, container, stuck, done, _dir: dir }
     }
 
@@ -132,7 +132,20 @@ impl Machine {
             self.runner.decisions.begun -= Duration::from_secs(5);
         }
         let changes = self.changes.lock().unwrap().clone();
-        changes.into_iter().filter(|change| !change.starts_with("POST /v1/lease")).collect()
+        let is_of_node =
+            |change: &String| change.starts_with("POST /v1/lease") || change.contains(r#""task":"volumes."#);
+        changes.into_iter().filter(|change| !is_of_node(change)).collect()
+    }
+
+    /// Takes the results of jobs until none is left.
+    async fn finish_jobs(&mut self) {
+        while self.runner.own.iter().any(|(_, own)| own.is_busy) {
+            self.finish_job().await;
+        }
+    }
+
+    fn state(&self) -> Option<State> {
+        self.runner.own.get(TASK).map(|own| own.record.state)
     }
 }
 
@@ -245,7 +258,9 @@ async fn service_that_this_version_cannot_read_keeps_its_tasks() {
     let mut machine = Machine::new().await;
     machine.tell(&[("shop", String::new())], &[task(RUNNING)]);
     machine.run().await;
-    assert_eq!(machine.runner.own.get(TASK).map(|own| own.record.state), Some(State::Shutdown));
+    machine.finish_jobs().await;
+    assert!(machine.changes.lock().unwrap().iter().any(|change| change.contains(&format!("/containers/{TASK}/stop"))));
+    assert_ne!(machine.state(), Some(State::Running));
 }
 
 #[tokio::test]
@@ -253,9 +268,7 @@ async fn task_runs_on_if_the_new_one_needs_a_config_that_this_version_cannot_rea
     let mut machine = Machine::new().await;
     machine.tell(&web(&json!({ "Configs": [{ "ConfigID": "c1" }] })), &[task(&RUNNING.replace(":5", ":4"))]);
     machine.run().await;
-    while machine.runner.own.iter().any(|(_, own)| own.is_busy) {
-        machine.finish_job().await;
-    }
+    machine.finish_jobs().await;
     let states: Vec<_> = machine.runner.own.iter().map(|(_, own)| own.record.state).collect();
     assert!(states.contains(&State::Running) && states.contains(&State::Failed), "{states:?}");
     assert!(!ends(&machine.changes.lock().unwrap()));
@@ -272,9 +285,7 @@ async fn task_that_ends_without_an_error_is_complete_and_runs_again_only_if_the_
             &[],
         );
         let mut changes = machine.run().await;
-        while machine.runner.own.iter().any(|(_, own)| own.is_busy) {
-            machine.finish_job().await;
-        }
+        machine.finish_jobs().await;
         let states: Vec<_> = machine.runner.own.iter().map(|(_, own)| own.record.state).collect();
         assert_eq!(states, [State::Complete], "{condition}");
         changes.extend(machine.run().await);
@@ -310,7 +321,7 @@ async fn engine_that_does_not_list_its_containers_delays_nothing_else() {
         machine.runner.pass().await.unwrap();
     });
     assert!(passes.await.is_ok() && machine.runner.containers.is_listing);
-    assert_eq!(machine.runner.own.get(TASK).map(|own| own.record.state), Some(State::Shutdown), "the service is gone");
+    assert!(machine.runner.own.get(TASK).is_some_and(|own| own.is_busy), "the service is gone, so its task stops");
 }
 
 #[tokio::test]
@@ -328,9 +339,7 @@ async fn start_writes_the_endpoint_only_when_other_nodes_need_it() {
         machine.runner.pass().await.unwrap();
         machine.runner.decisions.begun -= Duration::from_secs(5);
     }
-    while machine.runner.own.iter().any(|(_, own)| own.is_busy) {
-        machine.finish_job().await;
-    }
+    machine.finish_jobs().await;
     let changes = machine.changes.lock().unwrap().clone();
     let state = |change: &String| {
         let mut states = ["claimed", "starting", "running"].into_iter();
@@ -358,9 +367,7 @@ async fn paused_task_runs_on_and_an_ended_one_is_replaced() {
         *machine.container.lock().unwrap() = Some(state);
         machine.tell(&web(&Value::Null), &[task(RUNNING)]);
         let changes = machine.run().await;
-        while machine.runner.own.iter().any(|(_, own)| own.is_busy) {
-            machine.finish_job().await;
-        }
+        machine.finish_jobs().await;
         let task = machine.runner.own.get(TASK).map(|own| own.record.state);
         assert_eq!(task == Some(State::Running), lives, "{state}: {changes:?}");
         assert!(!lives || changes.is_empty(), "{state}: {changes:?}");
@@ -425,6 +432,6 @@ async fn task_that_is_not_healthy_yet_ends_when_its_service_changes_or_goes() {
             }
         });
         assert_eq!(ended.await.is_ok(), ends, "{services:?}");
-        assert_eq!(has(&machine, "/containers/c1/stop"), ends, "{services:?}");
+        assert_eq!(has(&machine, &format!("/containers/{first}/stop")), ends, "{services:?}");
     }
 }

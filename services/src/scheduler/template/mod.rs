@@ -6,10 +6,11 @@
 mod language;
 
 use gossipd::api::Member;
+use gossipd::record::NodeId;
 use serde_json::{Map, Value, json};
 
 use self::language::{FUNCTIONS, expand};
-use crate::json_fields::{field, field_mut, list, path, path_mut};
+use crate::json_fields::{field, field_mut, list, path, path_mut, text};
 
 /// Parts of a `ContainerSpec` that may have templates.
 const PARTS: [&str; 3] = ["Env", "Hostname", "Mounts"];
@@ -21,17 +22,22 @@ pub(crate) struct Names(Value);
 impl Names {
     /// `task`: the name of the task, `SERVICE.SLOT.ID`.
     pub(crate) fn new(spec: &Value, service_id: &str, member: &Member, task: &str) -> Self {
-        let platform = member.platform.as_ref();
+        let platform = member.platform.as_ref().map_or(("", ""), |one| (one.os.as_str(), one.arch.as_str()));
+        let node = (member.id, member.hostname.as_deref().unwrap_or_default(), platform);
+        Self::of((service_id, text(field(spec, "Name")), field(spec, "Labels")), node, task)
+    }
+
+    /// The same, from the id, name and labels of the service, and the id, host name and platform of the node.
+    pub(crate) fn of(
+        (service_id, name, labels): (&str, &str, &Value),
+        (node, hostname, (os, arch)): (NodeId, &str, (&str, &str)),
+        task: &str,
+    ) -> Self {
         let mut parts = task.rsplit('.');
         let (id, slot) = (parts.next(), parts.next());
         Self(json!({
-            "Service": { "ID": service_id, "Name": field(spec, "Name"), "Labels": field(spec, "Labels") },
-            "Node": {
-                "ID": member.id, "Hostname": member.hostname.clone().unwrap_or_default(),
-                "Platform": {
-                    "OS": platform.map_or("", |one| &one.os), "Architecture": platform.map_or("", |one| &one.arch),
-                },
-            },
+            "Service": { "ID": service_id, "Name": name, "Labels": labels },
+            "Node": { "ID": node, "Hostname": hostname, "Platform": { "OS": os, "Architecture": arch } },
             "Task": { "ID": id, "Name": task, "Slot": slot },
         }))
     }
@@ -119,8 +125,6 @@ fn elements(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
-
-    use gossipd::record::NodeId;
 
     use super::*;
 
