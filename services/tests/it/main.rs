@@ -19,6 +19,7 @@
 //! | `keeping` | secrets through backups and changes of managers; the registers of users |
 //! | `stacks` | a stack file as those of Docker Swarm's users |
 //! | `tasks` | tasks that one node cannot start, that end by themselves, or whose container cannot be removed |
+//! | `volumes`, `writers` | a task starts where its data is; a slot has one writer |
 //! | `upgrade` | an upgrade from the released programs and back, node by node |
 //! | `package` | the Debian package |
 //! | `virtual_addresses` | services that keep one address |
@@ -48,8 +49,10 @@ mod tasks;
 mod three_hosts;
 mod upgrade;
 mod virtual_addresses;
+mod volumes;
+mod writers;
 
-use testkit::services::{engine, load, pairs, upgrade_trial};
+use testkit::services::{engine, load, machines, pairs, upgrade_trial};
 use testkit::{hosts, http, released_programs, skip};
 
 #[test]

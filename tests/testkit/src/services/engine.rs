@@ -69,10 +69,17 @@ impl<'a> Engine<'a> {
         engine
     }
 
+    /// Ends dockerd, if it runs. That ends all containers.
+    pub fn stop(&mut self) {
+        if matches!(self.dockerd.0.try_wait(), Ok(None)) {
+            self.signal("TERM");
+            self.dockerd.0.wait().unwrap();
+        }
+    }
+
     /// Restarts dockerd, which ends all containers.
     pub fn restart(&mut self) {
-        self.signal("TERM");
-        self.dockerd.0.wait().unwrap();
+        self.stop();
         self.dockerd = Self::start_daemon(self.host);
         wait_for("dockerd", || self.try_run("version"));
     }
@@ -111,10 +118,13 @@ impl<'a> Engine<'a> {
 impl Drop for Engine<'_> {
     /// Containers are no children of dockerd, so they end first.
     fn drop(&mut self) {
+        // A test that has failed may have left it stopped.
+        if matches!(self.dockerd.0.try_wait(), Ok(None)) {
+            self.signal("CONT");
+        }
         let containers = self.try_run("ps -aq").unwrap_or_default().replace('\n', " ");
         let _ = self.try_run(&format!("rm -f {containers}"));
-        self.signal("TERM");
-        let _ = self.dockerd.0.wait();
+        self.stop();
     }
 }
 

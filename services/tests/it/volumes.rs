@@ -1,0 +1,277 @@
+//! A task starts where its data is. No service here has a constraint that would lead it there.
+
+use std::path::Path;
+
+use crate::cluster::{present_programs, wait_for};
+use crate::machines::Machine;
+use crate::released_programs::released_programs;
+use crate::three_hosts::{on_three_machines, wait_for_replicas};
+
+/// Tasks fail if they have `BAD`, are unhealthy with `/sick`, and end at once when they are told to.
+const PROGRAM: &str = "small sh -c '[ -z \"$BAD\" ] || exit 1; exec /bin/busybox sleep 1000'";
+const OPTIONS: &str = "--detach --restart-delay 100ms --restart-window 1ms --update-monitor 1s --stop-signal KILL";
+const STATUS: &str = "gossipctl status";
+const TASKS: &str = "gossipctl service ps db";
+
+fn create(machines: &[Machine<'_>], name: &str, options: &str) {
+    machines[0].swarm.docker(&format!("service create {OPTIONS} --name {name} {options} {PROGRAM}"));
+}
+
+/// Waits until a service has one container, which is not `last`. Returns its machine and its id.
+#[track_caller]
+fn task(machines: &[Machine<'_>], service: &str, last: &str) -> (usize, String) {
+    wait_for(&format!("a new task of {service}"), || {
+        let of = |(n, machine): (usize, &Machine<'_>)| machine.containers(service).into_iter().map(move |id| (n, id));
+        match &machines.iter().enumerate().flat_map(of).collect::<Vec<_>>()[..] {
+            [(n, id)] if id != last => Ok((*n, id.clone())),
+            found => Err(format!("{found:?}\n{}", machines[0].sh(&format!("gossipctl service ps {service}")))),
+        }
+    })
+}
+
+/// The machines whose engines have a volume.
+fn with_volume(machines: &[Machine<'_>], volume: &str) -> Vec<usize> {
+    (0..machines.len()).filter(|n| machines[*n].engine.try_run(&format!("volume inspect {volume}")).is_ok()).collect()
+}
+
+/// Runs the command that a text has in quotes, and that begins with these words.
+#[track_caller]
+fn follow_advice(machine: &Machine<'_>, text: &str, words: &str) {
+    let command = text.split('\'').find(|part| part.starts_with(words)).unwrap_or_else(|| panic!("{text}"));
+    let output = machine.sh(&format!("{command} && echo succeeded"));
+    assert!(output.contains("succeeded"), "{command}: {output}");
+}
+
+/// The service `db`, with a row in the volume `data`.
+struct Database {
+    home: usize,
+    container: String,
+}
+
+impl Database {
+    fn write(machines: &[Machine<'_>]) -> Self {
+        let (home, container) = task(machines, "db", "");
+        machines[home].engine.run(&format!("exec {container} /bin/busybox sh -c 'echo precious >/data/rows'"));
+        Self { home, container }
+    }
+
+    fn kill(&self, machines: &[Machine<'_>]) {
+        machines[self.home].engine.run(&format!("kill {}", self.container));
+    }
+
+    /// Waits for the next task, which has to find the row.
+    #[track_caller]
+    fn assert_next_task_has_the_row(&mut self, machines: &[Machine<'_>], event: &str) {
+        let (machine, container) = task(machines, "db", &self.container);
+        assert_eq!(machine, self.home, "{event}");
+        assert_eq!(
+            machines[machine].engine.run(&format!("exec {container} /bin/busybox cat /data/rows")),
+            "precious",
+            "{event}"
+        );
+        wait_for_replicas(&machines[machine].swarm, "db", "1/1");
+        self.container = container;
+    }
+}
+
+#[test]
+fn task_finds_its_data_however_the_last_one_has_ended() {
+    on_three_machines(present_programs(), |machines| {
+        let options =
+            "--mount source=data,target=/data --health-cmd '/bin/busybox test ! -e /sick' --health-interval 500ms";
+        create(machines, "db", options);
+        // With it, the home has more tasks than the other nodes.
+        create(machines, "worker", "--mount source=data,target=/data");
+        let mut db = Database::write(machines);
+        let (home, other) = (db.home, (db.home + 1) % 3);
+        assert_eq!(task(machines, "worker", "").0, home, "another service with that volume");
+
+        db.kill(machines);
+        db.assert_next_task_has_the_row(machines, "a crash");
+        machines[home].engine.run(&format!("exec {} /bin/busybox touch /sick", db.container));
+        db.assert_next_task_has_the_row(machines, "a failed health check");
+        machines[0].swarm.docker("service update --detach --env-add BAD=1 db");
+        machines[0].wait_for_text(TASKS, "non-zero exit (1); waits for its restart");
+        machines[0].swarm.docker("service rollback --detach db");
+        db.assert_next_task_has_the_row(machines, "a failed update");
+        machines[0].swarm.docker("service scale --detach db=0");
+        wait_for_replicas(&machines[0].swarm, "db", "0/0");
+        machines[0].swarm.docker("service scale --detach db=1");
+        db.assert_next_task_has_the_row(machines, "scaling to 0");
+        machines[0].swarm.docker("service rm db");
+        create(machines, "db", options);
+        db.assert_next_task_has_the_row(machines, "a new service");
+
+        machines[home].engine.stop();
+        machines[other].wait_for_text(TASKS, "which has no agent or Docker Engine that answers");
+        machines[home].engine.restart();
+        db.assert_next_task_has_the_row(machines, "an engine that was away");
+
+        machines[home].swarm.docker("swarm leave");
+        machines[other].wait_for_text(STATUS, "which is no member");
+        let token = machines[other].host.ctl("join-token -q manager");
+        machines[home].host.ctl(&format!("join --token {} 10.130.0.{}", token.trim(), other + 1));
+        db.assert_next_task_has_the_row(machines, "leaving and joining");
+
+        machines.iter_mut().for_each(Machine::power_off);
+        (0..3).filter(|n| *n != home).for_each(|n| machines[n].boot());
+        let waits = format!("task db.1 waits for {}, which is", machines[home].name());
+        (0..3).filter(|n| *n != home).for_each(|n| _ = machines[n].wait_for_text(STATUS, &waits));
+        // The other nodes start tasks by now.
+        machines[other]
+            .swarm
+            .docker(&format!("service create {OPTIONS} --name new --mount source=new,target=/data {PROGRAM}"));
+        task(machines, "new", "");
+        machines[home].boot();
+        db.assert_next_task_has_the_row(machines, "a power cut");
+        assert_eq!(with_volume(machines, "data"), [home]);
+        machines[other].wait_for_no_text(STATUS, "db.1");
+    });
+}
+
+#[test]
+fn task_waits_for_its_home_until_an_operator_follows_the_advice() {
+    on_three_machines(present_programs(), |machines| {
+        // A Docker Swarm has left it there.
+        machines[2].engine.run("volume create data");
+        machines[0].wait_for_text("gossipctl service volume ls", "data ");
+        create(machines, "db", "--mount source=data,target=/data");
+        let mut db = Database::write(machines);
+        assert_eq!(db.home, 2);
+        let refused = machines[0].sh("gossipctl service volume forget --node swarm3 data");
+        assert!(refused.contains("stop it first with 'gossipctl service scale db=0'"), "{refused}");
+
+        for (exclude, reason) in [("node drain swarm3", "is drained"), ("node pause swarm3", "is paused")] {
+            machines[0].host.ctl(&format!("{exclude} --wait"));
+            db.kill(machines);
+            let tasks =
+                machines[0].wait_for_text(TASKS, &format!("waits for swarm3, which {reason}, and has volume data"));
+            follow_advice(&machines[0], &tasks, "gossipctl node activate");
+            db.assert_next_task_has_the_row(machines, exclude);
+        }
+        machines[0].swarm.docker("service update --detach --constraint-add node.hostname!=swarm3 db");
+        machines[0].wait_for_text(TASKS, "stays although its node does not meet the constraints");
+        machines[0].swarm.docker("service update --detach --env-add V=2 db");
+        machines[0].wait_for_text(TASKS, "its update waits for swarm3, which does not meet the constraints");
+        assert_eq!(task(machines, "db", "").1, db.container, "the running task stays");
+        // The operator has copied the data.
+        machines[1].engine.run("volume create data");
+        assert_eq!(task(machines, "db", &db.container).0, 1);
+        let status = machines[0].wait_for_text(STATUS, "keeps its data on swarm2, but swarm3 has a volume data, too");
+        follow_advice(&machines[0], &status, "gossipctl service volume forget");
+        machines[0].wait_for_no_text(STATUS, "volume data");
+
+        // A further volume has its data on another machine.
+        machines[0].engine.run("volume create logs");
+        machines[1].wait_for_text("gossipctl service volume ls", "logs ");
+        let (_, container) = task(machines, "db", "");
+        machines[0].swarm.docker("service update --detach --mount-add source=logs,target=/logs db");
+        let status = machines[0].wait_for_text(STATUS, "waits for volume logs, which is on swarm1");
+        follow_advice(&machines[0], &status, "gossipctl service volume forget");
+        assert_eq!(task(machines, "db", &container).0, 1);
+
+        // Other services have nothing to lose there.
+        create(machines, "reader", "--mount source=data,target=/data,readonly");
+        create(machines, "cache", "--label gossipd.volumes=cache --mount source=data,target=/data");
+        assert_eq!(task(machines, "reader", "").0, 1, "it reads the data");
+        machines[1].power_off();
+        create(machines, "each", "--mode global --mount source=each,target=/data");
+        for (service, replicas) in [("each", "2/2"), ("reader", "1/1"), ("cache", "1/1")] {
+            wait_for_replicas(&machines[0].swarm, service, replicas);
+        }
+        let tasks = machines[0].wait_for_text(TASKS, "waits for swarm2, which is down");
+        assert!(tasks.contains("'gossipctl service volume forget --node swarm2 data logs'"), "{tasks}");
+        machines[0].host.ctl("node demote swarm2");
+        let removed = machines[0].sh("gossipctl node rm swarm2");
+        assert!(
+            removed.contains("removed from the cluster")
+                && removed.contains("swarm2 has the data of volume data, logs"),
+            "{removed}"
+        );
+        machines[2].wait_for_text(STATUS, "task db.1 waits for swarm2, which is no member");
+        follow_advice(&machines[0], &removed, "gossipctl service volume forget");
+        wait_for_replicas(&machines[0].swarm, "db", "1/1");
+        machines[2].wait_for_no_text(STATUS, "db.1");
+    });
+}
+
+#[test]
+fn replicas_keep_a_volume_each_until_it_is_removed() {
+    on_three_machines(present_programs(), |machines| {
+        let slots = |machines: &[Machine<'_>]| {
+            wait_for_replicas(&machines[0].swarm, "db", "3/3");
+            let names = machines.iter().map(|one| one.engine.run("ps --filter name=db --format {{.Names}}"));
+            let slots = names.map(|names| names.lines().map(|name| &name[3..4]).collect::<String>());
+            slots.collect::<Vec<_>>()
+        };
+        // The service is there before the agents of two nodes are.
+        let token = machines[0].host.ctl("join-token -q worker");
+        machines[1..].iter().for_each(|one| _ = one.host.ctl("leave"));
+        machines[1..].iter().for_each(|one| _ = one.host.ctl(&format!("join --token {} 10.130.0.1", token.trim())));
+        let options = "--replicas 3 --mount source=data,target=/data --mount 'source=own-{{.Task.Slot}},target=/own'";
+        create(machines, "db", options);
+        let first = slots(machines);
+        assert!(first.iter().all(|slots| slots.len() == 1), "{first:?}");
+
+        let container = machines[1].containers("db").remove(0);
+        machines[1].engine.run(&format!("kill {container}"));
+        machines[0].wait_for_text(TASKS, "non-zero exit");
+        assert_eq!(slots(machines), first, "after a crash");
+        let remove = |machines: &[Machine<'_>]| {
+            machines[0].swarm.docker("service rm db");
+            for one in machines {
+                wait_for("the end of the containers", || {
+                    Some(one.engine.run("ps -aq")).filter(|left| !left.is_empty()).map_or(Ok(()), Err)
+                });
+            }
+        };
+        remove(machines);
+        create(machines, "db", options);
+        assert_eq!(slots(machines), first, "in a new service");
+
+        remove(machines);
+        assert_eq!(with_volume(machines, "data"), [0, 1, 2], "gossipd deletes no volume");
+        machines.iter().for_each(|one| _ = one.engine.run("volume rm data"));
+        machines[0].wait_for_no_text("gossipctl service volume ls", "data ");
+        ["swarm2", "swarm3"].iter().for_each(|node| _ = machines[0].host.ctl(&format!("node pause {node}")));
+        create(machines, "db", "--mount source=data,target=/data");
+        assert_eq!(task(machines, "db", "").0, 0);
+        let refused = machines[0]
+            .sh(&format!("{} service update --label-add gossipd.volumes=cash db", machines[0].swarm.command()));
+        assert!(refused.contains("gossipd.volumes=cash: expected cache"), "{refused}");
+    });
+}
+
+fn install(machine: &mut Machine<'_>, programs: &Path) {
+    machine.host.install(programs);
+    machine.restart_programs();
+}
+
+#[test]
+fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_home_afterwards() {
+    let Some(released) = released_programs() else { return };
+    on_three_machines(&released, |machines| {
+        create(machines, "db", "--mount source=data,target=/data");
+        let mut db = Database::write(machines);
+        wait_for_replicas(&machines[0].swarm, "db", "1/1");
+        // An earlier task has left it there.
+        let other = (db.home + 1) % 3;
+        machines[other].engine.run("volume create data");
+
+        install(&mut machines[0], present_programs());
+        machines[0].wait_for_text(STATUS, "can start on an empty volume of another node, until these nodes have");
+        machines[1..].iter_mut().for_each(|one| install(one, present_programs()));
+        let left = format!("but {} has a volume data, too", machines[other].name());
+        assert!(!machines[0].wait_for_text(STATUS, &left).contains("empty volume"));
+        assert_eq!(task(machines, "db", "").1, db.container);
+        db.kill(machines);
+        db.assert_next_task_has_the_row(machines, "a crash after the upgrade");
+
+        // The released agent reads the records of this one.
+        machines.iter_mut().for_each(|one| install(one, &released));
+        create(machines, "later", "");
+        task(machines, "later", "");
+        assert_eq!(task(machines, "db", "").1, db.container);
+        assert!(!machines[0].sh(TASKS).contains("left as it is"));
+    });
+}
