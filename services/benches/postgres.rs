@@ -1,7 +1,7 @@
-//! Whether PostgreSQL keeps all rows that it has confirmed, while its service is updated, its node is drained, and the agents and the
-//! engines are restarted.
+//! Whether PostgreSQL keeps all rows that it has confirmed, while its service is updated, its node is drained, the agents and the
+//! engines are restarted, its container is killed, and its machine loses power.
 //!
-//! Hosts in network namespaces, each with a Docker Engine. The data is in a folder of the host, which all hosts share. Two clients write
+//! Hosts in network namespaces, each with a Docker Engine. The data is in a folder that all hosts share, or in a named volume. Two clients write
 //! without a pause, and keep their connections as long as they can. Prints the figures of `docs/services.md`:
 //!
 //! ```console
@@ -21,7 +21,8 @@ use std::{fs, thread};
 
 use testkit::hosts::Namespace;
 use testkit::services::cluster::{Cluster, unmet_requirement, wait_for};
-use testkit::services::engine::{Engine, Swarm, pack};
+use testkit::services::engine::pack;
+use testkit::services::machines::Machine;
 
 /// The programs of PostgreSQL.
 const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
@@ -29,7 +30,7 @@ const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
 const USER: u32 = 1000;
 const PORT: u16 = 15432;
 const UPDATES: usize = 20;
-/// Rollbacks, drains, kills of the agent, and restarts of Docker: so many of each.
+/// Rollbacks, drains, kills of the agent, restarts of Docker, crashes and reboots: so many of each.
 const OTHERS: usize = 5;
 
 /// The rows that a client has got confirmed.
@@ -84,17 +85,14 @@ fn write(client: &Namespace, number: u64, confirmed: &Confirmed) {
 }
 
 /// The containers of all hosts, each with the number of its host.
-fn containers(engines: &[Engine<'_>]) -> Vec<(usize, String)> {
-    let of = |(n, engine): (usize, &Engine<'_>)| {
-        let listed = engine.try_run("ps -q").unwrap_or_default();
-        listed.lines().map(|id| (n, id.to_owned())).collect::<Vec<_>>()
-    };
-    engines.iter().enumerate().flat_map(of).collect()
+fn containers(machines: &[Machine<'_>]) -> Vec<(usize, String)> {
+    let of = |(n, machine): (usize, &Machine<'_>)| machine.containers("pg").into_iter().map(move |id| (n, id));
+    machines.iter().enumerate().flat_map(of).collect()
 }
 
 /// Waits until one container runs, which is another one if `last` says so, and both clients write. Returns its host.
-fn wait_until_written(engines: &[Engine<'_>], writers: &[Arc<Confirmed>], last: &[(usize, String)]) -> usize {
-    let host = wait_for("the server", || match &containers(engines)[..] {
+fn wait_until_written(machines: &[Machine<'_>], writers: &[Arc<Confirmed>], last: &[(usize, String)]) -> usize {
+    let host = wait_for("the server", || match &containers(machines)[..] {
         [one] if !last.contains(one) => Ok(one.0),
         other => Err(format!("{other:?}")),
     });
@@ -107,29 +105,69 @@ fn wait_until_written(engines: &[Engine<'_>], writers: &[Arc<Confirmed>], last: 
     host
 }
 
-/// What happens to a server whose tasks have these options.
-fn run(
-    dir: &Path,
-    name: &str,
-    options: &str,
-    (client, engines, swarm): (&Namespace, &mut [Engine<'_>], &mut [Swarm<'_>]),
-) {
-    let is_bound = !options.is_empty();
-    let data = dir.join("data");
-    fs::create_dir(&data).unwrap();
-    fs::set_permissions(&data, fs::Permissions::from_mode(0o700)).unwrap();
-    chown(&data, Some(USER), Some(USER)).unwrap();
+/// Where the server keeps its data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// A folder, and a constraint.
+    Bound,
+    Folder,
+    Volume,
+}
+
+/// Creates the database on the second host, and the service. `data`: a folder for it.
+fn create_service(machines: &[Machine<'_>], place: Place, data: &Path) {
+    fs::create_dir(data).unwrap();
+    fs::set_permissions(data, fs::Permissions::from_mode(0o700)).unwrap();
+    chown(data, Some(USER), Some(USER)).unwrap();
     let read_only = |from: &str, to: &str| format!("--mount type=bind,src={from},dst={to},readonly");
     let mounts =
         [read_only("/usr", "/usr"), read_only("/usr/lib", "/lib"), read_only("/usr/lib64", "/lib64")].join(" ");
-    let mounts = format!("{mounts} --mount type=bind,src={},dst=/data --user {USER}", data.display());
+    let source = if place == Place::Volume { "src=pg".to_owned() } else { format!("type=bind,src={}", data.display()) };
+    let mounts = format!("{mounts} --mount {source},dst=/data");
+    let run =
+        |user: u32, command: &str| machines[1].engine.run(&format!("run --rm --user {user} {mounts} base {command}"));
+    run(0, &format!("/bin/busybox chown {USER} /data"));
+    run(USER, &format!("{PROGRAMS}/initdb -D /data -A trust -E UTF8 --locale=C"));
+    run(USER, "/bin/sh -c 'echo host all all 0.0.0.0/0 trust >>/data/pg_hba.conf'");
     // The signal of the official image: the server ends its connections.
-    let options = format!("{options} --stop-signal INT");
-    engines[0].run(&format!("run --rm {mounts} base {PROGRAMS}/initdb -D /data -A trust -E UTF8 --locale=C"));
-    let mut access = fs::File::options().append(true).open(data.join("pg_hba.conf")).unwrap();
-    access.write_all(b"host all all 0.0.0.0/0 trust\n").unwrap();
+    let options = format!("--user {USER} --stop-signal INT --restart-window 1ms --publish {PORT}:5432");
+    let constraint = if place == Place::Bound { "--constraint node.hostname==swarm2" } else { "" };
     let server = format!("base {PROGRAMS}/postgres -D /data -k /tmp -c listen_addresses=*");
-    swarm[0].docker(&format!("service create --detach --name pg {options} --publish {PORT}:5432 {mounts} {server}"));
+    machines[0].swarm.docker(&format!("service create --detach --name pg {options} {constraint} {mounts} {server}"));
+}
+
+/// All that happens to the server. Each step ends when the clients write again.
+fn disturb(machines: &mut [Machine<'_>], writers: &[Arc<Confirmed>], place: Place) {
+    let mut step = |count: usize, is_replaced: bool, event: &dyn Fn(&mut [Machine<'_>], usize, &(usize, String))| {
+        for n in 0..count {
+            wait_until_written(machines, writers, &[]);
+            let last = containers(machines);
+            event(machines, n, &last[0]);
+            wait_until_written(machines, writers, if is_replaced { &last } else { &[] });
+            machines[0].swarm.docker(&format!("node update --availability active {}", machines[last[0].0].name()));
+        }
+    };
+    step(UPDATES, true, &|machines, n, _| {
+        _ = machines[0].swarm.docker(&format!("service update --detach --env-add V={n} pg"))
+    });
+    step(OTHERS, true, &|machines, _, _| _ = machines[0].swarm.docker("service rollback --detach pg"));
+    // A server that is bound to its node stays there.
+    step(OTHERS, place == Place::Folder, &|machines, _, (host, _)| {
+        machines[0].swarm.docker(&format!("node update --availability drain {}", machines[*host].name()));
+    });
+    step(OTHERS, false, &|machines, _, (host, _)| machines[*host].swarm.restart());
+    step(OTHERS, true, &|machines, _, (host, _)| machines[*host].engine.restart());
+    step(OTHERS, true, &|machines, _, (host, container)| _ = machines[*host].engine.run(&format!("kill {container}")));
+    step(OTHERS, true, &|machines, _, (host, _)| {
+        machines[*host].power_off();
+        machines[*host].boot();
+    });
+}
+
+/// Prints what happens to the rows of a server.
+fn run(dir: &Path, (name, place): (&str, Place), client: &Namespace, machines: &mut [Machine<'_>]) {
+    let data = dir.join("data");
+    create_service(machines, place, &data);
     let ask = |text: &str| {
         let answer = psql(client).args(["-c", text]).output().unwrap();
         if answer.status.success() {
@@ -143,49 +181,19 @@ fn run(
     let writers = [(); 2].map(|()| Arc::new(Confirmed::default()));
     let begun = Instant::now();
     thread::scope(|scope| {
-        let running = Writers(&writers);
+        let _running = Writers(&writers);
         for (number, writer) in (1..).zip(&writers) {
             scope.spawn(move || write(client, number, writer));
         }
-        wait_until_written(engines, &writers, &[]);
-        for n in 0..UPDATES {
-            let last = containers(engines);
-            swarm[0].docker(&format!("service update --detach --env-add V={n} pg"));
-            wait_until_written(engines, &writers, &last);
-        }
-        for _ in 0..OTHERS {
-            let last = containers(engines);
-            swarm[0].docker("service rollback --detach pg");
-            wait_until_written(engines, &writers, &last);
-        }
-        for _ in 0..OTHERS {
-            let last = containers(engines);
-            let node = format!("swarm{}", last[0].0 + 1);
-            swarm[0].docker(&format!("node update --availability drain {node}"));
-            // A server that is bound to its node stays there.
-            wait_until_written(engines, &writers, if is_bound { &[] } else { &last });
-            swarm[0].docker(&format!("node update --availability active {node}"));
-            wait_until_written(engines, &writers, &[]);
-        }
-        for _ in 0..OTHERS {
-            let host = wait_until_written(engines, &writers, &[]);
-            swarm[host].restart();
-            wait_until_written(engines, &writers, &[]);
-        }
-        for _ in 0..OTHERS {
-            let last = containers(engines);
-            engines[last[0].0].restart();
-            wait_until_written(engines, &writers, &last);
-        }
-        drop(running);
+        disturb(machines, &writers, place);
     });
     let text = wait_for("all rows", || ask("select i from t"));
     let found: BTreeSet<u64> = text.lines().map(|line| line.parse().unwrap()).collect();
     let confirmed: Vec<_> = writers.iter().flat_map(|writer| writer.rows.lock().unwrap().clone()).collect();
     let lost = confirmed.iter().filter(|row| !found.contains(row)).count();
     println!("{name}: {lost} of {} confirmed rows are lost, after {} s", confirmed.len(), begun.elapsed().as_secs());
-    swarm[0].docker("service rm pg");
-    wait_for("the end of the server", || if containers(engines).is_empty() { Ok(()) } else { Err(String::new()) });
+    machines[0].swarm.docker("service rm pg");
+    wait_for("the end of the server", || if containers(machines).is_empty() { Ok(()) } else { Err(String::new()) });
     fs::remove_dir_all(&data).unwrap();
 }
 
@@ -199,7 +207,6 @@ fn main() {
     // The server's user reaches its data.
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let mut cluster = Cluster::new(dir.path(), programs);
-    let daemons: Vec<_> = cluster.hosts.iter_mut().map(|host| host.daemon.take().unwrap()).collect();
     let image = dir.path().join("image");
     for folder in ["etc", "tmp", "usr", "lib", "lib64"] {
         fs::create_dir_all(image.join(folder)).unwrap();
@@ -210,15 +217,15 @@ fn main() {
     symlink("busybox", image.join("bin/sh")).unwrap();
     fs::write(image.join("etc/passwd"), format!("app:x:{USER}:{USER}::/:/bin/sh\n")).unwrap();
     let archive = pack("/bin/busybox".as_ref(), &image);
-    let mut engines: Vec<_> = cluster.hosts.iter().map(Engine::start).collect();
-    for engine in &engines {
-        engine.run(&format!("import {archive} base"));
+    let (cluster, mut machines) = Machine::start_all(&mut cluster);
+    for machine in &machines {
+        machine.engine.run(&format!("import {archive} base"));
     }
-    let mut swarm: Vec<_> = engines.iter().map(Swarm::start).collect();
-    for (name, options) in
-        [("bound to its node", "--constraint node.hostname==swarm1"), ("on a folder that all nodes share", "")]
-    {
-        run(dir.path(), name, options, (&cluster.client, &mut engines, &mut swarm));
+    for place in [
+        ("on a named volume", Place::Volume),
+        ("on a folder that all nodes share", Place::Folder),
+        ("bound to its node", Place::Bound),
+    ] {
+        run(dir.path(), place, &cluster.client, &mut machines);
     }
-    drop((swarm, engines, daemons));
 }
