@@ -57,7 +57,7 @@ fn names_of_nodes_and_usable_endpoints_resolve() {
     expect(server, &["+tcp", "WEB.service.gossip.internal"], &sorted);
     let srv = |ip: &str| {
         let digits: String = ip.split('.').map(|part| format!("{:02x}", part.parse::<u8>().unwrap())).collect();
-        format!("1 1 80 {digits}.addr.gossip.internal.")
+        format!("1 256 80 {digits}.addr.gossip.internal.")
     };
     let mut records: Vec<_> = ips.iter().map(|ip| srv(ip)).collect();
     records.sort();

@@ -7,8 +7,10 @@ use std::net::IpAddr;
 
 /// Largest datagram to a client without EDNS (RFC 1035).
 const DATAGRAM_BYTES: usize = 512;
-/// Largest datagram to any client, as agreed on for DNS servers in 2020: no path fragments it.
+/// Largest datagram to another machine, as agreed on for DNS servers in 2020: no path fragments it.
 pub(super) const DATAGRAM_BYTES_MAX: u16 = 1_232;
+/// Largest datagram to a loopback address: the limit of UDP over IPv4.
+const LOOPBACK_BYTES_MAX: usize = 65_507;
 const HEADER_BYTES: usize = 12;
 /// Length of the record that describes the sender's EDNS.
 const EDNS_BYTES: usize = 11;
@@ -33,6 +35,17 @@ pub(super) mod kind {
     pub(crate) const ANY: u16 = 255;
     pub(crate) const CLASS_IN: u16 = 1;
     pub(crate) const CLASS_ANY: u16 = 255;
+}
+
+/// How an answer gets to its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transport {
+    /// UDP, perhaps to another machine.
+    Datagram,
+    /// UDP to a loopback address.
+    Loopback,
+    /// TCP.
+    Stream,
 }
 
 /// Result of a query.
@@ -173,10 +186,14 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Bytes that the client accepts in a datagram.
-    pub(super) fn datagram_bytes(&self) -> usize {
+    /// Bytes that the answer may have.
+    pub(super) fn answer_bytes_max(&self, transport: Transport) -> usize {
         let accepted = self.edns.map_or(DATAGRAM_BYTES, |edns| usize::from(edns.datagram_bytes));
-        accepted.clamp(DATAGRAM_BYTES, usize::from(DATAGRAM_BYTES_MAX))
+        match transport {
+            Transport::Datagram => accepted.clamp(DATAGRAM_BYTES, usize::from(DATAGRAM_BYTES_MAX)),
+            Transport::Loopback => accepted.clamp(DATAGRAM_BYTES, LOOPBACK_BYTES_MAX),
+            Transport::Stream => usize::MAX,
+        }
     }
 }
 
@@ -218,6 +235,11 @@ pub(super) struct Answer {
 /// Writes an error without records.
 pub(super) fn fail(query: &Query<'_>, code: Code) -> Vec<u8> {
     Answer::default().write(query, code, false, usize::MAX)
+}
+
+/// Whether a written answer is marked as truncated.
+pub(super) fn is_truncated(answer: &[u8]) -> bool {
+    Reader { bytes: answer, at: 2 }.u16().is_some_and(|flags| flags & FLAG_TRUNCATED != 0)
 }
 
 impl Answer {

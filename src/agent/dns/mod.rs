@@ -1,10 +1,11 @@
 //! DNS server for the names of nodes and services (`dns.listen`), over UDP and TCP. `zone` describes the names,
-//! `message` reads queries and writes answers.
+//! `message` reads queries and writes answers, `udp` is the socket for datagrams.
 //!
 //! The zone is built at the first query after a change, at most once in [`REBUILD_INTERVAL`]. The server has no
 //! authentication: it belongs on a loopback address.
 
 mod message;
+mod udp;
 mod zone;
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
@@ -14,10 +15,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
+use self::message::Transport;
+use self::udp::Udp;
 use self::zone::Zone;
 use super::daemon::Daemon;
 use super::endpoints::listing;
@@ -36,7 +39,7 @@ const QUERY_BYTES_MAX: usize = 4_096;
 /// Answers any bytes, for fuzzing.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn answer_any(query: &[u8]) {
-    let _ = Zone::new("gossip.internal", 0, &[], []).answer(query, true, 1);
+    let _ = Zone::new("gossip.internal", 0, &[], []).answer(query, Transport::Datagram, 1);
 }
 
 /// The address for systemd-resolved, which `deploy/systemd/resolve-names` gives to a link. The server answers there in addition to
@@ -45,7 +48,7 @@ pub(super) const LINK_ADDR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::ne
 
 /// The sockets of the server.
 pub(super) struct Sockets {
-    udp: UdpSocket,
+    udp: Udp,
     tcp: TcpListener,
 }
 
@@ -56,7 +59,7 @@ impl Sockets {
     /// The system's error.
     pub(super) async fn bind(addr: SocketAddr) -> io::Result<Self> {
         let tcp = TcpListener::bind(addr).await?;
-        Ok(Self { udp: UdpSocket::bind(tcp.local_addr()?).await?, tcp })
+        Ok(Self { udp: Udp::bind(tcp.local_addr()?).await?, tcp })
     }
 }
 
@@ -85,14 +88,15 @@ pub(super) async fn serve(sockets: Sockets, daemon: Arc<Daemon>, mut stop: watch
     }
 }
 
-async fn serve_udp(server: &Server, socket: &UdpSocket) {
+async fn serve_udp(server: &Server, socket: &Udp) {
     let mut buffer = [0; QUERY_BYTES_MAX];
     loop {
         // An error belongs to an earlier answer, whose client has gone.
-        let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
+        let Ok((length, client)) = socket.receive(&mut buffer).await else { continue };
         let query = buffer.get(..length).unwrap_or_default();
-        if let Some(answer) = server.answer(query, true).await {
-            let _ = socket.send_to(&answer, client).await;
+        let transport = if client.is_loopback() { Transport::Loopback } else { Transport::Datagram };
+        if let Some(answer) = server.answer(query, transport).await {
+            let _ = socket.reply(&answer, &client).await;
         }
     }
 }
@@ -128,7 +132,7 @@ async fn serve_connection(server: &Server, mut stream: TcpStream) -> io::Result<
             Ok(query)
         };
         let query = timeout(IDLE_TIMEOUT, read).await??;
-        let Some(answer) = server.answer(&query, false).await else { return Ok(()) };
+        let Some(answer) = server.answer(&query, Transport::Stream).await else { return Ok(()) };
         let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
         let message = [&length.to_be_bytes()[..], &answer].concat();
         timeout(IDLE_TIMEOUT, stream.write_all(&message)).await??;
@@ -141,9 +145,9 @@ fn random() -> u64 {
 }
 
 impl Server {
-    async fn answer(&self, query: &[u8], is_datagram: bool) -> Option<Vec<u8>> {
+    async fn answer(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         match self.zone().await {
-            Some(zone) => zone.answer(query, is_datagram, random()),
+            Some(zone) => zone.answer(query, transport, random()),
             None => zone::server_failure(query),
         }
     }

@@ -14,19 +14,23 @@
 //! - The order of the records is random; an endpoint with more weight is more often the first.
 //! - With a limit, an answer has that many IPv4 and IPv6 addresses, chosen at random. Programs that sort the addresses, as
 //!   `getaddrinfo` does, would all take the same one.
-//! - An answer that does not fit into a datagram is cut and marked; the client asks again over TCP.
+//! - An answer that does not fit into a datagram is cut and marked. Most clients ask again over TCP, but HAProxy takes it for the
+//!   whole list. So a node always leaves out the same records, far endpoints first.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use gossipd_client::api::{Member, Nearness, nearness, tags, weight};
 use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::{NodeId, Status};
 
-use super::message::{Answer, Code, Data, Query, Record, fail, kind};
+use super::message::{Answer, Code, Data, Query, Record, Transport, fail, is_truncated, kind};
 
 /// Seconds for which a negative answer may be cached.
 const NEGATIVE_TTL_S: u32 = 1;
+/// The weight of an SRV record for each unit of an endpoint's weight. HAProxy divides by this number, and rounds up.
+const SRV_WEIGHT_UNIT: u16 = 256;
 
 /// The address and ports of an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +59,8 @@ struct Place {
 pub(super) struct Zone {
     domain: String,
     serial: u32,
+    /// The node that answers.
+    me: Option<NodeId>,
     /// Addresses of each family in one answer, at most.
     address_limit: Option<usize>,
     nodes: BTreeMap<String, Vec<IpAddr>>,
@@ -94,7 +100,8 @@ impl Zone {
         }
         let services = services(&nearness(members.iter()), usable);
         let empty = empty_names(&nodes, &services);
-        Self { domain: domain.to_lowercase(), serial, address_limit: None, nodes, services, empty }
+        let me = members.iter().find(|member| member.is_self).map(|member| member.id);
+        Self { domain: domain.to_lowercase(), serial, me, address_limit: None, nodes, services, empty }
     }
 
     /// Limits the addresses of each family in one answer.
@@ -161,7 +168,7 @@ impl Zone {
     }
 
     /// Answers a query. `random` decides the order of the records. Returns `None` for data that is no query.
-    pub(super) fn answer(&self, query: &[u8], is_datagram: bool, random: u64) -> Option<Vec<u8>> {
+    pub(super) fn answer(&self, query: &[u8], transport: Transport, random: u64) -> Option<Vec<u8>> {
         let query = Query::parse(query)?;
         let question = match query.question() {
             Ok(question) => question,
@@ -177,6 +184,11 @@ impl Zone {
         match self.find(relative) {
             Found::Nothing => code = Code::NoName,
             Found::Records { mut addresses, mut targets } => {
+                targets.retain(|_| wants(kind::SRV));
+                let target = |addr| format!("{}.addr.{}", hex(addr), self.domain);
+                // Before the shuffle, so that the same addresses are left out each time.
+                let additional = targets.iter().map(|place| record(&target(place.addr), Data::Address(place.addr)));
+                answer.additional.extend(additional);
                 shuffle(&mut addresses, |(_, weight)| *weight, random);
                 shuffle(&mut targets, |place| place.weight, random);
                 if relative.is_empty() && wants(kind::SOA) {
@@ -187,10 +199,9 @@ impl Zone {
                     let chosen = of_family.take(self.address_limit.unwrap_or(usize::MAX));
                     answer.answers.extend(chosen.map(|(addr, _)| record(&question.name, Data::Address(*addr))));
                 }
-                for Place { priority, weight, addr, port } in targets.into_iter().filter(|_| wants(kind::SRV)) {
-                    let target = format!("{}.addr.{}", hex(addr), self.domain);
-                    answer.additional.push(record(&target, Data::Address(addr)));
-                    let data = Data::Service { priority: priority + 1, weight, port, target };
+                for Place { priority, weight, addr, port } in targets {
+                    let weight = weight.saturating_mul(SRV_WEIGHT_UNIT);
+                    let data = Data::Service { priority: priority + 1, weight, port, target: target(addr) };
                     answer.answers.push(record(&question.name, data));
                 }
             }
@@ -198,7 +209,31 @@ impl Zone {
         if answer.answers.is_empty() {
             answer.authority.push(self.start());
         }
-        Some(answer.write(&query, code, true, if is_datagram { query.datagram_bytes() } else { usize::MAX }))
+        let bytes_max = query.answer_bytes_max(transport);
+        let written = answer.write(&query, code, true, bytes_max);
+        if !is_truncated(&written) {
+            return Some(written);
+        }
+        answer.answers.sort_by_cached_key(|record| self.rank(&record.data));
+        Some(answer.write(&query, code, true, bytes_max))
+    }
+
+    /// The position of a record in an answer that is cut. Each node has its own order, so that all endpoints get traffic.
+    fn rank(&self, data: &Data) -> (u16, u64) {
+        let mut hasher = DefaultHasher::new();
+        self.me.hash(&mut hasher);
+        let priority = match data {
+            Data::Service { priority, port, target, .. } => {
+                (target, port).hash(&mut hasher);
+                *priority
+            }
+            Data::Address(addr) => {
+                addr.hash(&mut hasher);
+                0
+            }
+            Data::Zone { .. } => 0,
+        };
+        (priority, hasher.finish())
     }
 
     /// The record that begins a zone. In a negative answer, it tells how long that may be cached.
@@ -352,7 +387,7 @@ mod tests {
 
     /// The answers as text, or the error code.
     fn ask(zone: &Zone, name: &str, kind: TYPE) -> Result<Vec<String>, RCODE> {
-        let bytes = zone.answer(&query(name, QTYPE::TYPE(kind), None), true, 1).unwrap();
+        let bytes = zone.answer(&query(name, QTYPE::TYPE(kind), None), Transport::Datagram, 1).unwrap();
         let reply = Packet::parse(&bytes).unwrap();
         assert!(reply.id() == 9 && reply.has_flags(PacketFlag::RESPONSE));
         if reply.rcode() != RCODE::NoError {
@@ -422,7 +457,7 @@ mod tests {
 
     #[test]
     fn later_version_of_edns_is_refused() {
-        let reply = zone(1).answer(&edns_query(1, 1, 0), true, 1).unwrap();
+        let reply = zone(1).answer(&edns_query(1, 1, 0), Transport::Datagram, 1).unwrap();
         // The code is 16: its upper part stands in the record of EDNS, which is the last one.
         assert_eq!((reply[3] & 0xf, &reply[reply.len() - 6..]), (0, &[1, 0, 0, 0, 0, 0][..]));
     }
@@ -431,11 +466,11 @@ mod tests {
     fn resolver_that_asks_for_signatures_or_any_type_gets_an_answer() {
         const WITH_SIGNATURES: u16 = 0x8000;
         let zone = zone(1);
-        let reply = zone.answer(&edns_query(1, 0, WITH_SIGNATURES), true, 1).unwrap();
+        let reply = zone.answer(&edns_query(1, 0, WITH_SIGNATURES), Transport::Datagram, 1).unwrap();
         assert_eq!((reply[3] & 0xf, reply[7], &reply[reply.len() - 6..]), (0, 1, &[0, 0, 0x80, 0, 0, 0][..]));
         // SSHFP, TLSA, SVCB, HTTPS, and a type that does not exist.
         for kind in [44, 52, 64, 65, 65_000] {
-            let reply = zone.answer(&edns_query(kind, 0, 0), true, 1).unwrap();
+            let reply = zone.answer(&edns_query(kind, 0, 0), Transport::Datagram, 1).unwrap();
             assert_eq!((reply[3] & 0xf, reply[7], reply[9]), (0, 0, 1), "type {kind} is empty");
         }
     }
@@ -445,7 +480,7 @@ mod tests {
         let zone = zone(3).with_address_limit(Some(1));
         let query = query("web.service.gossip.internal", QTYPE::ANY, None);
         let one_of = |random: u64| {
-            let bytes = zone.answer(&query, true, random.wrapping_mul(0x9e37_79b9_7f4a_7c15)).unwrap();
+            let bytes = zone.answer(&query, Transport::Datagram, random.wrapping_mul(0x9e37_79b9_7f4a_7c15)).unwrap();
             let reply = Packet::parse(&bytes).unwrap();
             let is_address = |record: &&ResourceRecord<'_>| matches!(record.rdata, RData::A(_));
             let addresses: Vec<_> = reply.answers.iter().filter(is_address).map(|one| format!("{one:?}")).collect();
@@ -457,7 +492,8 @@ mod tests {
 
     #[test]
     fn negative_answer_has_a_short_soa() {
-        let bytes = zone(1).answer(&query("db.service.gossip.internal", QTYPE::ANY, None), true, 1).unwrap();
+        let bytes =
+            zone(1).answer(&query("db.service.gossip.internal", QTYPE::ANY, None), Transport::Datagram, 1).unwrap();
         let reply = Packet::parse(&bytes).unwrap();
         let RData::SOA(soa) = &reply.name_servers[0].rdata else { panic!("{reply:?}") };
         assert_eq!((soa.serial, soa.minimum, reply.name_servers[0].ttl), (7, 1, 1));
@@ -468,21 +504,76 @@ mod tests {
         let zone = zone(500);
         for (edns, limit) in [(None, 512), (Some(4096), 1_232), (Some(100), 512)] {
             let query = query("web.service.gossip.internal", QTYPE::TYPE(TYPE::A), edns);
-            let short = zone.answer(&query, true, 1).unwrap();
+            let short = zone.answer(&query, Transport::Datagram, 1).unwrap();
             let reply = Packet::parse(&short).unwrap();
             assert!(short.len() <= limit && reply.answers.len() > 20, "{} bytes", short.len());
             assert!(reply.has_flags(PacketFlag::TRUNCATION) && reply.opt().is_some() == edns.is_some());
-            let long = zone.answer(&query, false, 1).unwrap();
+            let long = zone.answer(&query, Transport::Stream, 1).unwrap();
             let reply = Packet::parse(&long).unwrap();
             assert!(reply.answers.len() == 500 && !reply.has_flags(PacketFlag::TRUNCATION));
         }
     }
 
     #[test]
+    fn answer_to_a_loopback_address_may_fill_the_buffer_of_the_client() {
+        for (edns, is_whole) in [(None, false), (Some(2_000), false), (Some(8_192), true)] {
+            let query = query("web.service.gossip.internal", QTYPE::TYPE(TYPE::SRV), edns);
+            let bytes = zone(100).answer(&query, Transport::Loopback, 1).unwrap();
+            let reply = Packet::parse(&bytes).unwrap();
+            assert!(bytes.len() <= usize::from(edns.unwrap_or(512)));
+            assert_eq!((reply.answers.len() == 100, reply.has_flags(PacketFlag::TRUNCATION)), (is_whole, !is_whole));
+        }
+    }
+
+    #[test]
+    fn cut_answer_has_the_same_near_endpoints_each_time_and_others_on_another_node() {
+        let id = |number: u8| NodeId::from_bytes([number; 16]);
+        let answers = |me: u8, kind: TYPE| {
+            let members = [(1, "a"), (2, "a"), (3, "b")].map(|(number, zone)| Member {
+                id: id(number),
+                daemon_labels: [(ZONE_LABEL.to_owned(), zone.to_owned())].into(),
+                is_self: number == me,
+                ..fake::member()
+            });
+            let endpoints: Vec<_> = (0..200)
+                .map(|n| Endpoint {
+                    labels: [(PREFER_LABEL.to_owned(), "zone".to_owned())].into(),
+                    ..endpoint("web", &format!("10.0.0.{n}/32"), 80)
+                })
+                .collect();
+            let zone = Zone::new("gossip.internal", 7, &members, [id(3), id(1)].into_iter().cycle().zip(&endpoints));
+            let query = query("web.service.gossip.internal", QTYPE::TYPE(kind), Some(1_232));
+            let answer = |n: u64| zone.answer(&query, Transport::Datagram, n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            (1..10).filter_map(answer).collect::<BTreeSet<_>>()
+        };
+        for kind in [TYPE::A, TYPE::SRV] {
+            assert_eq!(answers(1, kind).len(), 1, "{kind:?}");
+            assert_ne!(answers(1, kind), answers(2, kind), "{kind:?}");
+        }
+        let bytes = answers(1, TYPE::SRV).pop_first().unwrap();
+        let is_near = |record: &ResourceRecord<'_>| matches!(&record.rdata, RData::SRV(data) if data.priority == 1);
+        assert!(Packet::parse(&bytes).unwrap().answers.iter().all(is_near));
+    }
+
+    #[test]
+    fn srv_weight_divided_by_256_and_rounded_up_is_the_weight_of_the_endpoint() {
+        for weight in [1_u16, 2, 255, 256] {
+            let labels = [(WEIGHT_LABEL.to_owned(), weight.to_string())].into();
+            let endpoint = Endpoint { labels, ..endpoint("web", "10.0.0.1/32", 80) };
+            let query = query("web.service.gossip.internal", QTYPE::TYPE(TYPE::SRV), None);
+            let bytes = Zone::new("gossip.internal", 7, &[], [(ME, &endpoint)]).answer(&query, Transport::Stream, 1);
+            let bytes = bytes.unwrap();
+            let RData::SRV(data) = &Packet::parse(&bytes).unwrap().answers[0].rdata else { panic!("{bytes:?}") };
+            assert_eq!(data.weight.div_ceil(256), weight);
+        }
+    }
+
+    #[test]
     fn order_of_the_records_differs() {
         let (zone, query) = (zone(5), query("web.service.gossip.internal", QTYPE::TYPE(TYPE::A), None));
-        let answers: BTreeSet<_> =
-            (0..50_u64).map(|n| zone.answer(&query, true, n.wrapping_mul(0x9e37_79b9_7f4a_7c15)).unwrap()).collect();
+        let answers: BTreeSet<_> = (0..50_u64)
+            .map(|n| zone.answer(&query, Transport::Datagram, n.wrapping_mul(0x9e37_79b9_7f4a_7c15)).unwrap())
+            .collect();
         assert!(answers.len() > 20, "{}", answers.len());
     }
 
@@ -506,12 +597,12 @@ mod tests {
         let found = |name: &str, kind| ask(&zone, name, kind).unwrap();
         assert_eq!(found("db.service.gossip.internal", TYPE::A), ["10.0.0.2"]);
         let query = query("db.service.gossip.internal", QTYPE::TYPE(TYPE::SRV), None);
-        let reply = zone.answer(&query, true, 1).unwrap();
+        let reply = zone.answer(&query, Transport::Datagram, 1).unwrap();
         let services = Packet::parse(&reply).unwrap().answers.into_iter().map(|record| match record.rdata {
             RData::SRV(data) => (data.priority, data.weight, data.port),
             other => panic!("{other:?}"),
         });
-        assert_eq!(services.collect::<BTreeSet<_>>(), [(1, 7, 5432), (3, 7, 5432)].into());
+        assert_eq!(services.collect::<BTreeSet<_>>(), [(1, 7 * 256, 5432), (3, 7 * 256, 5432)].into());
         // The only one with this tag takes the traffic, wherever it is.
         assert_eq!(found("primary.db.service.gossip.internal", TYPE::A), ["10.0.0.3"]);
         assert_eq!(ask(&zone, "replica.db.service.gossip.internal", TYPE::A), Err(RCODE::NameError));
@@ -540,7 +631,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn any_bytes_are_answered_or_ignored(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..100)) {
-            let _ = zone(1).answer(&bytes, true, 1);
+            let _ = zone(1).answer(&bytes, Transport::Datagram, 1);
             let _ = server_failure(&bytes);
         }
 
@@ -548,7 +639,7 @@ mod tests {
         fn damaged_query_is_answered_or_ignored(at in 0_usize..45, byte in proptest::num::u8::ANY) {
             let mut bytes = query("web.service.gossip.internal", QTYPE::ANY, Some(1_000));
             bytes[at] = byte;
-            let _ = zone(1).answer(&bytes, true, 1);
+            let _ = zone(1).answer(&bytes, Transport::Datagram, 1);
         }
     }
 }
