@@ -216,6 +216,7 @@ server:
   pidfile: ""
   do-not-query-localhost: no
   domain-insecure: "gossip.internal"
+  cache-min-ttl: 1
 stub-zone:
   name: "gossip.internal"
   stub-addr: 127.0.0.1@8600
