@@ -1,12 +1,12 @@
 //! Real proxies with files that `gossipctl render` keeps up to date.
 
 use std::net::SocketAddr;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 
-use crate::harness::{Node, Output, Running, command, free_port, start_cluster, unique_ip, wait_for};
+use crate::harness::{Node, Output, Running, command, free_port, is_root, start_cluster, unique_ip, wait_for};
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer, get, proxy_commands};
 
@@ -251,4 +251,60 @@ fn failed_command_of_render_runs_again() {
     assert_eq!(std::fs::read_to_string(&runs).unwrap().lines().count(), 2);
     node.ctl(&["render", "--template", "/no/such", "--output", "-", "--once"])
         .fails(1, &["/no/such", "hosts, nginx, haproxy, prometheus"]);
+}
+
+#[test]
+fn command_of_render_that_hangs_is_killed_with_its_children_and_has_failed() {
+    let node = Node::started("one");
+    node.init();
+    let out = node.dir().join("out");
+    std::fs::write(&out, "former\n").unwrap();
+    let render = ["render", "--template", "hosts", "--output", out.to_str().unwrap(), "--once"];
+    let mut render =
+        node.ctl_command(&[&render[..], &["--exec", "sleep 60; true", "--exec-timeout", "200ms"]].concat());
+    // The output ends when no process has it open any more.
+    Output::of(render.stdin(Stdio::null())).fails(1, &["killed after 200ms", "its former text"]);
+    assert_eq!(std::fs::read_to_string(&out).unwrap(), "former\n");
+}
+
+#[test]
+fn replaced_file_keeps_its_owner_and_mode() {
+    if !is_root() {
+        return crate::skip::skip("only root can give a file to another user");
+    }
+    let node = Node::started("one");
+    node.init();
+    let out = node.dir().join("out");
+    std::fs::write(&out, "former\n").unwrap();
+    std::os::unix::fs::chown(&out, Some(33), Some(34)).unwrap();
+    std::fs::set_permissions(&out, std::fs::Permissions::from_mode(0o640)).unwrap();
+    node.ctl(&["render", "--template", "hosts", "--output", out.to_str().unwrap(), "--once"]).ok();
+    let file = std::fs::metadata(&out).unwrap();
+    assert_eq!((file.uid(), file.gid(), file.mode() & 0o777), (33, 34, 0o640));
+    assert!(std::fs::read_to_string(&out).unwrap().ends_with(" one\n"));
+}
+
+#[test]
+fn haproxy_uses_a_far_endpoint_when_the_near_one_refuses_connections() {
+    if !has_programs(&["haproxy"]) {
+        return;
+    }
+    let nodes = start_cluster(&["near", "far"]);
+    let port = free_port(unique_ip());
+    let [near, _far] = [(0, "near"), (1, "far")].map(|(at, name)| WebServer::start((nodes[at].ip, port), 200, name));
+    for node in &nodes {
+        node.ctl(&["endpoint", "add", "web", "--port", &port.to_string(), "--prefer", "node", "--wait"]).ok();
+    }
+    let rendered = nodes[0].dir().join("rendered.cfg");
+    nodes[0].ctl(&["render", "--template", "haproxy", "--output", rendered.to_str().unwrap(), "--once"]).ok();
+    let ip = unique_ip();
+    let proxy = SocketAddr::from((ip, free_port(ip)));
+    let _proxy = Program::start(&proxy_commands("haproxy", nodes[0].dir(), &rendered, proxy).0);
+    expect(proxy, &["near"]);
+    drop(near);
+    wait_for("the near server to end", || match std::net::TcpStream::connect((nodes[0].ip, port)) {
+        Ok(_) => Err("it accepts connections".to_owned()),
+        Err(_) => Ok(()),
+    });
+    assert_eq!(ask(proxy).as_deref(), Ok("far"));
 }

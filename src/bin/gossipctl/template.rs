@@ -153,7 +153,7 @@ mod tests {
             servers("haproxy", &all),
             [
                 "option allbackups",
-                "server swarm2-10.0.0.2:80 10.0.0.2:80 weight 2",
+                "server swarm2-10.0.0.2:80 10.0.0.2:80 weight 2 check observe layer4 error-limit 1 on-error mark-down",
                 "server swarm3-10.0.0.3:80 10.0.0.3:80 weight 2 backup"
             ]
         );

@@ -1,0 +1,192 @@
+//! The file of `gossipctl render`, and its command.
+//!
+//! The file is replaced atomically, and only if its text differs. If the command fails or takes too long, the file gets its former
+//! text back, so that the program still starts with it, and both are tried again. A hidden file beside it ([`UNFINISHED`]) exists
+//! until the command has succeeded, so that a later run of render tries again, too.
+
+use std::fs;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use gossipd::cli::table::printable;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use tokio::process::Command;
+use tokio::time::{Instant, timeout};
+
+use crate::api::ProgramReport;
+use crate::client::Client;
+use crate::files::{NewFile, beside, is_special};
+use crate::output::{Exit, Failure, warn};
+
+/// Pause before a failed command runs again; doubled each time, up to [`RETRY_MAX`].
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// End of the name of the file that exists while the command has not succeeded with the present text.
+const UNFINISHED: &str = "unfinished";
+/// How long the daemon lists a failed command after its last run, in seconds. More than [`RETRY_MAX`].
+const REPORT_S: u32 = 180;
+
+/// The file and its command.
+pub(super) struct Job {
+    output: PathBuf,
+    exec: Option<String>,
+    /// Time limit of the command. Zero: none.
+    limit: Duration,
+    /// The last text for a device or pipe, which cannot be read again.
+    sent: Option<String>,
+    /// When the failed command runs again.
+    retry: Option<Instant>,
+    pause: Duration,
+    /// The text with which it has failed.
+    failed: String,
+    /// Why it has failed.
+    reason: String,
+    /// The daemon lists the failure.
+    is_reported: bool,
+}
+
+impl Job {
+    pub(super) fn new(output: PathBuf, exec: Option<String>, limit: Duration) -> Self {
+        let (failed, reason) = (String::new(), String::new());
+        Self { output, exec, limit, sent: None, retry: None, pause: RETRY_MIN, failed, reason, is_reported: false }
+    }
+
+    pub(super) const fn has_command(&self) -> bool {
+        self.exec.is_some()
+    }
+
+    /// When the command runs again, if it has failed.
+    pub(super) const fn retry(&self) -> Option<Instant> {
+        self.retry
+    }
+
+    /// Whether a failed command is to run again now.
+    pub(super) fn is_due(&self) -> bool {
+        self.retry.is_some_and(|at| at <= Instant::now())
+    }
+
+    /// Writes the text if it differs, and runs the command if it does or has not succeeded yet. If it fails, the file gets its
+    /// former text back.
+    pub(super) async fn apply(&mut self, text: &str) -> Result<(), Failure> {
+        if self.retry.is_some() && !self.is_due() && text == self.failed {
+            return Ok(());
+        }
+        let path = self.output.display().to_string();
+        let failed = |error: io::Error| Failure::new(Exit::Failed, format!("cannot write {path}: {error}"));
+        let is_stream = is_special(&self.output);
+        let former =
+            if is_stream { self.sent.take().map(String::into_bytes) } else { present(&self.output).map_err(failed)? };
+        let has_changed = former.as_deref() != Some(text.as_bytes());
+        let unfinished = beside(&fs::canonicalize(&self.output).unwrap_or_else(|_| self.output.clone()), UNFINISHED);
+        if has_changed && self.exec.is_some() && !is_stream {
+            fs::write(&unfinished, "").map_err(failed)?;
+        }
+        if has_changed {
+            write(&self.output, text.as_bytes()).map_err(failed)?;
+        }
+        let is_unfinished = !is_stream && unfinished.exists();
+        let done = |job: &mut Self| job.sent = is_stream.then(|| text.to_owned());
+        let Some(command) = self.exec.as_ref().filter(|_| has_changed || is_unfinished) else {
+            done(self);
+            return Ok(());
+        };
+        let Err(reason) = execute(command, self.limit).await else {
+            (self.retry, self.pause) = (None, RETRY_MIN);
+            let _ = fs::remove_file(&unfinished);
+            done(self);
+            return Ok(());
+        };
+        // Without a former text, the new one is better than no file.
+        let restored = match former.filter(|_| has_changed && !is_stream) {
+            Some(former) => {
+                write(&self.output, &former).map_err(failed)?;
+                "; the file has its former text again"
+            }
+            None => "",
+        };
+        let reason = printable(&reason);
+        warn(&format!("the command has failed ({reason}){restored}; it runs again in {:?}", self.pause));
+        self.retry = Some(Instant::now() + self.pause);
+        self.pause = (self.pause * 2).min(RETRY_MAX);
+        text.clone_into(&mut self.failed);
+        self.reason = reason;
+        Ok(())
+    }
+
+    /// Tells the daemon that the command fails, or works again.
+    pub(super) async fn report(&mut self, client: &Client) {
+        let has_failed = self.retry.is_some();
+        if !has_failed && !self.is_reported {
+            return;
+        }
+        let path = self.output.display().to_string();
+        let report = ProgramReport {
+            what: has_failed.then(|| {
+                format!(
+                    "the command of 'gossipctl render --output {path}' fails ({}), so the file is out of date",
+                    self.reason
+                )
+            }),
+            remedy: "run the command of --exec by hand to see why it refuses the new file; it runs again by itself"
+                .to_owned(),
+            for_s: REPORT_S,
+        };
+        // A daemon of 0.1.0 has no such list.
+        if client.report_problem(&format!("render {path}"), &report).await.is_ok() {
+            self.is_reported = has_failed;
+        }
+    }
+}
+
+/// Runs a shell command, and kills it with its children after `limit`.
+///
+/// # Errors
+/// Why it has failed.
+async fn execute(command: &str, limit: Duration) -> Result<(), String> {
+    let mut process = Command::new("sh");
+    process.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true);
+    // At a terminal, the command stays in the foreground: it may ask for a password, and Ctrl-C reaches it.
+    let has_group = !io::stdin().is_terminal();
+    if has_group {
+        process.process_group(0);
+    }
+    let mut child = process.spawn().map_err(|error| error.to_string())?;
+    match timeout(if limit.is_zero() { Duration::MAX } else { limit }, child.wait()).await {
+        Ok(Ok(status)) if status.success() => Ok(()),
+        Ok(Ok(status)) => Err(status.to_string()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => {
+            if let Some(group) = child.id().filter(|_| has_group).and_then(|id| i32::try_from(id).ok()) {
+                let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
+            }
+            Err(format!("killed after {}, see --exec-timeout", humantime::format_duration(limit)))
+        }
+    }
+}
+
+/// The content of a file; `None` if there is none.
+fn present(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Writes a file. A file that is replaced keeps its mode, and its owner and group as far as this user may give them.
+fn write(path: &Path, text: &[u8]) -> io::Result<()> {
+    let former = fs::metadata(path).ok().filter(|_| !is_special(path));
+    let mut new = NewFile::create(path, former.as_ref().map_or(0o644, |former| former.mode() & 0o7777))?;
+    if let Some(former) = former {
+        let group = fchown(&*new.file(), None, Some(former.gid()));
+        if let Err(error) = fchown(&*new.file(), Some(former.uid()), None).and(group) {
+            warn(&format!("{} cannot keep its owner {}:{}: {error}", path.display(), former.uid(), former.gid()));
+        }
+    }
+    new.file().write_all(text)?;
+    new.finish()
+}
