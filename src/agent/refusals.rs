@@ -1,14 +1,10 @@
 //! What operators are told if members run, but their certificates and this node's are refused: who has to do what.
 
-use std::sync::Arc;
-
 use gossipd_core::node::Member;
 use gossipd_core::record::{NodeId, Role, Status};
 use gossipd_core::wire::certificate::ca_tag;
 
-use super::net::refused::{
-    Cause, RESTORED_MANAGER, Refused, Side, WRONG_CLOCK, differs_from, leave_or_follow, rejoin_here,
-};
+use super::net::refused::{Cause, RESTORED_MANAGER, Side, WRONG_CLOCK, differs_from, leave_or_follow, rejoin_here};
 use super::protocol_task::rpc_client::Untrusted;
 use super::security::Trust;
 
@@ -24,8 +20,7 @@ struct Refusal {
     role: Role,
     /// It is listed as down here.
     is_down: bool,
-    /// `None`: not known yet.
-    cause: Option<Cause>,
+    cause: Cause,
     /// It says that this node was removed from the cluster.
     is_removal: bool,
 }
@@ -46,18 +41,25 @@ impl Refusals {
         let trusted: Vec<_> = trusted.iter().map(|ca| ca_tag(ca)).collect();
         let refusal = |member: &&&Member| {
             let ca = member.meta.as_ref().map_or(0, |record| record.details.certificate_ca);
-            let addr = member.swim.identity.addr;
-            let found: Option<Arc<Refused>> = untrusted.get(addr);
+            let (id, addr) = (member.swim.identity.id, member.swim.identity.addr);
+            let found = untrusted.get(addr);
             let cause = match member.status {
                 // It has got a new CA since, and does not accept this node's certificate any more.
-                status if status.is_up() && ca != 0 && !trusted.contains(&ca) => Some(Cause::Ca(Side::Here)),
-                Status::Down if untrusted.contains(addr) => found.as_ref().map(|found| trust.why_refused(found)),
+                status if status.is_up() && ca != 0 && !trusted.contains(&ca) => Cause::Ca(Side::Here),
+                Status::Down => trust.why_refused(found.as_ref()?),
                 _ => return None,
             };
             let is_removal = found.as_ref().is_some_and(|found| found.is_removal);
-            let role = found.map(|found| found.peer.role).or(member.role()).unwrap_or(Role::Worker);
-            let (id, is_down) = (member.swim.identity.id, member.status == Status::Down);
-            Some(Refusal { id, name: name(member), role, is_down, cause, is_removal })
+            let role = found.as_ref().map(|found| found.peer.role).or(member.role()).unwrap_or(Role::Worker);
+            let is_down = member.status == Status::Down;
+            Some(match found.filter(|found| is_down && found.peer.id != id) {
+                // Another node of this cluster has the address. It tells nothing about the member.
+                Some(other) => {
+                    let name = format!("the node at {addr}");
+                    Refusal { id: other.peer.id, name, role, is_down: false, cause, is_removal }
+                }
+                None => Refusal { id, name: name(member), role, is_down, cause, is_removal },
+            })
         };
         let all: Vec<_> = others.iter().filter_map(|member| refusal(&member)).collect();
         let is_accepted = others
@@ -76,11 +78,11 @@ impl Refusals {
         let has_manager = role == Role::Manager || others.iter().any(|member| is_accepted(&member));
         for one in self.all.iter_mut().filter(|_| role == Role::Worker) {
             match (one.cause, one.role) {
-                (Some(Cause::Ca(Side::There)), Role::Manager) if !has_manager => {
-                    one.cause = Some(Cause::Ca(Side::Here));
+                (Cause::Ca(Side::There), Role::Manager) if !has_manager => {
+                    one.cause = Cause::Ca(Side::Here);
                     self.restored_manager = Some(one.name.clone());
                 }
-                (Some(Cause::Ca(Side::Here)), Role::Worker) if has_manager => one.cause = Some(Cause::Ca(Side::There)),
+                (Cause::Ca(Side::Here), Role::Worker) if has_manager => one.cause = Cause::Ca(Side::There),
                 _ => {}
             }
         }
@@ -94,9 +96,8 @@ impl Refusals {
     /// Whether this node has to do something, so that a finding of its own says why the member is not reached.
     fn is_here(&self, one: &Refusal) -> bool {
         match one.cause {
-            Some(Cause::Ca(side) | Cause::Expired(side)) => side == Side::Here,
-            Some(Cause::Clock(_)) => !self.is_accepted,
-            None => false,
+            Cause::Ca(side) | Cause::Expired(side) => side == Side::Here,
+            Cause::Clock(_) => !self.is_accepted,
         }
     }
 
@@ -112,7 +113,7 @@ impl Refusals {
 
     /// What is wrong if this node has to join again, and the remedy.
     pub(super) fn unknown_ca(&self, role: Role) -> Option<(String, String)> {
-        let is_unknown = |one: &Refusal| one.cause == Some(Cause::Ca(Side::Here));
+        let is_unknown = |one: &Refusal| one.cause == Cause::Ca(Side::Here);
         let names = self.names(is_unknown);
         if names.is_empty() {
             return None;
@@ -136,7 +137,7 @@ impl Refusals {
         let differing = self.all.iter().filter(|one| self.is_here(one));
         let (one, ahead_ms) = differing
             .filter_map(|one| match one.cause {
-                Some(Cause::Clock(ahead_ms)) => Some((one, ahead_ms)),
+                Cause::Clock(ahead_ms) => Some((one, ahead_ms)),
                 _ => None,
             })
             .next()?;
@@ -154,13 +155,12 @@ impl Refusals {
             .iter()
             .map(|Refusal { name, role, cause, .. }| {
                 let fault = match cause {
-                    Some(Cause::Clock(ahead_ms)) => {
+                    Cause::Clock(ahead_ms) => {
                         let differs = differs_from(name, *ahead_ms);
                         return format!("gossipd runs on {name}, but this machine's clock is {differs}: {WRONG_CLOCK}");
                     }
-                    Some(Cause::Expired(_)) => "has expired",
-                    Some(Cause::Ca(_)) => "is of a former CA",
-                    None => "is refused",
+                    Cause::Expired(_) => "has expired",
+                    Cause::Ca(_) => "is of a former CA",
                 };
                 format!(
                     "gossipd runs on {name}, but its certificate {fault}: run there the command that 'gossipctl join-token {role}' prints on a manager"
@@ -195,11 +195,11 @@ pub(super) fn shortened(names: &[String], count: usize) -> String {
 impl Refusals {
     /// A worker has a CA that this node does not know.
     pub(super) fn unknown_to(name: &str) -> Self {
-        Self::of(&[(name, Role::Worker, Some(Cause::Ca(Side::Here)))], false)
+        Self::of(&[(name, Role::Worker, Cause::Ca(Side::Here))], false)
     }
 
-    fn of(all: &[(&str, Role, Option<Cause>)], is_accepted: bool) -> Self {
-        let refusal = |(n, (name, role, cause)): (u8, &(&str, Role, Option<Cause>))| Refusal {
+    fn of(all: &[(&str, Role, Cause)], is_accepted: bool) -> Self {
+        let refusal = |(n, (name, role, cause)): (u8, &(&str, Role, Cause))| Refusal {
             id: NodeId::from_bytes([n; 16]),
             name: (*name).to_owned(),
             role: *role,
@@ -225,15 +225,15 @@ mod tests {
             let here = refusals.unknown_ca(role).or_else(|| refusals.clock_here());
             here.map_or_else(|| refusals.needs_there().0, |(_, remedy)| remedy)
         };
-        let ca = |side| Some(Cause::Ca(side));
+        let ca = |side| Cause::Ca(side);
         let all = [
             said(Worker, &[("w2", Worker, ca(Side::Here)), ("m1", Manager, ca(Side::Here))], true),
             said(Manager, &[("m1", Manager, ca(Side::Here))], false),
             said(Manager, &[("w2", Worker, ca(Side::Here))], false),
             said(Manager, &[("w2", Worker, ca(Side::There))], true),
-            said(Manager, &[("m2", Manager, Some(Cause::Expired(Side::There)))], true),
-            said(Worker, &[("w2", Worker, Some(Cause::Clock(400 * DAY_MS)))], true),
-            said(Worker, &[("w2", Worker, Some(Cause::Clock(-400 * DAY_MS)))], false),
+            said(Manager, &[("m2", Manager, Cause::Expired(Side::There))], true),
+            said(Worker, &[("w2", Worker, Cause::Clock(400 * DAY_MS))], true),
+            said(Worker, &[("w2", Worker, Cause::Clock(-400 * DAY_MS))], false),
         ];
         insta::assert_snapshot!(all.join("\n"), @"
         run 'gossipctl join-token worker' on manager m1, and here the command that it prints: this node keeps its id, its labels and its endpoints

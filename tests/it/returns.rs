@@ -248,3 +248,21 @@ fn machine_that_comes_back_forgets_a_node_that_all_others_have_forgotten() {
     wait_for_status(&nodes[1], &first, Status::Down);
     assert!(nodes[1].member(&scrapped).is_err());
 }
+
+#[test]
+fn managers_stay_down_when_a_node_of_another_cluster_has_their_address() {
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
+    let addr = nodes[0].addr();
+    nodes[0].kill();
+    wait_for("the finding", || remedy(&nodes[1], FindingCode::ManagersDown));
+    let mut stranger = Node::new("stranger").with_ip(nodes[0].ip).on_port(addr.port());
+    stranger.start();
+    stranger.init();
+    wait_for("b to meet the stranger", || {
+        let log = nodes[1].log();
+        if log.contains("a CA that this node does not know") { Ok(()) } else { Err(log) }
+    });
+    remedy(&nodes[1], FindingCode::ManagersDown).unwrap();
+    let advice = remedy(&nodes[1], FindingCode::MembersDown).unwrap();
+    assert!(!advice.contains("gossipd runs on"), "{advice}");
+}

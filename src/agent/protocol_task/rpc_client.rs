@@ -33,12 +33,7 @@ struct Look {
 }
 
 impl Untrusted {
-    /// Whether that was the result of the last connection to `addr`.
-    pub(crate) fn contains(&self, addr: SocketAddr) -> bool {
-        lock(&self.0).contains_key(&addr)
-    }
-
-    /// The node at `addr`, if this one has looked at it since their certificates were refused.
+    /// The node at `addr`, if their certificates were refused and a look has shown that it belongs to this cluster.
     pub(crate) fn get(&self, addr: SocketAddr) -> Option<Arc<Refused>> {
         lock(&self.0).get(&addr)?.found.clone()
     }
@@ -66,9 +61,9 @@ impl Untrusted {
         }
     }
 
-    fn found(&self, addr: SocketAddr, found: Refused) {
+    fn found(&self, addr: SocketAddr, found: Option<Refused>) {
         if let Some(look) = lock(&self.0).get_mut(&addr) {
-            look.found = Some(Arc::new(found));
+            look.found = found.map(Arc::new);
         }
     }
 }
@@ -129,9 +124,7 @@ impl RpcClient {
     fn look_at(&self, addr: SocketAddr) {
         let (cluster, me, untrusted) = (self.cluster, self.me, self.untrusted.clone());
         tokio::spawn(async move {
-            if let Some(found) = Refused::at(addr, cluster, me).await {
-                untrusted.found(addr, found);
-            }
+            untrusted.found(addr, Refused::at(addr, cluster, me).await);
         });
     }
 
