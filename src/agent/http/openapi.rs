@@ -26,7 +26,7 @@ fn responses(takes_body: bool, kinds: &[ProblemKind]) -> BTreeMap<String, RefOr<
 fn response(status: u16, kinds: &[ProblemKind]) -> Response {
     let types: Vec<String> = kinds.iter().map(|kind| kind.problem("").kind).collect();
     let codes: Vec<String> = kinds.iter().map(|kind| format!("`{}`", kind.code())).collect();
-    let string = ObjectBuilder::new().schema_type(SchemaType::new(Type::String)).enum_values(Some(types));
+    let string = ObjectBuilder::new().schema_type(SchemaType::new(Type::String)).examples(types);
     let number = ObjectBuilder::new().schema_type(SchemaType::new(Type::Integer)).enum_values(Some([status]));
     let narrowed = ObjectBuilder::new().property("type", string).property("status", number);
     let schema = AllOfBuilder::new().item(Ref::from_schema_name(Problem::name())).item(narrowed);

@@ -40,7 +40,7 @@ impl Modify for Precise {
     }
 }
 
-/// In replies all fields are required, and the word for unknown values is left out.
+/// In replies all fields are required, and sets of words that may grow are open.
 fn complete(schema: &mut RefOr<Schema>) {
     let RefOr::T(schema) = schema else { return };
     match schema {
@@ -52,9 +52,7 @@ fn complete(schema: &mut RefOr<Schema>) {
                     object.properties.keys().filter(|field| !LEFT_OUT.contains(&field.as_str())).cloned().collect();
             }
             bound(object);
-            if let Some(words) = &mut object.enum_values {
-                words.retain(|word| word != UNKNOWN_WORD);
-            }
+            open(object);
             object.properties.values_mut().for_each(complete);
         }
         Schema::Array(_) => {}
@@ -66,6 +64,17 @@ fn complete(schema: &mut RefOr<Schema>) {
         Schema::AllOf(of) => of.items.iter_mut().for_each(complete),
         Schema::AnyOf(of) => of.items.iter_mut().for_each(complete),
         _ => {}
+    }
+}
+
+/// An enum with a word for unknown values may grow. Generated clients refuse a word that an `enum` does not list, so the schema
+/// becomes a text, with the present words as examples.
+fn open(object: &mut Object) {
+    let Some(words) = &mut object.enum_values else { return };
+    let may_grow = words.iter().any(|word| word == UNKNOWN_WORD);
+    words.retain(|word| word != UNKNOWN_WORD);
+    if may_grow && !words.is_empty() {
+        object.examples = object.enum_values.take().unwrap_or_default();
     }
 }
 

@@ -98,7 +98,7 @@ texts! {
     /// Up to 64 printable ASCII characters.
     ShortText = r"^[ -~]{0,64}$", None, "0.1.0";
     /// Name of a setting. `other` stands for a setting that this daemon does not know.
-    SpecField = "^(availability|role|label|removed|join-token|ca|register|other)$", None, "availability";
+    SpecField = "^[a-z]+(-[a-z]+)*$", None, "availability";
     /// Type of a problem, `urn:gossipd:problem:CODE`.
     ProblemType = "^urn:gossipd:problem:[a-z]+(-[a-z]+)*$", None, "urn:gossipd:problem:not-found";
 }

@@ -265,6 +265,16 @@ fn released_requests_are_accepted_and_answers_have_their_fields() {
 }
 
 #[test]
+fn only_words_that_never_grow_are_listed_as_an_enum() {
+    let present = Node::started("a").get("/openapi.json").json();
+    let schemas = present["components"]["schemas"].as_object().unwrap();
+    let listed = schemas.iter().filter(|(_, schema)| schema["enum"].is_array()).map(|(name, _)| name.as_str());
+    // Only requests have a `Topic`.
+    assert_eq!(listed.collect::<BTreeSet<_>>(), CLOSED.into_iter().chain(["Topic"]).collect());
+    assert!(list(&schemas["FindingCode"]["examples"]).contains(&json!("isolated")));
+}
+
+#[test]
 fn each_change_that_breaks_a_released_client_is_found() {
     let old = released().remove(0);
     for name in CLOSED {
