@@ -303,18 +303,32 @@ async fn keep_lease(client: &Client, request: &LeaseRequest, mut lease: crate::c
     }
 }
 
+/// Tells the daemon the result of a check.
+async fn report(client: &Client, id: EndpointId, result: Result<(), String>) -> Result<EndpointsResponse, ClientError> {
+    let id = id.to_string();
+    let Err(reason) = result else { return client.change_endpoint(&id, None, EndpointAction::Pass, None).await };
+    match client.fail_endpoint(&id, &reason).await {
+        // A daemon before 0.3.0 takes no reason.
+        Err(ClientError::Problem(problem)) if problem.status == 400 => {
+            client.change_endpoint(&id, None, EndpointAction::Fail, None).await
+        }
+        reported => reported,
+    }
+}
+
 impl CommandCheck {
-    /// Runs the command for ever, and reports changes of the health.
+    /// Runs the command for ever, and reports the health. A report that fails is a warning, and is repeated with the next result.
     async fn repeat(&self, client: &Client, id: EndpointId) {
-        let mut streak = self.streak;
+        let (mut streak, mut warned) = (self.streak, None);
         loop {
-            let (result, id) = (self.run().await, id.to_string());
-            // Repeated with the next result.
-            let _ = match (streak.add(result.is_ok()), result) {
-                (None, _) => None,
-                (Some(_), Ok(())) => Some(client.change_endpoint(&id, None, EndpointAction::Pass, None).await),
-                (Some(_), Err(reason)) => Some(client.fail_endpoint(&id, &reason).await),
-            };
+            let result = self.run().await;
+            if streak.add(result.is_ok()).is_some() {
+                let error = report(client, id, result).await.err().map(|error| error.to_string());
+                if let Some(error) = error.as_ref().filter(|_| error != warned) {
+                    warn(&format!("the result of the check cannot be reported; trying again: {error}"));
+                }
+                warned = error;
+            }
             sleep(self.interval).await;
         }
     }
@@ -338,7 +352,22 @@ impl CommandCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::ProblemKind;
+    use crate::fake::{FakeDaemon, http, refusal};
     use crate::record::network::PublishMode;
+
+    #[tokio::test]
+    async fn failure_is_reported_without_its_reason_if_the_daemon_refuses_the_reason() {
+        let fake = FakeDaemon::serve(|asked| {
+            if !asked.line.ends_with("/fail") {
+                return refusal(&ProblemKind::BadRequest.problem("query: unknown field `reason`"));
+            }
+            let noted = r#"{"endpoints":[],"seen":{"version":null,"confirmed":[],"unconfirmed":[]}}"#;
+            http("200 OK", "application/json", noted)
+        });
+        let client = Client::connect(fake.path()).await.unwrap();
+        report(&client, EndpointId::from_bytes([1; 16]), Err("exit status: 1".to_owned())).await.unwrap();
+    }
 
     #[test]
     fn port_has_an_optional_protocol() {
