@@ -1,53 +1,67 @@
 //! The region and zone of this machine, as cloud-init has stored them at boot.
 //!
 //! They become daemon labels of the node, unless its configuration has them. No request to the provider is needed.
+//!
+//! The file has the same two fields for all providers, but cloud-init fills them differently: see [`place`].
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use gossipd_client::api::{REGION_LABEL, ZONE_LABEL};
 use gossipd_core::record::Details;
-use serde::Deserialize;
+use serde_json::Value;
 
 /// Largest file, in bytes. It has the user data of the machine, too.
 const BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The fields of the file that are the same for all providers.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct InstanceData {
-    v1: Standard,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Standard {
-    region: Option<String>,
-    availability_zone: Option<String>,
+/// The region and the zone.
+fn place(data: &Value) -> (Option<String>, Option<String>) {
+    let text = |path: &str| data.pointer(path)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    let (region, zone) = (text("/v1/region"), text("/v1/availability_zone"));
+    match text("/v1/cloud_name").as_deref() {
+        // The standard field has the fault domain, a group of racks. Zones are numbers within a region.
+        Some("azure") => {
+            let zone = region.as_ref().zip(text("/ds/meta_data/imds/compute/zone"));
+            let zone = zone.map(|(region, number)| format!("{region}-{number}"));
+            (region, zone)
+        }
+        // The zone is what the provider calls a region: a data centre. `default` stands for none.
+        Some("digitalocean") => {
+            let zone = zone.filter(|zone| zone != "default");
+            (region.or_else(|| zone.clone()), zone)
+        }
+        // The two letters of a country replace the code of the location, if the provider tells them.
+        Some("vultr") => (region.filter(|region| region.len() > 2), zone),
+        _ => (region, zone),
+    }
 }
 
 /// The labels that the text of the file gives. A value that cannot be a label's counts as none.
-fn labels(text: &[u8]) -> BTreeMap<String, String> {
-    let Standard { region, availability_zone } = serde_json::from_slice::<InstanceData>(text).unwrap_or_default().v1;
-    let given = [(REGION_LABEL, region), (ZONE_LABEL, availability_zone)];
+fn labels(text: &[u8]) -> io::Result<BTreeMap<String, String>> {
+    let (region, zone) = place(&serde_json::from_slice(text)?);
+    let given = [(REGION_LABEL, region), (ZONE_LABEL, zone)];
     let given = given.into_iter().filter_map(|(label, value)| Some((label.to_owned(), value?)));
     let is_valid = |(label, value): &(String, String)| {
         let labels = [(label.clone(), value.clone())].into();
-        !value.is_empty() && Details { labels, ..Details::default() }.validate().is_ok()
+        Details { labels, ..Details::default() }.validate().is_ok()
     };
-    given.filter(is_valid).collect()
+    Ok(given.filter(is_valid).collect())
 }
 
 /// Adds the region and zone in the file at `path` to the labels, if there is such a file. Labels that are there stay.
 pub(super) fn add_place(path: &Path, configured: &mut BTreeMap<String, String>) {
     let mut text = Vec::new();
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut text));
-    if read.is_err() {
-        return;
-    }
-    let mut all = labels(&text);
+    let mut all = match read.and_then(|_| labels(&text)) {
+        Ok(labels) => labels,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        Err(error) => {
+            tracing::warn!(file = %path.display(), %error, "cannot read the region and zone that cloud-init has stored");
+            return;
+        }
+    };
     all.extend(configured.clone());
     // Without room for both, those of the configuration count.
     if (Details { labels: all.clone(), ..Details::default() }).validate().is_ok() {
@@ -83,6 +97,26 @@ mod tests {
         assert_eq!(placed(one, &[]), "zone=fra1");
         for other in ["", "[]", "{", r#"{ "v1": { "region": 7 } }"#, r#"{ "v1": { "region": "a\u0007" } }"#] {
             assert_eq!(placed(other, &[("disk", "ssd")]), "disk=ssd", "{other}");
+        }
+    }
+
+    #[test]
+    fn fields_that_are_no_region_or_zone_of_the_provider_give_no_label() {
+        for (cloud, region, zone, azure_zone, expected) in [
+            ("aws", Some("eu-west-1"), Some("eu-west-1a"), None, "region=eu-west-1 zone=eu-west-1a"),
+            ("azure", Some("westeurope"), Some("0"), Some("2"), "region=westeurope zone=westeurope-2"),
+            ("azure", Some("westeurope"), Some("1"), Some(""), "region=westeurope"),
+            ("digitalocean", None, Some("fra1"), None, "region=fra1 zone=fra1"),
+            ("digitalocean", None, Some("default"), None, ""),
+            ("hetzner", None, None, None, ""),
+            ("vultr", Some("us"), None, None, ""),
+            ("vultr", Some("ewr"), None, None, "region=ewr"),
+        ] {
+            let data = serde_json::json!({
+                "ds": { "meta_data": { "imds": { "compute": { "zone": azure_zone } } } },
+                "v1": { "cloud_name": cloud, "region": region, "availability_zone": zone },
+            });
+            assert_eq!(placed(&data.to_string(), &[]), expected, "{data}");
         }
     }
 

@@ -194,8 +194,8 @@ fn internal(error: impl std::fmt::Display) -> RunError {
 /// [`RunError`]; nothing is left running.
 pub fn run(overrides: &Overrides) -> Result<(), RunError> {
     let mut settings = Settings::load(overrides)?;
-    instance_data::add_place(&settings.instance_data, &mut settings.labels);
     let reload = logging::start(&settings.log_filter, settings.log_format).map_err(internal)?;
+    instance_data::add_place(&settings.instance_data, &mut settings.labels);
     raise_descriptor_limit();
     forbid_core_dumps();
     // One thread: the protocol core has one owner anyway, and the daemon should be small.

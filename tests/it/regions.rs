@@ -136,3 +136,13 @@ fn cluster_over_far_regions_is_upgraded_and_downgraded_with_the_profile_wan_and_
         upgrade_and_downgrade(&released, "wan");
     }
 }
+
+#[test]
+fn file_of_cloud_init_that_cannot_be_read_is_logged() {
+    let node = Node::new("one");
+    let path = node.dir().join("instance-data.json");
+    std::fs::write(&path, "{").unwrap();
+    let mut node = node.with_config(&format!("instance_data = {path:?}\n"));
+    node.start();
+    assert!(node.log().contains("cannot read the region and zone"), "{}", node.log());
+}
