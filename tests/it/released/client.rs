@@ -1,8 +1,8 @@
 //! A program for 0.1.0, which uses every function, field and variant of `gossipd::client` and `gossipd::api`. It has to
 //! compile with every later version: a change that needs another line here breaks the programs of users.
 //!
-//! It matches `FindingCode` with `_`, and other enums without: these get no new variant. It builds requests with
-//! `..Default::default()` where there is one. So a request without a default gets no new field.
+//! It matches `FindingCode` with `_`, and other enums without: these get no new variant. `client_fields` keeps
+//! structs from getting a new field.
 #![allow(dead_code, reason = "it only has to compile")]
 #![allow(unreachable_patterns, clippy::needless_update, reason = "later versions may have more variants and fields")]
 

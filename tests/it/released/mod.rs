@@ -11,6 +11,7 @@
 mod client;
 mod client_0_2;
 mod client_0_3;
+mod client_fields;
 mod openapi;
 mod state;
 
