@@ -260,10 +260,13 @@ fn command_of_render_that_hangs_is_killed_with_its_children_and_has_failed() {
     let out = node.dir().join("out");
     std::fs::write(&out, "former\n").unwrap();
     let render = ["render", "--template", "hosts", "--output", out.to_str().unwrap(), "--once"];
-    let mut render =
-        node.ctl_command(&[&render[..], &["--exec", "sleep 60; true", "--exec-timeout", "200ms"]].concat());
+    let mut render = node.ctl_command(
+        &[&render[..], &["--exec", "(sleep 60; echo survived); true", "--exec-timeout", "200ms"]].concat(),
+    );
     // The output ends when no process has it open any more.
-    Output::of(render.stdin(Stdio::null())).fails(1, &["killed after 200ms", "its former text"]);
+    let output = Output::of(render.stdin(Stdio::null()));
+    assert_eq!(output.stdout, "");
+    output.fails(1, &["killed after 200ms", "its former text"]);
     assert_eq!(std::fs::read_to_string(&out).unwrap(), "former\n");
 }
 
