@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use axum::body::Bytes;
 use gossipd_client::api::Member;
-use gossipd_client::api::watch::{Change, CloseReason, Line, Topic, Values, matches_labels, matches_status};
+use gossipd_client::api::watch::{Change, CloseReason, Line, Topic, Values, View, matches_labels, matches_status};
 use gossipd_core::node::Node;
 use gossipd_core::record::Status;
 use gossipd_core::record::network::NetworkId;
@@ -69,6 +69,8 @@ impl LoggedChange {
 
 struct Log {
     history: History<LoggedChange>,
+    /// How well this node knows its cluster after the last change.
+    view: View,
     readers: usize,
     readers_max: usize,
 }
@@ -90,7 +92,7 @@ struct SharedSnapshot {
 /// The event log of one membership.
 pub(super) struct EventLog {
     log: Mutex<Log>,
-    /// Incremented with each change, and when the log is closed.
+    /// Incremented with each change, also of the view, and when the log is closed.
     signal: watch::Sender<u64>,
     /// The latest snapshot.
     latest: Mutex<Option<SharedSnapshot>>,
@@ -104,7 +106,7 @@ impl EventLog {
 
     /// The same, with other limits.
     pub(super) fn with_limits(revision: u64, limits: Limits, readers_max: usize) -> Self {
-        let log = Log { history: History::new(revision, limits), readers: 0, readers_max };
+        let log = Log { history: History::new(revision, limits), view: View::default(), readers: 0, readers_max };
         Self { log: Mutex::new(log), signal: watch::Sender::new(0), latest: Mutex::new(None) }
     }
 
@@ -122,6 +124,17 @@ impl EventLog {
         let logged = LoggedChange::new(change.values, text.into());
         let bytes = logged.bytes();
         self.log().history.append(Entry { revision, bytes, change: logged });
+        self.signal.send_modify(|count| *count += 1);
+    }
+
+    /// How well this node knows its cluster.
+    pub(super) fn view(&self) -> View {
+        self.log().view
+    }
+
+    /// Changes the view, and wakes the readers.
+    pub(super) fn change_view(&self, change: impl FnOnce(&mut View)) {
+        change(&mut self.log().view);
         self.signal.send_modify(|count| *count += 1);
     }
 

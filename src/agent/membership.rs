@@ -10,6 +10,7 @@ use gossipd_core::node::{self, Command, Degraded, Health, Node};
 use gossipd_core::record::Status;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::convert::api_member;
 use super::event_log::EventLog;
@@ -38,8 +39,8 @@ pub(super) struct Membership {
     pub event_log: Arc<EventLog>,
     /// This node's addresses.
     pub addresses: SharedAddresses,
-    /// No other member was known at the start, so there was no full-state sync to wait for.
-    pub is_first: bool,
+    /// When the tasks were started.
+    pub started: Instant,
     /// An interface of this machine must have the advertised address. Otherwise NAT translates it.
     pub must_have_address: bool,
     /// The same for the data-path address.
@@ -82,7 +83,7 @@ impl Membership {
 
     /// Whether the member list is complete: a full-state sync has succeeded, or there was no member to sync with.
     pub(super) fn is_joined(&self) -> bool {
-        self.is_first || self.core.progress().joined
+        self.event_log.view().joined
     }
 
     /// All known members, by host name.

@@ -18,5 +18,6 @@ mod readme {}
 #[cfg(feature = "client")]
 #[doc(no_inline)]
 pub use self::client::{
-    Client, ClientError, EndpointLease, Leadership, MemberTable, NetworkTable, Subscription, Update, WatchOptions,
+    Client, ClientError, EndpointLease, Leadership, MemberTable, NetworkTable, Notice, Standing, Subscription, Update,
+    WatchOptions,
 };

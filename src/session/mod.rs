@@ -135,6 +135,11 @@ impl<I: Clone> Session<I> {
         self.cursor
     }
 
+    /// Whether `synced` was sent.
+    pub const fn is_synced(&self) -> bool {
+        self.synced_at.is_none()
+    }
+
     /// Whether the last message was sent.
     pub const fn is_finished(&self) -> bool {
         self.is_finished

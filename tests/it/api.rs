@@ -224,6 +224,7 @@ fn openapi_document_lists_all_routes() {
         "/v1/members",
         "/v1/members/{reference}",
         "/v1/watch",
+        "/v1/watch/usable",
         "/v1/cluster/init",
         "/v1/cluster/force",
         "/v1/cluster/join",

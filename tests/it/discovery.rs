@@ -74,10 +74,9 @@ fn examples_of_the_documentation_in_shell_and_python_work() {
         let code = code.replace("/run/gossipd/gossipd.sock", node.socket().to_str().unwrap());
         let mut example = command(program).args(["-c", &code]).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(example.stdout.take().unwrap());
-        // The stream ends with the daemon, and the example with the stream.
+        // The example follows the stream until it is killed.
         let _example = Running(example);
-        let lines: Vec<_> = output.lines().map_while(Result::ok).take_while(|line| !line.contains("synced")).collect();
-        assert!(lines.iter().any(|line| line.contains("hello")), "{language}: {lines:?}");
+        assert!(output.lines().map_while(Result::ok).any(|line| line.contains("synced")), "{language}");
     }
     let tasks = node.ctl(&["endpoint", "ls"]).ok();
     assert!(tasks.contains("shop.1") && tasks.contains("shop.2"), "{tasks}");

@@ -19,7 +19,7 @@ fn with_dns(name: &str) -> (Node, SocketAddr) {
 }
 
 /// The output of `dig`, without comments.
-fn dig(server: SocketAddr, arguments: &[&str]) -> Output {
+pub(crate) fn dig(server: SocketAddr, arguments: &[&str]) -> Output {
     let mut dig = command("dig");
     dig.args([&format!("@{}", server.ip()), "-p", &server.port().to_string(), "+tries=1", "+time=5"]);
     Output::of(dig.args(arguments))

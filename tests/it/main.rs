@@ -48,6 +48,7 @@ mod returns;
 mod sandbox;
 mod services;
 mod specs;
+mod standing;
 mod status;
 mod systemd;
 mod takeover;

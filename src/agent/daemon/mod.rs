@@ -298,12 +298,13 @@ impl Daemon {
         Ok(())
     }
 
-    /// Returns when a resumed member has compared its lists with another node, or when none answers. Before that, programs would
+    /// Returns when a new or resumed member has compared its lists with another node, or when none answers. Before that, programs would
     /// take the lists for complete, and forget the endpoints of all other nodes.
     pub(super) async fn first_sync(&self) {
         let Some(membership) = self.membership().filter(|membership| !membership.is_joined()) else { return };
+        let left = FIRST_SYNC_DEADLINE.saturating_sub(membership.started.elapsed());
         tokio::select! {
-            _ = timeout(FIRST_SYNC_DEADLINE, membership.core.wait(|progress| progress.joined)) => {}
+            _ = timeout(left, membership.core.wait(|progress| progress.joined)) => {}
             () = self.stopping() => {}
         }
     }
@@ -540,6 +541,8 @@ impl Daemon {
         let (stop, stopped) = watch::channel(false);
         let Sockets { udp, tcp, addr } = sockets;
         let event_log = Arc::new(EventLog::new(node.revision()));
+        // Without another member, there is no full-state sync to wait for.
+        event_log.change_view(|view| view.joined = is_first);
         let env = TaskEnv {
             cluster: stored.cluster_id,
             clock,
@@ -588,7 +591,7 @@ impl Daemon {
             leases,
             event_log,
             addresses: shared,
-            is_first,
+            started: tokio::time::Instant::now(),
             must_have_address,
             must_have_data_path: is_local(addresses.data_path, &system),
             stop,

@@ -164,13 +164,14 @@ impl Server {
         {
             return Some(Arc::clone(&built.zone));
         }
+        let is_partial = !membership.is_joined();
         let members = membership.members().await.ok()?.members;
         let usable = listing::usable(&membership, Vec::new()).await.ok()?;
         let usable = usable.iter().map(|listed| (listed.name.owner, &listed.endpoint));
         let serial = u32::try_from(changes & u64::from(u32::MAX)).unwrap_or_default();
         let settings = &self.daemon.settings;
         let zone = Zone::new(&settings.dns_domain, serial, &members, usable);
-        let zone = Arc::new(zone.with_address_limit(settings.dns_address_limit));
+        let zone = Arc::new(zone.with_address_limit(settings.dns_address_limit).partial(is_partial));
         let built = Built { zone: Arc::clone(&zone), log: Arc::clone(log), changes, at: Instant::now() };
         *lock(&self.built) = Some(built);
         Some(zone)

@@ -9,6 +9,7 @@
 //! | `HEX.addr.DOMAIN` | A, AAAA: the address that the hexadecimal digits spell. Targets of SRV records |
 //!
 //! - Answers have no time to live, so a failed endpoint is not cached. Negative answers may be cached for a second.
+//! - Until the first full-state sync, a name that this node does not know may exist: the answer is a server failure.
 //! - Of a service that prefers near clients, A and AAAA have the endpoints that are near to this node. SRV has all of them, with
 //!   priorities.
 //! - The order of the records is random; an endpoint with more weight is more often the first.
@@ -61,6 +62,8 @@ pub(super) struct Zone {
     serial: u32,
     /// The node that answers.
     me: Option<NodeId>,
+    /// Nodes and endpoints may be missing.
+    is_partial: bool,
     /// Addresses of each family in one answer, at most.
     address_limit: Option<usize>,
     nodes: BTreeMap<String, Vec<IpAddr>>,
@@ -101,12 +104,26 @@ impl Zone {
         let services = services(&nearness(members.iter()), usable);
         let empty = empty_names(&nodes, &services);
         let me = members.iter().find(|member| member.is_self).map(|member| member.id);
-        Self { domain: domain.to_lowercase(), serial, me, address_limit: None, nodes, services, empty }
+        Self {
+            domain: domain.to_lowercase(),
+            serial,
+            me,
+            is_partial: false,
+            address_limit: None,
+            nodes,
+            services,
+            empty,
+        }
     }
 
     /// Limits the addresses of each family in one answer.
     pub(super) fn with_address_limit(self, address_limit: Option<usize>) -> Self {
         Self { address_limit, ..self }
+    }
+
+    /// Says whether nodes and endpoints may be missing.
+    pub(super) fn partial(self, is_partial: bool) -> Self {
+        Self { is_partial, ..self }
     }
 
     /// The part of `name` before the domain; `None` if the name is outside of the zone.
@@ -182,6 +199,7 @@ impl Zone {
         let record = |owner: &str, data: Data| Record { owner: owner.to_owned(), ttl_s: 0, data };
         let (mut answer, mut code) = (Answer::default(), Code::Ok);
         match self.find(relative) {
+            Found::Nothing if self.is_partial => return Some(fail(&query, Code::ServerFailure)),
             Found::Nothing => code = Code::NoName,
             Found::Records { mut addresses, mut targets } => {
                 targets.retain(|_| wants(kind::SRV));

@@ -30,6 +30,7 @@ mod server;
 mod status;
 mod stream_body;
 pub(super) mod unix_socket;
+mod usable;
 mod watch;
 
 use std::sync::Arc;
@@ -69,6 +70,7 @@ fn api() -> Routes {
         .merge(lease::routes())
         .merge(leader::routes())
         .merge(watch::routes())
+        .merge(usable::routes())
         .merge(doctor::routes())
         .merge(discovery::routes())
         .merge(backup::routes())
@@ -125,7 +127,7 @@ pub(super) async fn serve_metrics(listener: TcpListener, daemon: Arc<Daemon>, st
 mod tests {
     use gossipd_client::api;
     use gossipd_client::api::schema::Word;
-    use gossipd_client::api::watch::Topic;
+    use gossipd_client::api::watch::{Topic, View};
     use utoipa::{Modify as _, OpenApi};
 
     use super::schema_rules::Precise;
@@ -138,8 +140,8 @@ mod tests {
             title = "gossipd",
             description = "Local API of the gossipd daemon, served over a Unix socket. All problems are RFC 9457. An unknown path answers 404, another method of a path 405. Clients must ignore fields and words that are not listed here: a newer daemon may use them."
         ),
-        // Only parameters and problems refer to these.
-        components(schemas(Problem, Topic, Word))
+        // Only parameters, problems and `schema_rules` refer to these.
+        components(schemas(Problem, Topic, View, Word))
     )]
     struct Document;
 
@@ -196,7 +198,7 @@ mod tests {
                 assert!(!description.is_empty(), "{method} {path} {status} has no description");
                 let content: Vec<_> = response["content"].as_object().unwrap().keys().map(String::as_str).collect();
                 let expected = match (status.as_str(), path.as_str()) {
-                    ("200", "/v1/watch" | "/v1/leader" | "/v1/lease") => api::watch::NDJSON,
+                    ("200", "/v1/watch" | "/v1/watch/usable" | "/v1/leader" | "/v1/lease") => api::watch::NDJSON,
                     ("200", path) if path.ends_with("/call") => "application/octet-stream",
                     ("200", "/v1/backup") => "application/x-tar",
                     ("200", "/metrics") => status::METRICS_TEXT,

@@ -81,6 +81,8 @@ problems! {
     OfNode(false) = [BadRequest, NotFound, Ambiguous, NotInCluster, Internal];
     /// The event stream.
     OfWatch(false) = [BadRequest, NotInCluster, Gone, Busy, Internal];
+    /// The stream of usable endpoints.
+    OfUsable(false) = [BadRequest, NotInCluster, Busy, Internal];
     /// Diagnostics.
     OfDoctor(true) = [BadRequest, Forbidden, Ambiguous, Busy, Internal];
     /// `init`.

@@ -5,7 +5,7 @@
 use utoipa::Modify;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::request_body::RequestBody;
-use utoipa::openapi::schema::{AdditionalProperties, Object, Schema};
+use utoipa::openapi::schema::{AdditionalProperties, AllOfBuilder, Object, ObjectBuilder, Schema, Type};
 use utoipa::openapi::{Content, KnownFormat, OpenApi, Ref, RefOr, Required, SchemaFormat};
 
 /// Fields of replies that may be missing. All other fields are always present, perhaps as null.
@@ -19,6 +19,7 @@ pub(super) struct Precise;
 impl Modify for Precise {
     fn modify(&self, document: &mut OpenApi) {
         let Some(components) = &mut document.components else { return };
+        components.schemas.get_mut("Line").into_iter().for_each(add_view);
         for schema in components.schemas.values_mut() {
             complete(schema);
         }
@@ -38,6 +39,22 @@ impl Modify for Precise {
             schemas.for_each(complete);
         }
     }
+}
+
+/// Adds to the lines of the event stream what the type `Line` does not have: the view in `synced`, and in a line of its own.
+fn add_view(line: &mut RefOr<Schema>) {
+    let RefOr::T(Schema::OneOf(lines)) = line else { return };
+    let view = || Ref::from_schema_name("View");
+    for line in &mut lines.items {
+        if let RefOr::T(Schema::AllOf(parts)) = line
+            && serde_json::to_string(parts).is_ok_and(|text| text.contains(r#"["synced"]"#))
+        {
+            parts.items.push(view().into());
+        }
+    }
+    let word = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["view"]));
+    let parts = AllOfBuilder::new().item(view()).item(ObjectBuilder::new().property("type", word));
+    lines.items.push(Schema::AllOf(parts.description(Some("The view has changed.")).build()).into());
 }
 
 /// In replies all fields are required, and sets of words that may grow are open.

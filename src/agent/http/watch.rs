@@ -12,7 +12,7 @@ use axum::extract::State;
 use axum::response::Response;
 use gossipd_client::api::watch::{
     Closed, HEARTBEAT_DEFAULT_S, HEARTBEAT_MAX_S, HEARTBEAT_MIN_S, Hello, Item, Lagged, Line, Object, Progress, Topic,
-    WatchQuery,
+    View, WatchQuery,
 };
 use gossipd_client::api::{Problem, ProblemKind};
 use gossipd_core::record::NodeId;
@@ -46,11 +46,27 @@ pub(super) fn routes() -> Routes {
 /// by `synced`. After that it has each `change` once, in order, and a `heartbeat` when nothing changes. Each change has
 /// the next revision. To resume, set `since` to the highest revision received. Fields that change without a revision
 /// are blank: `last_heard_ms`, `rtt_us`, `distance_us`, `incarnation`, `degraded`.
+///
+/// After a start or a join, the answer waits up to 5 s for the first full-state sync. `synced` tells whether the lists can be
+/// trusted, and a line `view` follows whenever that changes.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/watch", params(WatchQuery),
     responses((status = 200, description = "One of these on each line.", body = Line, content_type = "application/x-ndjson"),
         openapi::OfWatch)))]
 async fn watch_all(State(daemon): App, Params(query): Params<WatchQuery>) -> Result<Response, Problem> {
+    daemon.first_sync().await;
     open(&*daemon.member()?, query).await
+}
+
+/// The lines with a [`View`]. `Line` cannot have them: it gets no new field or variant. `schema_rules` describes them.
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "kebab-case")]
+enum ViewLine {
+    Synced {
+        revision: u64,
+        #[serde(flatten)]
+        view: View,
+    },
+    View(View),
 }
 
 /// The parsed query.
@@ -76,14 +92,15 @@ impl TryFrom<WatchQuery> for Request {
         let statuses = parse_list("status", status.as_ref())?;
         let labels = parse_list("label", label.as_ref())?;
         let networks = parse_list("network", network.as_ref())?;
-        let default = Duration::from_secs(HEARTBEAT_DEFAULT_S);
-        let heartbeat = heartbeat.as_deref().map_or(Ok(default), parse_heartbeat)?;
+        let heartbeat = parse_heartbeat(heartbeat.as_deref())?;
         let filter = Filter { topics, statuses, labels, networks: Default::default() };
         Ok(Self { filter, networks, since, heartbeat })
     }
 }
 
-fn parse_heartbeat(text: &str) -> Result<Duration, Problem> {
+/// The heartbeat interval of a query.
+pub(super) fn parse_heartbeat(text: Option<&str>) -> Result<Duration, Problem> {
+    let Some(text) = text else { return Ok(Duration::from_secs(HEARTBEAT_DEFAULT_S)) };
     let range = Duration::from_secs(HEARTBEAT_MIN_S)..=Duration::from_secs(HEARTBEAT_MAX_S);
     parse_duration("heartbeat", text, range, &format!("from {HEARTBEAT_MIN_S}s to {HEARTBEAT_MAX_S}s"))
 }
@@ -106,6 +123,15 @@ fn object(listed: SnapshotItem, me: NodeId) -> Object {
     }
 }
 
+/// Registers a reader.
+///
+/// # Errors
+/// `busy`.
+pub(super) fn enter(event_log: &Arc<EventLog>) -> Result<ReaderSlot, Problem> {
+    let busy = |error| ProblemKind::Busy.problem(format!("{error}; end one of them, or share a stream among several"));
+    event_log.enter().map_err(busy)
+}
+
 /// Opens a stream.
 ///
 /// # Errors
@@ -113,9 +139,7 @@ fn object(listed: SnapshotItem, me: NodeId) -> Object {
 async fn open(membership: &Membership, query: WatchQuery) -> Result<Response, Problem> {
     let Request { filter, networks, since, heartbeat } = Request::try_from(query)?;
     let event_log = &membership.event_log;
-    let slot = event_log.enter().map_err(|error| {
-        ProblemKind::Busy.problem(format!("{error}; end one of them, or share a stream among several"))
-    })?;
+    let slot = enter(event_log)?;
     // One consistent snapshot. Later changes come from the event log, including those that are not in it yet.
     let cluster = membership.trust.stored().cluster_id;
     let log = Arc::clone(event_log);
@@ -123,9 +147,13 @@ async fn open(membership: &Membership, query: WatchQuery) -> Result<Response, Pr
         let ids: Result<_, Problem> = networks.iter().map(|name| network_id(node, cluster, name)).collect();
         let filter = Filter { networks: ids?, ..filter };
         let items = if since.is_some() { Default::default() } else { log.snapshot(node, &filter) };
-        Ok::<_, Problem>((Snapshot { revision: node.revision(), first_revision: node.first_revision(), items }, filter))
+        Ok::<_, Problem>((
+            Snapshot { revision: node.revision(), first_revision: node.first_revision(), items },
+            filter,
+            log.view(),
+        ))
     });
-    let (standing, filter) = standing.await??;
+    let (standing, filter, view) = standing.await??;
     let revision = standing.revision;
     let session = event_log.open(standing, since).map_err(|gone| {
         let since = since.unwrap_or_default();
@@ -134,8 +162,8 @@ async fn open(membership: &Membership, query: WatchQuery) -> Result<Response, Pr
     })?;
     let node = membership.trust.me;
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let hello = Hello { node, version, joined: membership.is_joined(), oldest: event_log.oldest(), revision };
-    Ok(Reader::new(Arc::clone(event_log), slot, filter, heartbeat, hello, session).into_answer())
+    let hello = Hello { node, version, joined: view.joined, oldest: event_log.oldest(), revision };
+    Ok(Reader::new(Arc::clone(event_log), slot, filter, heartbeat, (hello, view), session).into_answer())
 }
 
 /// A reader of the event stream.
@@ -147,6 +175,8 @@ struct Reader {
     heartbeat: Duration,
     heartbeat_due: Instant,
     hello: Hello,
+    /// The view that the reader was told, or gets with `synced`.
+    view: View,
     _slot: ReaderSlot,
 }
 
@@ -156,18 +186,27 @@ impl Reader {
         slot: ReaderSlot,
         filter: Filter,
         heartbeat: Duration,
-        hello: Hello,
+        (hello, view): (Hello, View),
         session: Session<SnapshotItem>,
     ) -> Self {
         let (changes, heartbeat_due) = (event_log.changes(), Instant::now() + heartbeat);
-        Self { session, filter, changes, event_log, heartbeat, heartbeat_due, hello, _slot: slot }
+        Self { session, filter, changes, event_log, heartbeat, heartbeat_due, hello, view, _slot: slot }
     }
 
     /// The lines that are available now.
     fn fill(&mut self) -> Batch {
-        let mut lines = LineSink { batch: Batch::default(), hello: &self.hello };
-        let (event_log, filter) = (&self.event_log, &self.filter);
-        self.session.fill(&mut lines, |cursor, room| event_log.read(cursor, room, filter));
+        let mut lines = LineSink { batch: Batch::default(), hello: &self.hello, view: self.view };
+        let (event_log, filter, view) = (&self.event_log, &self.filter, self.event_log.view());
+        let (is_news, before) = (view != self.view && self.session.is_synced(), self.session.cursor());
+        // Bad news comes before the changes that wait. Good news comes after them: they make it true.
+        let is_bad = view != View::default();
+        if !(is_news && is_bad) {
+            self.session.fill(&mut lines, |cursor, room| event_log.read(cursor, room, filter));
+        }
+        if is_news && lines.batch.is_empty() && self.session.cursor() == before {
+            lines.batch.line(&ViewLine::View(view));
+            self.view = view;
+        }
         lines.batch
     }
 
@@ -188,6 +227,7 @@ impl Reader {
 struct LineSink<'a> {
     batch: Batch,
     hello: &'a Hello,
+    view: View,
 }
 
 impl Sink<SnapshotItem, Bytes> for LineSink<'_> {
@@ -204,7 +244,7 @@ impl Sink<SnapshotItem, Bytes> for LineSink<'_> {
                 object => batch.line(&Line::Item(Item { object })),
             },
             StreamMessage::Change(line) => batch.extend([line]),
-            StreamMessage::Synced(revision) => batch.line(&Line::Synced(Progress { revision })),
+            StreamMessage::Synced(revision) => batch.line(&ViewLine::Synced { revision, view: self.view }),
             StreamMessage::Lagged { last_sent: told, missed_up_to } => {
                 metrics::watcher_lagged();
                 batch.line(&Line::Lagged(Lagged { told, missed_up_to }));
@@ -310,7 +350,14 @@ mod tests {
         let Request { filter, since, heartbeat, .. } = request(query);
         let standing = Snapshot { revision, first_revision: 0, items: Default::default() };
         let session = event_log.open(standing, since).unwrap();
-        Reader::new(Arc::clone(event_log), event_log.enter().unwrap(), filter, heartbeat, hello, session)
+        Reader::new(
+            Arc::clone(event_log),
+            event_log.enter().unwrap(),
+            filter,
+            heartbeat,
+            (hello, event_log.view()),
+            session,
+        )
     }
 
     /// The next lines in short form; `over` at the end of the stream.
@@ -323,6 +370,7 @@ mod tests {
             Line::Heartbeat(mark) => format!("heartbeat {}", mark.revision),
             Line::Lagged(Lagged { told, missed_up_to }) => format!("lagged {told} {missed_up_to}"),
             Line::Closed(closed) => format!("closed {:?}", closed.reason),
+            Line::Other => line.to_owned(),
             other => panic!("{other:?}"),
         };
         String::from_utf8(bytes.to_vec()).unwrap().lines().map(word).collect::<Vec<_>>().join(", ")
@@ -340,6 +388,19 @@ mod tests {
         event_log.close(gossipd_client::api::watch::CloseReason::Left);
         assert_eq!([lines(&mut reader).await, lines(&mut reader).await], ["14", "closed Left"]);
         assert_eq!(lines(&mut reader).await, "over");
+    }
+
+    #[tokio::test]
+    async fn bad_view_comes_before_waiting_changes_and_good_view_after_them() {
+        let event_log = Arc::new(EventLog::new(10));
+        let mut reader = reader(&event_log, WatchQuery::default(), 10);
+        assert_eq!(lines(&mut reader).await, "hello 10, synced 10");
+        let [bad, good] = [true, false].map(|is| format!(r#"{{"type":"view","joined":true,"isolated":{is}}}"#));
+        for (revision, isolated, expected) in [(11, true, [bad.as_str(), "11"]), (12, false, ["12", good.as_str()])] {
+            event_log.publish(change(revision));
+            event_log.change_view(|view| view.isolated = isolated);
+            assert_eq!([lines(&mut reader).await, lines(&mut reader).await], expected);
+        }
     }
 
     #[tokio::test]

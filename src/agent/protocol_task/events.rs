@@ -47,12 +47,16 @@ impl Task {
             }
             Event::Joined { with } => {
                 tracing::info!(%with, "first full-state sync succeeded");
+                self.event_log.change_view(|view| view.joined = true);
                 self.progress.send_modify(|progress| progress.joined = true);
             }
             Event::LeaveDone { acknowledged } => {
                 self.progress.send_modify(|progress| progress.left = Some(acknowledged));
             }
-            Event::Health(health) => log_health(&health),
+            Event::Health(health) => {
+                log_health(&health);
+                self.event_log.change_view(|view| view.isolated = health.reasons.contains(&Degraded::Isolated));
+            }
             Event::IdentityConflict { addr, generation, yields } => {
                 let shown = addr.map(tracing::field::display);
                 tracing::error!(

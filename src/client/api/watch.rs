@@ -3,11 +3,14 @@
 //!
 //! # Order of lines
 //! ```text
-//! hello (item* | change*) synced (change | heartbeat)* (lagged | closed)?
+//! hello (item* | change*) synced (change | view | heartbeat)* (lagged | closed)?
 //! ```
 //! Without `since`, the stream begins with a snapshot: an [`Item`] for each object at the revision of [`Hello`]. With
 //! `since`, it begins with the missed changes. After [`Line::Synced`] the client is up to date. Each later change comes
 //! exactly once and in order, changes of the daemon's own node included.
+//!
+//! # Whether the lists can be trusted
+//! `synced` also has the fields of a [`View`], and a line `view` follows whenever they change. [`Line`] reads it as [`Line::Other`].
 //!
 //! # Revisions
 //! - Each change increments the revision by one, in all topics together. A client that filters sees gaps.
@@ -231,6 +234,24 @@ pub enum Object {
 pub struct Progress {
     /// The stream is complete up to this revision.
     pub revision: u64,
+}
+
+/// How well the daemon knows its cluster. Its lists can be trusted while it has joined and is not isolated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct View {
+    /// The first full-state sync is done. Before it, nodes and endpoints may be missing, and running nodes may be listed as down.
+    pub joined: bool,
+    /// No other node answers. The lists stay as they were.
+    pub isolated: bool,
+}
+
+/// The view of a daemon that knows its cluster.
+impl Default for View {
+    fn default() -> Self {
+        Self { joined: true, isolated: false }
+    }
 }
 
 /// A change of an object.

@@ -15,6 +15,7 @@ mod manual {}
 mod error;
 mod lead;
 mod networks;
+mod standing;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -33,9 +34,10 @@ use tokio::io::AsyncRead;
 pub use self::error::ClientError;
 pub use self::lead::Leadership;
 pub use self::networks::{EndpointAction, EndpointLease, NetworkTable, ProgramAnswer};
+pub use self::standing::Standing;
 use self::transport::{Limits, LineStream, RawResponse, Server};
 pub use self::watch::{Feed, FeedEvent};
-pub use self::watch::{MemberTable, ResyncReason, Subscription, Update, WatchOptions};
+pub use self::watch::{MemberTable, Notice, ResyncReason, Subscription, Update, WatchOptions};
 use crate::api::{
     AppliedReport, BACKUP_LACKS_HEADER, CaResponse, Diagnosis, DoctorRequest, ForceClusterRequest,
     ForceClusterResponse, Health, InitRequest, InitResponse, JoinRequest, JoinResponse, JoinToken, LeaveRequest,

@@ -14,8 +14,8 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::timeout;
 
 use super::transport::LineStream;
-use super::watch::Update;
-use super::{Client, ClientError, milliseconds, percent_encode, query_of};
+use super::watch::{MemberTable, Notice, Update};
+use super::{Client, ClientError, Standing, milliseconds, percent_encode, query_of};
 use crate::api::watch::Values;
 use crate::api::{
     AttachRequest, AttachResponse, Attachment, CallRequest, Conflict, Endpoint, EndpointAcks, EndpointAcksQuery,
@@ -23,7 +23,7 @@ use crate::api::{
     ReplaceRequest,
 };
 use crate::record::NodeId;
-use crate::record::network::{EndpointId, NetworkId};
+use crate::record::network::{EndpointId, EndpointState, NetworkId};
 
 /// A lease is lost after this time without a line from the daemon: three heartbeats.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -308,6 +308,7 @@ pub struct NetworkTable {
     endpoints: BTreeMap<(NetworkId, NodeId, EndpointId), Endpoint>,
     conflicts: BTreeMap<(NetworkId, IpAddr), Conflict>,
     revision: u64,
+    standing: Standing,
 }
 
 fn update_entry<K: Ord, V: Clone>(map: &mut BTreeMap<K, V>, key: impl Fn(&V) -> K, old: Option<&V>, new: Option<&V>) {
@@ -330,6 +331,19 @@ fn conflict_key(one: &Conflict) -> (NetworkId, IpAddr) {
 }
 
 impl NetworkTable {
+    /// Applies a notice.
+    pub fn follow(&mut self, notice: &Notice) {
+        match notice {
+            Notice::Update(update) => self.apply(update),
+            Notice::Standing(standing) => self.standing = *standing,
+        }
+    }
+
+    /// Whether the list can be trusted. Only [`follow`](Self::follow) changes it.
+    pub const fn standing(&self) -> Standing {
+        self.standing
+    }
+
     /// Applies an update.
     pub fn apply(&mut self, update: &Update) {
         match update {
@@ -373,6 +387,17 @@ impl NetworkTable {
     /// All endpoints, sorted by network, node and id.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         self.endpoints.values()
+    }
+
+    /// The endpoints of a service, by name or id, that can take traffic: the same as the daemon lists with `usable`. `members`
+    /// follows the same subscription.
+    pub fn usable<'a>(&'a self, members: &'a MemberTable, service: &'a str) -> impl Iterator<Item = &'a Endpoint> {
+        self.endpoints().filter(move |endpoint| {
+            endpoint.service.as_ref().is_some_and(|of| of.name == service || of.id.as_deref() == Some(service))
+                && endpoint.state == EndpointState::Enabled
+                && !endpoint.addresses.is_empty()
+                && members.get(endpoint.node).is_some_and(|node| node.status.takes_traffic(node.availability))
+        })
     }
 
     /// Duplicate addresses, sorted by network and address.

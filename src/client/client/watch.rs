@@ -2,19 +2,19 @@
 //!
 //! - [`Feed`] returns the daemon's lines. It detects a dead connection by missing heartbeats, reconnects with backoff
 //!   and resumes after the last revision.
-//! - [`Subscription`] turns the lines into [`Update`]s.
+//! - [`Subscription`] turns the lines into [`Update`]s, or into [`Notice`]s, which also tell whether the lists can be trusted.
 //! - [`MemberTable`] keeps an up-to-date member list from the updates.
 //!
 //! If the daemon cannot resume, the client reports [`Update::Resync`] and starts from a snapshot. Updates are not
 //! buffered here: if the program does not read them, the daemon waits, and ends the stream with `lagged` if that takes
 //! too long.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::poll_fn;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use hyper::Method;
 use tokio::time::{sleep, timeout};
 
 use super::transport::{self, Limits, LineStream, Server};
-use super::{ClientError, query_of};
+use super::{ClientError, Standing, query_of};
 use crate::api::watch::{
     Change, CloseReason, Closed, HEARTBEAT_DEFAULT_S, Hello, Item, Lagged, Line, Object, Progress, Topic, Values,
     matches_labels, matches_status,
@@ -124,6 +124,16 @@ pub enum Update {
         /// Why changes are missing.
         reason: ResyncReason,
     },
+}
+
+/// Item of [`Subscription::next_notice`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Notice {
+    /// The same as [`Subscription::next`] returns.
+    Update(Update),
+    /// The standing of the lists has changed. It begins as [`Standing::Disconnected`].
+    Standing(Standing),
 }
 
 /// Item of a [`Feed`].
@@ -360,12 +370,13 @@ pub struct Subscription {
     is_over: bool,
 }
 
-type Outcome = Option<Result<Update, ClientError>>;
+type Outcome = Option<Result<Notice, ClientError>>;
 type NextUpdate = Pin<Box<dyn Future<Output = (UpdateBuilder, Outcome)> + Send>>;
 
 impl Subscription {
     pub(super) fn new(server: Server, limits: Limits, options: WatchOptions) -> Self {
-        let builder = UpdateBuilder { feed: Feed::new(server, limits, options), items: SnapshotItems::default() };
+        let (feed, items) = (Feed::new(server, limits, options), SnapshotItems::default());
+        let builder = UpdateBuilder { feed, items, standing: Standing::default(), queued: VecDeque::new() };
         Self { next: Some(builder.next()), is_over: false }
     }
 
@@ -374,9 +385,22 @@ impl Subscription {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
+    /// As [`next`](Self::next), and also tells whether the lists can be trusted. Cancel safe.
+    pub async fn next_notice(&mut self) -> Option<Result<Notice, ClientError>> {
+        poll_fn(|context| self.poll_notice(context)).await
+    }
+
     /// Whether the last returned error was final.
     pub const fn is_over(&self) -> bool {
         self.is_over
+    }
+
+    fn poll_notice(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
+        let Some(next) = &mut self.next else { return Poll::Ready(None) };
+        let (builder, outcome) = ready!(next.as_mut().poll(context));
+        self.is_over = builder.feed.is_over();
+        self.next = outcome.is_some().then(|| builder.next());
+        Poll::Ready(outcome)
     }
 }
 
@@ -384,14 +408,13 @@ impl Stream for Subscription {
     type Item = Result<Update, ClientError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Some(next) = &mut self.next else { return Poll::Ready(None) };
-        match next.as_mut().poll(context) {
-            Poll::Pending => Poll::Pending,
-            Poll::Ready((builder, outcome)) => {
-                self.is_over = builder.feed.is_over();
-                self.next = outcome.is_some().then(|| builder.next());
-                Poll::Ready(outcome)
-            }
+        loop {
+            return Poll::Ready(match ready!(self.poll_notice(context)) {
+                Some(Ok(Notice::Standing(_))) => continue,
+                Some(Ok(Notice::Update(update))) => Some(Ok(update)),
+                Some(Err(error)) => Some(Err(error)),
+                None => None,
+            });
         }
     }
 }
@@ -407,6 +430,9 @@ struct UpdateBuilder {
     feed: Feed,
     /// Received objects of the snapshot.
     items: SnapshotItems,
+    standing: Standing,
+    /// What the last event of the feed has caused: two items at most.
+    queued: VecDeque<Result<Notice, ClientError>>,
 }
 
 #[derive(Default)]
@@ -439,25 +465,38 @@ impl SnapshotItems {
 impl UpdateBuilder {
     fn next(mut self) -> NextUpdate {
         Box::pin(async move {
-            loop {
-                let outcome = match self.feed.next().await {
-                    Some(Ok(event)) => match self.handle_event(event) {
-                        Some(update) => Some(Ok(update)),
-                        None => continue,
-                    },
-                    Some(Err(error)) => Some(Err(error)),
-                    None => None,
-                };
-                return (self, outcome);
+            while self.queued.is_empty() {
+                let Some(event) = self.feed.next().await else { break };
+                self.handle_event(event);
             }
+            let outcome = self.queued.pop_front();
+            (self, outcome)
         })
     }
 
-    fn handle_event(&mut self, event: FeedEvent) -> Option<Update> {
-        let line = match event {
-            FeedEvent::Resync(reason) => return Some(Update::Resync { reason }),
-            FeedEvent::Line(line, _) => line,
+    /// A list never counts as current while it is not: bad news comes first, and `synced` has its update before its standing.
+    fn handle_event(&mut self, event: Result<FeedEvent, ClientError>) {
+        let interruption = match event {
+            Ok(FeedEvent::Line(line, text)) => {
+                let standing = Standing::of_line(&line, &text);
+                let update = self.handle_line(line);
+                self.queued.extend(update.map(Notice::Update).map(Ok));
+                return self.set_standing(standing.unwrap_or(self.standing));
+            }
+            Ok(FeedEvent::Resync(reason)) => Ok(Notice::Update(Update::Resync { reason })),
+            Err(error) => Err(error),
         };
+        self.set_standing(Standing::Disconnected);
+        self.queued.push_back(interruption);
+    }
+
+    fn set_standing(&mut self, standing: Standing) {
+        if std::mem::replace(&mut self.standing, standing) != standing {
+            self.queued.push_back(Ok(Notice::Standing(standing)));
+        }
+    }
+
+    fn handle_line(&mut self, line: Line) -> Option<Update> {
         match line {
             Line::Hello(_) => self.items = SnapshotItems::default(),
             Line::Item(Item { object }) => self.items.add(object),
@@ -479,12 +518,26 @@ pub struct MemberTable {
     statuses: Vec<Status>,
     labels: Vec<String>,
     revision: u64,
+    standing: Standing,
 }
 
 impl MemberTable {
     /// Creates a list for a subscription with these options. Nodes that no longer match them are removed.
     pub fn of(options: &WatchOptions) -> Self {
         Self { statuses: options.status.clone(), labels: options.labels.clone(), ..Self::default() }
+    }
+
+    /// Applies a notice.
+    pub fn follow(&mut self, notice: &Notice) {
+        match notice {
+            Notice::Update(update) => self.apply(update),
+            Notice::Standing(standing) => self.standing = *standing,
+        }
+    }
+
+    /// Whether the list can be trusted. Only [`follow`](Self::follow) changes it.
+    pub const fn standing(&self) -> Standing {
+        self.standing
     }
 
     /// Applies an update.
@@ -625,6 +678,32 @@ mod tests {
             assert_eq!(next(&mut updates).await, expected);
         }
         assert_eq!(*log.lock().unwrap(), ["", "since=8", "since=12", "since=12"]);
+    }
+
+    #[tokio::test]
+    async fn table_is_current_only_while_the_connected_daemon_has_synced_and_is_not_isolated() {
+        let view = |kind: &str, joined: bool, isolated: bool| {
+            format!(r#"{{"type":"{kind}","revision":7,"joined":{joined},"isolated":{isolated}}}"#) + "\n"
+        };
+        let views = [view("synced", false, false), view("view", true, false), view("later", false, true)];
+        let first = hello(A, 7) + &views.concat() + &view("view", true, true);
+        // As a daemon of 0.3.0 answers.
+        let second = hello(A, 7) + &mark("synced", 7);
+        let answers = || fake_with_answers(vec![stream(&first), stream(&second)]).0;
+        let (fake, mut table) = (answers(), MemberTable::default());
+        let mut updates = subscription(&fake, WatchOptions::default()).await;
+        use Standing::{Current, Disconnected, Isolated, NotSynced};
+        for expected in [Disconnected, NotSynced, Current, Isolated, Disconnected, Disconnected, Disconnected, Current]
+        {
+            updates.next_notice().await.unwrap().iter().for_each(|notice| table.follow(notice));
+            assert_eq!(table.standing(), expected);
+        }
+        // Programs that ask for updates get nothing else.
+        let fake = answers();
+        let mut updates = subscription(&fake, WatchOptions::default()).await;
+        for expected in ["snapshot 7: 0 nodes", "error: the daemon closed the stream", "resumed 7"] {
+            assert_eq!(next(&mut updates).await, expected);
+        }
     }
 
     #[tokio::test]

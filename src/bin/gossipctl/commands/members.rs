@@ -11,7 +11,7 @@ use crate::api::Member;
 use crate::api::watch::Topic;
 use crate::client::{Client, WatchOptions};
 use crate::filter::{self, Condition};
-use crate::follow::next_update;
+use crate::follow::next_notice;
 use crate::options::ListArgs;
 use crate::output::{Failure, Outcome, isolation_warning, use_colour, warn};
 
@@ -72,7 +72,7 @@ pub(crate) async fn run(socket: &Path, args: &MembersArgs) -> Result<Outcome, Fa
         }
         shown.warnings.iter().for_each(|warning| warn(warning));
         loop {
-            if next_update(&mut updates).await?.is_none() {
+            if next_notice(&mut updates).await?.is_none() {
                 continue;
             }
             // While the daemon restarts, the old list stays.

@@ -178,6 +178,29 @@ impl Context {
         Self { services, nodes }
     }
 
+    /// This context, where each service that has lost all endpoints keeps those of other nodes that `former` has.
+    pub(crate) fn with_lost_services(self, former: &Self) -> Self {
+        let me = self.nodes.iter().find(|node| node.member.is_self).map(|node| hostname(&node.member));
+        let of_others = |endpoints: &[EndpointView]| {
+            from_zero(endpoints.iter().filter(|endpoint| Some(&endpoint.node) != me.as_ref()).cloned().collect())
+        };
+        let mut services: BTreeMap<_, _> =
+            self.services.into_iter().map(|service| (service.name.clone(), service)).collect();
+        for ServiceView { name, endpoints, servers, .. } in &former.services {
+            let (endpoints, servers) = (of_others(endpoints), of_others(servers));
+            if !endpoints.is_empty() && services.get(name).is_none_or(|present| present.endpoints.is_empty()) {
+                services.insert(
+                    name.clone(),
+                    ServiceView { name: name.clone(), config_name: String::new(), endpoints, servers },
+                );
+            }
+        }
+        let names = config_names(&services.keys().cloned().collect::<Vec<_>>());
+        let services =
+            services.into_values().zip(names).map(|(service, config_name)| ServiceView { config_name, ..service });
+        Self { services: services.collect(), nodes: self.nodes }
+    }
+
     /// This context without the endpoints, services and nodes that `former` does not have. An endpoint that both have is as in
     /// `former`, so that the text of a template does not differ because of its labels. Only its priority is the present one: the nearest
     /// endpoints may be gone.

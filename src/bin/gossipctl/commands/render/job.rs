@@ -59,6 +59,11 @@ impl Job {
         self.exec.is_some()
     }
 
+    /// Whether the output is a file that is not empty.
+    pub(super) fn has_text(&self) -> bool {
+        !is_special(&self.output) && fs::metadata(&self.output).is_ok_and(|file| file.len() > 0)
+    }
+
     /// When the command runs again, if it has failed.
     pub(super) const fn retry(&self) -> Option<Instant> {
         self.retry

@@ -5,6 +5,9 @@
 //!
 //! Each run of the command may reload a proxy. What can no longer take traffic leaves the file at once. What is only new
 //! waits until `--exec-interval` has passed since the last addition.
+//!
+//! A daemon that has not synced does not know the endpoints of other nodes. Until it has, no service of an existing file is emptied
+//! for that reason: see [`Cluster::writable`].
 
 mod job;
 
@@ -18,8 +21,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::job::Job;
 use crate::api::watch::Topic;
-use crate::client::{Client, ClientError, MemberTable, NetworkTable, Subscription, Update, WatchOptions};
-use crate::follow::next_update;
+use crate::client::{
+    Client, ClientError, MemberTable, NetworkTable, Notice, Standing, Subscription, Update, WatchOptions,
+};
+use crate::follow::next_notice;
 use crate::options::pause;
 use crate::output::{Exit, Failure, Outcome, warn};
 use crate::template::{Context, Template};
@@ -81,6 +86,8 @@ struct Cluster {
     networks: NetworkTable,
     /// The domain of the cluster's own names. `None`: ask the daemon, which may have another configuration since its start.
     domain: Option<String>,
+    /// The daemon had synced when it last told.
+    is_synced: bool,
 }
 
 impl Cluster {
@@ -89,29 +96,44 @@ impl Cluster {
         let topics = vec![Topic::Members, Topic::Endpoints];
         let updates = client.watch(WatchOptions { topics, ..WatchOptions::default() });
         let (members, networks) = (MemberTable::default(), NetworkTable::default());
-        let mut cluster = Self { updates, members, networks, domain: None };
-        while let Some(update) = cluster.updates.next().await.transpose()? {
-            cluster.apply(&update);
-            if matches!(update, Update::Snapshot { .. }) {
+        let mut cluster = Self { updates, members, networks, domain: None, is_synced: false };
+        while let Some(notice) = cluster.updates.next_notice().await.transpose()? {
+            cluster.apply(&notice);
+            if cluster.members.standing() != Standing::Disconnected {
                 break;
             }
         }
         Ok(cluster)
     }
 
-    fn apply(&mut self, update: &Update) {
-        self.members.apply(update);
-        self.networks.apply(update);
-        if matches!(update, Update::Snapshot { .. }) {
-            self.domain = None;
+    fn apply(&mut self, notice: &Notice) {
+        self.members.follow(notice);
+        self.networks.follow(notice);
+        match notice {
+            Notice::Update(Update::Snapshot { .. }) => (self.domain, self.is_synced) = (None, false),
+            Notice::Standing(Standing::Current | Standing::Isolated) => self.is_synced = true,
+            _ => {}
         }
     }
 
     /// Waits for a line of the stream. Returns whether the state may have changed. Cancel safe.
     async fn next_change(&mut self) -> Result<bool, Failure> {
-        let update = next_update(&mut self.updates).await?;
-        update.iter().for_each(|update| self.apply(update));
-        Ok(update.is_some())
+        let notice = next_notice(&mut self.updates).await?;
+        notice.iter().for_each(|notice| self.apply(notice));
+        Ok(notice.is_some_and(|notice| notice != Notice::Standing(Standing::Disconnected)))
+    }
+
+    /// What the file may show of `context`; `None`: it stays as it is. `written` is what this process has put there.
+    fn writable(&self, context: Context, job: &Job, written: Option<&Context>, wanted: &[String]) -> Option<Context> {
+        if self.is_synced || !job.has_text() {
+            return Some(context);
+        }
+        match written {
+            Some(written) => Some(context.with_lost_services(written)),
+            // The file may have any service, unless the options name them.
+            None => (!wanted.is_empty() && context.services.iter().all(|service| !service.endpoints.is_empty()))
+                .then_some(context),
+        }
     }
 
     /// The variables of a template.
@@ -145,8 +167,15 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
         return Err(Failure::new(Exit::Usage, "--output - needs --once"));
     }
     let mut job = Job::new(output, exec, exec_timeout);
-    job.apply(&text).await?;
-    let shown = Shown { context, text, next_addition: Instant::now(), interval: exec_interval };
+    let written = cluster.writable(context, &job, None, &service);
+    match written {
+        Some(_) => job.apply(&text).await?,
+        None => warn(&format!(
+            "{}; the file stays as it is until a sync. If the other nodes are gone, delete the file and run this again",
+            Standing::NotSynced
+        )),
+    }
+    let shown = Shown { context: written, text, next_addition: Instant::now(), interval: exec_interval };
     if once {
         return match job.retry() {
             Some(_) => Err(Failure::new(Exit::Failed, "the command has failed")),
@@ -165,7 +194,8 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
 
 /// What the file shows.
 struct Shown {
-    context: Context,
+    /// `None`: the file is from before this process.
+    context: Option<Context>,
     text: String,
     /// When the command may run for additions.
     next_addition: Instant,
@@ -198,8 +228,9 @@ async fn follow(
         }
         // If the daemon does not answer, the stream brings its state when it is back.
         let Ok(context) = cluster.context(client, wanted).await else { continue };
+        let Some(context) = cluster.writable(context, &job, shown.context.as_ref(), wanted) else { continue };
         let text = template.render(&context)?;
-        let without_new = template.render(&context.without_new(&shown.context))?;
+        let without_new = template.render(&context.without_new(shown.context.as_ref().unwrap_or(&context)))?;
         let has_additions = text != without_new;
         is_waiting = has_additions
             && without_new == shown.text
@@ -213,8 +244,8 @@ async fn follow(
         if has_additions {
             shown.next_addition = Instant::now() + shown.interval;
         }
-        if job.retry().is_none() {
-            (shown.context, shown.text) = (context, text);
+        if job.retry().is_none() || shown.context.is_none() {
+            (shown.context, shown.text) = (Some(context), text);
         }
     }
 }

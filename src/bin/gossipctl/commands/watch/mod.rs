@@ -23,7 +23,7 @@ use self::known::ToldState;
 use self::text::{colour, line_text};
 use crate::api::watch::{Cause, Change, Item, Line, Topic, Values, matches_labels, matches_status};
 use crate::api::{Member, MemberFilter, Network, Networks};
-use crate::client::{Client, Feed, FeedEvent, WatchOptions};
+use crate::client::{Client, Feed, FeedEvent, Standing, WatchOptions};
 use crate::filter;
 use crate::names::Names;
 use crate::output::{Exit, Failure, Outcome, use_colour, warn};
@@ -248,7 +248,7 @@ async fn print_stream(
     mut out: impl Write,
 ) -> Result<(), Failure> {
     let (mut has_begun, mut is_disconnected) = (false, false);
-    let has_colour = use_colour();
+    let (has_colour, mut standing) = (use_colour(), Standing::Current);
     while let Some(event) = feed.next().await {
         let (line, raw) = match event {
             Ok(FeedEvent::Line(line, raw)) => (line, raw),
@@ -269,6 +269,12 @@ async fn print_stream(
         has_begun = true;
         if matches!(line, Line::Synced(_)) && std::mem::take(&mut is_disconnected) {
             warn("reconnected");
+        }
+        // JSON has it in the line itself.
+        if let (StreamFormat::Text, Some(new)) = (format, Standing::of_line(&line, &raw).filter(|new| *new != standing))
+        {
+            standing = new;
+            warn(&standing.to_string());
         }
         if let Some(exec) = &mut exec {
             exec.tell(&line).await;
