@@ -136,9 +136,12 @@ fn create_service(machines: &[Machine<'_>], place: Place, data: &Path) {
     machines[0].swarm.docker(&format!("service create --detach --name pg {options} {constraint} {mounts} {server}"));
 }
 
+/// Something that happens, with the number of its repetition, and the host and the container of the server.
+type Event<'a> = dyn Fn(&mut [Machine<'_>], usize, &(usize, String)) + 'a;
+
 /// All that happens to the server. Each step ends when the clients write again.
 fn disturb(machines: &mut [Machine<'_>], writers: &[Arc<Confirmed>], place: Place) {
-    let mut step = |count: usize, is_replaced: bool, event: &dyn Fn(&mut [Machine<'_>], usize, &(usize, String))| {
+    let mut step = |count: usize, is_replaced: bool, event: &Event<'_>| {
         for n in 0..count {
             wait_until_written(machines, writers, &[]);
             let last = containers(machines);

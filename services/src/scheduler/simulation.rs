@@ -103,6 +103,9 @@ impl Said {
     }
 }
 
+/// What a host has been told: the tasks of the others, the wanted version with its replicas, and announcements.
+type Told = (Vec<(NodeId, String, TaskRecord)>, (u64, u32), BTreeMap<NodeId, Announcement>);
+
 struct Cluster {
     world: World,
     /// What endpoints say, by their encoding: agents look often, and little changes.
@@ -332,11 +335,7 @@ impl Cluster {
         }
     }
 
-    /// What a host has been told: the tasks of the others, the wanted version with its replicas, and announcements.
-    fn told(
-        &mut self,
-        host: HostId,
-    ) -> (Vec<(NodeId, String, TaskRecord)>, (u64, u32), BTreeMap<NodeId, Announcement>) {
+    fn told(&mut self, host: HostId) -> Told {
         let core = self.world.node(host).unwrap();
         let (mut records, mut wanted, mut heard) = (Vec::new(), (0, 0), BTreeMap::new());
         for (name, body) in core.endpoints().endpoints(network_id(NETWORK)) {

@@ -41,11 +41,14 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     let is_heard = |node: &NodeId| nodes.get(node).is_some_and(|node| node.is_worker && node.down_since_ms.is_none());
     let heard = tables.volumes.announcements.iter().filter(|(node, _)| is_heard(node));
     ending.extend(heard.flat_map(|(_, announcement)| announcement.ending.iter().cloned()));
+    let known: BTreeSet<_> = tables.services.all().map(|service| &service.id).collect();
     let writers = tables.tasks().iter().filter(|task| task.record.state.is_live() && !task.record.data.is_none());
-    let mut removed: BTreeSet<_> =
-        writers.map(|task| &task.service_id).chain(ending.iter().map(|one| &one.service)).collect();
-    tables.services.all().for_each(|service| _ = removed.remove(&service.id));
-    let removed = removed.into_iter().cloned().collect();
+    // A service that this version cannot read exists all the same.
+    let orphans = writers.filter(|task| {
+        !known.contains(&task.service_id) && !tables.services.exists(&task.service_id, &task.service_name)
+    });
+    let departed = ending.iter().map(|one| &one.service).filter(|id| !known.contains(id));
+    let removed = orphans.map(|task| &task.service_id).chain(departed).cloned().collect();
     Storage { machines: tables.volumes.machines.clone(), ending, removed, informed_since_ms: 0 }
 }
 

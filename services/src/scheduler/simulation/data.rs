@@ -432,7 +432,7 @@ pub(super) fn node_is_removed(seed: u64) {
     cluster.remove(host);
     cluster.run_for(1_000);
     // One agent starts again, and has never seen the task.
-    *cluster.agents.get_mut(&others[usize::from(seed % 2 == 0)]).unwrap() = Agent::default();
+    *cluster.agents.get_mut(&others[usize::from(seed.is_multiple_of(2))]).unwrap() = Agent::default();
     cluster.run_for(30_000);
     cluster.agents.remove(&cluster.hosts[host]);
     assert_each_slot_has_one_task(&cluster);
