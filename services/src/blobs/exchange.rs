@@ -216,8 +216,7 @@ fn asked(missing: &[&str], after: Duration) -> String {
 /// None: what fails is tried again.
 pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> Result<()> {
     let mut changes = tables.lock().changes();
-    // An earlier process may have published something.
-    let (mut published, mut seen) = (None, BTreeMap::<(NodeId, String), Instant>::new());
+    let mut seen = BTreeMap::<(NodeId, String), Instant>::new();
     let (started, mut cleaned) = (Instant::now(), Instant::now());
     let (mut sending, mut busy) = (JoinSet::new(), BTreeSet::new());
     loop {
@@ -234,9 +233,7 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
             let needs = needs.filter_map(|need| Some((turn(&tables, need.0)?, need))).collect::<Vec<_>>();
             (asked(&missing, started.elapsed()), needs)
         };
-        if published.as_ref() != Some(&missing) && publish(&client, &tables, &missing).await.is_ok() {
-            published = Some(missing.clone());
-        }
+        let is_published = publish(&client, &tables, &missing).await.is_ok();
         seen.retain(|key, _| needs.iter().any(|(_, (node, hash, _))| *key == (*node, hash.clone())));
         for (turn, (node, hash, kind)) in &needs {
             let since = *seen.entry((*node, hash.clone())).or_insert_with(Instant::now);
@@ -255,7 +252,7 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
                 node
             });
         }
-        let is_calm = missing.is_empty() && needs.is_empty();
+        let is_calm = is_published && missing.is_empty() && needs.is_empty();
         tokio::select! {
             Ok(()) = changes.changed() => {}
             Some(Ok(node)) = sending.join_next() => {
@@ -268,12 +265,16 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
     }
 }
 
-/// Tells the managers what this node lacks.
+/// Tells the managers what this node lacks, unless gossipd has that already. A node that joins again has lost its endpoints.
 async fn publish(client: &Client, tables: &SharedTables, hashes: &str) -> Result<()> {
     let known = {
         let tables = tables.lock();
         let own = tables.own().map(|own| own.id);
-        tables.endpoint_id(own, NEEDS)
+        let known = tables.network.endpoints().find(|one| Some(one.node) == own && one.task.as_deref() == Some(NEEDS));
+        if known.and_then(|one| one.labels.get(HASHES_LABEL)).map_or("", String::as_str) == hashes {
+            return Ok(());
+        }
+        known.map(|one| one.id)
     };
     let needs = EndpointSpec {
         task: Some(NEEDS.to_owned()),

@@ -181,6 +181,9 @@ fn last_manager_with_the_data_stays_until_another_has_it(swarm: &[Swarm<'_>]) {
     });
     wait_for_findings(second, &["this manager lacks the data of secret pw, secret spare"], &[IS_LOST]);
     wait_for_findings(first, &["other managers lack the data of secrets or configs: swarm2"], &[IS_LOST]);
+    // A node that leaves and joins again loses its request for the data in the same way.
+    second.ctl("endpoint rm needs");
+    wait_for("the next request", || second.namespace.sh(&gossipctl(second, "endpoint ls --node self | grep needs")));
     second.namespace.sh(&format!("umount {disk}")).unwrap();
     swarm[0].docker("node demote swarm1");
     assert_eq!(back_up(second, "all.tar"), None);
