@@ -62,14 +62,15 @@ impl Database {
     /// Waits for the next task, which has to find the row.
     #[track_caller]
     fn assert_next_task_has_the_row(&mut self, machines: &[Machine<'_>], event: &str) {
-        let (machine, container) = task(machines, "db", &self.container);
-        assert_eq!(machine, self.home, "{event}");
-        assert_eq!(
-            machines[machine].engine.run(&format!("exec {container} /bin/busybox cat /data/rows")),
-            "precious",
-            "{event}"
-        );
-        wait_for_replicas(&machines[machine].swarm, "db", "1/1");
+        let (rows, container) = wait_for(event, || {
+            let (machine, container) = task(machines, "db", &self.container);
+            assert_eq!(machine, self.home, "{event}");
+            // It may be a task of the version that fails.
+            let read = format!("exec {container} /bin/sh -c '[ -z \"$BAD\" ] && /bin/busybox cat /data/rows'");
+            Ok((machines[machine].engine.try_run(&read)?, container))
+        });
+        assert_eq!(rows, "precious\n", "{event}");
+        wait_for_replicas(&machines[self.home].swarm, "db", "1/1");
         self.container = container;
     }
 }
@@ -233,7 +234,7 @@ fn replicas_keep_a_volume_each_until_it_is_removed() {
         assert_eq!(with_volume(machines, "data"), [0, 1, 2], "gossipd deletes no volume");
         machines.iter().for_each(|one| _ = one.engine.run("volume rm data"));
         machines[0].wait_for_no_text("gossipctl service volume ls", "data ");
-        ["swarm2", "swarm3"].iter().for_each(|node| _ = machines[0].host.ctl(&format!("node pause {node}")));
+        ["swarm2", "swarm3"].iter().for_each(|node| _ = machines[0].host.ctl(&format!("node pause {node} --wait")));
         create(machines, "db", "--mount source=data,target=/data");
         assert_eq!(task(machines, "db", "").0, 0);
         let refused = machines[0]

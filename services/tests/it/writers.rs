@@ -9,7 +9,7 @@ use crate::machines::Machine;
 use crate::three_hosts::{on_three_machines, wait_for_replicas};
 
 /// Each line has the node and the task. The last one of a task that got its signal has `flushed`, too.
-const PROGRAM: &str = "n=-1; trap n=20 TERM; while [ $n != 0 ]; do echo $WHO >>/data/log; /bin/busybox sleep 0.2; n=$((n - 1)); done; \
+const PROGRAM: &str = "n=-1; trap n=8 TERM; while [ $n != 0 ]; do echo $WHO >>/data/log; /bin/busybox sleep 0.5; n=$((n - 1)); done; \
     echo $WHO flushed >>/data/log";
 const TASKS: &str = "gossipctl service ps db";
 
@@ -66,7 +66,7 @@ impl Folder {
 fn next_task_writes_when_the_last_one_has_ended_although_its_engine_or_agent_fails() {
     on_three_machines(present_programs(), |machines| {
         let mut folder = Folder::new(machines);
-        let check = "--health-cmd '/bin/busybox test -e /data/recovered -a ! -e /sick' --health-interval 500ms --health-start-period 10m";
+        let check = "--health-cmd '/bin/busybox test -e /data/recovered -a ! -e /sick' --health-interval 500ms --health-start-period 10m --stop-grace-period 1m";
         folder.create_service(&machines[0], check);
         let first = folder.wait_for_next_writer("the start");
         machines[first].swarm.restart();
