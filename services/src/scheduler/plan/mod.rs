@@ -707,6 +707,11 @@ impl<'a> Planner<'a> {
         self.in_slot(task.slot).filter(move |other| other.id != task.id && (!is_global || other.node == task.node))
     }
 
+    /// Whether another node is ready to take the place of a task.
+    fn has_successor(&self, task: &Task) -> bool {
+        self.others(task).any(|other| other.state == State::Claimed && other.is_ready && self.view.is_up(other.node))
+    }
+
     fn next_step(&self, task: &Task) -> Option<Action> {
         if self.service.job.is_some() && task.version < self.service.version {
             return stop(task, Reason::Outdated);
@@ -764,6 +769,10 @@ impl<'a> Planner<'a> {
 
     /// A task that does not serve yet holds up no update, which may be what cures it.
     fn next_of_starting(&self, task: &Task) -> Option<Action> {
+        // It may never serve: its engine may hang.
+        if self.service.is_exclusive && !self.stays(task) && self.has_successor(task) {
+            return stop(task, Reason::Moved);
+        }
         if self.is_outdated(task) && self.may_update(task) { stop(task, Reason::Outdated) } else { None }
     }
 
@@ -775,10 +784,9 @@ impl<'a> Planner<'a> {
             let is_replaced = others().filter(serving).any(|other| self.age_ms(other) > SERVING_MS);
             let is_excluded = service.eligible.is_empty() && task.version == service.version;
             // Nothing else may run beside it, so it makes room for one that is ready to take its place.
-            let is_next = |other: &Task| other.state == State::Claimed && other.is_ready && view.is_up(other.node);
             let makes_room = service.is_exclusive
                 && if view.rules.claim_before_stop() {
-                    others().any(is_next)
+                    self.has_successor(task)
                 } else {
                     view.nodes.keys().any(|node| view.may_start(service, *node))
                 };

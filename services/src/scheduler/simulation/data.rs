@@ -444,6 +444,28 @@ fn slot_of_a_removed_node_is_held_until_its_task_has_had_time_to_end() {
 }
 
 #[test]
+fn drain_moves_a_task_that_never_becomes_ready() {
+    let mut cluster = hosts(1, 3, Kind::Folder);
+    cluster.want(1, 1);
+    let has_task =
+        |cluster: &Cluster| cluster.hosts.iter().position(|host| !cluster.agents[host].containers.is_empty());
+    while has_task(&cluster).is_none() {
+        cluster.run_for(TICK_MS);
+    }
+    let host = has_task(&cluster).unwrap();
+    cluster
+        .agents
+        .get_mut(&cluster.hosts[host])
+        .unwrap()
+        .containers
+        .values_mut()
+        .for_each(|one| one.ready_ms = u64::MAX);
+    cluster.set(host, Availability::Drain);
+    cluster.run_for(12_000);
+    assert_ne!(cluster.host_of(1), host);
+}
+
+#[test]
 fn rules_about_data_hold_during_random_events() {
     for (seed, kind) in SEEDS.flat_map(|seed| [(seed, Kind::Volume), (seed, Kind::Folder)]) {
         let (cluster, _) = with_service(seed, 5, kind, 4);
