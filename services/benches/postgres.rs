@@ -2,10 +2,10 @@
 //! engines are restarted, its container is killed, and its machine loses power.
 //!
 //! Hosts in network namespaces, each with a Docker Engine. The data is in a folder that all hosts share, or in a named volume. Two clients write
-//! without a pause, and keep their connections as long as they can. Prints the figures of `docs/services.md`:
+//! without a pause, and keep their connections as long as they can. Prints the figures of `docs/volumes.md`:
 //!
 //! ```console
-//! # cargo build --release --bins && cargo bench -p gossipd-services --bench postgres
+//! # cargo test --workspace --bench postgres
 //! ```
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "benchmark")]
 
