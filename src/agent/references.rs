@@ -151,10 +151,10 @@ pub(super) fn find_endpoint(
     let networks = tables.networks().filter(|network| wanted.is_none_or(|wanted| wanted == *network));
     for (name, body) in networks.flat_map(|network| tables.endpoints(network)) {
         let Ok(endpoint) = body.endpoint() else { continue };
-        if !reference.is_empty() && name.id.to_string().starts_with(reference) {
-            by_prefix.push((name, endpoint));
-        } else if endpoint.task.as_deref() == Some(reference) {
+        if endpoint.task.as_deref() == Some(reference) {
             by_task.push((name, endpoint));
+        } else if !reference.is_empty() && name.id.to_string().starts_with(reference) {
+            by_prefix.push((name, endpoint));
         }
     }
     let mut matches = if by_task.is_empty() { by_prefix } else { by_task };

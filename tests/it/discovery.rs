@@ -145,3 +145,28 @@ fn prometheus_scrapes_the_nodes_and_drops_a_killed_one() {
     nodes[2].kill();
     expect(&["one", "two"]);
 }
+
+#[test]
+fn name_of_a_task_comes_before_the_beginning_of_ids_also_of_its_own_id() {
+    let node = Node::started("one");
+    node.init();
+    for (task, last) in [("a", 1), ("b", 2)] {
+        let id = format!("a{last:024}");
+        node.ctl(&[
+            "endpoint",
+            "set",
+            "--network",
+            "host",
+            "--task",
+            task,
+            "--id",
+            &id,
+            "--address",
+            &format!("10.0.9.{last}/24"),
+        ])
+        .ok();
+    }
+    node.ctl(&["endpoint", "disable", "a"]).ok();
+    let disabled = node.ctl(&["endpoint", "ls", "--state", "disabled", "--quiet"]).ok();
+    assert_eq!(disabled.trim(), format!("a{:024}", 1));
+}
