@@ -1,4 +1,4 @@
-//! Whoever gives a list says whether it can be trusted: the event streams, DNS and `gossipctl render`.
+//! The event streams, DNS and `gossipctl render` say whether their lists can be trusted.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::SocketAddr;

@@ -15,6 +15,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blobs, Inventory, Kind, exchange, inventory, is_hash, names};
+use crate::scheduler::report::{TEXT_CHARS_MAX, printable};
 use crate::tables::{SharedTables, Tables};
 
 /// How long a manager that goes waits for the others to get its blobs.
@@ -33,9 +34,8 @@ const CALM_INTERVAL: Duration = Duration::from_secs(60);
 const HOLDS_S: u32 = 60;
 /// The names of the reports at the daemon.
 const REPORTS: [&str; 3] = ["services-data-lost", "services-data-lacking", "services-data-of-others"];
-/// Characters of a list of names, and of a whole text. gossipd takes 500 bytes.
+/// Characters of a list of names in a report.
 const NAMES_CHARS_MAX: usize = 300;
-const TEXT_CHARS_MAX: usize = 500;
 
 const LOST_REMEDY: &str = "take the data from a backup (see the manual, operations.md), or promote a node that still runs a task with it; else give the services new secrets or configs ('docker service update', for a login with --with-registry-auth), and remove the old ones ('docker secret rm', 'docker config rm')";
 const LACKING_REMEDY: &str = "every manager needs a running services agent and Docker Engine, and room on the disk of the agent's state directory: the data then arrives by itself";
@@ -217,9 +217,7 @@ pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) ->
         }
         for ((name, text), is_reported) in REPORTS.iter().zip(texts(&lost, &lacking, &behind)).zip(&mut are_reported) {
             let (what, remedy) = text.unzip();
-            // The daemon refuses hidden characters.
-            let shown = |letter: char| if letter.is_ascii_graphic() || letter == ' ' { letter } else { '?' };
-            let what = what.map(|what| what.chars().take(TEXT_CHARS_MAX).map(shown).collect());
+            let what = what.map(|what| printable(&what, TEXT_CHARS_MAX));
             let report = ProgramReport { what, remedy: remedy.unwrap_or_default().to_owned(), for_s: HOLDS_S };
             if (*is_reported || report.what.is_some()) && client.report_problem(name, &report).await.is_ok() {
                 *is_reported = report.what.is_some();

@@ -132,7 +132,7 @@ impl Listing {
 
     /// Whether the container of a task whose service is gone may still run.
     pub(super) fn is_ending(&self, task: &ListedTask) -> bool {
-        matches!(task.record.state, State::Starting | State::Running) && self.is_up(task.node)
+        task.record.state.has_begun() && self.is_up(task.node)
     }
 
     fn is_up(&self, node: NodeId) -> bool {

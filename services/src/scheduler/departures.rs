@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use gossipd::record::NodeId;
 
-use super::plan::{EXCLUSIVE_GRACE_MS, Node, State, Task};
+use super::plan::{EXCLUSIVE_GRACE_MS, Node, Task};
 use crate::volumes::announcement::Ending;
 
 /// How long the rest of a node's endpoints may stay after the first one has gone, in milliseconds.
@@ -34,7 +34,7 @@ impl Departures {
         for task in tasks.iter().filter(|task| !task.data.folders.is_empty()) {
             let is_recent = |since: u64| now_ms.saturating_sub(since) <= EXCLUSIVE_GRACE_MS;
             let node = nodes.get(&task.node);
-            let may_write = matches!(task.state, State::Starting | State::Running);
+            let may_write = task.state.has_begun();
             if !may_write || node.is_some_and(|node| !node.down_since_ms.is_none_or(is_recent)) {
                 self.writers.remove(&task.id);
             } else if node.is_some() {

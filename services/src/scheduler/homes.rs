@@ -107,8 +107,6 @@ pub(crate) enum Home {
 }
 
 impl Home {
-    pub(crate) const ANYWHERE: Self = Self::Anywhere(BTreeSet::new());
-
     /// The only node that may start the task now.
     pub(crate) const fn node(&self) -> Option<NodeId> {
         if let Self::Own(node) | Self::Found(node) = self { Some(*node) } else { None }

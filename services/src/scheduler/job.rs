@@ -219,11 +219,8 @@ impl Job {
             |is_meant: fn(Status) -> bool| tables.members.iter().filter(|member| is_meant(member.status)).count();
         let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
         let mut others = tables.tasks().iter().filter(|task| task.node != me && task.service_id == self.service.0);
-        let has_rival = others.any(|task| {
-            task.record.slot == self.record.slot
-                && matches!(task.record.state, State::Starting | State::Running)
-                && is_up(task.node)
-        });
+        let has_rival = others
+            .any(|task| task.record.slot == self.record.slot && task.record.state.has_begun() && is_up(task.node));
         is_told && !has_rival && 2 * count(|status| status == Status::Ready) >= count(|status| status != Status::Left)
     }
 

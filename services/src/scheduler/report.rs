@@ -11,7 +11,7 @@ const HOLDS_S: u32 = 3_600;
 /// Interval of repeating a problem: the daemon forgets it when it is restarted.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Longest text that the daemon takes.
-const TEXT_CHARS_MAX: usize = 500;
+pub(crate) const TEXT_CHARS_MAX: usize = 500;
 
 /// What is wrong, and what to do.
 pub(crate) type Problem = (String, String);

@@ -248,6 +248,11 @@ impl State {
     pub(crate) const fn is_live(self) -> bool {
         matches!(self, Self::Claimed | Self::Starting | Self::Running)
     }
+
+    /// Whether the container of the task may run.
+    pub(crate) const fn has_begun(self) -> bool {
+        matches!(self, Self::Starting | Self::Running)
+    }
 }
 
 /// A task of any node.
@@ -801,7 +806,7 @@ impl<'a> Planner<'a> {
         };
         // Its node was away, and another one has taken over.
         let is_replaced = |other: &Task| {
-            let has_begun = matches!(other.state, State::Starting | State::Running) && view.is_up(other.node);
+            let has_begun = other.state.has_begun() && view.is_up(other.node);
             other.node != task.node && has_begun && self.stays(other) && self.order(other) < self.order(task)
         };
         let must_end = service.is_exclusive && view.rules.claim_before_stop() && others().any(is_replaced);

@@ -1,6 +1,6 @@
 //! The planner's rules 8 and 9: where and when a task with data starts, and why it waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
@@ -62,7 +62,7 @@ impl Planner<'_> {
 
     /// Where the next task of a slot starts.
     pub(super) fn home(&self, slot: u32) -> &Home {
-        static ANYWHERE: Home = Home::ANYWHERE;
+        static ANYWHERE: Home = Home::Anywhere(BTreeSet::new());
         self.homes.get_or_init(|| self.find_homes(None)).get(&slot).unwrap_or(&ANYWHERE)
     }
 
@@ -74,8 +74,7 @@ impl Planner<'_> {
         }
         let is_removed = |id: &String| view.storage.removed.contains(id) && !is_broken("removed");
         let writes = |task: &&Task| {
-            let may_run =
-                matches!(task.state, State::Starting | State::Running) && view.was_up(task.node, EXCLUSIVE_GRACE_MS);
+            let may_run = task.state.has_begun() && view.was_up(task.node, EXCLUSIVE_GRACE_MS);
             let is_here = task.node == claim.node;
             let meets = is_here && claim.data.shares_volume(&task.data)
                 || (is_here || service.shares_data) && claim.data.shares_folder(&task.data.folders);

@@ -264,7 +264,7 @@ fn check_ports(own: &OwnTasks, document: &Document) -> Result<()> {
     let in_use = if wanted.is_empty() { BTreeSet::new() } else { listeners::read().ports };
     let tables = own.access.tables.lock();
     for port in wanted {
-        let has_begun = |own: &&OwnTask| matches!(own.record.state, State::Starting | State::Running);
+        let has_begun = |own: &&OwnTask| own.record.state.has_begun();
         let is_other = |own: &&OwnTask| own.service.0 != document.id && has_begun(own);
         let publishes = |own: &&OwnTask| {
             let of_other = tables.services.find(&own.service.0);
