@@ -218,6 +218,15 @@ fn replicas_keep_a_volume_each_until_it_is_removed() {
         machines[1].engine.run(&format!("kill {container}"));
         machines[0].wait_for_text(TASKS, "non-zero exit");
         assert_eq!(slots(machines), first, "after a crash");
+        // The only manager is away.
+        machines[0].power_off();
+        let container = machines[1].containers("db").remove(0);
+        machines[1].engine.run(&format!("kill {container}"));
+        task(&machines[1..2], "db", &container);
+        machines[0].boot();
+        // Until its agent has looked, the task from before the power cut is listed as running.
+        task(&machines[..1], "db", "");
+        assert_eq!(slots(machines), first, "after a crash without a manager");
         let remove = |machines: &[Machine<'_>]| {
             machines[0].swarm.docker("service rm db");
             for one in machines {
@@ -237,6 +246,9 @@ fn replicas_keep_a_volume_each_until_it_is_removed() {
         ["swarm2", "swarm3"].iter().for_each(|node| _ = machines[0].host.ctl(&format!("node pause {node} --wait")));
         create(machines, "db", "--mount source=data,target=/data");
         assert_eq!(task(machines, "db", "").0, 0);
+        let forget = "gossipctl service volume forget --node swarm1 data";
+        follow_advice(&machines[0], &machines[0].sh(forget), "gossipctl service scale");
+        machines[0].wait_for_text(forget, "Tasks no longer wait for volume data");
         let refused = machines[0]
             .sh(&format!("{} service update --label-add gossipd.volumes=cash db", machines[0].swarm.command()));
         assert!(refused.contains("gossipd.volumes=cash: expected cache"), "{refused}");
