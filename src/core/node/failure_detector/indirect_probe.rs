@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::decision::{Stage, Tcp};
-use super::{Answer, Detector, PINGS_PER_ROUND, STRETCH_MAX, send, tcp_result};
+use super::timeouts::{PINGS_PER_ROUND, STRETCH_MAX};
+use super::{Answer, Detector, send, tcp_result};
 use crate::node::context::{Context, RpcPurpose};
 use crate::node::events::RpcError;
 use crate::node::members::member::{Identity, SwimState};

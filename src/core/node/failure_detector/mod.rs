@@ -53,6 +53,7 @@
 //! | `heartbeat` | sends and expects heartbeats |
 //! | `probers` | chooses the members that make indirect probes for this node |
 //! | `decision` | the decision after a round (pure) |
+//! | `timeouts` | how long rounds last, and when the next step is due (pure) |
 //! | `indirect_probe` | probes that this node makes for others |
 //! | `local_health` | whether this node works well enough to judge |
 //! | `history` | recent false alarms about each member |
@@ -65,18 +66,20 @@ pub(in crate::node) mod indirect_probe;
 pub(in crate::node) mod local_health;
 mod preferred_relay;
 mod probers;
+mod timeouts;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use self::decision::{Decision, QUORUM, Round, Stage, Tcp, answers_due, decide};
+use self::decision::{Decision, QUORUM, Round, Stage, Tcp, decide};
 use self::heartbeat::Heartbeats;
 use self::history::History;
 use self::indirect_probe::{IndirectProbe, IndirectResult};
 use self::local_health::LocalHealth;
 use self::preferred_relay::PreferredRelay;
 use self::probers::Prober;
+use self::timeouts::{PINGS_PER_ROUND, Pace, Progress, STRETCH_MAX};
 use super::context::{Context, RpcPurpose};
 use super::counters::PacketKind;
 use super::events::{Degraded, Event, RpcError};
@@ -92,23 +95,8 @@ use crate::wire::rpc::{Liveness, Request};
 
 /// Probes under way at once, at most. More would not end sooner.
 const PROBES_MAX: usize = 64;
-/// How much later than usual an answer of a far member may come: the way there and back can become 500 ms longer at once.
-/// [`FIRST_PINGS`] are sent within the first 35 ms of this time.
-const LATE_FAR: Duration = Duration::from_millis(535);
-/// A far target gets so many pings before probers are asked. So one answer at least is not lost, although it may come late.
-const FIRST_PINGS: u64 = 3;
-/// UDP probes of the target in one round.
-const PINGS_PER_ROUND: u32 = 6;
-/// The length of a round doubles so many times for a target that only other members have reached lately.
-const RELAYED_DOUBLINGS: u32 = 1;
-/// A round is stretched up to this many times while probers do not answer.
-const STRETCH_MAX: u32 = 8;
-/// An unresponsive process is probed once in so many rounds. When it goes on, it answers all waiting probes.
-const UNRESPONSIVE_TICK_ROUNDS: u32 = 4;
-/// And over TCP once in so many UDP probes.
+/// An unresponsive process is probed over TCP once in so many UDP probes.
 const UNRESPONSIVE_PINGS_PER_CONNECTION: u64 = 2;
-/// The random part of a deferral doubles up to so many times, from the length of a round.
-const DEFERRAL_DOUBLINGS_MAX: u32 = 5;
 /// TCP probes under way at once, own and indirect ones together, at most. The other RPCs are for state.
 const CONNECTIONS_MAX: usize = 24;
 
@@ -219,10 +207,9 @@ impl Probe {
         self.probers.iter().filter(|prober| prober.result.as_ref().is_some_and(&is_counted)).count()
     }
 
-    /// Whether the round lasts until an answer could have come through a far prober. That takes two trips, so only a target that is
-    /// likely to need it gets the time: other members have reached it, or it was suspected wrongly and this is its second round.
-    fn awaits_detour(&self) -> bool {
-        self.is_relayed || self.stage == Stage::Probing && self.failed_rounds == 1
+    const fn pace(&self) -> Pace {
+        let Self { stage, failed_rounds, rounds_without_quorum, is_relayed, trips, .. } = *self;
+        Pace { stage, failed_rounds, rounds_without_quorum, is_relayed, trips }
     }
 }
 
@@ -268,8 +255,7 @@ fn heard_since(members: &MemberList, since: Instant, target: NodeId) -> Vec<Node
 
 /// How long a suspect has to be silent before it is declared down.
 pub(super) fn late_answer(core: &Context, members: &MemberList, target: NodeId) -> Duration {
-    let (near, trip) = (core.config.late_answer, members.trip(target));
-    if trip > Duration::ZERO { near.max(LATE_FAR) + trip } else { near }
+    timeouts::late_answer(&core.config, members.trip(target))
 }
 
 pub(super) fn send(core: &mut Context, to: Identity, message: &ProbeMessage) {
@@ -443,56 +429,17 @@ impl Detector {
         self.set_alarm(core, members, now, target);
     }
 
-    /// Length of one round if all members are near.
-    fn near_round_length(core: &Context, probe: &Probe) -> Duration {
-        let length = match probe.stage {
-            Stage::Probing | Stage::Unresponsive => core.config.indirect_probe_timeout,
-            Stage::Suspected => core.config.suspect_timeout,
-        };
-        // A long probe sends less.
-        let slower = match probe.failed_rounds {
-            0..=2 => 0,
-            3..=6 => 1,
-            _ => 2,
-        };
-        // Answers through other members take longer, and there may be only one that can pass them on.
-        let slower = slower.max(if probe.is_relayed { RELAYED_DOUBLINGS } else { 0 });
-        length.saturating_mul((1 << probe.rounds_without_quorum.max(slower)).min(STRETCH_MAX))
-    }
-
-    /// Length of one round. If members are far, `answers_due` is later by their trips; answers through other members take two.
-    fn round_length(core: &Context, probe: &Probe) -> Duration {
-        Self::near_round_length(core, probe) + probe.trips * if probe.awaits_detour() { 8 } else { 4 } / 3
-    }
-
-    /// Probers are asked when the target could have answered the first ping.
-    fn probers_due(core: &Context, probe: &Probe) -> Instant {
-        probe.started + Self::near_round_length(core, probe) / PINGS_PER_ROUND + probe.trips
-    }
-
     fn set_alarm(&self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
         let Some(probe) = self.probes.get(&target).filter(|probe| !probe.is_deferred) else { return };
-        let (late, length) = (late_answer(core, members, target), Self::round_length(core, probe));
-        let near_tick = Self::near_round_length(core, probe) / PINGS_PER_ROUND;
-        let mut decided = probe.round_started + answers_due(length);
-        let tick = match probe.stage {
-            Stage::Unresponsive => core.config.indirect_probe_timeout.saturating_mul(UNRESPONSIVE_TICK_ROUNDS),
-            Stage::Probing if probe.request_nonce == 0 => {
-                let left = Self::probers_due(core, probe) - now.mono;
-                if probe.tick + 1 < FIRST_PINGS { left.min(near_tick) } else { left }
-            }
-            // Several pings at once, so that one answer at least is not lost.
-            Stage::Probing if probe.tick < PINGS_PER_ROUND.into() => near_tick,
-            Stage::Probing => length / PINGS_PER_ROUND,
-            Stage::Suspected => {
-                decided = decided.max(probe.silent_since + late);
-                length.max(late.min(core.config.probe_period * PINGS_PER_ROUND)) / PINGS_PER_ROUND
-            }
+        let progress = Progress {
+            tick: probe.tick,
+            has_probers: probe.request_nonce != 0,
+            age: now.mono - probe.started,
+            elapsed: now.mono - probe.round_started,
+            silent: now.mono - probe.silent_since,
         };
-        // Between two pings that are far apart, a decision may be due.
-        let left = decided - now.mono;
-        let tick = if late > Duration::ZERO && left > Duration::ZERO { tick.min(left) } else { tick };
-        core.timers.set(now.mono + tick.max(Duration::from_millis(1)), Alarm::Probe(target));
+        let step = probe.pace().next_step(&core.config, &progress, late_answer(core, members, target));
+        core.timers.set(now.mono + step, Alarm::Probe(target));
     }
 
     /// Sends the next probes, and decides. Runs several times per round.
@@ -521,7 +468,8 @@ impl Detector {
         }
         probe.tick += 1;
         let (tick, stage, has_probers) = (probe.tick, probe.stage, probe.request_nonce != 0);
-        let is_early = probe.trips > Duration::ZERO && now.mono < Self::probers_due(core, probe);
+        let is_early =
+            probe.trips > Duration::ZERO && now.mono < probe.started + probe.pace().probers_due(&core.config);
         let is_alone = members.active_count() <= 1;
         self.ping(core, members, target);
         match stage {
@@ -592,20 +540,13 @@ impl Detector {
         }
     }
 
-    /// Time for a TCP probe. Connection, handshake and request take three round trips.
+    /// Time for a TCP probe. Its answer is needed if datagrams do not arrive, or the process is slow.
     fn connection_timeout(&self, core: &Context, members: &MemberList, target: NodeId) -> Duration {
-        let (near, trip) = (answers_due(core.config.indirect_probe_timeout), members.trip(target));
         let member = members.get(target);
-        if trip == Duration::ZERO {
-            // The last ack may have taken far too long: this node was paused, and read it late.
-            let rtt = member.and_then(|member| member.rtt).unwrap_or_default();
-            return near.max(rtt.saturating_mul(5).min(core.config.alone_timeout));
-        }
-        // A round waits for the result, and one round trip shows whether a far machine accepts connections. Its answer gets time
-        // if it is needed: datagrams do not arrive, or the process is slow.
+        let rtt = member.and_then(|member| member.rtt).unwrap_or_default();
         let needs_answer = member.is_some_and(|member| member.tcp_only)
             || self.probes.get(&target).is_some_and(|probe| probe.stage == Stage::Unresponsive);
-        near + (trip * if needs_answer { 4 } else { 1 }).min(core.config.alone_timeout)
+        timeouts::connection(&core.config, members.trip(target), rtt, needs_answer)
     }
 
     /// Asks a member over TCP whether it is alive. The time-out is cut to whole milliseconds, one at least.
@@ -678,7 +619,7 @@ impl Detector {
             is_patient: !core.config.has(Mutant::NoPatience) && probe_age < core.config.unresponsive_timeout,
             probe_age,
             elapsed: now.mono - probe.round_started,
-            length: Self::round_length(core, probe),
+            length: probe.pace().round(&core.config),
         };
         let without_quorum = probe.rounds_without_quorum;
         let may_answer = Self::may_answer(core, members, now, probe);
@@ -934,9 +875,8 @@ impl Detector {
         probe.probers.clear();
         probe.request_nonce = 0;
         probe.is_deferred = true;
-        let doublings = probe.deferrals.min(DEFERRAL_DOUBLINGS_MAX);
+        let spread = timeouts::deferral(&core.config, probe.deferrals);
         probe.deferrals += 1;
-        let spread = core.config.indirect_probe_timeout.saturating_mul(1 << doublings);
         let at = self.health.reliable_from().max(now.mono) + core.random_up_to(spread);
         // The target may answer meanwhile.
         self.ping(core, members, target);

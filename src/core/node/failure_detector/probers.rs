@@ -6,7 +6,7 @@
 //!
 //! A detour to a near target takes two round trips between regions, often longer than all rounds together. To wait for it would
 //! delay each failure by as much. So a node that only other regions reach can be declared down once. After that, a round waits
-//! ([`Probe::awaits_detour`]).
+//! ([`Pace::awaits_detour`](super::timeouts::Pace::awaits_detour)).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) struct Prober {
 impl Probe {
     /// No prober has answered in time.
     fn are_probers_silent(&self, core: &Context, now: Now) -> bool {
-        let due = self.round_started + answers_due(Detector::round_length(core, self));
+        let due = self.round_started + answers_due(self.pace().round(&core.config));
         let is_silent = self.probers.len() >= QUORUM && self.probers.iter().all(|prober| prober.result.is_none());
         is_silent && now.mono >= due
     }
@@ -48,7 +48,7 @@ impl Probe {
     /// The way to the prober whose answer the round waits for.
     fn prober_trip(&self, members: &MemberList) -> Duration {
         let mut trips: Vec<_> = self.probers.iter().map(|prober| members.trip(prober.id)).collect();
-        let detour = trips.iter().copied().find(|trip| self.awaits_detour() && !trip.is_zero());
+        let detour = trips.iter().copied().find(|trip| self.pace().awaits_detour() && !trip.is_zero());
         trips.sort_unstable();
         trips.get(QUORUM - 1).or(trips.last()).copied().max(detour).unwrap_or_default()
     }
@@ -66,7 +66,7 @@ impl Detector {
         let searched = self.searched_lately(core, now);
         let mut chosen = Vec::new();
         if members.has_far() {
-            let detours = if probe.awaits_detour() || !members.trip(target).is_zero() { DETOURS } else { 1 };
+            let detours = if probe.pace().awaits_detour() || !members.trip(target).is_zero() { DETOURS } else { 1 };
             chosen = self.nearest_and_detours(core, members, now, probe, count, detours);
             count += detours;
         } else if lacks_quorum || searched.is_some() {
@@ -158,7 +158,7 @@ impl Detector {
     /// Asks the probers that have not answered.
     pub(super) fn ask_probers(&self, core: &mut Context, members: &MemberList, target: NodeId) {
         let Some(probe) = self.probes.get(&target) else { return };
-        let window = answers_due(Self::near_round_length(core, probe));
+        let window = answers_due(probe.pace().near_round(&core.config));
         for prober in probe.probers.iter().filter(|prober| prober.result.is_none()) {
             // The way from the prober to the target is not longer than the one through this node.
             let window = window + members.trip(target) + members.trip(prober.id);
