@@ -59,6 +59,7 @@ fn meta(n: u8) -> NodeMeta {
         details: Details::default(),
         protocols: Since(Protocol::SPOKEN),
         services_agent: Since::default(),
+        shuts_down: Since::default(),
     }
 }
 

@@ -75,6 +75,8 @@ pub(super) enum RpcPurpose {
     Probe(NodeId),
     /// An indirect probe: target and requester.
     IndirectProbe(NodeId, NodeId),
+    /// A check of the direct path to this member.
+    DirectPath(NodeId),
     /// A reachability test of this node's, of that member.
     TestReachability(NodeId),
     /// The way back to a member that tests this node.

@@ -227,9 +227,11 @@ pub enum Command {
     Leave,
     /// Add addresses of other nodes, for joining.
     AddContacts(Vec<SocketAddr>),
-    /// Announce a maintenance window of so many seconds: this node stops and will return. Until then, other nodes do
-    /// not suspect it. [`Event::LeaveDone`] follows.
+    /// Announce a maintenance window of so many seconds: this node stops and will return. Until then, other nodes
+    /// suspect it only if its machine is silent, and do not declare it down. [`Event::LeaveDone`] follows.
     Maintenance(u16),
+    /// Announce that the machine shuts down. All nodes list this node as suspect until its process ends. It stays a member.
+    Shutdown,
     /// A spec entry is on the disk ([`Effect::StoreSpec`]).
     SpecStored {
         /// The hash of the entry's slot.

@@ -389,6 +389,7 @@ impl Node {
             purpose,
             RpcPurpose::Probe(_)
                 | RpcPurpose::IndirectProbe(..)
+                | RpcPurpose::DirectPath(_)
                 | RpcPurpose::TestReachability(_)
                 | RpcPurpose::Callback(_)
         );
@@ -433,6 +434,7 @@ impl Node {
             RpcPurpose::IndirectProbe(target, requester) => {
                 parts.detector.handle_indirect_connection(parts.core, (target, requester), outcome.map(answer));
             }
+            RpcPurpose::DirectPath(id) => parts.detector.path_connected(parts.core, now, id, &outcome),
             RpcPurpose::TestReachability(id) => {
                 reachability.handle_reply(parts.core, members.list(), now, id, outcome);
             }
@@ -503,6 +505,7 @@ impl Node {
         match command {
             Command::Leave => members.leave(parts, now, |meta| meta.left = true),
             Command::Maintenance(seconds) => members.leave(parts, now, |meta| meta.maintenance_s = seconds),
+            Command::Shutdown => members.update_own_meta(parts.core, now, |meta| meta.shuts_down = Since(true)),
             Command::AddContacts(addresses) => {
                 members.add_contacts(parts.core.me.addr, addresses);
                 parts.core.timers.set(now.mono, Alarm::Rejoin);
@@ -667,6 +670,7 @@ impl Node {
             Alarm::IndirectProbe(target, requester) => {
                 parts.detector.handle_indirect_timer(parts.core, members.list(), now, (target, requester));
             }
+            Alarm::DirectPaths => members.check_paths(parts, now),
             Alarm::Reachability(nonce) => reachability.handle_timer(parts.core, members.list(), now, nonce),
             Alarm::Deltas => parts.endpoints.send_queued(parts.core, members.list(), now),
             Alarm::IHave => parts.endpoints.send_ihave(parts.core, members.list(), now),

@@ -36,6 +36,8 @@ mutants! {
     LongDatagram = "long-datagram",
     /// A member is suspected without indirect probes.
     NoIndirectProbes = "no-indirect-probes",
+    /// The neighbours of a node decide alone about a far member.
+    NoDetours = "no-detours",
     /// The node suspects no member, and reports the target of each indirect probe as paused.
     FalsePause = "false-pause",
     /// The node does not refute suspicions.

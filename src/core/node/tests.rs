@@ -82,6 +82,7 @@ pub(super) fn node_meta(n: u8) -> NodeMeta {
         details: Details::default(),
         protocols: Since::default(),
         services_agent: Since::default(),
+        shuts_down: Since::default(),
     }
 }
 

@@ -52,6 +52,8 @@ pub(super) enum Alarm {
     Probe(NodeId),
     /// Next step of an indirect probe: target and requester.
     IndirectProbe(NodeId, NodeId),
+    /// Next step of the checks of direct paths.
+    DirectPaths,
     /// Ask for outstanding acknowledgements of that question.
     Acks(u32),
     /// The program that applies endpoint tables on this node has not reported for too long.

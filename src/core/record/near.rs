@@ -6,10 +6,11 @@
 //! * The endpoints of a service are in rings around the node: on the node itself, in its zone, in its region, elsewhere.
 //!   A preference for the zone makes the two innermost rings one.
 //! * The innermost ring takes the traffic. While it has fewer endpoints than the service wants, the next one joins in.
+//! * Endpoints on nodes that this node does not reach come last, whatever the service prefers. If there are no others, they count as usual.
 //! * The setting of a service is that of its endpoints. If they differ, the widest preference counts, and the largest
 //!   number: so no endpoint gets more than one of them expects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use super::id::NodeId;
@@ -165,12 +166,15 @@ pub struct Place<'a> {
 
 /// The ring of endpoints that are neither on the node nor in its zone or region.
 const ELSEWHERE: u16 = 3;
+/// The ring of endpoints that the node does not reach.
+const UNREACHED: u16 = ELSEWHERE + 1;
 
 /// How far all nodes are from one of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Nearness {
     /// The ring of each node that is not elsewhere.
     rings: BTreeMap<NodeId, u16>,
+    unreached: BTreeSet<NodeId>,
 }
 
 impl Nearness {
@@ -187,7 +191,13 @@ impl Nearness {
             }
         };
         let rings = nodes.map(|(id, other)| (id, ring(id, other))).filter(|(_, ring)| *ring < ELSEWHERE);
-        Self { rings: rings.collect() }
+        Self { rings: rings.collect(), unreached: BTreeSet::new() }
+    }
+
+    /// The same, where these nodes are the farthest: the node does not reach them.
+    #[must_use]
+    pub fn with_unreached(self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+        Self { unreached: nodes.into_iter().collect(), ..self }
     }
 
     /// The priorities of endpoints that can take traffic, all of one service: those with 0 get it. If they are gone,
@@ -202,7 +212,11 @@ impl Nearness {
             labels.get(PREFER_MIN_LABEL).and_then(|text| number(text, PREFER_MIN_MAX)).unwrap_or(1)
         };
         let enough = usize::from(endpoints.clone().map(enough).max().unwrap_or(1));
-        let ring = |(node, _)| self.rings.get(&node).copied().unwrap_or(ELSEWHERE).max(wanted);
+        let reaches_any = endpoints.clone().any(|(node, _)| !self.unreached.contains(&node));
+        let ring = |(node, _)| match reaches_any && self.unreached.contains(&node) {
+            true => UNREACHED,
+            false => self.rings.get(&node).copied().unwrap_or(ELSEWHERE).max(wanted),
+        };
         let rings: Vec<u16> = endpoints.map(ring).collect();
         let within = |last: u16| rings.iter().filter(|ring| **ring <= last).count();
         let last = (wanted..ELSEWHERE).find(|last| within(*last) >= enough).unwrap_or(ELSEWHERE);
@@ -261,6 +275,23 @@ mod tests {
             (&[(PREFER_LABEL, "zone"), (PREFER_MIN_LABEL, "9")], &[1, 3, 4], &[0, 0, 0]),
         ] {
             assert_eq!(priorities(settings, nodes), expected, "{settings:?} {nodes:?}");
+        }
+    }
+
+    #[test]
+    fn endpoints_that_the_node_does_not_reach_come_last_unless_there_are_no_others() {
+        let near = nearness(1, &PLACES).with_unreached([id(3), id(4)]);
+        for (settings, nodes, expected) in [
+            (&[][..], &[1, 3, 4, 5][..], &[0, 1, 1, 0][..]),
+            (&[(PREFER_LABEL, "region")], &[3, 5], &[1, 0]),
+            (&[(PREFER_LABEL, "zone")], &[2, 3, 5], &[0, 3, 2]),
+            (&[(PREFER_LABEL, "zone"), (PREFER_MIN_LABEL, "9")], &[2, 3], &[0, 1]),
+            (&[], &[3, 4], &[0, 0]),
+            (&[(PREFER_LABEL, "region")], &[3, 4], &[0, 1]),
+        ] {
+            let labels = labels(settings);
+            let priorities = near.priorities(nodes.iter().map(|node| (id(*node), &labels)));
+            assert_eq!(priorities, expected, "{settings:?} {nodes:?}");
         }
     }
 

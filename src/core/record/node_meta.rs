@@ -13,9 +13,9 @@ use super::text::validate_hostname;
 use super::words::{Availability, Role};
 
 /// The format of encoded [`NodeMeta`]. A later format appends fields and never changes existing ones, so every reader
-/// can decode the prefix that it knows. Format 2 has appended `protocols` and `services_agent`.
+/// can decode the prefix that it knows. Format 2 has appended `protocols` and `services_agent`, format 3 `shuts_down`.
 #[cfg(feature = "node")]
-pub const META_FORMAT: u8 = 2;
+pub const META_FORMAT: u8 = 3;
 
 /// Metadata of a node. Only the node itself writes it, and replaces it as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub struct NodeMeta {
     pub protocols: Since<2, Protocols>,
     /// The number of the rules by which the node's services agent plans; `None`: no agent has reported one.
     pub services_agent: Since<2, Option<u16>>,
+    /// Its machine shuts down, so its services are about to end. The process still runs.
+    pub shuts_down: Since<3, bool>,
 }
 
 /// The protocols that a node speaks. `wire::protocol` describes them.
@@ -148,6 +150,7 @@ impl NodeMeta {
             // No number is refused: a node that later versions have written about itself has to stay listed.
             protocols: _,
             services_agent: _,
+            shuts_down: _,
         } = self;
         details.validate()?;
         validate_hostname(hostname)?;
@@ -186,6 +189,7 @@ mod tests {
             details: Details::default(),
             protocols: Since::default(),
             services_agent: Since::default(),
+            shuts_down: Since::default(),
         };
         for good in [0, 1, MAINTENANCE_S_MAX] {
             assert_eq!(meta(good).validate(), Ok(()));

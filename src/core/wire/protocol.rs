@@ -6,6 +6,8 @@
 //! | 2 | 0.2.0 | node metadata of format 2: the node's protocols, and the number of its services agent; [`rpc::Reply::Refused`](super::rpc::Reply::Refused); [`rpc::Request::CompareSpecBuckets`](super::rpc::Request::CompareSpecBuckets); digests of spec entries leave deletions out; [`join_rpc::Request::Reach`](super::join_rpc::Request::Reach); [`packet::ProbeMessage::Heartbeat`](super::packet::ProbeMessage::Heartbeat) |
 //! | 3 | 0.3.0 | [`join_rpc::Request::Diagnose`](super::join_rpc::Request::Diagnose); [`join_rpc::Request::Settings`](super::join_rpc::Request::Settings); [`packet::ProbeMessage::MeasuredHeartbeat`](super::packet::ProbeMessage::MeasuredHeartbeat) |
 //!
+//! Node metadata of format 3 (0.4.0) needs no protocol: earlier versions ignore its last field.
+//!
 //! A node announces the oldest and the latest protocol that it speaks in its signed metadata
 //! ([`NodeMeta::protocols`](crate::record::NodeMeta::protocols)). The first byte of each message over TLS is its protocol.
 //!

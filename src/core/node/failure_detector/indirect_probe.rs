@@ -43,6 +43,8 @@ pub(super) struct IndirectProbe {
     tick: u64,
     pub(super) tcp: Tcp,
     icmp_refused: bool,
+    /// The target is in its maintenance window. The requester may not know that, so only a silent machine is reported.
+    is_away: bool,
 }
 
 /// What another member asks for.
@@ -155,7 +157,10 @@ impl Detector {
     ) {
         let key = (target, requester.id);
         let window_max = core.config.suspect_timeout.saturating_mul(STRETCH_MAX);
-        let window = window.clamp(Duration::from_millis(1), window_max);
+        let (trip, is_detour) = (members.trip(target), !members.trip(requester.id).is_zero());
+        // The way from this node may be longer than a far requester assumes.
+        let needed = if is_detour { trip + core.config.probe_rtt_min } else { Duration::ZERO };
+        let window = window.max(needed).clamp(Duration::from_millis(1), window_max);
         if let Some(probe) = self.indirect.get_mut(&key) {
             if probe.request_nonce != nonce {
                 probe.request_nonce = nonce;
@@ -171,6 +176,9 @@ impl Detector {
             return;
         }
         core.stats.indirect_probes += 1;
+        if !trip.is_zero() && !is_detour && members.maintenance_until(target) <= now.mono {
+            self.paths.check_all(core, members, now, target);
+        }
         let probe = IndirectProbe {
             requester,
             request_nonce: nonce,
@@ -183,6 +191,7 @@ impl Detector {
             tick: 0,
             tcp: Tcp::NotTried,
             icmp_refused: false,
+            is_away: members.maintenance_until(target) > now.mono,
         };
         self.indirect.insert(key, probe);
         self.handle_indirect_timer(core, members, now, key);
@@ -242,7 +251,8 @@ impl Detector {
     }
 
     fn finish_indirect(&mut self, core: &mut Context, key: (NodeId, NodeId), result: ProbeResult) {
-        if let Some(probe) = self.indirect.remove(&key) {
+        let is_reported = |probe: &IndirectProbe| !probe.is_away || probe.tcp == Tcp::Timeout && !probe.icmp_refused;
+        if let Some(probe) = self.indirect.remove(&key).filter(is_reported) {
             answer_failure(core, probe.requester, probe.request_nonce, result, key.0, probe.suspicion);
         }
     }

@@ -25,7 +25,8 @@
 //! until it is reliable again.
 //!
 //! The way to a member can become longer at once. So a far suspect, and with the profile `wan` any one, is down only after it was
-//! silent for [`late_answer`]. Any answer starts that time again. It begins with the first ping of a probe.
+//! silent for [`late_answer`]. Any answer starts that time again. It begins with the first ping of a probe. A far suspect is also
+//! not down while a member of another region may still reach it (`detours`).
 //!
 //! # A failed machine, step by step
 //! Times after the due heartbeat are those of the `lan` profile. The target has failed up to 210 ms earlier. An overdue ack of
@@ -52,6 +53,9 @@
 //! |---|---|
 //! | `heartbeat` | sends and expects heartbeats |
 //! | `probers` | chooses the members that make indirect probes for this node |
+//! | `detours` | far members that probe a far target: the neighbours of this node are one witness |
+//! | `direct_paths` | far members that are ready, but that this node does not reach itself |
+//! | `restarts` | watches the machine of a member that has announced a restart |
 //! | `decision` | the decision after a round (pure) |
 //! | `timeouts` | how long rounds last, and when the next step is due (pure) |
 //! | `indirect_probe` | probes that this node makes for others |
@@ -60,12 +64,15 @@
 //! | `preferred_relay` | the member that reached others when this node could not. It is asked first. |
 
 mod decision;
+mod detours;
+mod direct_paths;
 mod heartbeat;
 mod history;
 pub(in crate::node) mod indirect_probe;
 pub(in crate::node) mod local_health;
 mod preferred_relay;
 mod probers;
+mod restarts;
 mod timeouts;
 
 use std::collections::BTreeMap;
@@ -73,6 +80,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use self::decision::{Decision, QUORUM, Round, Stage, Tcp, decide};
+use self::detours::Detours;
+use self::direct_paths::DirectPaths;
 use self::heartbeat::Heartbeats;
 use self::history::History;
 use self::indirect_probe::{IndirectProbe, IndirectResult};
@@ -160,6 +169,7 @@ struct Probe {
     /// The target signs it for this node when it answers a prober.
     challenge: u64,
     probers: Vec<Prober>,
+    detours: Detours,
     /// Additional time for answers of the target and of the nearest probers, if they are far.
     trips: Duration,
     tcp: Tcp,
@@ -168,6 +178,8 @@ struct Probe {
     icmp_refused: bool,
     /// Since this node heard the target last, only other members have reached it.
     is_relayed: bool,
+    /// The target is in its maintenance window: only the silence of its machine counts.
+    is_away: bool,
     /// The preferred relay has failed in this probe.
     has_relay_failed: bool,
     /// This node waits until it is reliable again. Until then it probes nothing.
@@ -192,11 +204,13 @@ impl Probe {
             request_nonce: 0,
             challenge: 0,
             probers: Vec::new(),
+            detours: Detours::default(),
             trips: Duration::ZERO,
             tcp: Tcp::NotTried,
             was_refused: false,
             icmp_refused: false,
             is_relayed: false,
+            is_away: false,
             has_relay_failed: false,
             is_deferred: false,
             deferrals: 0,
@@ -207,8 +221,29 @@ impl Probe {
         self.probers.iter().filter(|prober| prober.result.as_ref().is_some_and(&is_counted)).count()
     }
 
+    /// Probers whose result counts against the target.
+    fn failed(&self) -> usize {
+        match (self.is_away, self.tcp) {
+            (false, _) => self.count(|result| !matches!(result, ProbeResult::Ack { .. } | ProbeResult::Inconclusive)),
+            (true, Tcp::Timeout) => self.count(|result| *result == ProbeResult::Timeout),
+            (true, _) => 0,
+        }
+    }
+
+    /// The prober that got the request with this nonce, and the challenge in the request.
+    fn prober_mut(&mut self, nonce: u32, id: NodeId) -> Option<(&mut Prober, u64)> {
+        let (probers, challenge) = if nonce == self.request_nonce {
+            (&mut self.probers, self.challenge)
+        } else {
+            (&mut self.detours.probers, self.detours.challenge)
+        };
+        Some((probers.iter_mut().find(|prober| prober.id == id)?, challenge))
+    }
+
     const fn pace(&self) -> Pace {
-        let Self { stage, failed_rounds, rounds_without_quorum, is_relayed, trips, .. } = *self;
+        let Self { stage, rounds_without_quorum, is_relayed, trips, .. } = *self;
+        // The second round of a machine is no sign of a partial path.
+        let failed_rounds = if self.is_away { 0 } else { self.failed_rounds };
         Pace { stage, failed_rounds, rounds_without_quorum, is_relayed, trips }
     }
 }
@@ -220,6 +255,7 @@ pub(super) struct Detector {
     /// Probes for other members, by target and requester.
     indirect: BTreeMap<(NodeId, NodeId), IndirectProbe>,
     heartbeats: Heartbeats,
+    paths: DirectPaths,
     relay: PreferredRelay,
     history: History,
     health: LocalHealth,
@@ -288,7 +324,8 @@ impl Detector {
 
     /// The target that probers were asked about with this nonce.
     pub(super) fn target_of(&self, request_nonce: u32) -> Option<NodeId> {
-        self.probes.iter().find(|(_, probe)| probe.request_nonce == request_nonce).map(|(target, _)| *target)
+        let has_asked = |probe: &Probe| [probe.request_nonce, probe.detours.nonce].contains(&request_nonce);
+        self.probes.iter().find(|(_, probe)| has_asked(probe)).map(|(target, _)| *target)
     }
 
     pub(super) fn is_probing(&self, target: NodeId) -> bool {
@@ -352,7 +389,7 @@ impl Detector {
         if !core.config.has(Mutant::NeverIsolated)
             && !self.health.is_isolated()
             && members.active_count() > 1
-            && self.probes.len() > 1
+            && self.probes.values().filter(|probe| !probe.is_away).count() > 1
             && silent > core.config.isolated_after
             // A refusal proves that the network works.
             && !self.probes.values().any(|probe| probe.was_refused && probe.icmp_refused)
@@ -386,7 +423,7 @@ impl Detector {
         }
         let Some(member) = members.get(target).filter(|member| member.swim.is_active()) else { return };
         if members.maintenance_until(target) > now.mono {
-            return;
+            return self.watch_machine(core, members, now, member, trigger);
         }
         let (identity, tcp_only) = (member.swim.identity, member.tcp_only);
         let is_relayed = self.history.is_relayed(target, member.heard);
@@ -467,6 +504,7 @@ impl Detector {
             (probe.started, probe.silent_since, probe.trips) = (now.mono, now.mono, members.trip(target));
         }
         probe.tick += 1;
+        probe.is_away &= members.maintenance_until(target) > now.mono;
         let (tick, stage, has_probers) = (probe.tick, probe.stage, probe.request_nonce != 0);
         let is_early =
             probe.trips > Duration::ZERO && now.mono < probe.started + probe.pace().probers_due(&core.config);
@@ -486,7 +524,7 @@ impl Detector {
                 self.connect(core, members, target);
             }
             // The request may have been lost.
-            Stage::Probing | Stage::Suspected if tick.is_multiple_of(2) => self.ask_probers(core, members, target),
+            Stage::Probing | Stage::Suspected if tick.is_multiple_of(2) => self.ask_probers(core, members, now, target),
             Stage::Probing | Stage::Suspected => {}
         }
         let verdict = self.decide(core, members, now, target);
@@ -609,13 +647,13 @@ impl Detector {
             has_probers: probe.request_nonce != 0,
             tcp: probe.tcp,
             icmp_refused: probe.icmp_refused,
-            failed: probe.count(|result| !matches!(result, ProbeResult::Ack { .. } | ProbeResult::Inconclusive)),
+            failed: probe.failed(),
             refused: probe.count(|result| *result == ProbeResult::Refused),
             unresponsive: probe.count(|result| *result == ProbeResult::Unresponsive),
             quorum,
             has_no_helper: quorum == 0 && !core.config.has(Mutant::NoIndirectProbes),
             failed_rounds: probe.failed_rounds,
-            false_alarms: self.history.false_alarms(target, now.mono),
+            false_alarms: if probe.is_away { 1 } else { self.history.false_alarms(target, now.mono) },
             is_patient: !core.config.has(Mutant::NoPatience) && probe_age < core.config.unresponsive_timeout,
             probe_age,
             elapsed: now.mono - probe.round_started,
@@ -623,9 +661,12 @@ impl Detector {
         };
         let without_quorum = probe.rounds_without_quorum;
         let may_answer = Self::may_answer(core, members, now, probe);
+        // A first suspicion does not wait for detours: if the target's region is lost, its traffic has to stop.
+        let is_known_behind = probe.is_relayed || members.is_unreached(target);
+        let hears_detours = probe.tcp != Tcp::Refused && (probe.stage == Stage::Suspected || is_known_behind);
         match decide(&round, &core.config) {
             Decision::Wait => {}
-            Decision::Advance if may_answer => {}
+            Decision::Advance if may_answer || hears_detours && self.awaits_detours(core, members, now, target) => {}
             Decision::Advance => return self.advance(core, members, now, target),
             Decision::ConfirmAgain => {
                 if let Some(probe) = self.probes.get_mut(&target) {
@@ -700,7 +741,11 @@ impl Detector {
     /// The target is suspect for all members now: tells it so, and probes it again in every way.
     pub(super) fn start_suspected_stage(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
         if let Some(probe) = self.probes.get_mut(&target) {
+            if probe.is_away {
+                return self.stop(target);
+            }
             probe.tcp = Tcp::NotTried;
+            probe.detours.probers.iter_mut().for_each(|detour| detour.asked = now.mono);
             probe.suspected = members.swim(target).map_or(0, |known| known.incarnation);
         }
         self.ping(core, members, target);
@@ -753,9 +798,10 @@ impl Detector {
         sender: NodeId,
         IndirectResult { nonce, result, signature }: IndirectResult,
     ) -> Option<Verdict> {
-        let (target, probe) = self.probes.iter_mut().find(|(_, probe)| probe.request_nonce == nonce)?;
-        let target = *target;
-        let prober = probe.probers.iter_mut().find(|prober| prober.id == sender)?;
+        let target = self.target_of(nonce)?;
+        let probe = self.probes.get_mut(&target)?;
+        let (identity, is_detour) = (probe.target, nonce != probe.request_nonce);
+        let (prober, challenge) = probe.prober_mut(nonce, sender)?;
         match (result, signature) {
             (ProbeResult::Ack { generation, incarnation }, signature) => {
                 // Refutations are known to all members, so only a new one proves that the target is alive.
@@ -763,7 +809,7 @@ impl Detector {
                 let refutation = ((generation, incarnation) > known).then_some(None);
                 let of = Incarnation { node: target, generation, number: incarnation };
                 let is_proven = |signature: Signature| {
-                    let mut texts = refutation.into_iter().chain([Some(probe.challenge)]);
+                    let mut texts = refutation.into_iter().chain([Some(challenge)]);
                     texts.any(|challenge| core.signer.is_alive(members, of, challenge, &signature))
                 };
                 if !signature.is_some_and(is_proven) {
@@ -773,13 +819,17 @@ impl Detector {
             }
             (_, Some(signature)) => {
                 let report = FailureReport { reporter: sender, signature };
-                let of = members.suspicion(probe.target).map(|suspect| suspect.incarnation());
+                let of = members.suspicion(identity).map(|suspect| suspect.incarnation());
                 prober.report = of.filter(|of| core.signer.is_valid_report(members, *of, &report)).map(|_| report);
             }
             (_, None) => {}
         }
         prober.result = Some(result);
         if let ProbeResult::Ack { generation, incarnation } = result {
+            if is_detour {
+                // A suspect gets the time to refute. The new challenge makes the same signature useless.
+                (probe.silent_since, probe.detours) = (now.mono, Detours::default());
+            }
             self.history.reached_by(target, sender, now.mono);
             self.relay.reached(sender, |id| is_active(members, id));
             self.answered(core, members, now, target, Some(Answer { generation, incarnation, signature }), Some(sender))
@@ -803,8 +853,13 @@ impl Detector {
         probe.tcp = tcp_result(&outcome);
         probe.was_refused = probe.tcp == Tcp::Refused;
         if let Ok(answer) = outcome {
-            self.health.acked_over_tcp();
+            if !probe.is_away {
+                self.health.acked_over_tcp();
+            }
             self.answered(core, members, now, target, answer, None)
+        } else if probe.is_away && matches!(probe.tcp, Tcp::Refused | Tcp::Unresponsive) {
+            self.stop(target);
+            None
         } else if self.ended(members, target) {
             None
         } else {
@@ -855,6 +910,7 @@ impl Detector {
     pub(super) fn restart(&mut self, core: &mut Context, members: &MemberList, now: Now) {
         self.indirect.clear();
         self.forget_heartbeats();
+        self.paths.restart(members);
         let running = self.probes.iter().filter(|(_, probe)| !probe.is_deferred);
         for target in running.map(|(target, _)| *target).collect::<Vec<_>>() {
             self.defer(core, members, now, target);
@@ -873,6 +929,7 @@ impl Detector {
         probe.icmp_refused = false;
         probe.tcp = if probe.tcp == Tcp::Pending { Tcp::Pending } else { Tcp::NotTried };
         probe.probers.clear();
+        probe.detours = Detours::default();
         probe.request_nonce = 0;
         probe.is_deferred = true;
         let spread = timeouts::deferral(&core.config, probe.deferrals);

@@ -1,8 +1,8 @@
 //! Probers: the members that this node asks to probe a target, chosen anew for each round.
 //!
 //! In one data centre they are random. In a cluster over regions, the nearest members are asked, as their reports decide the round
-//! soonest. But they share this node's path to the target. So far members are asked, too, as *detours*: if one link between two
-//! regions fails, they reach the target, and it is not suspected. A round does not wait for their failure reports.
+//! soonest. But they share this node's path to the target. So far members are asked, too, as *detours*. Those to a far target
+//! are in `detours`. Those to a near target are probers of the round, which does not wait for their failure reports.
 //!
 //! A detour to a near target takes two round trips between regions, often longer than all rounds together. To wait for it would
 //! delay each failure by as much. So a node that only other regions reach can be declared down once. After that, a round waits
@@ -15,9 +15,10 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom;
 
 use super::decision::{QUORUM, answers_due};
-use super::{Detector, Probe, heard_since, is_active, lately, send, suspicion};
+use super::{Detector, Probe, detours, heard_since, is_active, lately, send, suspicion, timeouts};
 use crate::node::context::Context;
 use crate::node::members::distances::NEAR;
+use crate::node::members::member::Identity;
 use crate::node::members::member_list::MemberList;
 use crate::node::time::{Instant, Now};
 use crate::record::NodeId;
@@ -25,16 +26,47 @@ use crate::wire::evidence::FailureReport;
 use crate::wire::packet::{ProbeMessage, ProbeResult};
 use crate::wire::rpc::Liveness;
 
-/// Far members that are asked about a far target, or in a round that waits for them. Else one is asked.
+/// Far members that are asked about a near target in a round that waits for them. Else one is asked.
 const DETOURS: usize = 3;
 
 /// A member that probes a target for this node.
 #[derive(Debug)]
 pub(super) struct Prober {
     pub(super) id: NodeId,
+    pub(super) asked: Instant,
     pub(super) result: Option<ProbeResult>,
     /// Its signed failure report about the suspect.
     pub(super) report: Option<FailureReport>,
+}
+
+impl Prober {
+    pub(super) const fn new(id: NodeId, now: Now) -> Self {
+        Self { id, asked: now.mono, result: None, report: None }
+    }
+
+    /// Sends the request with this nonce and challenge. `near_round`: the length of the round; none: the request belongs to no round.
+    pub(super) fn ask(
+        &self,
+        core: &mut Context,
+        members: &MemberList,
+        target: Identity,
+        (nonce, challenge): (u32, u64),
+        near_round: Option<Duration>,
+    ) {
+        let near_round = near_round.unwrap_or(core.config.indirect_probe_timeout);
+        let window = timeouts::window(near_round, members.trip(target.id), members.trip(self.id));
+        let request = ProbeMessage::IndirectRequest {
+            nonce,
+            target: target.id,
+            generation: target.generation,
+            suspicion: suspicion(members, target),
+            window_ms: u16::try_from(window.as_millis()).unwrap_or(u16::MAX),
+            challenge,
+        };
+        if let Some(to) = members.identity(self.id) {
+            send(core, to, &request);
+        }
+    }
 }
 
 impl Probe {
@@ -66,7 +98,8 @@ impl Detector {
         let searched = self.searched_lately(core, now);
         let mut chosen = Vec::new();
         if members.has_far() {
-            let detours = if probe.pace().awaits_detour() || !members.trip(target).is_zero() { DETOURS } else { 1 };
+            let in_round = if probe.pace().awaits_detour() { DETOURS } else { 1 };
+            let detours = if members.trip(target).is_zero() { in_round } else { 0 };
             chosen = self.nearest_and_detours(core, members, now, probe, count, detours);
             count += detours;
         } else if lacks_quorum || searched.is_some() {
@@ -91,16 +124,19 @@ impl Detector {
             probe.round_started = now.mono;
             probe.request_nonce = request_nonce;
             probe.challenge = challenge;
-            probe.probers = chosen.into_iter().map(|id| Prober { id, result: None, report: None }).collect();
+            probe.probers = chosen.into_iter().map(|id| Prober::new(id, now)).collect();
             probe.trips = members.trip(target) + probe.prober_trip(members);
+            if probe.needs_detours(core, members) {
+                self.paths.check_all(core, members, now, target);
+            }
         }
-        self.ask_probers(core, members, target);
+        self.ask_probers(core, members, now, target);
     }
 
     /// Whether a member is likely to answer. A suspect may be out of reach with the target, and stays one for longer if it is far.
     fn is_fit(&self, members: &MemberList, id: NodeId) -> bool {
         let is_lost = members.has_far() && members.swim(id).is_some_and(|known| known.liveness == Liveness::Suspect);
-        !self.is_probing(id) && !is_lost
+        !self.is_probing(id) && !is_lost && !members.is_unreached(id) && members.maintenance_until(id) == Instant::ZERO
     }
 
     /// The `count` nearest members, then up to `detours` far ones: the nearest, whose answers come in time, and one of the others,
@@ -155,24 +191,19 @@ impl Detector {
         }
     }
 
-    /// Asks the probers that have not answered.
-    pub(super) fn ask_probers(&self, core: &mut Context, members: &MemberList, target: NodeId) {
+    /// Asks the probers and detours that have not answered.
+    pub(super) fn ask_probers(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
         let Some(probe) = self.probes.get(&target) else { return };
-        let window = answers_due(probe.pace().near_round(&core.config));
+        let near_round = Some(probe.pace().near_round(&core.config));
         for prober in probe.probers.iter().filter(|prober| prober.result.is_none()) {
-            // The way from the prober to the target is not longer than the one through this node.
-            let window = window + members.trip(target) + members.trip(prober.id);
-            let request = ProbeMessage::IndirectRequest {
-                nonce: probe.request_nonce,
-                target,
-                generation: probe.target.generation,
-                suspicion: suspicion(members, probe.target),
-                window_ms: u16::try_from(window.as_millis()).unwrap_or(u16::MAX),
-                challenge: probe.challenge,
-            };
-            if let Some(swim) = members.swim(prober.id) {
-                send(core, swim.identity, &request);
+            prober.ask(core, members, probe.target, (probe.request_nonce, probe.challenge), near_round);
+        }
+        let is_in_round = |id| probe.probers.iter().any(|prober| prober.id == id);
+        for detour in probe.detours.probers.iter().filter(|detour| detours::is_open(detour)) {
+            if !is_in_round(detour.id) && !self.paths.is_silent(now, detour.id) {
+                detour.ask(core, members, probe.target, (probe.detours.nonce, probe.detours.challenge), None);
             }
         }
+        self.add_detours(core, members, now, target);
     }
 }

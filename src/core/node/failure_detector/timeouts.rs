@@ -113,6 +113,16 @@ pub(super) fn late_answer(config: &Config, trip: Duration) -> Duration {
     if trip > Duration::ZERO { config.late_answer.max(LATE_FAR) + trip } else { config.late_answer }
 }
 
+/// The time for which a prober tries to reach a target. The way between both is not longer than the way through this node.
+pub(super) fn window(near_round: Duration, target_trip: Duration, prober_trip: Duration) -> Duration {
+    answers_due(near_round) + target_trip + prober_trip
+}
+
+/// How long a probe waits for the report of a far prober: for two requests, as one packet may be lost.
+pub(super) fn detour(config: &Config, target_trip: Duration, prober_trip: Duration) -> Duration {
+    2 * (window(config.indirect_probe_timeout, target_trip, prober_trip) + prober_trip)
+}
+
 /// Time for a TCP probe. Connection, handshake and request take three round trips. `rtt` is that of the last ack.
 ///
 /// A round waits for the result, and one round trip shows whether a far machine accepts connections. The answer of a far process
@@ -200,6 +210,8 @@ mod tests {
             ("far suspect", late_answer(&LAN, ms(100)), 635),
             ("near suspect, wan", late_answer(&Config::wan(), zero), 2_500),
             ("far suspect, wan", late_answer(&Config::wan(), ms(100)), 2_600),
+            ("window of a far prober", window(ms(100), ms(100), ms(200)), 375),
+            ("report of that prober", detour(&LAN, ms(100), ms(200)), 1_150),
             ("near connection", connection(&LAN, zero, ms(1), true), 75),
             ("near connection after a slow ack", connection(&LAN, zero, ms(40), false), 200),
             ("near connection after a pause", connection(&LAN, zero, ms(9_000), false), 3_000),

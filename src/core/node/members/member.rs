@@ -117,6 +117,8 @@ pub struct Member {
     pub distance: Option<Duration>,
     /// The member answers over TCP, but not over UDP.
     pub tcp_only: bool,
+    /// The member is up, but this node does not reach it itself: the path between both is broken.
+    pub is_unreached: bool,
     /// The spec of the node: what operators have set.
     pub spec: Arc<NodeSpec>,
 }
@@ -168,11 +170,13 @@ impl Cause {
         if new.status == Status::Left {
             return Self::Left;
         }
-        let Some(was) = old.map(|old| old.swim) else { return self };
+        let Some((was, status)) = old.map(|old| (old.swim, old.status)) else { return self };
         let is = new.swim;
         match (was.liveness, is.liveness) {
             (Liveness::Suspect, Liveness::Alive) if was.identity == is.identity => Self::Refuted,
             (Liveness::Suspect | Liveness::Down, Liveness::Alive) => Self::Returned,
+            // Its machine had announced a shutdown.
+            _ if (status, new.status) == (Status::Suspect, Status::Ready) => Self::Returned,
             _ => self,
         }
     }
@@ -244,6 +248,7 @@ mod tests {
             rtt: None,
             distance: None,
             tcp_only: false,
+            is_unreached: false,
             spec: Arc::default(),
         }
     }

@@ -35,7 +35,7 @@
 //!   link. `pending_metas` counts these entries.
 //! * `digest` is the sum of [`Entry::digest_part`] over all entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +91,8 @@ impl From<MemberRef<'_>> for Member {
     fn from(member: MemberRef<'_>) -> Self {
         let MemberRef { swim, status, since_ms, meta, heard, rtt, tcp_only, list } = member;
         let (distance, decided) = (list.distances.get(swim.identity.id, rtt), list.spec(swim.identity.id));
-        Self { swim, status, since_ms, meta: meta.cloned(), heard, rtt, distance, tcp_only, spec: decided }
+        let (meta, is_unreached) = (meta.cloned(), list.is_unreached(swim.identity.id));
+        Self { swim, status, since_ms, meta, heard, rtt, distance, tcp_only, is_unreached, spec: decided }
     }
 }
 
@@ -111,6 +112,8 @@ pub(in crate::node) struct MemberList {
     links: Vec<Link>,
     /// Ends of maintenance windows.
     maintenance: BTreeMap<NodeId, Instant>,
+    /// Active members that this node does not reach itself.
+    unreached: BTreeSet<NodeId>,
     /// What proves the state of members that are not alive in incarnation 0, and the state that it proves.
     evidence: BTreeMap<NodeId, (SwimState, Evidence)>,
     /// How often members have reported others that then refuted it, since the last [`MemberList::halve_wrong_reports`].
@@ -345,6 +348,9 @@ impl MemberList {
             }
         };
         self.set_active(index, update.is_active());
+        if !update.is_active() {
+            self.unreached.remove(&update.identity.id);
+        }
         let new = self.member_ref(self.entries.at(index)?)?.into();
         Some(Change { old, new })
     }
@@ -593,6 +599,22 @@ impl MemberList {
         self.update_link(id, |link| link.tcp_only = true);
     }
 
+    /// Same as [`Member::is_unreached`].
+    pub(in crate::node) fn is_unreached(&self, id: NodeId) -> bool {
+        self.unreached.contains(&id)
+    }
+
+    /// Notes whether this node reaches an active member itself.
+    pub(in crate::node) fn set_unreached(&mut self, id: NodeId, is_unreached: bool) -> Option<Change> {
+        let old = Member::from(self.get(id)?);
+        if is_unreached {
+            self.unreached.insert(id);
+        } else {
+            self.unreached.remove(&id);
+        }
+        Some(Change { new: Member { is_unreached, ..old.clone() }, old: Some(old) })
+    }
+
     /// The end of a member's maintenance window; zero: there is none.
     pub(in crate::node) fn maintenance_until(&self, id: NodeId) -> Instant {
         self.maintenance.get(&id).copied().unwrap_or_default()
@@ -778,10 +800,15 @@ impl Millis48 {
     }
 }
 
-/// The status of a member. One that is down has left if the metadata of that generation, or of a later one, says so.
+/// The status of a member. One that is down has left if the metadata of that generation, or of a later one, says so. One that is
+/// alive is suspect while its machine shuts down.
 fn status_of(swim: &SwimState, meta: Option<&StoredMeta>) -> Status {
     match swim.liveness {
-        Liveness::Alive => Status::Ready,
+        Liveness::Alive => {
+            let own = meta.filter(|meta| meta.signed.head.version.generation == swim.identity.generation);
+            let shuts_down = own.and_then(|meta| meta.decoded.as_ref()).is_some_and(|decoded| *decoded.shuts_down);
+            if shuts_down { Status::Suspect } else { Status::Ready }
+        }
         Liveness::Suspect => Status::Suspect,
         Liveness::Down => {
             let has_left = meta.is_some_and(|meta| {

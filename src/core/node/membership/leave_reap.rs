@@ -87,8 +87,8 @@ impl Members {
             self.update_own_meta(parts.core, now, |_| {});
         }
         for (id, cause) in self.expired(&parts.core.config, parts.core.me, now) {
-            if let (Cause::Replaced(_), Some(meta)) = (cause, self.list.signed_meta(id)) {
-                self.replaced.add(meta);
+            if let Some(meta) = self.list.signed_meta(id) {
+                self.forgotten.add(meta);
             }
             self.forget_member(parts, now, id, cause);
         }

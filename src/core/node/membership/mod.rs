@@ -16,7 +16,7 @@
 //! | `node_meta`, `meta_exchange` | what each node says about itself, and how it spreads |
 //! | `push_pull`, `sync_schedule` | join, full-state sync, search for lost members; when and where |
 //! | `refutation`, `leave_reap` | this node's identity; leaving, and removing old members |
-//! | `replaced` | members whose address a new node has |
+//! | `forgotten` | members that have left the list |
 //! | `known_members` | members of the last process, from the disk |
 //! | `clocks` | members whose wall clocks differ |
 //! | `suspicion_limit` | how often one member may suspect another |
@@ -25,6 +25,7 @@
 mod clocks;
 mod foca_adapter;
 mod foca_config;
+mod forgotten;
 #[cfg(test)]
 mod golden;
 mod gossip;
@@ -36,7 +37,6 @@ pub(in crate::node) mod preformed_cluster;
 mod probes;
 pub(in crate::node) mod push_pull;
 mod refutation;
-mod replaced;
 mod suspicion_limit;
 mod sync_schedule;
 mod updates;
@@ -48,10 +48,10 @@ use rand::rngs::ChaCha12Rng;
 
 use self::clocks::Clocks;
 use self::foca_adapter::FocaAdapter;
+use self::forgotten::Forgotten;
 use self::known_members::Question;
 use self::meta_exchange::MetaExchange;
 use self::refutation::OwnGenerations;
-use self::replaced::Replaced;
 use self::suspicion_limit::SuspicionLimit;
 use self::sync_schedule::SyncSchedule;
 use super::config::Config;
@@ -80,7 +80,7 @@ pub(in crate::node) struct Members {
 
     metas: MetaExchange,
     sync: SyncSchedule,
-    replaced: Replaced,
+    forgotten: Forgotten,
     /// Members that the last process of this node knew.
     known: Vec<KnownMember>,
     question: Question,
@@ -110,7 +110,7 @@ impl Members {
             leave_pushes: 0,
             metas: MetaExchange::default(),
             sync: SyncSchedule::new(config, now, me.addr, contacts),
-            replaced: Replaced::default(),
+            forgotten: Forgotten::default(),
             known: Vec::new(),
             question: Question::default(),
             started: now.mono,
@@ -136,7 +136,7 @@ impl Members {
     /// A datagram of a member has arrived.
     pub(in crate::node) fn heard(&mut self, id: NodeId, now: Now) {
         self.list.heard(id, now.mono);
-        self.replaced.heard(id);
+        self.forgotten.heard(id);
         self.generations.reached();
     }
 

@@ -78,6 +78,8 @@ impl Members {
                 Status::Down
             } else if core.phase == Phase::Left && self.meta.left {
                 Status::Left
+            } else if *self.meta.shuts_down {
+                Status::Suspect
             } else {
                 Status::Ready
             },
@@ -87,6 +89,7 @@ impl Members {
             rtt: None,
             distance: None,
             tcp_only: false,
+            is_unreached: false,
             spec: self.list.spec(core.me.id),
         }
     }
@@ -145,8 +148,8 @@ impl Members {
     ) {
         let Head { owner, version, .. } = meta.head;
         let me = parts.core.me.id;
-        if self.replaced.contains(owner, version.generation) {
-            return;
+        if self.forgotten.contains(owner, version.generation) {
+            return self.ask_forgotten_node(parts, now, owner);
         }
         if meta.certificate.is_empty() {
             let known = self.envelope(parts.core, owner).map(|known| Arc::clone(&known.certificate));
@@ -240,7 +243,7 @@ impl Members {
 
     // ---- maintenance windows -------------------------------------------------------------------------------------
 
-    /// Does not probe a member during the maintenance window that it has announced.
+    /// Only the machine of a member is probed during the maintenance window that it has announced.
     pub(super) fn note_maintenance(&mut self, detector: &mut Detector, now: Now, owner: NodeId) {
         let list = &mut self.list;
         let Some(member) = list.get(owner) else { return };
@@ -291,11 +294,12 @@ impl Members {
 
     // ---- broadcasts ----------------------------------------------------------------------------------------------
 
-    /// Starts to broadcast the metadata of `owner`. News about its status are urgent: a leave, a maintenance window, and a
-    /// new generation, which ends the status `down`.
+    /// Starts to broadcast the metadata of `owner`. News about its status are urgent: a leave, a maintenance window, a
+    /// shutdown, and a new generation, which ends the status `down`.
     fn broadcast_meta(&mut self, core: &mut Context, now: Now, owner: NodeId) {
         let list = &self.list;
-        let is_away = list.maintenance_until(owner) > now.mono;
+        let meta = list.get(owner).map_or(Some(&self.meta), |member| member.meta);
+        let is_away = list.maintenance_until(owner) > now.mono || meta.is_some_and(|meta| *meta.shuts_down);
         let is_leave = list.get(owner).map_or(core.phase.is_leaving(), |member| member.status == Status::Left);
         let is_new = self.envelope(core, owner).is_some_and(|meta| meta.head.version.seq == 1);
         self.metas.broadcast(core, now, owner, list.active_count() + 1, is_away || is_leave || is_new);

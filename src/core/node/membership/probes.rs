@@ -22,6 +22,7 @@ use crate::node::failure_detector::indirect_probe::{IndirectRequest, IndirectRes
 use crate::node::failure_detector::{self, Answer, Trigger, Verdict};
 use crate::node::members::foca_codec::Packet;
 use crate::node::members::member::{FocaIdentity, Identity, SwimState};
+use crate::node::members::member_list::Change;
 use crate::node::mutants::Mutant;
 use crate::node::parts::Parts;
 use crate::node::time::{Now, micros};
@@ -273,6 +274,7 @@ impl Members {
 
     fn handle_ack(&mut self, parts: &mut Parts<'_>, now: Now, sender: NodeId, nonce: u32, answer: Answer) {
         self.list.answered_over_udp(sender);
+        parts.detector.path_acked(parts.core, &self.list, now, sender);
         if let Some((rtt, is_in_time)) = parts.detector.heartbeat_acked(parts.core, now, sender, nonce) {
             let is_new = self.list.measured_rtt(sender).is_none();
             if is_in_time {
@@ -326,13 +328,29 @@ impl Members {
         let has_left = list.get(target).is_some_and(|member| member.status == Status::Left);
         let is_later =
             list.swim(target).is_some_and(|known| known.is_active() && known.identity.generation > generation);
-        if has_left || is_later || list.maintenance_until(target) > now.mono {
-            return self.send_metas(parts.core, now, requester, &[target]);
+        let is_away = list.maintenance_until(target) > now.mono;
+        if has_left || is_later || is_away {
+            self.send_metas(parts.core, now, requester, &[target]);
         }
-        if self.replaced.contains(target, generation) {
+        // The machine of a member that is away is probed, but no failure report is signed before its window ends.
+        if has_left || is_later || is_away && request.suspicion.is_some() {
+            return;
+        }
+        if self.forgotten.contains(target, generation) {
             return answer_gone(parts.core, requester, request);
         }
         parts.detector.handle_request(parts.core, list, now, requester, request);
+    }
+
+    // ---- direct paths --------------------------------------------------------------------------------------------
+
+    /// The next step of the checks of direct paths. Listeners learn which members this node does not reach itself.
+    pub(in crate::node) fn check_paths(&mut self, parts: &mut Parts<'_>, now: Now) {
+        for (id, is_unreached) in parts.detector.check_paths(parts.core, &self.list, now) {
+            if let Some(Change { old, new }) = self.list.set_unreached(id, is_unreached) {
+                parts.core.member_event(Cause::Metadata, old.map(Box::new), Some(Box::new(new)));
+            }
+        }
     }
 
     // ---- TCP and ICMP --------------------------------------------------------------------------------------------
@@ -345,16 +363,19 @@ impl Members {
         target: NodeId,
         outcome: Result<Option<Answer>, RpcError>,
     ) {
+        parts.detector.path_connected(parts.core, now, target, &outcome);
         if !parts.detector.is_probing(target) {
             return;
         }
-        if let Ok(answer) = outcome {
+        // A process that has just started cannot open this node's datagrams yet.
+        let is_away = self.list.maintenance_until(target) > now.mono;
+        if let (Ok(answer), false) = (outcome, is_away) {
             self.list.answered_over_tcp(target);
             answer.and_then(|answer| self.note_answer(parts.core, target, answer));
         }
         let verdict = parts.detector.handle_connection(parts.core, &self.list, now, target, outcome);
         self.apply_verdict(parts, now, verdict);
-        if outcome.is_ok() {
+        if outcome.is_ok() && !is_away {
             self.sync_session_keys(parts, now, target);
         }
     }

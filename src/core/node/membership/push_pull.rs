@@ -188,6 +188,13 @@ impl Members {
         self.start_sync_within(parts, to, peer, TIMEOUT);
     }
 
+    /// Another member says that a node runs which this node has forgotten. If it answers a sync, it is listed again.
+    pub(super) fn ask_forgotten_node(&mut self, parts: &mut Parts<'_>, now: Now, id: NodeId) {
+        if let Some(addr) = self.forgotten.take_question(now, id) {
+            self.start_sync_within(parts, addr, Some(id), REJOIN_TIMEOUT);
+        }
+    }
+
     fn start_sync_within(&self, parts: &mut Parts<'_>, to: SocketAddr, peer: Option<NodeId>, timeout: Duration) {
         let members = parts.core.phase.is_joined().then(|| self.digest(parts.core).to_be_bytes());
         // Responders do not look at it: they do not know yet which digests this node compares.
@@ -241,7 +248,7 @@ impl Members {
         theirs: Vec<MemberEntry>,
     ) -> Option<SocketAddr> {
         let revision = parts.core.revision;
-        self.replaced.heard(peer.id);
+        self.forgotten.heard(peer.id);
         self.compare_known_members(parts, now, peer.id, &theirs);
         let listed: BTreeMap<_, _> = theirs.iter().map(|entry| (entry.id(), entry)).collect();
         let lacking = self.lacking(parts.core, now, &listed);
@@ -299,7 +306,7 @@ impl Members {
         if requester.id() != peer.id || requester.liveness != Liveness::Alive {
             return Err(DecodeError::Invalid("requester"));
         }
-        self.replaced.heard(peer.id);
+        self.forgotten.heard(peer.id);
         self.merge(parts, now, requester, true);
         if !parts.core.phase.is_joined() {
             // This node was alone. It need not wait for its next search: now a member is there.
@@ -331,6 +338,9 @@ impl Members {
             return;
         }
         if !self.is_relevant(parts.core, &theirs) {
+            if theirs.is_active() {
+                self.ask_forgotten_node(parts, now, id);
+            }
             return;
         }
         self.handle_meta(parts, now, &meta, broadcast, Cause::Sync);

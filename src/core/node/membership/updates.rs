@@ -350,11 +350,11 @@ impl Members {
         is_proven
     }
 
-    /// Ignores `Down` updates about unknown members, and all about those that were replaced. Otherwise nodes that have not reaped a
+    /// Ignores `Down` updates about unknown members, and all about those that were forgotten. Otherwise nodes that have not reaped a
     /// member yet would add it again here. Exception: before its first full-state sync a node accepts all updates.
     pub(super) fn is_relevant(&self, core: &Context, swim: &SwimState) -> bool {
         let is_news = swim.is_active() || !core.phase.is_joined() || self.list.contains(swim.identity.id);
-        is_news && !self.replaced.contains(swim.identity.id, swim.identity.generation)
+        is_news && !self.forgotten.contains(swim.identity.id, swim.identity.generation)
     }
 
     /// Whether an update is new, and its evidence proves it. Stores the evidence, so that this node can pass the update on.

@@ -130,3 +130,23 @@ fn member_that_was_replaced_comes_back_only_if_it_speaks_itself_or_has_a_later_g
     harness.node.serve(NOW, worker(3), sync).unwrap();
     assert_eq!(harness.status(3), Some(Status::Ready));
 }
+
+#[test]
+fn member_that_was_reaped_is_asked_itself_when_another_member_says_that_it_runs() {
+    let mut harness = Harness::with_members(vec![member_entry(3, Liveness::Down)]);
+    harness.node.core.config.down_retention = Duration::from_secs(10);
+    let later = after(11_000);
+    harness.node.reap(later);
+    drain(&mut harness.node);
+    // Node 2 was cut off, and still lists node 3 as alive.
+    (0..2).for_each(|_| harness.receive_push(later, vec![member_entry(3, Liveness::Alive)]));
+    assert_eq!(harness.status(3), None);
+    let effects = drain(&mut harness.node);
+    let is_question = |effect: &&Effect| matches!(effect, Effect::Rpc { to, .. } if *to == addr(3));
+    assert_eq!(effects.iter().filter(is_question).count(), 1, "{effects:?}");
+    // Node 3 was cut off, too.
+    let members = Some(vec![member_entry(3, Liveness::Alive)]);
+    let reply = Reply::State { members, specs: [0; 16], endpoints: [0; 16] }.to_bytes();
+    harness.node.handle_reply(later, first_rpc(&effects).unwrap(), Ok((worker(3), &reply)));
+    assert_eq!(harness.status(3), Some(Status::Ready));
+}

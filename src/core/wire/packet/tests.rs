@@ -24,6 +24,7 @@ pub(crate) fn sample() -> NodeMeta {
         details: Details::default(),
         protocols: Since(Protocols { oldest: 1, latest: 2 }),
         services_agent: Since(Some(2)),
+        shuts_down: Since(false),
     }
 }
 
