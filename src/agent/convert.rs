@@ -1,17 +1,18 @@
 //! Conversions between the protocol core's types and the API's types. Pure functions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gossipd_client::api::watch::{Cause, Change, Values};
 use gossipd_client::api::{
     Attachment, Capacity, Conflict, Degraded, Endpoint, EndpointRef, EndpointSpec, ManagerStatus, Member, Platform,
-    Port, Problem, ProblemKind, Service, SpecEntry,
+    Port, Problem, ProblemKind, REACH_KEY, SHUTDOWN_KEY, Service, SpecEntry,
 };
 use gossipd_core::node;
 use gossipd_core::node::endpoints::store::{self, RecordChange};
 use gossipd_core::record::network::{Cidr, EndpointId, EndpointName, Mac, NetworkError, NetworkId, PublishedPort};
 use gossipd_core::record::spec::{SpecValue, Subject};
-use gossipd_core::record::{NodeId, Role, Status, base36_encode, network as record, spec};
+use gossipd_core::record::{NodeId, NodeMeta, Role, Status, base36_encode, network as record, spec};
 use gossipd_core::wire::certificate::ca_digest;
 
 use super::time::rfc3339;
@@ -147,7 +148,18 @@ pub(super) fn degraded(reasons: &[node::Degraded]) -> Vec<Degraded> {
 /// A member. `me` is this node, `health` its local health, `now` the monotonic time.
 pub(super) fn api_member(member: node::Member, me: NodeId, health: &node::Health, now: node::Instant) -> Member {
     let (role, availability, manager_status) = (member.role(), member.availability(), manager_status(&member));
-    let node::Member { swim, status, since_ms, meta: record, heard, rtt, distance, tcp_only, spec: decided } = member;
+    let node::Member {
+        swim,
+        status,
+        since_ms,
+        meta: record,
+        heard,
+        rtt,
+        distance,
+        tcp_only,
+        is_unreached,
+        spec: decided,
+    } = member;
     let is_self = swim.identity.id == me;
     let reasons = match (is_self, tcp_only) {
         (true, _) => health.reasons.as_slice(),
@@ -177,7 +189,7 @@ pub(super) fn api_member(member: node::Member, me: NodeId, health: &node::Health
         certificate_expires_at: details.map(|d| d.certificate_expires_at_ms).filter(|ms| *ms > 0).map(rfc3339),
         capacity: details.filter(|d| d.cpus > 0).map(|d| Capacity { cpus: d.cpus, memory_bytes: d.memory_bytes }),
         daemon_labels: details.map(|details| details.labels.clone()).unwrap_or_default(),
-        metadata: details.map(|details| details.metadata.clone()).unwrap_or_default(),
+        metadata: metadata(record, is_unreached),
         generation: swim.identity.generation,
         incarnation: swim.incarnation,
         last_heard_ms: (heard > node::Instant::ZERO).then(|| node::micros(now - heard) / 1_000),
@@ -187,6 +199,17 @@ pub(super) fn api_member(member: node::Member, me: NodeId, health: &node::Health
         maintenance_s: record.map(|record| record.maintenance_s).filter(|away_s| *away_s > 0),
         is_self,
     }
+}
+
+/// The metadata of a member's programs, with the keys that this daemon adds.
+fn metadata(record: Option<&NodeMeta>, is_unreached: bool) -> BTreeMap<String, String> {
+    let mut metadata = record.map(|record| record.details.metadata.clone()).unwrap_or_default();
+    let shuts_down = record.is_some_and(|record| *record.shuts_down);
+    for (key, value, is_set) in [(REACH_KEY, "indirect", is_unreached), (SHUTDOWN_KEY, "announced", shuts_down)] {
+        metadata.remove(key);
+        metadata.extend(is_set.then(|| (key.to_owned(), value.to_owned())));
+    }
+    metadata
 }
 
 /// The manager status of a member; `None` for a worker.

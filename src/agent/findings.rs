@@ -20,6 +20,7 @@ use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 use gossipd_core::wire::protocol::Protocol;
 
 use super::address_watch::ignored_addresses;
+use super::broken_links;
 use super::convert::manager_status;
 use super::daemon::Daemon;
 use super::membership::Membership;
@@ -86,6 +87,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::ProgramReport
         | Code::BackupOutdated
         | Code::SettingsLost
+        | Code::LinkBroken
         | Code::ListenFailed => (Severity::Warning, false),
         // Those of `doctor`, as a test says.
         _ => return None,
@@ -162,6 +164,8 @@ pub(super) struct MemberFacts {
     restore: Option<Restore>,
     /// Members that keep reporting healthy nodes as failed.
     false_reporters: Vec<String>,
+    /// Links to members that only other members reach.
+    broken_links: Vec<String>,
     /// Another machine has this node's identity.
     conflict: Option<IdentityConflict>,
     /// How full the store for spec entries is.
@@ -290,18 +294,8 @@ fn false_reporters(node: &Node) -> Vec<NodeId> {
 }
 
 async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, Stopped> {
-    let CoreFacts {
-        members,
-        versions,
-        me,
-        health,
-        clocks,
-        cas,
-        contact,
-        false_reporters,
-        spec_store_percent,
-        failing_checks,
-    } = membership.core.query(CoreFacts::of).await?;
+    let facts = membership.core.query(CoreFacts::of).await?;
+    let CoreFacts { members, versions, me, health, clocks, cas, contact, false_reporters, .. } = facts;
     let Authorities { trusted, change: ca_change } = cas;
     let (trust, now) = (&membership.trust, SystemTime::now());
     let (stored, advertise) = (trust.stored(), membership.addresses().advertise);
@@ -333,7 +327,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         write_error,
         lost_database,
         service_errors: daemon.service_errors(),
-        failing_checks,
+        failing_checks: facts.failing_checks,
         listen_errors: daemon.listen_errors(),
         program_reports: services_data::waiting(&daemon.state)
             .into_iter()
@@ -353,7 +347,8 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         restore: Restore::of(trust, &membership.core).await?,
         false_reporters: others().filter(is_false_reporter).map(name).collect(),
         conflict: membership.core.progress().conflict,
-        spec_store_percent,
+        broken_links: broken_links::links(&members, me),
+        spec_store_percent: facts.spec_store_percent,
         managers_up: managers(true),
         managers_down: managers(false),
         ca_change: ca_change.map(|change| CaRotation::of(&change, &members)),
@@ -494,6 +489,9 @@ impl MemberFacts {
             Code::ProgramReport if !self.program_reports.is_empty() => {
                 let (what, remedies): (Vec<_>, Vec<_>) = self.program_reports.iter().cloned().unzip();
                 report(what.join("; "), remedies.join("; "))
+            }
+            Code::LinkBroken if !self.health.reasons.contains(&Degraded::Isolated) => {
+                broken_links::report(&self.broken_links)
             }
             Code::CaChanging => self.ca_change.as_ref().map(CaRotation::report),
             Code::VersionSkew => self.check_versions(),
@@ -745,6 +743,7 @@ mod tests {
             is_backup_outdated: false,
             restore: None,
             false_reporters: Vec::new(),
+            broken_links: Vec::new(),
             conflict: None,
             spec_store_percent: 79,
             failing_checks: Vec::new(),
@@ -812,6 +811,7 @@ mod tests {
             ),
             (Code::BackupOutdated, facts(|known| known.is_backup_outdated = true)),
             (Code::SettingsLost, facts(|known| known.restore = Some(Restore { has_old_ca: true, lost: Vec::new() }))),
+            (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
         ]
     }
 

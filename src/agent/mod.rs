@@ -26,6 +26,7 @@
 //! | `daemon` | joins and leaves clusters |
 //! | `versions` | versions of gossipd among the members |
 //! | `refusals` | who has to do what if certificates are refused |
+//! | `broken_links` | ready members that this node does not reach itself |
 //! | `findings`, `systemd` | what is wrong with this node and its cluster; the watchdog |
 //! | `http` | the local API |
 //! | `listeners` | addresses for DNS and metrics |
@@ -38,6 +39,7 @@
 //! before it is used.
 
 mod address_watch;
+mod broken_links;
 pub mod config;
 mod convert;
 mod daemon;
@@ -80,6 +82,7 @@ use std::time::Duration;
 use gossipd_core::record::{NodeId, dns_problem};
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::signal::Signal;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -219,6 +222,7 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
     let mut terminate = signal(SignalKind::terminate()).map_err(internal)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(internal)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(internal)?;
+    let mut power_off = signal(SignalKind::from_raw(Signal::SIGPWR as i32)).map_err(internal)?;
     let state = StateDir::open(&settings.state_dir, NodeId::from_bytes(gossipd_core::ca::random().map_err(internal)?))?;
     let is_member = state.cluster_path().exists();
     let (socket, listener) = ApiSocket::bind(&settings.socket, settings.socket_group.as_deref(), settings.socket_mode)?;
@@ -272,6 +276,7 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
                 reload_filter(&overrides, &reload);
                 reloads.send_modify(|count| *count += 1);
             }
+            _ = power_off.recv() => daemon.announce_shutdown().await,
             Some(spec) = removals.recv() => daemon.handle_removal(&spec).await,
         }
     };

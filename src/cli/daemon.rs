@@ -27,6 +27,7 @@ Exit codes:
 
 Signals:
   SIGTERM, SIGINT  stop, or leave the cluster first (see --on-terminate)
+  SIGPWR           tell all nodes that this machine shuts down: they stop using its endpoints
   SIGHUP           reload the log filter and the services directory";
 
 /// Daemon for cluster membership and service discovery

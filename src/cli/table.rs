@@ -49,7 +49,7 @@ const COLUMNS: [Column; 7] = [
     ("VERSION", |member, style| truncated(member.version.as_ref(), VERSION_CHARS_MAX, style)),
 ];
 /// Additional columns of the wide table.
-const WIDE_COLUMNS: [Column; 7] = [
+const WIDE_COLUMNS: [Column; 8] = [
     ("RTT", |member, _| or_dash(member.rtt_us.map(milliseconds))),
     ("LAST HEARD", |member, _| or_dash(member.last_heard_ms.map(ago))),
     ("DEGRADED", |member, _| or_dash(degraded_reasons(&member.degraded))),
@@ -57,6 +57,7 @@ const WIDE_COLUMNS: [Column; 7] = [
     ("REGION", |member, _| or_dash(member.region().map(printable))),
     ("ZONE", |member, _| or_dash(member.zone().map(printable))),
     ("DISTANCE", |member, _| or_dash(member.distance_us.map(milliseconds))),
+    ("REACH", |member, _| or_dash(reach(member))),
 ];
 
 /// Characters of an id in a narrow table. Commands take the start of an id, too.
@@ -144,6 +145,12 @@ pub fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String
 pub fn degraded_reasons(degraded: &[Degraded]) -> Option<String> {
     let words: Vec<_> = degraded.iter().map(|reason| reason.word()).collect();
     (!words.is_empty()).then(|| words.join(","))
+}
+
+/// Whether this node reaches a ready member itself, or only other members do.
+fn reach(member: &Member) -> Option<&'static str> {
+    let is_other = member.status == Status::Ready && !member.is_self;
+    is_other.then(|| if member.is_unreached() { "indirect" } else { "direct" })
 }
 
 const fn colour(status: Status) -> &'static str {

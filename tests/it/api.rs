@@ -205,7 +205,7 @@ fn wide_member_list_shows_local_health() {
     assert!(of["health_score"].is_u64() && of["degraded"].is_array(), "{of}");
     let table = nodes[0].ctl(&["members", "--wide"]).ok();
     let mut lines = table.lines();
-    assert!(lines.next().unwrap().ends_with("DEGRADED   PROTOCOL   REGION   ZONE   DISTANCE"), "{table}");
+    assert!(lines.next().unwrap().ends_with("DEGRADED   PROTOCOL   REGION   ZONE   DISTANCE   REACH"), "{table}");
     assert_eq!(lines.count(), 2, "{table}");
     assert!(nodes[0].metric("gossipd_health_score").is_some());
 }

@@ -147,6 +147,7 @@ fn package_installs_removes_and_purges_cleanly() {
     let contents = Output::of(command("dpkg-deb").args(["--contents", package()])).ok();
     assert!(contents.contains(" ./usr/share/man/man1/gossipctl-node-update.1.gz\n"), "{contents}");
     sandbox.sh("systemd-analyze verify --man=no /lib/systemd/system/gossipd.service").ok();
+    sandbox.sh("systemd-analyze verify --man=no /lib/systemd/system/gossipd-shutdown.service").ok();
     let conffiles = sandbox.sh("dpkg-query --show --showformat='${Conffiles}\n' gossipd").ok();
     for path in ["/etc/gossipd/gossipd.toml", "/etc/ufw/applications.d/gossipd "] {
         assert!(conffiles.contains(path), "{conffiles}");

@@ -26,7 +26,7 @@ const LATE_MS: f64 = 100.0;
 fn distance(from: &Host, to: &Host) -> Result<f64, String> {
     let table = from.node.ctl(&["members", "--wide", "--filter", &format!("name={}", to.node.name)]).ok();
     let words: Vec<_> = table.split_whitespace().collect();
-    let [.., number, "ms"] = words[..] else { return Err(table) };
+    let [.., number, "ms", _reach] = words[..] else { return Err(table) };
     number.parse().map_err(|error| format!("{error}: {table}"))
 }
 

@@ -208,10 +208,12 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("versions", &[]),
     ("instance_data", &[]),
     ("refusals", &["net", "protocol_task", "security"]),
+    ("broken_links", &["refusals"]),
     (
         "findings",
         &[
             "address_watch",
+            "broken_links",
             "convert",
             "daemon",
             "membership",

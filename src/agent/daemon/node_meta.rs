@@ -15,6 +15,16 @@ use crate::agent::net::addresses::Addresses;
 use crate::agent::storage::state_dir::StoredCluster;
 
 impl Daemon {
+    /// The machine shuts down: all nodes list this node as suspect from now on, so that they stop using its services.
+    pub(in crate::agent) async fn announce_shutdown(&self) {
+        let Some(membership) = self.membership() else { return };
+        if membership.core.command(Command::Shutdown).await.is_ok() {
+            tracing::info!(
+                "shutdown of this machine announced: its endpoints get no traffic until gossipd starts again"
+            );
+        }
+    }
+
     /// The part of the metadata that the protocol itself does not use.
     fn details(&self, stored: &StoredCluster) -> Details {
         let (cpus, memory_bytes) = capacity();
@@ -83,6 +93,7 @@ impl Daemon {
             details: self.details(stored),
             protocols: Since::default(),
             services_agent: Since(lock(&self.state).services_agent()),
+            shuts_down: Since::default(),
         }
     }
 }

@@ -81,7 +81,10 @@ impl Task {
         let before = old.as_ref().map_or("unknown", |old| old.status.word());
         let after = new.as_ref().map_or("forgotten", |new| new.status.word());
         let (id, address, word) = (member.swim.identity.id, member.swim.identity.addr, cause.as_str());
-        if before == after {
+        let was_unreached = old.as_ref().is_some_and(|old| old.is_unreached);
+        if before == after && was_unreached != member.is_unreached {
+            tracing::info!(node = %id, hostname, %address, reached = was_unreached, "direct path to member changed");
+        } else if before == after {
             tracing::debug!(node = %id, hostname, %address, status = after, cause = word, "member changed");
         } else if member.status == Status::Suspect {
             tracing::debug!(node = %id, hostname, %address, before, after, cause = word, "member suspected");

@@ -39,7 +39,7 @@ pub use self::health_check::{
     CHECK_INTERVAL_LABEL, CHECK_LABEL, CHECK_RISE_DEFAULT, CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT,
     CHECK_TIMEOUT_LABEL, CheckSettings, Streak,
 };
-pub use self::near::nearness;
+pub use self::near::{REACH_KEY, SHUTDOWN_KEY, nearness};
 pub use self::network::{
     AttachRequest, AttachResponse, Attachment, CallRequest, Conflict, Endpoint, EndpointAcks, EndpointAcksQuery,
     EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints, EndpointsRequest, EndpointsResponse,
@@ -268,7 +268,8 @@ pub struct Member {
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(value_type = BTreeMap<schema::LabelKey, schema::MetadataValue>))]
     pub daemon_labels: BTreeMap<String, String>,
-    /// Metadata that programs on the node have set.
+    /// Metadata that programs on the node have set. The daemon that responds adds two keys: `gossipd.reach` is `indirect` while it
+    /// does not reach the node itself, and `gossipd.shutdown` is `announced` while the node's machine shuts down.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(value_type = BTreeMap<schema::LabelKey, schema::MetadataValue>))]
     pub metadata: BTreeMap<String, String>,

@@ -1,9 +1,25 @@
-//! Where members are, for [`Nearness`].
+//! Where members are, and whether traffic should avoid them.
 
 use super::Member;
 use crate::record::near::{Nearness, Place, REGION_LABEL, ZONE_LABEL};
 
+/// Key that the daemon adds to [`Member::metadata`], with the value `indirect`: see [`Member::is_unreached`].
+pub const REACH_KEY: &str = "gossipd.reach";
+/// Key that the daemon adds to [`Member::metadata`], with the value `announced`: see [`Member::is_shutting_down`].
+pub const SHUTDOWN_KEY: &str = "gossipd.shutdown";
+
 impl Member {
+    /// Whether the node is up, while the daemon that lists it does not reach it itself: the link between both is broken. Its
+    /// endpoints are the farthest in [`nearness`].
+    pub fn is_unreached(&self) -> bool {
+        self.metadata.contains_key(REACH_KEY)
+    }
+
+    /// Whether the machine of the node has announced that it shuts down. The node is suspect, and its services are about to end.
+    pub fn is_shutting_down(&self) -> bool {
+        self.metadata.contains_key(SHUTDOWN_KEY)
+    }
+
     /// The region of the node: as a manager has labelled it, else as it says itself.
     pub fn region(&self) -> Option<&str> {
         self.place_label(REGION_LABEL)
@@ -29,7 +45,8 @@ pub fn nearness<'a>(members: impl Iterator<Item = &'a Member>) -> Nearness {
     let members: Vec<_> = members.collect();
     let own = members.iter().find(|member| member.is_self);
     let nodes = members.iter().map(|member| (member.id, member.place()));
-    own.map(|own| Nearness::new(own.id, own.place(), nodes)).unwrap_or_default()
+    let unreached = members.iter().filter(|member| member.is_unreached()).map(|member| member.id);
+    own.map(|own| Nearness::new(own.id, own.place(), nodes).with_unreached(unreached)).unwrap_or_default()
 }
 
 #[cfg(test)]

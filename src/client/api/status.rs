@@ -248,6 +248,8 @@ finding_codes! {
     RegionLossy = "region-lossy" by "doctor",
     /// The way to a region and back takes longer than any cable needs.
     RegionSlow = "region-slow" by "doctor",
+    /// This node does not reach members that others reach: the link between their regions is broken.
+    LinkBroken = "link-broken" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until

@@ -45,8 +45,8 @@ pub(crate) struct MembersArgs {
     #[arg(long)]
     no_trunc: bool,
 
-    /// Show more columns: round-trip time, time since the node was last heard, why it is degraded, its protocols, region, zone and
-    /// distance
+    /// Show more columns: round-trip time, time since the node was last heard, why it is degraded, its protocols, region, zone,
+    /// distance, and whether this node reaches it itself
     #[arg(long, conflicts_with = "quiet")]
     wide: bool,
 
@@ -201,10 +201,10 @@ mod tests {
     #[test]
     fn table_with_all_columns() {
         insta::assert_snapshot!(members_table(&members(), TableStyle { wide: true, ..TableStyle::default() }), @"
-        ID                            HOSTNAME                           ADDRESS              STATUS    AVAILABILITY   MANAGER STATUS   VERSION                RTT        LAST HEARD   DEGRADED        PROTOCOL   REGION   ZONE   DISTANCE
-        bj8muio9ov1wkkxg7ts1lqozc *   swarm1                             10.130.27.207:7946   Ready     Active         Reachable        0.1.0                  -          -            isolated,slow   1-2        -        fra1   -
-        cywjboq8e8pk1buntrulod9fu     a-very-long-host-name.with.a.do…   [2001:db8::7]:7946   Down      Drain                           0.1.0-nightly.20260…   1.042 ms   2m 5s ago    udp-blocked     1-2        -        -      1.042 ms
-        955jic8bg1giuljuv9901lic1     -                                  10.130.27.9:7946     Suspect   -                               -                      -          120 ms ago   -               -          -        -      -
+        ID                            HOSTNAME                           ADDRESS              STATUS    AVAILABILITY   MANAGER STATUS   VERSION                RTT        LAST HEARD   DEGRADED        PROTOCOL   REGION   ZONE   DISTANCE   REACH
+        bj8muio9ov1wkkxg7ts1lqozc *   swarm1                             10.130.27.207:7946   Ready     Active         Reachable        0.1.0                  -          -            isolated,slow   1-2        -        fra1   -          -
+        cywjboq8e8pk1buntrulod9fu     a-very-long-host-name.with.a.do…   [2001:db8::7]:7946   Down      Drain                           0.1.0-nightly.20260…   1.042 ms   2m 5s ago    udp-blocked     1-2        -        -      1.042 ms   -
+        955jic8bg1giuljuv9901lic1     -                                  10.130.27.9:7946     Suspect   -                               -                      -          120 ms ago   -               -          -        -      -          -
         ");
     }
 

@@ -3,7 +3,7 @@
 use gossipd::cli::table::printable;
 
 use crate::api::watch::{Change, Item, Line, Object, Values};
-use crate::api::{Attachment, Conflict, Endpoint, Member, SpecEntry};
+use crate::api::{Attachment, Conflict, Endpoint, Member, SHUTDOWN_KEY, SpecEntry};
 use crate::names::Names;
 use crate::record::Status;
 use crate::record::network::EndpointState;
@@ -119,6 +119,7 @@ fn member_diff(old: Option<&Member>, new: Option<&Member>) -> String {
         (None, None) => return "nothing".to_owned(),
     };
     let text = |value: Option<String>| value.map_or_else(|| "-".to_owned(), |value| printable(&value));
+    let reach = |member: &Member| Some(if member.is_unreached() { "indirect" } else { "direct" }.to_owned());
     let parts = [
         ("", Some(old.status.to_string()), Some(new.status.to_string())),
         ("name ", old.hostname.clone(), new.hostname.clone()),
@@ -127,6 +128,8 @@ fn member_diff(old: Option<&Member>, new: Option<&Member>) -> String {
         ("role ", old.role.map(|role| role.to_string()), new.role.map(|role| role.to_string())),
         ("data path ", old.data_path_addr.map(|a| a.to_string()), new.data_path_addr.map(|a| a.to_string())),
         ("version ", old.version.clone(), new.version.clone()),
+        ("reach ", reach(old), reach(new)),
+        ("shutdown ", old.metadata.get(SHUTDOWN_KEY).cloned(), new.metadata.get(SHUTDOWN_KEY).cloned()),
     ];
     let differing = parts.into_iter().filter(|(_, old, new)| old != new);
     let mut words: Vec<String> =

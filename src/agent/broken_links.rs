@@ -1,0 +1,41 @@
+//! The finding `link-broken`: ready members that this node does not reach itself, by region. Pure.
+
+use std::collections::BTreeMap;
+
+use gossipd_core::node::Member;
+use gossipd_core::record::near::REGION_LABEL;
+use gossipd_core::record::{NodeId, Status};
+
+use super::refusals::{list, name};
+
+/// The region of a member: as a manager has labelled it, else as it says itself.
+fn region(member: &Member) -> Option<&str> {
+    let labelled = member.spec.labels.get(REGION_LABEL).map(|(value, _)| value);
+    let own = || member.meta.as_ref()?.details.labels.get(REGION_LABEL);
+    labelled.or_else(own).map(String::as_str).filter(|region| !region.is_empty())
+}
+
+/// The broken links, each with the members behind it.
+pub(super) fn links(members: &[Member], me: NodeId) -> Vec<String> {
+    let own = members.iter().find(|member| member.swim.identity.id == me).and_then(region);
+    let mut behind: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for member in members.iter().filter(|member| member.is_unreached && member.status == Status::Ready) {
+        behind.entry(region(member)).or_default().push(name(member));
+    }
+    let from = own.map_or_else(|| "this node".to_owned(), |own| format!("this node in region {own}"));
+    let link = |(region, names): (Option<&str>, Vec<String>)| match region {
+        Some(region) => format!("from {from} to region {region} ({})", list(&names)),
+        None => format!("from {from} to {}", list(&names)),
+    };
+    behind.into_iter().map(link).collect()
+}
+
+/// What is wrong, and the remedy; `None` if no link is broken.
+pub(super) fn report(links: &[String]) -> Option<(String, String)> {
+    let what = format!(
+        "the link {} is broken: these members are ready, but traffic from here avoids their endpoints as long as a service has others",
+        links.join(", and ")
+    );
+    let remedy = "repair the route, the VPN or the firewall between these machines; traffic returns by itself";
+    (!links.is_empty()).then(|| (what, remedy.to_owned()))
+}
