@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use gossipd::api::{PREFER_LABEL, nearness};
-use gossipd::record::Availability;
+use gossipd::api::{Member, nearness};
+use gossipd::record::{Availability, Status};
 use serde_json::Value;
 
 use super::containers::DOMAIN;
@@ -205,10 +205,16 @@ fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv
         member.is_some_and(|one| one.status.is_up() && (has_starting || one.availability != Some(Availability::Drain)))
     };
     let own = tables.tasks().iter().filter(|task| task.service_id == service.id);
-    let ready: Vec<_> = own.filter(|task| is_ready(task, has_starting)).filter(is_up).collect();
+    let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting)).filter(is_up).collect();
     let labels = spec::traffic_labels(&service.content);
-    if has_starting || !labels.contains_key(PREFER_LABEL) {
+    if has_starting {
         return ready.into_iter().flat_map(v4).collect();
+    }
+    let is_going =
+        |one: &Member| one.status == Status::Suspect && (one.is_shutting_down() || one.maintenance_s.is_some());
+    let stays = |task: &&ListedTask| !tables.members.get(task.node).is_some_and(is_going);
+    if ready.iter().any(stays) {
+        ready.retain(stays);
     }
     let priorities = nearness(tables.members.iter()).priorities(ready.iter().map(|task| (task.node, &labels)));
     ready.into_iter().zip(priorities).filter(|(_, priority)| *priority == 0).flat_map(|(task, _)| v4(task)).collect()

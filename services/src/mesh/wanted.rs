@@ -3,8 +3,8 @@
 //! Inputs: attachments, endpoints, conflicts and members. Output: the [`NetworkConfig`].
 //!
 //! # Which tasks take traffic
-//! An endpoint takes new connections if it is enabled, its node runs, and the node is not drained. If that leaves no task of a
-//! published port, those on drained nodes get them, and then those on nodes that are down: gossipd may have failed there, and not
+//! An endpoint takes new connections if it is enabled, its node runs, and the node is neither drained nor shuts down. If that
+//! leaves no task of a published port, those on such nodes get them, and then those on nodes that are down: gossipd may have failed there, and not
 //! the tasks.
 //!
 //! Of these, the nearest ones get the connections, if the service prefers them ([`Nearness`]).
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use gossipd::api::{
-    Endpoint, Nearness, PREFER_LABEL, PUBLISH_ADDRESS_LABEL, Preference, nearness, publish_subnets, weight,
+    Endpoint, Member, Nearness, PREFER_LABEL, PUBLISH_ADDRESS_LABEL, Preference, nearness, publish_subnets, weight,
 };
 use gossipd::client::{MemberTable, NetworkTable};
 use gossipd::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
@@ -148,14 +148,19 @@ impl Inputs<'_> {
         if self.is_isolated {
             return node == self.me;
         }
-        let status = self.members.get(node).map(|member| member.status);
-        status.is_some_and(Status::is_up) || self.restarting.get(&node) == Some(&true)
+        // A node that has announced a restart is suspect if its machine is silent, and is down much later. The tasks of a machine
+        // that shuts down keep their connections for their grace period.
+        let is_gone =
+            |one: &Member| one.status == Status::Suspect && one.maintenance_s.is_some() && !one.is_shutting_down();
+        self.members.get(node).is_some_and(|member| member.status.is_up() && !is_gone(member))
+            || self.restarting.get(&node) == Some(&true)
     }
 
     /// Whether a node's tasks get new connections.
     fn takes_traffic(&self, node: NodeId) -> bool {
-        let availability = self.members.get(node).and_then(|member| member.availability);
-        self.runs(node) && availability != Some(Availability::Drain)
+        let is_draining =
+            |member: &Member| member.availability == Some(Availability::Drain) || member.is_shutting_down();
+        self.runs(node) && !self.members.get(node).is_some_and(is_draining)
     }
 
     /// The addresses of an endpoint that this machine can reach.
@@ -331,6 +336,8 @@ mod tests {
     struct Cluster {
         statuses: [&'static str; 3],
         availabilities: [&'static str; 3],
+        /// The key that the daemon has added to the metadata of node 2, and its maintenance window.
+        second: (Option<&'static str>, Option<u16>),
         endpoints: Vec<Endpoint>,
         conflicts: Vec<Conflict>,
         restarting: BTreeMap<NodeId, bool>,
@@ -345,6 +352,7 @@ mod tests {
             Self {
                 statuses: ["ready"; 3],
                 availabilities: ["active"; 3],
+                second: (None, None),
                 endpoints,
                 conflicts: Vec::new(),
                 restarting: BTreeMap::new(),
@@ -360,9 +368,11 @@ mod tests {
             let member = |n: u8| {
                 let at = usize::from(n - 1);
                 let (status, availability) = (self.statuses.get(at), self.availabilities.get(at));
+                let (key, maintenance_s) = if n == 2 { self.second } else { (None, None) };
+                let metadata: BTreeMap<_, _> = key.map(|key| (key, "")).into_iter().collect();
                 parse(
                     json!({ "id": id(n), "address": format!("10.130.0.{n}:7946"), "status": status, "since": "", "incarnation": 0, "self": n == 1,
-                    "generation": 0, "availability": availability, "labels": { "zone": if n < 3 { "a" } else { "b" } }, "degraded": [] }),
+                    "metadata": metadata, "maintenance_s": maintenance_s, "generation": 0, "availability": availability, "labels": { "zone": if n < 3 { "a" } else { "b" } }, "degraded": [] }),
                 )
             };
             let attachment = |n: u8| {
@@ -552,6 +562,28 @@ mod tests {
         cluster.endpoints.extend([web(2, "10.210.2.2/24"), web(3, "10.210.3.2/24")]);
         (cluster.statuses, cluster.availabilities) = (["ready", "ready", "down"], ["active", "drain", "active"]);
         assert_eq!(cluster.tasks(), ["10.210.2.2:80"]);
+    }
+
+    #[test]
+    fn task_behind_a_broken_link_or_on_a_machine_that_goes_off_gets_connections_only_if_it_is_the_last() {
+        use gossipd::api::{REACH_KEY, SHUTDOWN_KEY};
+        let used = |cluster: &Cluster| {
+            let published = cluster.config().published.into_values();
+            published.flat_map(|backends| backends.near).map(|(socket, _)| socket.to_string()).collect::<Vec<_>>()
+        };
+        for (case, status, second, is_used) in [
+            ("restarts", "ready", (None, Some(10)), true),
+            ("may refute", "suspect", (None, None), true),
+            ("broken link", "ready", (Some(REACH_KEY), None), false),
+            ("shuts down", "suspect", (Some(SHUTDOWN_KEY), None), false),
+            ("silent after its goodbye", "suspect", (None, Some(10)), false),
+        ] {
+            let mut cluster = Cluster { statuses: ["ready", status, "ready"], second, ..Cluster::new() };
+            cluster.endpoints.push(web(2, "10.210.2.2/24"));
+            assert_eq!(used(&cluster), ["10.210.2.2:80"], "{case}");
+            cluster.endpoints.push(web(3, "10.210.3.2/24"));
+            assert_eq!(used(&cluster), ["10.210.2.2:80", "10.210.3.2:80"][usize::from(!is_used)..], "{case}");
+        }
     }
 
     #[test]
