@@ -29,6 +29,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::SelfDown => ("S8", "M4"),
         Mutant::LongDatagram => ("S32@100", "Q1"),
         Mutant::NoIndirectProbes => ("S9b", "suspicions"),
+        Mutant::NoDetours => ("S46@16", "D8"),
         Mutant::FalsePause => ("S2@25", "D1"),
         Mutant::NoRefutation => ("S8", "downs_per_pair_max"),
         Mutant::NeverIsolated => ("S5@16", "D7"),

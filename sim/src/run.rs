@@ -62,7 +62,7 @@ struct Run<'a> {
     rngs: Vec<ChaCha12Rng>,
     /// Traffic and inputs at the end of the last second.
     last_second: (Sent, u64),
-    request_meter: RequestMeter,
+    request_meter: RequestMeter<'a>,
     measured: Measurements,
     /// The faults are over.
     is_recovering: bool,

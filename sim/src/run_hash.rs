@@ -171,11 +171,19 @@ impl RunHash {
     }
 
     fn member(&mut self, member: Option<&Member>) {
-        let Some(Member { swim, status, since_ms, meta: record, heard, rtt, distance: _, tcp_only, spec: decided }) =
-            member
-        else {
-            return self.number(0);
-        };
+        let Some(member) = member else { return self.number(0) };
+        let Member {
+            swim,
+            status,
+            since_ms,
+            meta: record,
+            heard,
+            rtt,
+            distance: _,
+            tcp_only,
+            is_unreached,
+            spec: decided,
+        } = member;
         self.bytes(swim.identity.id.as_bytes());
         self.number(swim.identity.generation);
         self.addr(swim.identity.addr);
@@ -184,7 +192,7 @@ impl RunHash {
         self.number(*since_ms);
         self.number(heard.as_micros());
         self.number(rtt.map_or(0, |rtt| micros(rtt) + 1));
-        self.number(u64::from(*tcp_only));
+        self.number(u64::from(*tcp_only) + 2 * u64::from(*is_unreached));
         let stamps =
             [&decided.availability, &decided.role].map(|one| one.as_ref().map_or(0, |one| one.timestamp.at.bits()));
         stamps.into_iter().for_each(|stamp| self.number(stamp));

@@ -146,7 +146,7 @@ fn without_hosts(plan: &Plan, at: usize, count: usize) -> Plan {
             What::Net { path, .. } => !path.pairs.is_empty() || !path.from.is_empty() && !path.to.is_empty(),
             _ => true,
         };
-        !fault.hosts.is_empty() && path_is_there
+        (!fault.hosts.is_empty() || matches!(fault.what, What::Net { .. })) && path_is_there
     };
     plan.faults.retain(hits);
     plan.operator_actions.retain_mut(|action| {

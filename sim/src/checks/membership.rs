@@ -101,6 +101,13 @@ impl Checks {
         }
     }
 
+    /// The probes of a healthy node have given a status to a healthy node behind a broken link. `bridge` reaches both.
+    pub(crate) fn bridged(&mut self, at_us: u64, [observer, subject, bridge]: [HostId; 3], status: Status) {
+        self.check(Rule::D8, status != Status::Down, || {
+            format!("at {at_us} µs {observer} declares {subject} down, although {bridge} reaches both")
+        });
+    }
+
     /// A healthy node has listed two active nodes at one address for too long.
     pub(crate) fn shared_address(&mut self, observer: HostId, subjects: [HostId; 2], for_us: u64) {
         let [one, other] = subjects;

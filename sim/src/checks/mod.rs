@@ -77,6 +77,7 @@ rules! {
     D1: "every crash is detected by every healthy node",
     D3: "without loss and slow nodes, no healthy node is suspected",
     D7: "an isolated node reports this, and suspects no healthy node",
+    D8: "no node declares a healthy node behind a broken link down, while a healthy node of a third region reaches both",
     Q1: "no datagram exceeds the size limit",
     Q2: "the datagram bytes of a node per second stay within the budget",
     Q3: "every queue stays within its limit",
@@ -130,10 +131,10 @@ impl Checks {
     /// health reports and encryption, and its errors are its own.
     const fn applies(&self, rule: Rule) -> bool {
         use Rule::{
-            A1, A2, A3, A4, Acks, Conflict, D3, D7, E1, E2, E3, E4, E5, E6, E7, E8, E10, Foca, Joined, M3, M4, M8, M9,
-            M10, P1, P2, P3, P4, Q3, Removed, Specs, Tables,
+            A1, A2, A3, A4, Acks, Conflict, D3, D7, D8, E1, E2, E3, E4, E5, E6, E7, E8, E10, Foca, Joined, M3, M4, M8,
+            M9, M10, P1, P2, P3, P4, Q3, Removed, Specs, Tables,
         };
-        let of_swim = !matches!(rule, M3 | M4 | M8 | M9 | M10 | Foca | Conflict | D3 | D7 | Q3);
+        let of_swim = !matches!(rule, M3 | M4 | M8 | M9 | M10 | Foca | Conflict | D3 | D7 | D8 | Q3);
         let of_specs = matches!(rule, A1 | A2 | A3 | A4 | Specs | Joined | Acks | Removed);
         let of_tables = matches!(rule, E1 | E2 | E3 | E4 | E5 | E6 | E7 | E8 | E10 | Tables);
         let of_streams = matches!(rule, P1 | P2 | P3 | P4);
@@ -158,7 +159,7 @@ impl Checks {
 
     /// The results of all rules that apply. Optional ones are listed if they were checked or enabled.
     pub fn results(&self) -> Vec<CheckResult> {
-        let is_optional = |rule| matches!(rule, Rule::D1 | Rule::D3 | Rule::D7);
+        let is_optional = |rule| matches!(rule, Rule::D1 | Rule::D3 | Rule::D7 | Rule::D8);
         RULES
             .iter()
             .zip(&self.entries)

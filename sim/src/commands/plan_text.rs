@@ -31,6 +31,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
         let until = fault.until_us.map_or("the end".to_owned(), |us| number(us, "us"));
         let (word, hosts, from) = (fault.what.word(), fault.hosts.len(), number(fault.at_us, "us"));
         let target = match plan.target(fault, &regions) {
+            target if target.is_empty() && hosts == 0 => "between regions".to_owned(),
             target if target.is_empty() => format!("of {hosts} host(s)"),
             target => target,
         };

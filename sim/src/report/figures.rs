@@ -7,6 +7,8 @@ use gossipd::record::Status;
 use super::units;
 use crate::results::outcome::{CheckResult, Detection, Outcome, Second, StatusChange, Verdict};
 use crate::results::percentile::percentile;
+use crate::results::requests::Summary;
+use crate::scenario::plan::PPM;
 
 /// A named value with its unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -147,13 +149,37 @@ pub(crate) fn passed<'a>(outcomes: impl IntoIterator<Item = &'a Outcome>) -> usi
     outcomes.into_iter().filter(|outcome| outcome.verdict == Verdict::Passed).count()
 }
 
-/// A mark and words for the result. Without bounds, a run of a user's file has only shown that the nodes agree again.
-pub(crate) fn verdict(outcome: &Outcome) -> (&'static str, &'static str) {
-    let has_bounds = outcome.expectations.iter().any(|one| one.at_least.or(one.at_most).is_some());
-    match outcome.verdict {
-        Verdict::Passed if !outcome.regions.is_empty() && !has_bounds => ("✓", "all nodes agree in the end"),
-        verdict => units::verdict(verdict),
+/// A mark and words for the result. For a user's file, they say what its clients saw. Failed requests get no tick, unless the file has
+/// a bound for them.
+pub(crate) fn verdict(outcome: &Outcome) -> (&'static str, String) {
+    let (mark, word) = units::verdict(outcome.verdict);
+    if outcome.verdict != Verdict::Passed || outcome.regions.is_empty() {
+        return (mark, word.to_owned());
     }
+    let bounds = || outcome.expectations.iter().filter(|one| one.at_least.or(one.at_most).is_some());
+    let word = if bounds().next().is_some() { word } else { "all nodes agree in the end" };
+    let Some(failures) = failed_requests(outcome) else {
+        let requests = if outcome.requests.is_empty() { "" } else { ", and all requests succeeded" };
+        return (mark, format!("{word}{requests}"));
+    };
+    if bounds().any(|one| one.name.starts_with("requests_")) {
+        (mark, format!("{word}; {failures}"))
+    } else {
+        (WARNING, format!("{failures}; {word}"))
+    }
+}
+
+/// The mark of a run that has passed, although requests have failed.
+pub(crate) const WARNING: &str = "!";
+
+/// What the clients saw in the regions that were hit hardest; none: no request failed.
+fn failed_requests(outcome: &Outcome) -> Option<String> {
+    let summary = |region| Summary::of(&outcome.regions, &outcome.requests, Some(region)).incidents;
+    let regions: Vec<_> = (0..outcome.regions.len()).map(summary).collect();
+    let lowest_ppm = regions.iter().flatten().map(|incident| incident.lowest_ppm).min()?;
+    let longest_us = regions.iter().map(|all| all.iter().map(|incident| incident.disturbed_us).sum()).max()?;
+    let (share, span) = (units::percent(u64::from(PPM) - lowest_ppm), units::round_span(longest_us));
+    Some(format!("up to {share} of a region's requests failed, for {span}"))
 }
 
 /// The command that repeats this run.

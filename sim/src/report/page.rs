@@ -58,7 +58,7 @@ fn escaped(rows: Vec<Vec<String>>) -> Vec<Vec<String>> {
 
 fn badge(outcome: &Outcome) -> String {
     let (mark, word) = figures::verdict(outcome);
-    let class = if outcome.verdict == Verdict::Passed { "pass" } else { "fail" };
+    let class = if outcome.verdict == Verdict::Passed && mark != figures::WARNING { "pass" } else { "fail" };
     format!("<span class=\"badge {class}\">{mark} {word}</span>")
 }
 

@@ -168,7 +168,8 @@ pub(crate) fn fault(lane: &FaultLane) -> String {
     let FaultLane { kind, hosts: hit, target, from_us: _, to_us: _, hits: _ } = lane;
     match hit.len() {
         _ if !target.is_empty() => format!("{kind} {target}"),
-        0..=2 => format!("{kind} {}", hosts(hit)),
+        0 => format!("{kind} between regions"),
+        1..=2 => format!("{kind} {}", hosts(hit)),
         many => format!("{kind} {} ({} hosts)", hosts(hit), thousands(many as u64)),
     }
 }

@@ -43,7 +43,7 @@ use crate::world::{HEADER_BYTES, Sent, WatcherCounts, World};
 type Figures = BTreeMap<String, u64>;
 
 /// The names of all figures.
-pub const FIGURES: [&str; 67] = [
+pub const FIGURES: [&str; 68] = [
     "detect_first_us",
     "detect_median_us",
     "detect_p99_us",
@@ -71,6 +71,7 @@ pub const FIGURES: [&str; 67] = [
     "collateral_new_generations",
     "changes",
     "suspected_while_leaving",
+    "unreached",
     "isolated_reports",
     "slow_reports",
     "udp_blocked_reports",
@@ -408,6 +409,7 @@ fn count_figures(counts: &Counts, put: &mut impl FnMut(&str, u64)) {
         collateral_new_generations,
         changes,
         suspected_while_leaving,
+        unreached,
         isolated_reports,
         slow_reports,
         udp_blocked_reports,
@@ -426,6 +428,7 @@ fn count_figures(counts: &Counts, put: &mut impl FnMut(&str, u64)) {
         ("collateral_new_generations", collateral_new_generations),
         ("changes", changes),
         ("suspected_while_leaving", suspected_while_leaving),
+        ("unreached", unreached),
         ("isolated_reports", isolated_reports),
         ("slow_reports", slow_reports),
         ("udp_blocked_reports", udp_blocked_reports),

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use gossipd::record::NodeId;
+use gossipd::record::near::{Nearness, PREFER_LABEL, Place, Preference};
+
 use super::outcome::{Region, Requests};
 use crate::scenario::plan::{PPM, Plan};
 
@@ -19,6 +22,23 @@ const PAUSE_US: u64 = 3_000_000;
 pub fn successful_ppm(answers: impl Iterator<Item = bool>) -> u32 {
     let (all, reached) = answers.fold((0_u64, 0_u64), |(all, reached), one| (all + 1, reached + u64::from(one)));
     (reached * u64::from(PPM)).checked_div(all).and_then(|ppm| u32::try_from(ppm).ok()).unwrap_or_default()
+}
+
+/// Whether the client on a host uses each of its usable endpoints, by the rule of gossipd's DNS and proxies. `owners`: the host of each
+/// endpoint. `unreached`: the hosts that the client's node does not reach itself.
+pub fn are_used(plan: &Plan, client: usize, owners: &[usize], unreached: &[usize]) -> Vec<bool> {
+    let id = |host: &usize| NodeId::from_bytes((*host as u128).to_be_bytes());
+    let names: Vec<_> =
+        plan.hosts.iter().map(|host| [host.region, host.zone].map(|number| number.to_string())).collect();
+    let place = |host: usize| {
+        names.get(host).map_or_else(Place::default, |[region, zone]| Place { region: Some(region), zone: Some(zone) })
+    };
+    let nearness = Nearness::new(id(&client), place(client), owners.iter().map(|host| (id(host), place(*host))));
+    let wanted = plan.prefers_zone.then_some(Preference::Zone).or(plan.prefers_region.then_some(Preference::Region));
+    let labels = wanted.map(|wanted| (PREFER_LABEL.to_owned(), wanted.word().to_owned())).into_iter().collect();
+    let endpoints = owners.iter().map(|host| (id(host), &labels));
+    let priorities = nearness.with_unreached(unreached.iter().map(id)).priorities(endpoints);
+    priorities.into_iter().map(|priority| priority == 0).collect()
 }
 
 impl Requests {

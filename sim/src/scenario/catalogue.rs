@@ -16,6 +16,7 @@ const FILES: &[&str] = files![
     "S02b-regions",
     "S02c-sudden-delay",
     "S02d-partial-paths",
+    "S02e-broken-link",
     "S03-graceful-leave",
     "S04-split-50-50",
     "S04b-split-specs",

@@ -117,7 +117,7 @@ pub struct ScenarioEvent {
     /// How long, in milliseconds; none: until recovery.
     pub for_ms: Option<u64>,
     /// The hosts that it concerns. For a network fault the default is the smaller side, or both sides if they are
-    /// equal.
+    /// equal. A cut of the link between regions concerns no host, if there is a further region.
     pub hosts: Option<Selector>,
     /// Time between one host and the next, in milliseconds. Each host has its own event then.
     pub each_ms: Option<u64>,
@@ -211,6 +211,8 @@ pub struct ScenarioEvent {
 pub enum Prefer {
     /// Those in their own region.
     Region,
+    /// Those in their own zone, then those in their region.
+    Zone,
 }
 
 /// A region with a name.
@@ -221,6 +223,9 @@ pub struct RegionFile {
     pub name: String,
     /// The number of hosts.
     pub nodes: usize,
+    /// The number of zones. They are called `NAME-a`, `NAME-b`, …, and hosts are assigned to them in turn.
+    #[serde(default = "one")]
+    pub zones: u32,
     /// The number of managers: the first hosts. Default: 1 in the first region, and 0 in all others.
     pub managers: Option<usize>,
     /// The number of endpoints on each host.
@@ -360,7 +365,7 @@ pub struct File {
     /// When to record the status matrix, in seconds.
     #[serde(default)]
     pub matrices_s: Vec<u64>,
-    /// Clients use endpoints of their own region first: `region`. With `[[region]]` only.
+    /// Clients use endpoints of their own `region` or `zone` first. With `[[region]]` only.
     pub prefer: Option<Prefer>,
     /// The constants of the nodes, as in the daemon's configuration.
     #[serde(default)]

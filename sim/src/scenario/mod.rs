@@ -5,7 +5,7 @@
 //!
 //! * `file`: the format; `kinds`: the kinds of events; `mistake`: errors with their line and the nearest valid word;
 //! * `regions`, `select`: hosts by region and by selector; `resolve`: from a file to a plan;
-//! * `random_faults`, `exhaustive_partitions`: generated scenarios; `catalogue`: the list of all scenarios;
+//! * `random_faults`, `random_regions`, `exhaustive_partitions`: generated scenarios; `catalogue`: the list of all scenarios;
 //! * `plan`: the plan; `write_workload`, `watch_workload`: its writes and its local watchers.
 
 pub mod catalogue;
@@ -15,6 +15,7 @@ pub mod kinds;
 mod mistake;
 pub mod plan;
 pub mod random_faults;
+mod random_regions;
 mod regions;
 mod resolve;
 mod select;

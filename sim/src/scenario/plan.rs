@@ -76,6 +76,9 @@ pub struct HostPlan {
     /// Its region, from 0.
     #[serde(skip_serializing_if = "is_default")]
     pub region: usize,
+    /// Its zone in that region, from 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub zone: usize,
     /// It starts with a copy of this host's disk: two nodes run with one id.
     #[serde(skip_serializing_if = "is_default")]
     pub clone_of: Option<usize>,
@@ -334,7 +337,7 @@ pub struct Fault {
     pub at_us: u64,
     /// When it ends; none: it lasts until recovery.
     pub until_us: Option<u64>,
-    /// The hosts that it affects. With a network fault: the hosts that do not count as healthy.
+    /// The hosts that it affects. With a network fault: the hosts that do not count as healthy; none for a link between regions.
     pub hosts: Vec<usize>,
     /// It is on and off in turn.
     pub flap: Option<Flap>,
@@ -475,6 +478,9 @@ pub struct Plan {
     /// Clients use endpoints of their own region first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub prefers_region: bool,
+    /// Clients use endpoints of their own zone first, then those of their region.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub prefers_zone: bool,
     /// Time between two measurements of requests; 0: requests are not measured.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sample_us: u64,

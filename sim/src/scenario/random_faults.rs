@@ -11,8 +11,8 @@ use crate::world::rng::{Purpose, RngStreams};
 
 const SECOND_US: u64 = 1_000_000;
 /// When the first fault can begin, and the last one ends.
-const FROM_US: u64 = 10 * SECOND_US;
-const TO_US: u64 = 610 * SECOND_US;
+pub(super) const FROM_US: u64 = 10 * SECOND_US;
+pub(super) const TO_US: u64 = 610 * SECOND_US;
 /// Kinds of faults.
 const KINDS: u32 = 16;
 /// Number of faults.

@@ -1,16 +1,20 @@
 //! Regions: which hosts are in each, their names, and the delays between them.
 //!
 //! Scenarios of the catalogue have unnamed regions, and hosts are assigned to them in turn. In a file with `[[region]]`,
-//! the hosts of a region have consecutive numbers. They are called `NAME-1`, `NAME-2`, ….
+//! the hosts of a region have consecutive numbers. They are called `NAME-1`, `NAME-2`, …, and its zones `NAME-a`, `NAME-b`, ….
 
 use super::file::{NetworkFile, RegionFile};
 use super::mistake::{Mistake, unknown};
+use super::plan::{Network, Path};
 use super::write_workload::SCALE_MAX;
 
 /// Round-trip time between two regions, unless the file says otherwise, in milliseconds.
 const RTT_MS: u64 = 30;
 /// One-way delay within a region, in microseconds.
-const WITHIN_US: u64 = 250;
+pub(super) const WITHIN_US: u64 = 250;
+
+/// Zones of a region, at most: each has a letter.
+const ZONES_MAX: usize = 26;
 
 /// The regions of a scenario.
 #[derive(Debug)]
@@ -19,6 +23,8 @@ pub(super) struct Regions {
     names: Vec<String>,
     /// The region of each host.
     of: Vec<usize>,
+    /// The number of zones of each named region.
+    zones: Vec<usize>,
     latency_us: Vec<Vec<u64>>,
 }
 
@@ -41,7 +47,8 @@ impl Regions {
             if nodes > NODES_MAX {
                 return Err(Mistake::from(too_many(nodes)).within("nodes"));
             }
-            return Ok(Self { names: Vec::new(), of: (0..nodes).map(|host| host % count).collect(), latency_us });
+            let of = (0..nodes).map(|host| host % count).collect();
+            return Ok(Self { names: Vec::new(), of, zones: Vec::new(), latency_us });
         }
         if nodes != 0 {
             return Err(Mistake::from("with [[region]], each region has its own `nodes`").within("nodes"));
@@ -51,7 +58,7 @@ impl Regions {
             return Err(Mistake::from(message).within("latency_us").within("network"));
         }
         let names: Vec<_> = files.iter().map(|file| file.name.clone()).collect();
-        for (n, RegionFile { name, nodes, managers, endpoints, .. }) in files.iter().enumerate() {
+        for (n, RegionFile { name, nodes, zones, managers, endpoints, .. }) in files.iter().enumerate() {
             let wrong = |key: &str, message: String| Err(Mistake::from(message).within(key).within(n).within("region"));
             if name.is_empty() || name == "all" || name.contains(|c: char| !c.is_alphanumeric() && c != '-') {
                 return wrong("name", format!("`{name}` is no name for a region: use letters, digits and `-`"));
@@ -75,13 +82,17 @@ impl Regions {
             if *nodes == 0 {
                 return wrong("nodes", format!("region `{name}` has no nodes"));
             }
+            if !(1..=ZONES_MAX.min(*nodes)).contains(&(*zones as usize)) {
+                return wrong("zones", format!("region `{name}` can have 1 to {} zones", ZONES_MAX.min(*nodes)));
+            }
             let sum = files.iter().take(n + 1).map(|file| file.nodes).fold(0, usize::saturating_add);
             if sum > NODES_MAX {
                 return wrong("nodes", too_many(sum));
             }
         }
         let of = files.iter().enumerate().flat_map(|(n, file)| std::iter::repeat_n(n, file.nodes)).collect();
-        Ok(Self { latency_us: latencies(files, &names)?, names, of })
+        let zones = files.iter().map(|file| file.zones as usize).collect();
+        Ok(Self { latency_us: latencies(files, &names)?, names, of, zones })
     }
 
     /// The number of hosts.
@@ -99,9 +110,29 @@ impl Regions {
         &self.names
     }
 
-    /// One-way delays: a row for each sender's region.
-    pub(super) fn latency_us(&self) -> Vec<Vec<u64>> {
-        self.latency_us.clone()
+    /// The zone of a host in its region.
+    pub(super) fn zone(&self, host: usize) -> usize {
+        self.place(host) % self.zones.get(self.of(host)).copied().unwrap_or(1)
+    }
+
+    /// The number of a host in its region, from 0.
+    fn place(&self, host: usize) -> usize {
+        self.of.iter().take(host).filter(|of| **of == self.of(host)).count()
+    }
+
+    /// The paths without faults.
+    pub(super) fn network(&self, file: &NetworkFile) -> Network {
+        Network { latency_us: self.latency_us.clone(), jitter_percent: file.jitter_percent, loss_ppm: file.loss_ppm }
+    }
+
+    /// Whether a path is the link between whole regions, beside which there is a further region.
+    pub(super) fn is_link(&self, path: &Path) -> bool {
+        let is_whole = |hosts: &[usize]| {
+            let is_inside = |host: &usize| hosts.iter().any(|other| self.of(*other) == self.of(*host));
+            (0..self.hosts()).filter(is_inside).count() == hosts.len()
+        };
+        let has_third = (0..self.hosts()).any(|host| !path.from.contains(&host) && !path.to.contains(&host));
+        path.pairs.is_empty() && is_whole(&path.from) && is_whole(&path.to) && has_third
     }
 
     /// The first hosts of each named region.
@@ -111,17 +142,25 @@ impl Regions {
 
     /// The name of a host; none: hosts have no names.
     pub(super) fn host_name(&self, host: usize) -> Option<String> {
-        let region = self.of(host);
-        let place = self.of.iter().take(host).filter(|of| **of == region).count() + 1;
-        Some(format!("{}-{place}", self.names.get(region)?))
+        Some(format!("{}-{}", self.names.get(self.of(host))?, self.place(host) + 1))
     }
 
-    /// The hosts that a name stands for: those of a region, or one.
+    /// The name of a host's zone; none: regions have no names.
+    fn zone_name(&self, host: usize) -> Option<String> {
+        Some(format!("{}-{}", self.names.get(self.of(host))?, ('a'..='z').nth(self.zone(host))?))
+    }
+
+    /// The hosts that a name stands for: those of a region or a zone, or one.
     pub(super) fn find(&self, name: &str) -> Option<Vec<usize>> {
         if let Some(region) = self.names.iter().position(|known| known == name) {
             return Some(self.first(region, usize::MAX).collect());
         }
-        (0..self.hosts()).find(|host| self.host_name(*host).as_deref() == Some(name)).map(|host| vec![host])
+        let named = |name_of: fn(&Self, usize) -> Option<String>| {
+            let hosts: Vec<_> =
+                (0..self.hosts()).filter(|host| name_of(self, *host).as_deref() == Some(name)).collect();
+            (!hosts.is_empty()).then_some(hosts)
+        };
+        named(Self::host_name).or_else(|| named(Self::zone_name))
     }
 }
 
@@ -163,7 +202,7 @@ mod tests {
 
     fn region(name: &str, nodes: usize, rtt_ms: &[(&str, u64)]) -> RegionFile {
         let rtt_ms: BTreeMap<_, _> = rtt_ms.iter().map(|(name, ms)| ((*name).to_owned(), *ms)).collect();
-        RegionFile { name: name.to_owned(), nodes, managers: None, endpoints: 1, rtt_ms }
+        RegionFile { name: name.to_owned(), nodes, zones: 1, managers: None, endpoints: 1, rtt_ms }
     }
 
     #[test]
@@ -175,7 +214,7 @@ mod tests {
             (regions.find("b"), regions.find("a-2"), regions.find("c")),
             (Some(vec![2, 3, 4]), Some(vec![1]), None)
         );
-        assert_eq!(regions.latency_us(), [[250, 10_000], [10_000, 250]]);
+        assert_eq!(regions.latency_us, [[250, 10_000], [10_000, 250]]);
     }
 
     #[test]

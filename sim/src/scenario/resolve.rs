@@ -4,17 +4,17 @@
 
 use std::collections::BTreeSet;
 
-use super::file::{Extra, File, Range, RecoveryFile, ScenarioEvent, Selector, Start, WatcherFile};
+use super::file::{Extra, File, Prefer, Range, RecoveryFile, ScenarioEvent, Selector, Start, WatcherFile};
 use super::kinds::{self, EventClass};
 use super::mistake::{Mistake, unknown};
 use super::plan::{
-    Bound, Effect, Fault, Flap, HostPlan, Mode, Network, OperatorAction, PPM, Path, Plan, Recovery, SpecSetting, What,
+    Bound, Effect, Fault, Flap, HostPlan, Mode, OperatorAction, PPM, Path, Plan, Recovery, SpecSetting, What,
 };
-use super::random_faults;
 use super::regions::Regions;
 use super::select::SelectorContext;
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, WriteKind, WriteLoad};
+use super::{random_faults, random_regions};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
 use crate::world::rng::RngStreams;
@@ -59,9 +59,9 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
             _ => faults.extend(event_faults(event, &context, n as u64).map_err(wrong)?),
         }
     }
-    let watchers: Result<Vec<_>, String> = file.watcher.iter().map(|file| watcher(file, &context)).collect();
-    let watchers = watchers?;
-    if file.generate.as_deref() == Some("random-faults") {
+    let watchers = file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<Vec<_>, _>>()?;
+    let is_random = file.generate.as_deref() == Some("random-faults");
+    if is_random {
         faults.extend(random_faults::faults(rng, regions.hosts()));
         if file.start.attached.is_some() || has_names {
             write_loads.extend(random_faults::write_loads(rng, regions.hosts()));
@@ -73,7 +73,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
     let last_us = set_us.chain(written_us).chain(hosts.iter().map(|host| host.start_us)).max();
     let recovery = recovery(file, &context, &faults, last_us.unwrap_or_default())?;
     let span_us = span_us(file, &recovery, has_names)?;
-    Ok(Plan {
+    let mut plan = Plan {
         scenario: format!("{label} {}", file.name).trim_end().to_owned(),
         about: file.about.clone(),
         seed,
@@ -84,13 +84,10 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         idle_faults: file.generate.is_some() || has_names,
         checks: file.checks.clone(),
         matrices_us: matrices(&file.matrices_s, &faults, &recovery, span_us),
-        network: Network {
-            latency_us: regions.latency_us(),
-            jitter_percent: file.network.jitter_percent,
-            loss_ppm: file.network.loss_ppm,
-        },
+        network: regions.network(&file.network),
         regions: regions.names().to_vec(),
-        prefers_region: file.prefer.is_some(),
+        prefers_region: file.prefer == Some(Prefer::Region),
+        prefers_zone: file.prefer == Some(Prefer::Zone),
         sample_us: if has_names { (span_us / SAMPLES).max(SAMPLE_US_MIN) } else { 0 },
         recovery,
         bounds: bounds(file)?,
@@ -100,7 +97,11 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         history: if watchers.is_empty() { 0 } else { file.history },
         watchers,
         hosts,
-    })
+    };
+    if is_random && file.network.latency_us.is_none() && !has_names {
+        random_regions::add(&mut plan, rng);
+    }
+    Ok(plan)
 }
 
 /// The bounds on figures.
@@ -155,6 +156,7 @@ fn named_hosts(file: &File, regions: &Regions) -> Vec<HostPlan> {
         start_us: n as u64 * file.start.stagger_us,
         contacts: contacts.iter().copied().filter(|contact| *contact != n).collect(),
         region: regions.of(n),
+        zone: regions.zone(n),
         manager: n > 0 && managers.contains(&n),
         attached: true,
         ..HostPlan::default()
@@ -387,6 +389,7 @@ fn event_faults(event: &ScenarioEvent, context: &SelectorContext<'_>, n: u64) ->
             return Err("whose packets does it affect? Set `hosts`, or both `from` and `to`".into());
         }
         (Some(hosts), _) => hosts,
+        (None, What::Net { effect: Effect::Cut, .. }) if context.regions.is_link(&path) => Vec::new(),
         (None, What::Net { .. }) => touched(&path),
         (None, _) => return Err("`hosts` is missing: which hosts does it affect?".into()),
     };

@@ -48,6 +48,8 @@ pub(super) struct Connection {
     pub(super) deadline_us: u64,
     /// The host that accepted the connection, and its process then.
     pub(super) server: Option<(HostId, u64)>,
+    /// The client knows that the server has accepted it.
+    pub(super) is_established: bool,
     pub(super) reply: Option<(Peer, Vec<u8>)>,
 }
 

@@ -234,6 +234,7 @@ impl Baseline {
             | Command::Applied(_)
             | Command::Metadata(_)
             | Command::ServicesAgent(_)
+            | Command::Shutdown
             | Command::Certificates { .. }
             | Command::TrustAnchors(_)
             | Command::FollowRestoredManager(_)
@@ -440,6 +441,7 @@ fn member(identity: gossipd::node::Identity, incarnation: u16, status: Status, s
         rtt: None,
         distance: None,
         tcp_only: false,
+        is_unreached: false,
         spec: std::sync::Arc::default(),
     }
 }

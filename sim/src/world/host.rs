@@ -805,5 +805,6 @@ pub(crate) fn node_meta(name: &str, role: Role, addr: SocketAddr, now: Now) -> N
         details: Details::default(),
         protocols: Since::default(),
         services_agent: Since::default(),
+        shuts_down: Since::default(),
     }
 }

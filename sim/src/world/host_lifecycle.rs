@@ -227,6 +227,12 @@ impl World {
         self.with_node(host, |node, now| node.handle_command(now, Command::Maintenance(seconds)));
     }
 
+    /// The node on `host` announces that its machine shuts down. Its process goes on.
+    pub fn announce_shutdown(&mut self, host: HostId) {
+        self.log(host, || "announces a shutdown".to_owned());
+        self.with_node(host, |node, now| node.handle_command(now, Command::Shutdown));
+    }
+
     /// The host gets a new address, and its node is told.
     pub fn change_address(&mut self, host: HostId) {
         let addr: SocketAddr = self.hosts.assign_new_address(host);
@@ -317,6 +323,6 @@ impl World {
     }
 
     pub(crate) fn end_net_fault(&mut self, id: u64) {
-        self.net.end(id);
+        self.net.end(id, self.now_us());
     }
 }

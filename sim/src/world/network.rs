@@ -171,6 +171,8 @@ pub(crate) struct Net {
     faults: Vec<NetFault>,
     /// Hits of faults that have ended.
     past_hits: BTreeMap<u64, u64>,
+    /// The paths of faults that have ended, and when they did last, by id.
+    healed: BTreeMap<u64, (PathMatcher, u64)>,
     manual_ids: u64,
 }
 
@@ -182,6 +184,7 @@ impl Net {
             rngs: Vec::new(),
             faults: Vec::new(),
             past_hits: BTreeMap::new(),
+            healed: BTreeMap::new(),
             manual_ids: MANUAL_IDS,
         }
     }
@@ -263,6 +266,18 @@ impl Net {
         !self.faults.iter().any(|fault| cuts(fault) && matches(fault))
     }
 
+    /// Whether no fault has affected the packets between two hosts since that time.
+    pub(crate) fn is_sound_since(&self, one: HostId, other: HostId, since_us: u64) -> bool {
+        let healed = self.healed.values().filter(|(_, at_us)| *at_us > since_us).map(|(matcher, _)| matcher);
+        let mut paths = self.faults.iter().map(|fault| &fault.matcher).chain(healed);
+        !paths.any(|path| path.matches(one, other) || path.matches(other, one))
+    }
+
+    /// Loss on all paths, in parts per million.
+    pub(crate) const fn loss_ppm(&self) -> u32 {
+        self.network.loss_ppm
+    }
+
     /// The ids of all present cuts.
     pub(crate) fn cuts(&self) -> impl Iterator<Item = u64> {
         self.faults.iter().filter(|fault| fault.effect == Effect::Cut).map(|fault| fault.id)
@@ -289,9 +304,11 @@ impl Net {
     }
 
     /// Ends a fault.
-    pub(crate) fn end(&mut self, id: u64) {
+    pub(crate) fn end(&mut self, id: u64, now_us: u64) {
         if let Some(at) = self.faults.iter().position(|fault| fault.id == id) {
-            *self.past_hits.entry(id).or_default() += self.faults.remove(at).hits;
+            let NetFault { hits, matcher, .. } = self.faults.remove(at);
+            *self.past_hits.entry(id).or_default() += hits;
+            self.healed.insert(id, (matcher, now_us));
         }
     }
 
@@ -301,7 +318,8 @@ impl Net {
         present + self.past_hits.get(&id).copied().unwrap_or_default()
     }
 
-    fn base_us(&self, from: HostId, to: HostId) -> u64 {
+    /// The one-way delay without faults and jitter, in microseconds.
+    pub(crate) fn base_us(&self, from: HostId, to: HostId) -> u64 {
         let region = |host: HostId| self.regions.get(host.index()).copied().unwrap_or_default();
         let row = self.network.latency_us.get(region(from));
         row.and_then(|row| row.get(region(to))).copied().unwrap_or_default()

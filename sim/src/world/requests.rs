@@ -1,20 +1,18 @@
 //! What share of requests would reach a healthy endpoint.
 //!
 //! The model: on each running node there is a client. It sends each request to a random endpoint of those that its node
-//! lists as usable: enabled, on a node that is ready and not drained. If the plan says so, it prefers those in its own region, by
+//! lists as usable: enabled, on a node that is ready and not drained. Of these, it takes the nearest ones, by
 //! the rule of gossipd's DNS and proxies. The request succeeds if that endpoint exists, its
 //! process runs, and no cut separates client and endpoint. Latency, load and packet loss play no role.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use gossipd::node::{Member, Node};
-use gossipd::record::NodeId;
-use gossipd::record::near::{Nearness, PREFER_LABEL, Place, Preference};
 use gossipd::record::network::{EndpointName, EndpointState};
 
 use super::World;
 use super::host::HostId;
-use crate::results::requests::successful_ppm;
+use crate::results::requests::{are_used, successful_ppm};
 use crate::scenario::plan::Plan;
 use crate::scenario::write_workload::{NETWORK, network_id};
 
@@ -26,10 +24,9 @@ struct Truth {
 }
 
 /// Measures the clients of a world. It keeps each result until the client's node, or the true state, has changed.
-#[derive(Debug, Default)]
-pub(crate) struct RequestMeter {
-    /// The region of each host, if clients prefer their own.
-    regions: Vec<String>,
+#[derive(Debug)]
+pub(crate) struct RequestMeter<'a> {
+    plan: &'a Plan,
     truth: Truth,
     /// An endpoint exists, or existed. Before that, there is nothing to request.
     has_begun: bool,
@@ -37,10 +34,9 @@ pub(crate) struct RequestMeter {
     known: BTreeMap<HostId, (u64, u32)>,
 }
 
-impl RequestMeter {
-    pub(crate) fn new(plan: &Plan) -> Self {
-        let regions = plan.hosts.iter().filter(|_| plan.prefers_region).map(|host| host.region.to_string());
-        Self { regions: regions.collect(), ..Self::default() }
+impl<'a> RequestMeter<'a> {
+    pub(crate) fn new(plan: &'a Plan) -> Self {
+        Self { plan, truth: Truth::default(), has_begun: false, known: BTreeMap::new() }
     }
 
     /// Reads the true state. Returns whether there are requests.
@@ -72,35 +68,24 @@ impl RequestMeter {
     }
 
     fn share(&self, world: &World, client: HostId, node: &Node) -> u32 {
-        let takes_traffic = |member: &Member| member.status.takes_traffic(member.availability());
-        let serving = node.members().into_iter().filter(takes_traffic).map(|member| member.swim.identity.id);
-        let serving: BTreeSet<NodeId> = serving.collect();
-        let listed = node.endpoints().endpoints(network_id(NETWORK)).filter(|(name, _)| serving.contains(&name.owner));
-        let usable =
+        let members = node.members();
+        let host = |id| world.oracle.members.find(id).and_then(|member| world.oracle.members.host(member));
+        let hosts = |is_meant: fn(&Member) -> bool| {
+            let ids = members.iter().filter(|member| is_meant(member)).map(|member| member.swim.identity.id);
+            ids.filter_map(|id| Some((id, host(id)?.index()))).collect::<BTreeMap<_, _>>()
+        };
+        let serving = hosts(|member| member.status.takes_traffic(member.availability()));
+        let unreached: Vec<_> = hosts(|member| member.is_unreached).into_values().collect();
+        let listed = node.endpoints().endpoints(network_id(NETWORK));
+        let enabled =
             listed.filter(|(_, body)| body.endpoint().is_ok_and(|endpoint| endpoint.state == EndpointState::Enabled));
-        let usable: Vec<_> = usable.map(|(name, _)| name).collect();
-        let near = self.near(world, client, &usable);
-        successful_ppm(near.map(|name| {
+        let (usable, owners): (Vec<_>, Vec<usize>) =
+            enabled.filter_map(|(name, _)| Some((name, *serving.get(&name.owner)?))).unzip();
+        let used = usable.iter().zip(are_used(self.plan, client.index(), &owners, &unreached));
+        successful_ppm(used.filter(|(_, is_used)| *is_used).map(|(name, _)| {
             let owner = self.truth.endpoints.get(name);
             owner.is_some_and(|owner| *owner == client || world.net.is_open(client, *owner, false))
         }))
-    }
-
-    /// The endpoints that a client uses.
-    fn near<'a>(
-        &self,
-        world: &World,
-        client: HostId,
-        usable: &'a [EndpointName],
-    ) -> impl Iterator<Item = &'a EndpointName> {
-        let place = |host: HostId| Place { region: self.regions.get(host.index()).map(String::as_str), zone: None };
-        let nodes = world.hosts().map(|host| (world.node_id(host), place(host)));
-        let nearness = Nearness::new(world.node_id(client), place(client), nodes);
-        let wanted =
-            (!self.regions.is_empty()).then(|| (PREFER_LABEL.to_owned(), Preference::Region.word().to_owned()));
-        let labels = wanted.into_iter().collect();
-        let priorities = nearness.priorities(usable.iter().map(|name| (name.owner, &labels)));
-        usable.iter().zip(priorities).filter(|(_, priority)| *priority == 0).map(|(name, _)| name)
     }
 }
 

@@ -30,8 +30,18 @@ impl World {
         self.count_rpc_bytes(client, request.len());
         let deadline_us = self.now_us().saturating_add(micros(timeout));
         let client_process = self.host(client).process();
-        let state =
-            Connection { client, client_process, id, to, peer, request, deadline_us, server: None, reply: None };
+        let state = Connection {
+            client,
+            client_process,
+            id,
+            to,
+            peer,
+            request,
+            deadline_us,
+            server: None,
+            is_established: false,
+            reply: None,
+        };
         self.connections.opened += 1;
         let connection = self.connections.opened;
         self.connections.open.insert(connection, state);
@@ -108,7 +118,10 @@ impl World {
                 self.send_segment(connection, Segment::Reset, 0);
             }
             Segment::Reset => self.finish_rpc(connection, Err(RpcError::Refused)),
-            Segment::SynAck => self.send_segment(connection, Segment::ClientHello, 0),
+            Segment::SynAck => {
+                self.connections.open.entry(connection).and_modify(|state| state.is_established = true);
+                self.send_segment(connection, Segment::ClientHello, 0);
+            }
             Segment::ClientHello => self.arrive_at_server(to, connection, Input::Handshake { connection }),
             Segment::ServerHello => self.verify_server(connection, from),
             Segment::Request => self.arrive_at_server(to, connection, Input::Request { connection }),
@@ -155,7 +168,7 @@ impl World {
 
     pub(super) fn time_out(&mut self, connection: u64) {
         let Some(state) = self.connections.open.get(&connection) else { return };
-        let error = if state.server.is_some() { RpcError::Unresponsive } else { RpcError::Unreachable };
+        let error = if state.is_established { RpcError::Unresponsive } else { RpcError::Unreachable };
         self.finish_rpc(connection, Err(error));
     }
 

@@ -131,6 +131,7 @@ fn mistake_is_reported_with_its_line_and_the_nearest_word() {
         ("for_ms = 2_000", "ppm = 2_000", "mine.toml:13: an event of kind `crash` has no `ppm`; its fields are kind, "),
         ("at_ms = 9_000", "at_ms = 900", "mine.toml:12: events begin at 5_000 milliseconds"),
         ("at_ms = 9_000", "at_ms = '9s'", "mine.toml:12: invalid type: string \"9s\", expected a whole number"),
+        ("name = 'lyon'", "name = 'lyon'\nzones = 4", "mine.toml:7: region `lyon` can have 1 to 3 zones"),
         ("hosts = 'lyon'\n", "", "mine.toml:9: `hosts` is missing"),
         (
             "name = 'lyon'",
@@ -194,4 +195,28 @@ fn clients_that_prefer_their_region_notice_nothing_when_it_is_cut_off() {
     assert!(code == 0 && alike.contains("clients in dublin:     50.0 % successful at worst"), "{alike}");
     let (code, near, _) = run("near", "prefer = \"region\"\n");
     assert!(code == 0 && near.contains("clients in dublin:     all successful"), "{near}");
+}
+
+#[test]
+fn clients_that_prefer_their_zone_notice_nothing_when_another_zone_fails_and_the_headline_says_what_they_saw() {
+    let file = "[[region]]\nname = 'paris'\nnodes = 9\nzones = 3\n\
+                [[event]]\nkind = 'crash'\nhosts = 'paris-b'\nat_ms = 8_000\n";
+    let headline = |name: &str, first: &str, last: &str| {
+        let (code, text, stderr) = File::new(name, &format!("{first}\n{file}{last}")).sim("run", &[]);
+        assert!(code == 0 && text.contains("paris-2, paris-5, paris-8"), "{text}{stderr}");
+        text.lines().next().unwrap().to_owned()
+    };
+    let zone = headline("zone", "prefer = 'zone'", "");
+    assert_eq!(zone, "✓ mine.toml: all nodes agree in the end, and all requests succeeded");
+    let region = headline("region", "prefer = 'region'", "");
+    assert!(region.starts_with("! mine.toml: up to 33.3 % of a region's requests failed, for "), "{region}");
+    let bounded = headline("bounded", "", "[expect]\nrequests_disturbed_us = 1_000_000\n");
+    assert!(bounded.starts_with("✓ mine.toml: passed; up to 33.3 % of a region's requests failed"), "{bounded}");
+}
+
+/// Else `healthy_downs` could not count the nodes behind the link.
+#[test]
+fn cut_of_a_link_beside_a_third_region_leaves_all_nodes_healthy() {
+    let faulty = |name| gossip_sim::scenario::catalogue::plan(name, 1).unwrap().faults[0].hosts.len();
+    assert_eq!(["S2e@cut", "S2e@after-partition", "S2d@pair", "S2d@own-region"].map(faulty), [0, 6, 0, 1]);
 }

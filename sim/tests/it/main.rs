@@ -11,7 +11,9 @@
 mod determinism;
 mod files;
 mod fuzzing;
+mod goodbyes;
 mod hostile;
+mod links;
 mod lying_member;
 mod machines;
 mod real;

@@ -2,7 +2,7 @@
 //!
 //! Each stream is folded into what its node listed. Requests follow the model of the simulator (`world::requests`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use gossip_sim::Plan;
@@ -10,7 +10,7 @@ use gossip_sim::results::metrics::expectations;
 use gossip_sim::results::outcome::{
     CheckResult, Detection, FaultLane, Outcome, Protocol, Requests, StatusChange, Verdict,
 };
-use gossip_sim::results::requests::{REQUESTS_FROM_US, Summary, successful_ppm};
+use gossip_sim::results::requests::{REQUESTS_FROM_US, Summary, are_used, successful_ppm};
 use gossip_sim::scenario::plan::{Effect, What};
 use gossip_sim::world::host::RECOVERY_US;
 use gossipd::api::watch::{Change, Item, Line, Object, Values};
@@ -24,11 +24,14 @@ use super::daemons::Record;
 #[derive(Default)]
 struct StreamState {
     members: BTreeMap<NodeId, (Status, Option<Availability>)>,
+    unreached: BTreeSet<NodeId>,
     endpoints: BTreeMap<(NodeId, EndpointId), EndpointState>,
 }
 
 impl StreamState {
     fn put_member(&mut self, id: NodeId, member: Option<&Member>) {
+        self.unreached.remove(&id);
+        self.unreached.extend(member.is_some_and(Member::is_unreached).then_some(id));
         match member {
             Some(member) => drop(self.members.insert(id, (member.status, member.availability))),
             None => drop(self.members.remove(&id)),
@@ -256,8 +259,11 @@ impl Replay<'_> {
             **state == EndpointState::Enabled
                 && view.members.get(owner).is_some_and(|(status, a)| status.takes_traffic(*a))
         });
-        Some(successful_ppm(usable.map(|(name, _)| {
-            let owner = self.hosts.get(&name.0).copied().unwrap_or(usize::MAX);
+        let host = |id: &NodeId| self.hosts.get(id).copied();
+        let (names, owners): (Vec<_>, Vec<_>) = usable.filter_map(|(name, _)| Some((name, host(&name.0)?))).unzip();
+        let unreached: Vec<_> = view.unreached.iter().filter_map(host).collect();
+        let used = names.into_iter().zip(&owners).zip(are_used(self.plan, client, &owners, &unreached));
+        Some(successful_ppm(used.filter(|(_, is_used)| *is_used).map(|((name, &owner), _)| {
             let exists = self.views.get(owner).is_some_and(|own| own.endpoints.contains_key(name));
             exists && self.answers(owner, at_us) && (owner == client || self.is_open(client, owner, at_us))
         })))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gossipd::node::{Event, Identity, Member};
+use gossipd::node::{Cause, Event, Identity, Member};
 use gossipd::record::Status;
 
 use super::observations::StatusWatch;
@@ -149,7 +149,14 @@ impl World {
         self.trace.event(&event);
         self.publish(observer, &event);
         match event {
-            Event::Member { revision, old, new, .. } => {
+            Event::Member { revision, cause, old, new } => {
+                if let Some(new) = new.as_deref() {
+                    let was_unreached = old.as_ref().is_some_and(|old| old.is_unreached);
+                    self.oracle.observations.note_unreached(new.is_unreached && !was_unreached);
+                    if cause == Cause::ProbeTimeout {
+                        self.check_verdict(observer, new);
+                    }
+                }
                 self.end_pending_marks(observer);
                 self.note_revision(observer, revision);
                 self.note_member(observer, old.as_deref(), new.as_deref());

@@ -6,12 +6,14 @@
 //! | `observed_members`, `observed_endpoints` | what one node reports: its event stream, folded into a listing |
 //! | `observations` | counts and times of status changes, over all nodes |
 //! | `member_events` | compares each event with the true state |
+//! | `bridges` | whether a third region reaches both ends of a broken link |
 //! | `audit_members`, `audit_endpoints` | compare the whole state of nodes from time to time |
 //!
 //! `checks` decides whether a difference is an error.
 
 pub mod audit_endpoints;
 pub mod audit_members;
+mod bridges;
 pub mod endpoints;
 pub mod member_events;
 pub mod members;

@@ -37,6 +37,8 @@ pub struct Counts {
     pub changes: u64,
     /// Changes to `suspect` or `down` of nodes that were leaving or had announced maintenance.
     pub suspected_while_leaving: u64,
+    /// Reports of a member that the observer does not reach itself.
+    pub unreached: u64,
     /// Health reports with the reason `isolated`.
     pub isolated_reports: u64,
     /// Health reports with the reason `slow`.
@@ -145,6 +147,10 @@ impl Observations {
         self.counts.isolated_reports += u64::from(reasons.contains(&Degraded::Isolated));
         self.counts.slow_reports += u64::from(reasons.contains(&Degraded::Slow));
         self.counts.udp_blocked_reports += u64::from(reasons.contains(&Degraded::UdpBlocked));
+    }
+
+    pub(in crate::world) fn note_unreached(&mut self, is_news: bool) {
+        self.counts.unreached += u64::from(is_news);
     }
 
     pub(in crate::world) fn note_new_generation(&mut self, is_healthy: bool) {

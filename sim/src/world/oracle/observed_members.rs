@@ -23,20 +23,22 @@ pub struct Row {
     pub incarnation: u16,
     /// Node metadata.
     pub meta: Option<Arc<NodeMeta>>,
+    /// The observer does not reach it itself.
+    pub is_unreached: bool,
     /// The specs set for this node.
     pub specs: Arc<NodeSpec>,
 }
 
 impl Row {
     /// All fields whose changes cause an event.
-    pub(crate) fn reported(&self) -> (Identity, Status, u64, Option<&NodeMeta>, &NodeSpec) {
-        let Self { identity, status, since_ms, incarnation: _, meta, specs } = self;
-        (*identity, *status, *since_ms, meta.as_deref(), specs)
+    pub(crate) fn reported(&self) -> (Identity, Status, u64, Option<&NodeMeta>, bool, &NodeSpec) {
+        let Self { identity, status, since_ms, incarnation: _, meta, is_unreached, specs } = self;
+        (*identity, *status, *since_ms, meta.as_deref(), *is_unreached, specs)
     }
 
     /// Whether both are equal and share their allocations.
     fn is_same(&self, other: &Self) -> bool {
-        let plain = |row: &Self| (row.identity, row.status, row.since_ms, row.incarnation);
+        let plain = |row: &Self| (row.identity, row.status, row.since_ms, row.incarnation, row.is_unreached);
         let meta = |row: &Self| row.meta.as_ref().map(Arc::as_ptr);
         plain(self) == plain(other) && meta(self) == meta(other) && Arc::ptr_eq(&self.specs, &other.specs)
     }
@@ -49,14 +51,25 @@ impl Row {
 
 impl From<&Member> for Row {
     fn from(member: &Member) -> Self {
-        let Member { swim, status, since_ms, meta: record, spec: decided, heard: _, rtt: _, distance: _, tcp_only: _ } =
-            member;
+        let Member {
+            swim,
+            status,
+            since_ms,
+            meta: record,
+            spec: decided,
+            heard: _,
+            rtt: _,
+            distance: _,
+            tcp_only: _,
+            is_unreached,
+        } = member;
         Self {
             identity: swim.identity,
             status: *status,
             since_ms: *since_ms,
             incarnation: swim.incarnation,
             meta: record.clone(),
+            is_unreached: *is_unreached,
             specs: Arc::clone(decided),
         }
     }
