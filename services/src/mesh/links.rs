@@ -17,7 +17,7 @@ use super::config::{BRIDGE, CLIENTS, NetworkConfig, Remote, SECURE, TUNNEL};
 use super::pool::{Pool, Subnet};
 use super::vxlan::Vxlan;
 use super::wireguard;
-use crate::tools::{field, rows, run_line};
+use crate::tools::{batch, field, rows, run_line};
 
 /// Addresses of this machine that other nodes are told, at most.
 const ADDRESSES_MAX: usize = 100;
@@ -29,7 +29,7 @@ pub(super) const ROUTE_PROTOCOL: &str = "210";
 /// Forwarding entries, neighbours and routes on a tunnel device: the key and the target of each. Without a VXLAN, routes
 /// have no next hop.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Entries {
+struct Entries {
     forwarding: BTreeMap<String, String>,
     neighbours: BTreeMap<String, String>,
     routes: BTreeMap<String, String>,
@@ -37,7 +37,7 @@ pub(crate) struct Entries {
 
 impl Entries {
     /// What the configuration needs on a device.
-    pub(crate) fn wanted(config: &NetworkConfig, link: &str) -> Self {
+    fn wanted(config: &NetworkConfig, link: &str) -> Self {
         let mut wanted = Self::default();
         let is_vxlan = link == config.clients_link();
         for (subnet, Remote { address, inner_key, .. }) in &config.remotes {
@@ -66,7 +66,7 @@ impl Entries {
     ///
     /// # Errors
     /// `ip` or `bridge` fails.
-    pub(crate) fn read(link: &str) -> Result<Self> {
+    fn read(link: &str) -> Result<Self> {
         let table =
             |line: &str, key: &str, value: &str, is_own: fn(&Value) -> bool| -> Result<BTreeMap<String, String>> {
                 let rows = rows(line)?;
@@ -96,7 +96,7 @@ pub(super) fn lines(
 }
 
 /// The lines for `bridge -batch` and `ip -batch` that lead from one state of a device to the other.
-pub(crate) fn difference(link: &str, have: &Entries, want: &Entries) -> [Vec<String>; 2] {
+fn difference(link: &str, have: &Entries, want: &Entries) -> [Vec<String>; 2] {
     let forwarding = lines(
         &have.forwarding,
         &want.forwarding,
@@ -118,6 +118,15 @@ pub(crate) fn difference(link: &str, have: &Entries, want: &Entries) -> [Vec<Str
         },
     );
     [forwarding, [neighbours, routes].concat()]
+}
+
+/// Gives a device the entries that the configuration needs.
+///
+/// # Errors
+/// `ip` or `bridge` fails.
+pub(crate) fn ensure_entries(config: &NetworkConfig, link: &str) -> Result<()> {
+    let [bridge, ip] = difference(link, &Entries::read(link)?, &Entries::wanted(config, link));
+    batch("bridge", &bridge).and(batch("ip", &ip))
 }
 
 /// Sets the only address of a link.
@@ -163,11 +172,11 @@ fn tunnel_mtu(tunnel: IpAddr, is_encrypted: bool) -> Result<u64> {
     Ok(mtu.unwrap_or(1_500).saturating_sub(overhead))
 }
 
-/// Creates or updates all links. Returns the hardware address of the bridge.
+/// Creates or updates the bridge. Returns its hardware address.
 ///
 /// # Errors
-/// `ip` fails, or a device of another program has the name.
-pub(crate) fn ensure(config: &NetworkConfig, vxlan_id: u32, (subnet, tunnel): (Subnet, IpAddr)) -> Result<String> {
+/// `ip` fails.
+pub(crate) fn ensure_bridge(subnet: Subnet) -> Result<String> {
     let show = format!("ip -j link show dev {BRIDGE}");
     if rows(&show).is_err() {
         run_line(&format!("ip link add {BRIDGE} type bridge"))?;
@@ -176,6 +185,15 @@ pub(crate) fn ensure(config: &NetworkConfig, vxlan_id: u32, (subnet, tunnel): (S
     set_address(BRIDGE, &format!("{}/24", subnet.gateway()))?;
     // Unless it was set, a bridge takes the lowest one of its interfaces, and changes it as they come and go.
     run_line(&format!("ip link set {BRIDGE} address {hardware} up"))?;
+    set_option(BRIDGE, "route_localnet", "1")?;
+    Ok(hardware)
+}
+
+/// Creates or updates the devices that lead to other nodes.
+///
+/// # Errors
+/// `ip` fails, or a device of another program has the name.
+pub(crate) fn ensure_tunnels(config: &NetworkConfig, vxlan_id: u32, (subnet, tunnel): (Subnet, IpAddr)) -> Result<()> {
     let (id, is_encrypted) = (vxlan_id, config.is_encrypted);
     let mtu = tunnel_mtu(tunnel, is_encrypted)?;
     if is_encrypted {
@@ -198,8 +216,7 @@ pub(crate) fn ensure(config: &NetworkConfig, vxlan_id: u32, (subnet, tunnel): (S
         // Packets may come through the one, and the route to their source lead to the other.
         [first, second].into_iter().try_for_each(|link| set_option(link, "rp_filter", "2"))?;
     }
-    set_option(BRIDGE, "route_localnet", "1")?;
-    Ok(hardware)
+    Ok(())
 }
 
 /// Sets up a device through which packets of other nodes come.
@@ -225,12 +242,19 @@ fn set_option(link: &str, name: &str, value: &str) -> Result<()> {
 /// # Errors
 /// `bridge` fails.
 pub(crate) fn allow_hairpin() -> Result<()> {
+    let listed = || rows("bridge -j -d link show").map(|rows| without_hairpin(&rows));
+    let set = |port: &String| run_line(&format!("bridge link set dev {port} hairpin on")).err();
+    let refused: Vec<_> = listed()?.into_iter().filter_map(|port| Some((set(&port)?, port))).collect();
+    // The container of a port may have ended meanwhile.
+    let left = if refused.is_empty() { Vec::new() } else { listed()? };
+    refused.into_iter().find(|(_, port)| left.contains(port)).map_or(Ok(()), |(error, _)| Err(error))
+}
+
+/// The ports of the bridge that do not send packets back. Before version 5.17, `bridge` lists a bridge as its own port.
+fn without_hairpin(rows: &[Value]) -> Vec<String> {
     let is_set = |row: &Value| row.get("hairpin").and_then(Value::as_bool) == Some(true);
-    let rows = rows("bridge -j -d link show")?;
-    for port in rows.iter().filter(|row| field(row, "master") == Some(BRIDGE) && !is_set(row)) {
-        run_line(&format!("bridge link set dev {} hairpin on", field(port, "ifname").unwrap_or_default()))?;
-    }
-    Ok(())
+    let ports = rows.iter().filter(|row| field(row, "master") == Some(BRIDGE) && !is_set(row));
+    ports.filter_map(|row| field(row, "ifname")).filter(|name| *name != BRIDGE).map(str::to_owned).collect()
 }
 
 /// Removes all links, if they exist.
@@ -251,7 +275,20 @@ pub(crate) fn present_subnet(pool: Pool) -> Option<Subnet> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn bridge_that_is_listed_as_its_own_port_gets_no_hairpin() {
+        let rows = [
+            json!({ "ifname": BRIDGE, "master": BRIDGE }),
+            json!({ "ifname": "veth1", "master": BRIDGE, "hairpin": false }),
+            json!({ "ifname": "veth2", "master": BRIDGE, "hairpin": true }),
+            json!({ "ifname": "veth3", "master": "docker0", "hairpin": false }),
+        ];
+        assert_eq!(without_hairpin(&rows), ["veth1"]);
+    }
 
     #[test]
     fn only_the_difference_is_changed() {

@@ -74,7 +74,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::complete_lists::CompleteLists;
 use self::config::{NetworkConfig, SECURE, TUNNEL, Unpublished};
-use self::links::Entries;
 use self::listeners::{Listening, PublishedPort};
 use self::obstacle::Obstacle;
 use self::ports::Ports;
@@ -304,11 +303,11 @@ impl Agent {
         config.data_path_port = self.args.data_path_port;
         config.has_containers = self.args.docker.is_some() || self.args.docker_api.is_some();
         let services = config.services.keys().copied().collect();
-        self.apply(config)?;
+        let failed = self.apply(config)?;
         self.tables.lock().virtual_addresses.in_force = Some(services);
         // Other nodes that wait for a change now learn that new connections follow it.
         self.client.report_applied_by_agent(revision, AGENT_NUMBER).await?;
-        Ok(())
+        failed.map_or(Ok(()), Err)
     }
 
     /// What this node should have. `labels`: see [`Agent::labels`]. None: changes were missing since the last check.
@@ -416,19 +415,19 @@ impl Agent {
         let _ = self.client.report_problem(REPORT, &ProgramReport { what, remedy, for_s }).await;
     }
 
-    /// Sets up links, routes and forwarding.
+    /// Sets up links and routes. A step that fails holds back no other step.
     fn apply_links(&mut self, config: &NetworkConfig, own: (pool::Subnet, IpAddr)) -> Result<()> {
-        self.hardware = links::ensure(config, self.args.vxlan_id, own)?;
+        let mut done = links::ensure_bridge(own.0).map(|hardware| self.hardware = hardware);
+        done = done.and(links::ensure_tunnels(config, self.args.vxlan_id, own));
         if config.is_encrypted {
-            wireguard::set_peers(config, TUNNEL)?;
+            done = done.and(wireguard::set_peers(config, TUNNEL));
         } else if config.has_secure_link {
-            wireguard::set_peers(config, SECURE)?;
+            done = done.and(wireguard::set_peers(config, SECURE));
         }
         for link in config.tunnels() {
-            let [bridge, ip] = links::difference(link, &Entries::read(link)?, &Entries::wanted(config, link));
-            batch("bridge", &bridge).and(batch("ip", &ip))?;
+            done = done.and(links::ensure_entries(config, link));
         }
-        batch("ip", &WaysBack::read(config)?.change(config))
+        done.and(WaysBack::read(config).and_then(|present| batch("ip", &present.change(config))))
     }
 
     /// Whether the firewall needs a look, as another program may have changed it since the last pass. The kernel does not count changes of other tables than
@@ -447,8 +446,10 @@ impl Agent {
     /// Changes what differs from the configuration. Compares it with the kernel's links and routes every [`CHECK_INTERVAL`], and otherwise
     /// with the last configuration only: when a host is gone, connections wait for the new rules. If another program has changed the
     /// firewall, the table is written again then.
-    fn apply(&mut self, config: NetworkConfig) -> Result<()> {
-        let Some(own) = config.own else { return Ok(()) };
+    ///
+    /// Fails if the tables are not in force. Returns the error of any other step: jobs and `--wait` do not wait for these steps.
+    fn apply(&mut self, config: NetworkConfig) -> Result<Option<Error>> {
+        let Some(own) = config.own else { return Ok(None) };
         let is_due = self.comparison_due <= Instant::now();
         // Read before the rules: a change that comes meanwhile leads to another pass.
         let mut generation = generation::generation();
@@ -471,7 +472,12 @@ impl Agent {
         let is_whole = is_lost || is_due && self.ruleset.is_doubtful();
         let bridge = separation::bridge(&config.separation, &self.ports.borrow_and_update(), &self.hardware);
         let tables = vec![firewall::table(&config), way_back::table(&config), bridge];
-        if self.ruleset.write(tables, is_whole)? {
+        // Without the bridge, `nft` refuses the tables. The first error names the cause.
+        let is_written = match self.ruleset.write(tables, is_whole) {
+            Ok(is_written) => is_written,
+            Err(error) => return done.and(Err(error)),
+        };
+        if is_written {
             // Then no other program has changed anything, and there is no reason to look.
             let with_own = generation.map(|before| before.wrapping_add(1));
             if generation::generation() == with_own {
@@ -489,7 +495,7 @@ impl Agent {
         if is_due || is_changed || self.obstacle.is_due() {
             self.obstacle.look(is_changed);
         }
-        done.and(links::allow_hairpin())
+        Ok(done.and(links::allow_hairpin()).err())
     }
 }
 
