@@ -14,12 +14,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use serde_json::Value;
 
 use super::config::{BRIDGE, NetworkConfig, TUNNEL};
 use super::links::{ROUTE_PROTOCOL, lines};
 use super::pool::Subnet;
 use super::table::{SUBNETS, Table};
-use crate::tools::{batch, field, rows, run_line};
+use crate::tools::{batch, field, rows};
 
 /// The nftables table.
 pub(super) const TABLE: &str = "gossipd_clients";
@@ -72,29 +73,68 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     table
 }
 
+/// A routing rule of the agent.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Rule {
+    /// As `ip rule` takes it.
+    text: String,
+    /// It has `protocol kernel`. systemd-networkd deletes all other rules of other programs when it configures a link.
+    is_lasting: bool,
+}
+
+impl Rule {
+    /// The rule in a row of `ip -j -d rule`. None: it belongs to another program, whatever its priority is.
+    fn of(row: &Value) -> Option<Self> {
+        let priority = u32::try_from(row.get("priority")?.as_u64()?).ok()?;
+        let has_mask = |mask: u32| field(row, "fwmask") == Some(&format!("{mask:#x}"));
+        let skips = row.get("goto").and_then(Value::as_u64) == Some(END.into());
+        let text = match priority {
+            UNMARKED if skips && has_mask(BACK) => unmarked(),
+            OWN if skips => own(&format!("{}/{}", field(row, "dst")?, row.get("dstlen")?.as_u64()?)),
+            MARKED if has_mask(BACK | NUMBER) => marked(field(row, "fwmark")?, field(row, "table")?),
+            END if row.get("nop").is_some() => end(),
+            _ => return None,
+        };
+        Some(Self { text, is_lasting: field(row, "protocol") == Some("kernel") })
+    }
+}
+
+fn unmarked() -> String {
+    format!("pref {UNMARKED} fwmark 0/{BACK:#x} goto {END}")
+}
+
+fn own(subnet: &str) -> String {
+    format!("pref {OWN} to {subnet} goto {END}")
+}
+
+fn marked(mark: &str, table: &str) -> String {
+    format!("pref {MARKED} fwmark {mark}/{:#x} lookup {table}", BACK | NUMBER)
+}
+
+fn end() -> String {
+    format!("pref {END} nop")
+}
+
 /// Rules and routes for marked packets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct WaysBack {
-    /// As `ip rule` prints them, with their priorities.
-    rules: BTreeSet<(u32, String)>,
+    rules: BTreeSet<Rule>,
     /// The next hop of each table.
     routes: BTreeMap<String, String>,
 }
 
 impl WaysBack {
     fn wanted(config: &NetworkConfig) -> Self {
-        let Some((own, _)) = config.own else { return Self::default() };
-        let mut rules = BTreeSet::from([
-            (UNMARKED, format!("fwmark 0/{BACK:#x} goto {END}")),
-            (OWN, format!("to {own} goto {END}")),
-            (END, "nop".to_owned()),
-        ]);
-        let marked = |subnet: &Subnet| {
-            (MARKED, format!("fwmark {}/{:#x} lookup {}", mark(*subnet), BACK | NUMBER, routing_table(*subnet)))
-        };
-        rules.extend(config.remotes.keys().map(marked));
+        let Some((subnet, _)) = config.own else { return Self::default() };
+        let of_nodes = config.remotes.keys().map(|subnet| marked(&mark(*subnet), &routing_table(*subnet)));
+        let rules = [unmarked(), own(&subnet.to_string()), end()].into_iter().chain(of_nodes);
         let routes = config.remotes.keys().map(|subnet| (routing_table(*subnet), subnet.tunnel().to_string()));
-        Self { rules, routes: routes.collect() }
+        Self { rules: rules.map(|text| Rule { text, is_lasting: true }).collect(), routes: routes.collect() }
+    }
+
+    /// The rules that the kernel has, without routes.
+    fn read_rules() -> Result<Self> {
+        Ok(Self { rules: rows("ip -j -d -4 rule show")?.iter().filter_map(Rule::of).collect(), ..Self::default() })
     }
 
     /// What the kernel has.
@@ -102,32 +142,24 @@ impl WaysBack {
     /// # Errors
     /// `ip` fails.
     pub(super) fn read(config: &NetworkConfig) -> Result<Self> {
-        let rule = |line: &str| {
-            let (priority, text) = line.split_once(":\tfrom all ")?;
-            let priority = priority.parse().ok().filter(|one| [UNMARKED, OWN, MARKED, END].contains(one))?;
-            Some((priority, text.trim().to_owned()))
-        };
         let route = |row| Some((field(row, "table")?.to_owned(), field(row, "gateway")?.to_owned()));
         let link = config.clients_link();
         let routes = rows(&format!("ip -j route show default table all dev {link} proto {ROUTE_PROTOCOL}"))?;
-        Ok(Self {
-            rules: run_line("ip -4 rule show")?.lines().filter_map(rule).collect(),
-            routes: routes.iter().filter_map(route).collect(),
-        })
+        Ok(Self { routes: routes.iter().filter_map(route).collect(), ..Self::read_rules()? })
     }
 
     /// The lines for `ip -batch` that lead to what the configuration needs.
     pub(super) fn change(&self, config: &NetworkConfig) -> Vec<String> {
         let want = Self::wanted(config);
-        let rule = |action: &str, (priority, text): &(u32, String)| format!("rule {action} pref {priority} {text}");
-        let gone = self.rules.difference(&want.rules).map(|one| rule("del", one));
-        let new = want.rules.difference(&self.rules).map(|one| rule("add", one));
+        let new = want.rules.difference(&self.rules).map(|rule| format!("rule add {} protocol kernel", rule.text));
+        // Of two rules that differ in their protocol only, the kernel deletes the older rule. So no packet lacks its rule.
+        let gone = self.rules.difference(&want.rules).map(|rule| format!("rule del {}", rule.text));
         let on = format!("dev {} proto {ROUTE_PROTOCOL} table", config.clients_link());
         let routes =
             lines(&self.routes, &want.routes, &|table, _| format!("route del default {on} {table}"), &|table, via| {
                 format!("route replace default via {via} onlink {on} {table}")
             });
-        gone.chain(routes).chain(new).collect()
+        routes.into_iter().chain(new).chain(gone).collect()
     }
 }
 
@@ -136,17 +168,38 @@ impl WaysBack {
 /// # Errors
 /// `ip` fails.
 pub(super) fn remove() -> Result<()> {
-    let nothing = NetworkConfig::default();
-    batch("ip", &WaysBack::read(&nothing)?.change(&nothing))
+    batch("ip", &WaysBack::read_rules()?.change(&NetworkConfig::default()))
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
+    use serde_json::json;
+
     use super::*;
     use crate::mesh::config::Remote;
     use crate::mesh::pool::Pool;
+
+    #[test]
+    fn half_deleted_rules_are_completed_and_those_of_the_operator_stay() {
+        let subnet = "10.210.0.0/16".parse::<Pool>().unwrap().subnet_of([10, 210, 1, 0].into()).unwrap();
+        let config = NetworkConfig { own: Some((subnet, [10, 130, 0, 1].into())), ..NetworkConfig::default() };
+        let listed = [
+            json!({ "priority": 4200, "fwmark": "0", "fwmask": "0x20000000", "goto": 4999, "unresolved": null, "protocol": "kernel" }),
+            // Of gossipd 0.3.0.
+            json!({ "priority": 4201, "dst": "10.210.1.0", "dstlen": 24, "goto": 4999, "unresolved": null, "protocol": "unspec" }),
+            json!({ "priority": 4210, "fwmark": "0x1", "table": "7", "protocol": "unspec" }),
+            json!({ "priority": 4999, "table": "main", "protocol": "static" }),
+        ];
+        let present = WaysBack { rules: listed.iter().filter_map(Rule::of).collect(), ..WaysBack::default() };
+        let expected = [
+            "rule add pref 4201 to 10.210.1.0/24 goto 4999 protocol kernel",
+            "rule add pref 4999 nop protocol kernel",
+            "rule del pref 4201 to 10.210.1.0/24 goto 4999",
+        ];
+        assert_eq!(present.change(&config), expected);
+    }
 
     #[test]
     fn each_other_node_has_a_mark_and_a_route() {
@@ -163,20 +216,20 @@ mod tests {
         let first = WaysBack::default().change(&config(&[2]));
         let expected = [
             "route replace default via 10.210.2.0 onlink dev gossipdtun0 proto 210 table 421053762",
-            "rule add pref 4200 fwmark 0/0x20000000 goto 4999",
-            "rule add pref 4201 to 10.210.1.0/24 goto 4999",
-            "rule add pref 4210 fwmark 0x2000d202/0x2000ffff lookup 421053762",
-            "rule add pref 4999 nop",
+            "rule add pref 4200 fwmark 0/0x20000000 goto 4999 protocol kernel",
+            "rule add pref 4201 to 10.210.1.0/24 goto 4999 protocol kernel",
+            "rule add pref 4210 fwmark 0x2000d202/0x2000ffff lookup 421053762 protocol kernel",
+            "rule add pref 4999 nop protocol kernel",
         ];
         assert_eq!(first, expected);
         let before = WaysBack::wanted(&config(&[2]));
         assert_eq!(before.change(&config(&[2])), [""; 0]);
         let other = before.change(&config(&[3]));
         let expected = [
-            "rule del pref 4210 fwmark 0x2000d202/0x2000ffff lookup 421053762",
             "route del default dev gossipdtun0 proto 210 table 421053762",
             "route replace default via 10.210.3.0 onlink dev gossipdtun0 proto 210 table 421053763",
-            "rule add pref 4210 fwmark 0x2000d203/0x2000ffff lookup 421053763",
+            "rule add pref 4210 fwmark 0x2000d203/0x2000ffff lookup 421053763 protocol kernel",
+            "rule del pref 4210 fwmark 0x2000d202/0x2000ffff lookup 421053762",
         ];
         assert_eq!(other, expected);
         let marked = table(&config(&[2])).whole();
