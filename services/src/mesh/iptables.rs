@@ -5,18 +5,16 @@
 //! | `filter` | accept forwarded packets of the mesh, and queries for names of services |
 //! | `raw` | accept packets from other nodes for the tasks of this node. From version 28.2 on, Docker drops them in a network that an earlier version has created |
 //!
-//! [`changes`] reads what is in force, not only what is there: after `iptables -F`, the chain `DOCKER-USER` still exists, but no packet
-//! reaches it. Then the rules are in `FORWARD`. Those that Docker had for the tasks are replaced, until Docker has them again.
+//! The agent reads what is in force, not only what is there: after `iptables -F`, Docker's chains still exist, but no packet reaches them. The
+//! rules that Docker had for the tasks are replaced, until Docker has them again.
 
 use anyhow::Result;
 
 use super::config::{BRIDGE, NetworkConfig, TABLE, TUNNEL};
 use super::firewall::MARK;
+use super::forward_rules::ForwardRules;
 use super::pool::Subnet;
-use crate::tools::run_line;
-
-/// What a rule begins with that sends packets to the chain for rules before those of Docker.
-const DOCKER_USER: &str = "DOCKER-USER";
+use crate::tools::{run, run_line};
 
 /// A rule as `iptables-save` prints it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,8 +27,7 @@ struct Rule {
 impl Rule {
     /// A rule of the agent that accepts packets.
     fn accept(table: &str, chain: &str, condition: &str) -> Self {
-        let text = format!("{condition} {} -j ACCEPT", comment());
-        Self { table: table.to_owned(), chain: chain.to_owned(), text }
+        Self { table: table.to_owned(), chain: chain.to_owned(), text: accept(condition) }
     }
 
     fn is_own(&self) -> bool {
@@ -47,6 +44,10 @@ fn comment() -> String {
     format!("-m comment --comment {TABLE}")
 }
 
+fn accept(condition: &str) -> String {
+    format!("{condition} {} -j ACCEPT", comment())
+}
+
 /// The rules that `iptables-save` has printed.
 fn parse(saved: &str) -> Vec<Rule> {
     let mut table = "";
@@ -60,24 +61,42 @@ fn parse(saved: &str) -> Vec<Rule> {
     saved.lines().filter_map(rule).collect()
 }
 
-/// The rules that Docker has for its networks: tasks reach everything, and get the answers.
-fn stand_ins() -> [Rule; 2] {
-    [format!("-i {BRIDGE}"), format!("-o {BRIDGE} -m conntrack --ctstate RELATED,ESTABLISHED")]
-        .map(|condition| Rule::accept("filter", "FORWARD", &condition))
+/// Whether Docker accepts the packets of tasks: in `FORWARD`, or in a chain to which `FORWARD` sends all packets.
+fn has_rules_of_docker(present: &[Rule]) -> bool {
+    let others = || present.iter().filter(|rule| rule.table == "filter" && !rule.is_own());
+    let forward = || others().filter(|rule| rule.chain == "FORWARD");
+    let is_reached =
+        |chain: &str| chain == "FORWARD" || forward().any(|rule| rule.text.strip_prefix("-j ") == Some(chain));
+    let start = format!("-i {BRIDGE} ");
+    others().any(|rule| rule.text.starts_with(&start) && rule.text.ends_with(" -j ACCEPT") && is_reached(&rule.chain))
 }
 
-/// The rules that are missing, and those that are in the way.
+/// The lines for `iptables-restore` that give forwarded packets their rules.
+fn forward_changes(saved: &str, config: &NetworkConfig) -> Vec<String> {
+    let present = parse(saved);
+    let mut ahead = vec![accept(&format!("-i {BRIDGE} -o {BRIDGE}"))];
+    for tunnel in config.tunnels() {
+        ahead.extend([accept(&format!("-i {tunnel} -o {BRIDGE}")), accept(&format!("-i {BRIDGE} -o {tunnel}"))]);
+    }
+    let mark = MARK.replacen("0x0", "0x", 1);
+    let mut behind = vec![accept(&format!("-m connmark --mark {mark}/{mark}"))];
+    if config.has_containers && !has_rules_of_docker(&present) {
+        // Tasks reach everything, and get the answers.
+        behind.push(accept(&format!("-i {BRIDGE}")));
+        behind.push(accept(&format!("-o {BRIDGE} -m conntrack --ctstate RELATED,ESTABLISHED")));
+    }
+    let of = |chain: &'static str| present.iter().filter(move |rule| rule.table == "filter" && rule.chain == chain);
+    let chain: Vec<_> = of("FORWARD").map(|rule| rule.text.as_str()).collect();
+    let mut lines = ForwardRules { ahead, behind }.change(&chain, |rule| rule.contains(&comment()));
+    // gossipd 0.3.0 has its rules there, and so has a saved firewall.
+    lines.extend(of("DOCKER-USER").filter(|rule| rule.is_own()).map(|rule| format!("-D DOCKER-USER {}", rule.text)));
+    lines
+}
+
+/// The rules for other packets that are missing, and those that are in the way.
 fn changes(saved: &str, subnet: Subnet, config: &NetworkConfig) -> (Vec<Rule>, Vec<Rule>) {
     let present = parse(saved);
-    let in_filter = || present.iter().filter(|rule| rule.table == "filter");
-    let others = || in_filter().filter(|rule| !rule.is_own());
-    let forward = || others().filter(|rule| rule.chain == "FORWARD");
-    let is_user_chain_first = forward().next().is_some_and(|rule| rule.text == format!("-j {DOCKER_USER}"));
-    let (chain, other) = if is_user_chain_first { (DOCKER_USER, "FORWARD") } else { ("FORWARD", DOCKER_USER) };
-    let mark = MARK.replacen("0x0", "0x", 1);
-    let in_chain = |condition: &str| Rule::accept("filter", chain, condition);
     let mut wanted = vec![
-        in_chain(&format!("-m connmark --mark {mark}/{mark}")),
         Rule::accept("filter", "INPUT", &format!("-i {BRIDGE} -p udp -m udp --dport 53")),
         Rule::accept("filter", "INPUT", &format!("-i {BRIDGE} -p tcp -m tcp --dport 53")),
     ];
@@ -86,26 +105,13 @@ fn changes(saved: &str, subnet: Subnet, config: &NetworkConfig) -> (Vec<Rule>, V
         wanted.push(Rule::accept("filter", "INPUT", &inside));
     }
     for tunnel in config.tunnels() {
-        wanted.push(in_chain(&format!("-i {tunnel} -o {BRIDGE}")));
-        wanted.push(in_chain(&format!("-i {BRIDGE} -o {tunnel}")));
         wanted.push(Rule::accept("raw", "PREROUTING", &format!("-d {subnet} -i {tunnel}")));
-    }
-    // Docker has them in `FORWARD`, or in a chain to which `FORWARD` sends all packets.
-    let is_reached =
-        |chain: &str| chain == "FORWARD" || forward().any(|rule| rule.text.strip_prefix("-j ") == Some(chain));
-    let start = format!("-i {BRIDGE} ");
-    let is_of_docker = |rule: &Rule| {
-        rule.text.starts_with(&start) && rule.text.ends_with(" -j ACCEPT") || rule.text == format!("{start}-j ACCEPT")
-    };
-    if config.has_containers && !others().any(|rule| is_of_docker(rule) && is_reached(&rule.chain)) {
-        wanted.extend(stand_ins());
     }
     // Docker appends its rule, but an upgrade may put it first.
     let raw = || present.iter().filter(|rule| rule.table == "raw");
     let drop = |rule: &Rule| rule.text.ends_with(&format!("! -i {BRIDGE} -j DROP"));
     let is_late = |rule: &Rule| raw().take_while(|one| *one != rule).any(drop) && rule.table == "raw";
-    let known =
-        |rule: &&Rule| rule.is_own() && (rule.table == "raw" || stand_ins().contains(rule) || rule.chain == other);
+    let known = |rule: &&Rule| rule.is_own() && rule.table == "raw";
     let surplus: Vec<_> =
         present.iter().filter(known).filter(|rule| !wanted.contains(rule) || is_late(rule)).cloned().collect();
     wanted.retain(|rule| !present.contains(rule) || surplus.contains(rule));
@@ -123,18 +129,27 @@ pub(super) fn is_legacy() -> bool {
 /// `iptables` refuses a rule.
 pub(super) fn accept_packets(subnet: Subnet, config: &NetworkConfig) -> Result<()> {
     let Ok(saved) = run_line("iptables-save") else { return Ok(()) };
+    let lines = forward_changes(&saved, config);
+    let mut done = Ok(());
+    if !lines.is_empty() {
+        // One transaction: no packet meets the chain without the rules.
+        let input = format!("*filter\n{}\nCOMMIT\n", lines.join("\n"));
+        done = run("iptables-restore", &["-w", "--noflush"], &input).map(drop);
+    }
     let (missing, surplus) = changes(&saved, subnet, config);
-    surplus.iter().try_for_each(|rule| run_line(&rule.command("-D")).map(drop))?;
+    for rule in surplus {
+        done = done.and(run_line(&rule.command("-D")).map(drop));
+    }
     for rule in missing {
         // Another version may print it in other words. A kernel without the table `raw` drops nothing there.
         if run_line(&rule.command("-C")).is_err()
             && let Err(error) = run_line(&rule.command("-I"))
             && rule.table != "raw"
         {
-            return Err(error);
+            done = done.and(Err(error));
         }
     }
-    Ok(())
+    done
 }
 
 /// Removes all rules of the agent. Returns their chains.
@@ -151,10 +166,10 @@ mod tests {
     use crate::mesh::pool::Pool;
 
     /// The tables after these changes.
-    fn apply(saved: &str, has_containers: bool) -> String {
+    fn apply(saved: &str) -> String {
         let pool: Pool = "10.210.0.0/16".parse().unwrap();
         let subnet = pool.subnet_of([10, 210, 1, 0].into()).unwrap();
-        let config = &NetworkConfig { has_containers, ..NetworkConfig::default() };
+        let config = &NetworkConfig::default();
         let (missing, surplus) = changes(saved, subnet, config);
         let mut rules = parse(saved);
         rules.retain(|rule| !surplus.contains(rule));
@@ -163,6 +178,11 @@ mod tests {
         let after: String = lines.collect();
         assert_eq!(changes(&after, subnet, config), (vec![], vec![]), "{after}");
         after
+    }
+
+    fn forward(saved: &str, has_containers: bool) -> Vec<String> {
+        let lines = forward_changes(saved, &NetworkConfig { has_containers, ..NetworkConfig::default() });
+        lines.iter().map(|line| line.replace(&accept(""), "")).collect()
     }
 
     const DOCKER_20: &str = "\
@@ -192,17 +212,27 @@ COMMIT
 ";
 
     #[test]
-    fn rules_precede_those_of_docker_and_replace_none() {
+    fn rules_leave_the_chain_of_the_operator_and_replace_none_of_docker() {
         for docker in [DOCKER_20, DOCKER_28] {
-            let after = apply(docker, true);
-            assert!(after.contains("-A DOCKER-USER -i gossipdtun0 -o gossipd0"), "{after}");
-            assert!(!after.contains("-A FORWARD -i gossipd0 -m comment"), "{after}");
+            let released = format!("{docker}-A DOCKER-USER {}\n", accept("-i gossipdtun0 -o gossipd0"));
+            let expected = [
+                "-I FORWARD 2 -m connmark --mark 0x8000000/0x8000000",
+                "-I FORWARD 1 -i gossipd0 -o gossipdtun0",
+                "-I FORWARD 1 -i gossipdtun0 -o gossipd0",
+                "-I FORWARD 1 -i gossipd0 -o gossipd0",
+                "-D DOCKER-USER -i gossipdtun0 -o gossipd0",
+            ];
+            assert_eq!(forward(&released, true), expected);
         }
-        let after = apply(DOCKER_28, true);
+    }
+
+    #[test]
+    fn rule_for_packets_of_other_nodes_precedes_that_of_docker() {
+        let after = apply(DOCKER_28);
         // The driver's rule comes first, for the whole subnet.
         let late = DOCKER_28.replace(".2/32", ".0/24")
             + "*raw\n-A PREROUTING -d 10.210.1.0/24 -i gossipdtun0 -m comment --comment gossipd_services -j ACCEPT\n";
-        assert!(apply(&late, true).find("-i gossipdtun0 -m comment") < apply(&late, true).find("-j DROP"));
+        assert!(apply(&late).find("-i gossipdtun0 -m comment") < apply(&late).find("-j DROP"));
         let [accept, drop] = ["-A PREROUTING -d 10.210.1.0/24 -i gossipdtun0", "-j DROP"].map(|rule| after.find(rule));
         assert!(accept.unwrap() < drop.unwrap(), "{after}");
     }
@@ -219,18 +249,20 @@ COMMIT
             DOCKER_28.lines().filter(|line| !line.contains("-A FORWARD")).map(|line| format!("{line}\n")).collect(),
         ];
         for saved in flushed {
-            let after = apply(&saved, true);
-            assert!(after.contains("-A FORWARD -i gossipd0 -m comment"), "{after}");
-            assert!(!apply(&saved, false).contains("-A FORWARD -i gossipd0 -m comment"), "no containers");
-            let docker_returns = format!("{DOCKER_20}{after}");
-            assert!(!apply(&docker_returns, true).contains("-A FORWARD -i gossipd0 -m comment"), "{docker_returns}");
+            let stand_in = "-I FORWARD 1 -i gossipd0".to_owned();
+            let has = |lines: Vec<String>| lines.iter().any(|line| line.replace(" 2 ", " 1 ") == stand_in);
+            assert!(has(forward(&saved, true)), "{saved}");
+            assert!(!has(forward(&saved, false)), "no containers");
         }
+        let lines = forward(&format!("{DOCKER_20}-A FORWARD {}\n", accept("-i gossipd0")), true);
+        let of_stand_in: Vec<_> = lines.iter().filter(|line| line.ends_with(" -i gossipd0")).collect();
+        assert_eq!(of_stand_in, ["-D FORWARD -i gossipd0"]);
     }
 
     #[test]
     fn rule_for_an_earlier_subnet_of_the_node_goes() {
         let old =
             "*raw\n-A PREROUTING -d 10.210.9.0/24 -i gossipdtun0 -m comment --comment gossipd_services -j ACCEPT\n";
-        assert!(!apply(old, true).contains("10.210.9.0"));
+        assert!(!apply(old).contains("10.210.9.0"));
     }
 }

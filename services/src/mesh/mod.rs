@@ -16,7 +16,7 @@
 //! | [`flows`] | connections to tasks that are gone |
 //! | [`way_back`] | replies to clients that have asked another node |
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
-//! | [`iptables`] | rules among those of Docker and ufw |
+//! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
 //! | [`obstacle`] | finds chains of other programs that drop packets to tasks |
 //! | [`generation`] | tells when another program changes the firewall |
 //!
@@ -39,6 +39,7 @@ mod complete_lists;
 mod config;
 mod firewall;
 mod flows;
+mod forward_rules;
 mod generation;
 mod iptables;
 mod links;
