@@ -18,8 +18,8 @@ gossipd. Applies to IPv4 and IPv6. Prints each change. A second run changes noth
 
 Options:
   --interface IFACE    the private interface, such as eth1
-  --overlay            also allow 4789/udp (VXLAN between the nodes)
-  --encrypted          also allow ESP (encrypted overlay networks)
+  --overlay            also allow 4789/udp (the tunnels of the services agent, encrypted or not)
+  --encrypted          also allow ESP (encrypted overlay networks of Docker Swarm)
   --close-docker-tcp   delete rules that open Docker's ports 2375 and 2376 to all addresses
   --public             accept an interface that holds the default route
   --dry-run            print the changes without making them

@@ -141,6 +141,15 @@ impl NetworkConfig {
         self.data_path_port ^ 2
     }
 
+    /// UDP port of the device inside the tunnel, if there is such a device.
+    pub(super) const fn inner_port(&self) -> Option<u16> {
+        match (self.is_encrypted, self.has_secure_link) {
+            (true, _) => Some(self.clients_port()),
+            (false, true) => Some(self.secure_port()),
+            (false, false) => None,
+        }
+    }
+
     /// Whether links and routes stay as they are. A task that starts or stops changes none.
     pub(super) fn has_links_of(&self, other: &Self) -> bool {
         self.own == other.own

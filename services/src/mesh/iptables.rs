@@ -100,9 +100,8 @@ fn changes(saved: &str, subnet: Subnet, config: &NetworkConfig) -> (Vec<Rule>, V
         Rule::accept("filter", "INPUT", &format!("-i {BRIDGE} -p udp -m udp --dport 53")),
         Rule::accept("filter", "INPUT", &format!("-i {BRIDGE} -p tcp -m tcp --dport 53")),
     ];
-    if config.has_secure_link {
-        let inside = format!("-i {TUNNEL} -p udp -m udp --dport {}", config.secure_port());
-        wanted.push(Rule::accept("filter", "INPUT", &inside));
+    if let Some(port) = config.inner_port() {
+        wanted.push(Rule::accept("filter", "INPUT", &format!("-i {TUNNEL} -p udp -m udp --dport {port}")));
     }
     for tunnel in config.tunnels() {
         wanted.push(Rule::accept("raw", "PREROUTING", &format!("-d {subnet} -i {tunnel}")));
