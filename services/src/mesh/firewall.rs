@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 
 use gossipd::record::network::Protocol;
 
-use super::config::{BRIDGE, Backends, NetworkConfig, TABLE, TUNNEL};
+use super::config::{BRIDGE, Backends, NetworkConfig, SECURE, TABLE, TUNNEL};
 use super::table::{SUBNETS, Table};
 use super::{separation, way_back};
 
@@ -98,12 +98,15 @@ fn add_tasks(config: &NetworkConfig, table: &mut Table) {
 /// Adds the rules for the source address of a connection: the kernel reads them once, for its first packet.
 fn add_sources(config: &NetworkConfig, table: &mut Table) {
     let Some((own, _)) = config.own else { return };
-    // `masquerade` would end the connection when the route to its task moves to another tunnel. All of them have this address.
-    let own_address = format!("oifname {TUNNELS} snat ip to {}\nmasquerade", own.tunnel());
-    table.chain("own_address", &own_address);
+    // `masquerade` would end the connection when the route to its task moves to another tunnel. Replies to the address of the tunnel
+    // never pass the device inside the tunnel, so with such a device this node uses the address of its bridge.
+    let (tunnel, gateway) = (own.tunnel(), own.gateway());
+    let source = if config.has_secure_link { gateway } else { tunnel };
+    table.chain("own_address", &format!("oifname {TUNNELS} snat ip to {source}\nmasquerade"));
     // Replies do not come here, but the refusal of a connection does.
     let mut rules = format!(
         "ct direction reply return
+        oifname \"{SECURE}\" ip saddr {tunnel} snat ip to {gateway}
         oifname {TUNNELS} ip saddr {own} ip daddr @subnets snat ip to ip saddr\n"
     );
     if config.has_containers {
@@ -166,7 +169,8 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     // Until the other node answers there, these packets wait: TCP sends them again.
     let secret = format!("oifname \"{TUNNEL}\" ip saddr @secret ip daddr @subnets drop");
     let secret = if config.is_encrypted { "" } else { &secret };
-    // The tunnel takes smaller packets than the tasks and their clients send.
+    // The tunnel takes smaller packets than the tasks and their clients send. Without its route, a packet for a container would leave in
+    // plain text by the default route.
     let forward = format!(
         "ip daddr @idle meta l4proto tcp reject with tcp reset
         ip daddr @idle reject
@@ -174,6 +178,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
         ip daddr @hosts {tunnel} drop
         iifname \"{BRIDGE}\" ip daddr @subnets {tunnel} drop
         {secret}
+        iifname \"{BRIDGE}\" ip daddr @subnets oifname != {OWN_LINKS} drop
         ct state established,related accept
         ct mark and {PUBLISHED} != 0 ip saddr != @internal accept
         iifname \"{BRIDGE}\" goto from_container"
@@ -235,6 +240,7 @@ table inet gossipd_services {
   ip daddr @hosts udp dport { 4789, 4788, 4791 } drop
   iifname \"gossipd0\" ip daddr @subnets udp dport { 4789, 4788, 4791 } drop
   oifname \"gossipdtun0\" ip saddr @secret ip daddr @subnets drop
+  iifname \"gossipd0\" ip daddr @subnets oifname != { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } drop
   ct state established,related accept
   ct mark and 0x04000000 != 0 ip saddr != @internal accept
   iifname \"gossipd0\" goto from_container
@@ -270,6 +276,7 @@ table inet gossipd_services {
  chain postrouting {
   type nat hook postrouting priority 90;
   ct direction reply return
+  oifname \"gossipdwg0\" ip saddr 10.210.1.0 snat ip to 10.210.1.1
   oifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } ip saddr 10.210.1.0/24 ip daddr @subnets snat ip to ip saddr
   ip saddr 10.210.1.0/24 oifname != { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } masquerade
   ct mark and 0x08000000 == 0 return

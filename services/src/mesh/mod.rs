@@ -297,6 +297,8 @@ impl Agent {
             if self.claim_due.is_some_and(|due| due > now) {
                 return Ok(());
             }
+            // A new key belongs to a new device, which has no peers and no routes yet.
+            self.comparison_due = now;
             return self.claim_subnet(me, &subnets, labels).await;
         }
         self.secure_link.find_answers(&config.remotes);

@@ -41,7 +41,9 @@ pub(crate) fn public_key(link: &str) -> Result<String> {
 /// Whether this machine could have such a device.
 pub(crate) fn is_possible() -> bool {
     let add = || {
-        run_line(&format!("ip link add {TRIAL} type wireguard")).and_then(|_| run_line(&format!("ip link del {TRIAL}")))
+        // An earlier agent may have left the device.
+        let _ = run_line(&format!("ip link add {TRIAL} type wireguard"));
+        run_line(&format!("ip link del {TRIAL}"))
     };
     run_line("wg --version").is_ok() && (run_line("wireguard-go --version").is_ok() || add().is_ok())
 }
@@ -51,18 +53,25 @@ pub(crate) fn is_possible() -> bool {
 /// # Errors
 /// `wg` is not installed, or neither the kernel nor `wireguard-go` provides such a device.
 pub(crate) fn ensure(link: &str) -> Result<String> {
-    if let Ok(key) = public_key(link) {
-        return Ok(key);
+    match public_key(link) {
+        Ok(key) if is_key(&key) => return Ok(key),
+        // An agent has ended before it could set the key.
+        Ok(_) => {}
+        Err(_) => create(link)?,
     }
+    let key = run_line("wg genkey")?;
+    run("wg", &["set", link, "private-key", "/dev/stdin"], &key)?;
+    public_key(link)
+}
+
+fn create(link: &str) -> Result<()> {
     run_line("wg --version").context("encryption needs the package wireguard-tools")?;
     // A VXLAN device, or none.
     let _ = run_line(&format!("ip link del {link}"));
     run_line(&format!("ip link add {link} type wireguard"))
         .or_else(|error| run_line(&format!("wireguard-go {link}")).map_err(|_| error))
-        .context("encryption needs a kernel with WireGuard, or the package wireguard-go")?;
-    let key = run_line("wg genkey")?;
-    run("wg", &["set", link, "private-key", "/dev/stdin"], &key)?;
-    public_key(link)
+        .context("encryption needs a kernel with WireGuard, or the package wireguard-go")
+        .map(drop)
 }
 
 /// The input for `wg syncconf` of a device.
