@@ -8,13 +8,13 @@
 //! [`Entries::read`] returns what the kernel has, and [`difference`] the commands that make it what it should have.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::config::{BRIDGE, CLIENTS, NetworkConfig, Remote, SECURE, TUNNEL};
 use super::pool::{Pool, Subnet};
+use super::underlay::Underlay;
 use super::vxlan::Vxlan;
 use super::wireguard;
 use crate::tools::{batch, field, rows, run_line};
@@ -160,16 +160,14 @@ pub(crate) fn host_addresses() -> Result<String> {
     Ok(addresses.into_iter().collect::<Vec<_>>().join(","))
 }
 
-/// The largest packet that fits into the tunnel: that of the interface with the tunnel's address, without the outer headers.
-fn tunnel_mtu(tunnel: IpAddr, is_encrypted: bool) -> Result<u64> {
-    let overhead = match (is_encrypted, tunnel.is_ipv4()) {
+/// The largest packet that fits into the tunnel: that of the interface below it, without the outer headers.
+const fn tunnel_mtu(underlay: Underlay, is_encrypted: bool) -> u64 {
+    let overhead = match (is_encrypted, underlay.source.is_ipv4()) {
         (true, is_v4) => wireguard::overhead(is_v4),
         (false, true) => VXLAN_OVERHEAD,
         (false, false) => 70,
     };
-    let links = rows(&format!("ip -j addr show to {tunnel}"))?;
-    let mtu = links.iter().filter_map(|link| link.get("mtu")?.as_u64()).min();
-    Ok(mtu.unwrap_or(1_500).saturating_sub(overhead))
+    underlay.mtu.saturating_sub(overhead)
 }
 
 /// Creates or updates the bridge. Returns its hardware address.
@@ -193,16 +191,16 @@ pub(crate) fn ensure_bridge(subnet: Subnet) -> Result<String> {
 ///
 /// # Errors
 /// `ip` fails, or a device of another program has the name.
-pub(crate) fn ensure_tunnels(config: &NetworkConfig, vxlan_id: u32, (subnet, tunnel): (Subnet, IpAddr)) -> Result<()> {
+pub(crate) fn ensure_tunnels(config: &NetworkConfig, vxlan_id: u32, subnet: Subnet, underlay: Underlay) -> Result<()> {
     let (id, is_encrypted) = (vxlan_id, config.is_encrypted);
-    let mtu = tunnel_mtu(tunnel, is_encrypted)?;
+    let mtu = tunnel_mtu(underlay, is_encrypted);
     if is_encrypted {
         wireguard::ensure(TUNNEL)?;
     } else {
         if wireguard::public_key(TUNNEL).is_ok() {
             run_line(&format!("ip link del {TUNNEL}"))?;
         }
-        Vxlan { name: TUNNEL, id, port: config.data_path_port, local: tunnel }.ensure(subnet)?;
+        Vxlan { name: TUNNEL, id, port: config.data_path_port, local: underlay.source }.ensure(subnet)?;
     }
     set_up(TUNNEL, subnet, mtu)?;
     if is_encrypted {

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`wanted`], [`config`] | the configuration that this machine should have (pure), and its data |
 //! | [`pool`] | one subnet for each node |
-//! | [`links`], [`vxlan`], [`wireguard`] | bridge, tunnel devices, routes |
+//! | [`links`], [`vxlan`], [`wireguard`], [`underlay`] | bridge, tunnel devices, routes |
 //! | [`listeners`] | ports that other processes use |
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
 //! | [`separation`], [`ports`] | which containers reach each other, and their interfaces |
@@ -51,6 +51,7 @@ mod ruleset;
 mod secure_link;
 mod separation;
 mod table;
+mod underlay;
 mod vxlan;
 pub(crate) mod wanted;
 mod way_back;
@@ -80,6 +81,7 @@ use self::obstacle::Obstacle;
 use self::ports::Ports;
 use self::ruleset::Ruleset;
 use self::secure_link::SecureLink;
+use self::underlay::Underlay;
 use self::wanted::Inputs;
 use self::way_back::WaysBack;
 use crate::args::AgentArgs;
@@ -122,6 +124,8 @@ struct Agent {
     restarting: BTreeMap<NodeId, Instant>,
     /// See [`links::host_addresses`].
     addresses: String,
+    /// The address on which gossipd listens.
+    daemon_address: Option<IpAddr>,
     /// Where processes of this machine listen.
     listening: Listening,
     /// When they are read again.
@@ -241,6 +245,7 @@ impl Agent {
             resyncs: 0,
             restarting: BTreeMap::new(),
             addresses: String::new(),
+            daemon_address: None,
             listening: Listening::default(),
             listening_due: Instant::now(),
             claim_due: None,
@@ -272,6 +277,7 @@ impl Agent {
         let daemon = self.client.self_info().await?;
         let me = daemon.id;
         self.is_isolated = is_isolated(&daemon);
+        self.daemon_address = daemon.cluster.as_ref().map(|cluster| cluster.listen_addr.ip());
         if !self.complete_lists.are_told(&self.client, &daemon, revision).await? {
             return Ok(());
         }
@@ -421,7 +427,8 @@ impl Agent {
     /// Sets up links and routes. A step that fails holds back no other step.
     fn apply_links(&mut self, config: &NetworkConfig, own: (pool::Subnet, IpAddr)) -> Result<()> {
         let mut done = links::ensure_bridge(own.0).map(|hardware| self.hardware = hardware);
-        done = done.and(links::ensure_tunnels(config, self.args.vxlan_id, own));
+        let underlay = Underlay::find(own.1, self.daemon_address);
+        done = done.and(underlay.and_then(|found| links::ensure_tunnels(config, self.args.vxlan_id, own.0, found)));
         if config.is_encrypted {
             done = done.and(wireguard::set_peers(config, TUNNEL));
         } else if config.has_secure_link {
