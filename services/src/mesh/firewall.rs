@@ -37,13 +37,15 @@ pub(crate) const MARK: &str = "0x08000000";
 /// Another one, for those to published ports only: they are open to all containers. And both bits.
 const PUBLISHED: &str = "0x04000000";
 const BOTH_MARKS: &str = "0x0c000000";
+/// All nodes and versions hash the address of a client alike. Without a seed, the kernel draws one whenever the rule is written.
+const SEED: &str = " seed 0x676f7373";
 
 /// The statement that sends a connection to one of these tasks, to each as often as its share says.
 fn choose(among: &BTreeMap<SocketAddr, u16>, is_sticky: bool, condition: &str, out: &mut String) {
     if among.is_empty() {
         return;
     }
-    let number = if is_sticky { "jhash ip saddr" } else { "numgen random" };
+    let (number, seed) = if is_sticky { ("jhash ip saddr", SEED) } else { ("numgen random", "") };
     let are_equal = among.values().all(|share| Some(share) == among.values().next());
     let mut count = 0;
     let numbers = |(task, share): (&SocketAddr, &u16)| {
@@ -54,7 +56,7 @@ fn choose(among: &BTreeMap<SocketAddr, u16>, is_sticky: bool, condition: &str, o
         format!("{first}{} : {}{port}", count - 1, task.ip())
     };
     let map = among.iter().map(numbers).collect::<Vec<_>>().join(", ");
-    let _ = writeln!(out, "  {condition}dnat ip to {number} mod {count} map {{ {map} }}");
+    let _ = writeln!(out, "  {condition}dnat ip to {number} mod {count}{seed} map {{ {map} }}");
 }
 
 /// The rules that send a connection to a published port to one of its tasks.
@@ -316,7 +318,7 @@ table inet gossipd_services {
   ip daddr != 10.130.0.0/16 return
   ip daddr != 10.130.0.0/24 ip daddr != 127.0.0.1/32 return
   ct mark set ct mark or 0x0c000000
-  meta l4proto udp dnat ip to jhash ip saddr mod 4 map { 0-2 : 10.130.0.2 . 53, 3 : 10.130.0.3 . 53 }
+  meta l4proto udp dnat ip to jhash ip saddr mod 4 seed 0x676f7373 map { 0-2 : 10.130.0.2 . 53, 3 : 10.130.0.3 . 53 }
  }
  chain vip-10.211.0.7 {
   ct mark set ct mark or 0x08000000
