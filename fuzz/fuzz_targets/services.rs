@@ -1,4 +1,4 @@
-//! Specs of services and the templates in them, the kernel's table of sockets, `resolv.conf`, and DNS queries. The services agent is
+//! Specs of services and the templates in them, lists of sockets and flows, `resolv.conf`, and DNS queries. The services agent is
 //! a program, so this target includes its parsers as files.
 #![no_main]
 #![allow(dead_code, reason = "the agent uses more of them")]
@@ -8,6 +8,8 @@ use serde_json::json;
 
 #[path = "../../services/src/docker_api/canonical.rs"]
 mod canonical;
+#[path = "../../services/src/mesh/flow.rs"]
+mod flow;
 #[path = "../../services/src/json_fields.rs"]
 mod json_fields;
 #[path = "../../services/src/scheduler/template/language.rs"]
@@ -32,6 +34,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         let (stored, findings) = canonical::service(&spec);
         assert!(findings.check().is_err() || canonical::stored(&stored) == stored);
     }
+    let _ = flow::Flow::parse(text);
     listeners::Listening::default().add(Protocol::Tcp, text, "0A");
     assert!(resolv_conf::ResolvConf::parse(text).servers.iter().filter_map(resolv_conf::NameServer::socket).count() <= 3);
     let names = json!({ "Service": { "Name": "web", "Labels": { "a": "b" } }, "Task": { "Slot": "1" } });

@@ -40,6 +40,11 @@ const BOTH_MARKS: &str = "0x0c000000";
 /// All nodes and versions hash the address of a client alike. Without a seed, the kernel draws one whenever the rule is written.
 const SEED: &str = " seed 0x676f7373";
 
+/// Whether a connection with this mark goes to a virtual address: it has [`MARK`] without [`PUBLISHED`].
+pub(super) const fn is_to_virtual_address(mark: u32) -> bool {
+    mark & 0x0c00_0000 == 0x0800_0000
+}
+
 /// The statement that sends a connection to one of these tasks, to each as often as its share says.
 fn choose(among: &BTreeMap<SocketAddr, u16>, is_sticky: bool, condition: &str, out: &mut String) {
     if among.is_empty() {

@@ -1,4 +1,4 @@
-//! Connections that the kernel tracks, and that lead to tasks that are gone.
+//! UDP flows that the kernel tracks, and that lead to tasks that are gone. A client that sends all the time would keep its flow for ever.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -6,37 +6,46 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use gossipd::record::network::Protocol;
 
 use super::config::{Backends, NetworkConfig};
+use super::firewall::is_to_virtual_address;
+use super::flow::Flow;
 use super::listeners::PublishedPort;
+use crate::tables::only_v4;
 use crate::tools::run_line;
 
-/// Deletes tracked connections, so that the next packet of a client reaches a task. TCP connections to a task that was removed
-/// in order go on until the task ends them.
-pub(super) fn forget_connections(before: Option<&NetworkConfig>, after: &NetworkConfig) {
+/// Deletes UDP flows that lead elsewhere than new flows, so that the next packet of a client reaches a task. `before`: none if the agent
+/// does not know what the kernel had.
+pub(super) fn forget_stale(before: Option<&NetworkConfig>, after: &NetworkConfig) {
     for ((protocol, port), backends) in &after.published {
         let old = before.and_then(|config| config.published.get(&(*protocol, *port)));
         if *protocol == Protocol::Udp && old != Some(backends) {
             forget_flows(*port, backends, &after.kept);
         }
     }
-    let tasks = before.into_iter().flat_map(|config| &config.published).flat_map(|(_, backends)| &backends.all);
-    for task in tasks.filter(|task| after.lost.contains(*task)).collect::<BTreeSet<_>>() {
-        // Fails if there is no such connection.
-        let _ = run_line(&format!("conntrack -D -p tcp --dst-nat {} --reply-port-src {}", task.ip(), task.port()));
+    if let Some((subnet, _)) = after.own
+        && before.is_none_or(|before| may_have_stale_flows(before, after))
+    {
+        let listed = run_line(&format!("conntrack -L -p udp --orig-src {subnet}")).unwrap_or_default();
+        for (asked, target) in stale_flows_of_services(&listed, after) {
+            // Fails if there is no such flow any more.
+            let _ = run_line(&format!("conntrack -D -p udp --orig-dst {asked} --reply-src {target}"));
+        }
     }
-    forget_services(before, after);
 }
 
-/// The same for virtual addresses: a client that sends UDP packets all the time would keep its task for ever.
-fn forget_services(before: Option<&NetworkConfig>, after: &NetworkConfig) {
-    let tasks = |config: &NetworkConfig| -> BTreeSet<_> {
-        config.services.values().flat_map(|backends| &backends.all).map(SocketAddr::ip).collect()
+/// Whether a virtual address is new or gone, or has lost a task.
+fn may_have_stale_flows(before: &NetworkConfig, after: &NetworkConfig) -> bool {
+    let has_lost = |(old, new): (&Backends, &Backends)| !old.all.is_subset(&new.all);
+    !before.services.keys().eq(after.services.keys())
+        || before.services.values().zip(after.services.values()).any(has_lost)
+}
+
+/// The listed flows to a virtual address that lead to none of its tasks: that address, and their target.
+fn stale_flows_of_services(listed: &str, config: &NetworkConfig) -> BTreeSet<(IpAddr, IpAddr)> {
+    let is_stale = |flow: &Flow| match only_v4(flow.asked).and_then(|asked| config.services.get(&asked)) {
+        Some(backends) => !backends.all.contains(&SocketAddr::new(flow.target.ip(), 0)),
+        None => is_to_virtual_address(flow.mark),
     };
-    let present = tasks(after);
-    for task in before.map(tasks).unwrap_or_default().difference(&present) {
-        let is_lost = after.lost.contains(&SocketAddr::new(*task, 0));
-        let protocol = if is_lost { "" } else { " -p udp" };
-        let _ = run_line(&format!("conntrack -D{protocol} --dst-nat {task}"));
-    }
+    listed.lines().filter_map(Flow::parse).filter(is_stale).map(|flow| (flow.asked, flow.target.ip())).collect()
 }
 
 /// Deletes the flows of a published UDP port that lead to no present task, or to one from an address without the port. A client that
@@ -61,14 +70,10 @@ fn stale_flows(
     tasks: &BTreeSet<SocketAddr>,
     is_published: impl Fn(IpAddr) -> Option<bool>,
 ) -> BTreeSet<(IpAddr, u16)> {
-    let target = |line: &str| {
-        let values = |key: &'static str| line.split(' ').filter_map(move |word| word.strip_prefix(key));
-        let is_published = is_published(values("dst=").next()?.parse().ok()?)?;
-        // The second value of each is that of the replies.
-        let (address, port) = (values("src=").nth(1)?.parse().ok()?, values("sport=").nth(1)?.parse().ok()?);
-        (tasks.contains(&SocketAddr::new(address, port)) != is_published).then_some((address, port))
+    let stale = |flow: Flow| {
+        (tasks.contains(&flow.target) != is_published(flow.asked)?).then_some((flow.target.ip(), flow.target.port()))
     };
-    listed.lines().filter_map(target).collect()
+    listed.lines().filter_map(Flow::parse).filter_map(stale).collect()
 }
 
 #[cfg(test)]
@@ -76,6 +81,28 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
+
+    #[test]
+    fn flows_of_a_virtual_address_to_none_of_its_tasks_are_stale() {
+        let backends = Backends { all: ["10.210.2.2:0".parse().unwrap()].into(), ..Backends::default() };
+        let config =
+            NetworkConfig { services: [([10, 211, 0, 7].into(), backends)].into(), ..NetworkConfig::default() };
+        for (asked, target, mark, is_stale) in [
+            ("10.211.0.7", "10.210.2.2", 0x0800_0000, false),
+            ("10.211.0.7", "10.210.2.3", 0x0800_0000, true),
+            // From before the address had a rule.
+            ("10.211.0.7", "10.211.0.7", 0, true),
+            // Of a service that is removed.
+            ("10.211.0.8", "10.210.2.2", 0x0800_0000, true),
+            ("10.130.0.1", "10.210.2.3", 0x0c00_0000, false),
+            ("9.9.9.9", "9.9.9.9", 0, false),
+        ] {
+            let line = format!(
+                "udp 17 29 src=10.210.1.2 dst={asked} sport=1 dport=2 src={target} dst=10.210.1.2 sport=2 dport=1 mark={mark}"
+            );
+            assert_eq!(stale_flows_of_services(&line, &config).len(), usize::from(is_stale), "{line}");
+        }
+    }
 
     #[test]
     fn flows_to_no_present_task_or_from_an_address_without_the_port_are_stale() {

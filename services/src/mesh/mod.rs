@@ -13,7 +13,7 @@
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
 //! | [`separation`], [`ports`] | which containers reach each other, and their interfaces |
 //! | [`secure_link`] | encryption for overlay networks that want it |
-//! | [`flows`] | connections to tasks that are gone |
+//! | [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
 //! | [`way_back`] | replies to clients that have asked another node |
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
@@ -21,8 +21,8 @@
 //! | [`generation`] | tells when another program changes the firewall |
 //!
 //! # A machine that goes silent
-//! Its tasks leave the table at once, and so do the connections to them: a client that sends its packet again reaches another
-//! task. A host that refuses connections has lost its gossipd only. Its tasks stay for [`RESTART_GRACE`].
+//! Its tasks leave the table at once, and open connections to them end later ([`lost_tasks`]).
+//! A host that refuses connections has lost its gossipd only. Its tasks stay for [`RESTART_GRACE`].
 //!
 //! # A restart of gossipd
 //! gossipd that has just started knows the tasks of its own node only. Until it has compared its lists with other nodes, this
@@ -38,12 +38,14 @@
 mod complete_lists;
 mod config;
 mod firewall;
+mod flow;
 mod flows;
 mod forward_rules;
 mod generation;
 mod iptables;
 mod links;
 pub(crate) mod listeners;
+mod lost_tasks;
 mod obstacle;
 pub(crate) mod pool;
 mod ports;
@@ -77,6 +79,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use self::complete_lists::CompleteLists;
 use self::config::{NetworkConfig, SECURE, TUNNEL, Unpublished};
 use self::listeners::{Listening, PublishedPort};
+use self::lost_tasks::LostTasks;
 use self::obstacle::Obstacle;
 use self::ports::Ports;
 use self::ruleset::Ruleset;
@@ -137,6 +140,7 @@ struct Agent {
     is_isolated: bool,
     /// Nodes that were suspect or down at the last pass.
     silent: BTreeSet<NodeId>,
+    lost_tasks: LostTasks,
     /// The last applied configuration.
     applied: Option<NetworkConfig>,
     ruleset: Ruleset,
@@ -207,7 +211,7 @@ pub(crate) async fn run_agent(
             () = sleep(POLL_INTERVAL) => {
                 let isolated = agent.client.self_info().await.map_or(agent.is_isolated, |daemon| is_isolated(&daemon));
                 let is_read = agent.listening_due <= Instant::now();
-                let needs_look = agent.needs_firewall_look();
+                let needs_look = agent.needs_firewall_look() || agent.lost_tasks.is_due();
                 let waits = agent.applied.as_ref().is_some_and(NetworkConfig::waits_for_answers);
                 if waits || isolated != agent.is_isolated || needs_look || is_read && listeners::read() != agent.listening {
                     due = Instant::now();
@@ -252,6 +256,7 @@ impl Agent {
             complete_lists: CompleteLists::unknown(),
             is_isolated: false,
             silent: BTreeSet::new(),
+            lost_tasks: LostTasks::default(),
             applied: None,
             ruleset: Ruleset::default(),
             ports,
@@ -497,10 +502,12 @@ impl Agent {
         if is_lost || self.applied.as_ref() != Some(&config) {
             // Without the table, packets went elsewhere.
             let before = self.applied.as_ref().filter(|_| !is_lost);
-            flows::forget_connections(before, &config);
+            self.lost_tasks.update(before, &config);
+            flows::forget_stale(before, &config);
             report(self.applied.as_ref(), &config);
             self.applied = Some(config);
         }
+        self.lost_tasks.end_connections();
         self.generation = generation;
         if is_due || is_changed || self.obstacle.is_due() {
             self.obstacle.look(is_changed);

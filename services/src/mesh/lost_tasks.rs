@@ -1,0 +1,104 @@
+//! Connections to the tasks of a machine that has gone silent.
+//!
+//! The verdict comes after half a second, and the machine may be back a moment later. A connection that the task has not accepted yet is
+//! deleted at once: the client sends its packet again, and reaches another task. An open connection stays for [`PATIENCE`], as its deletion
+//! cannot be undone, and a client that only receives would never learn of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::config::NetworkConfig;
+use super::firewall::MARK;
+use crate::tables::only_v4;
+use crate::tools::run_line;
+
+/// How long open connections wait for a silent machine. After that, the next packet of a client gets a reset.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The addresses of lost tasks, and when their open connections end.
+#[derive(Debug, Default)]
+pub(super) struct LostTasks(BTreeMap<IpAddr, Instant>);
+
+impl LostTasks {
+    /// Follows another configuration. `before`: none if the agent does not know what the kernel had.
+    pub(super) fn update(&mut self, before: Option<&NetworkConfig>, after: &NetworkConfig) {
+        for address in self.note(before, after, Instant::now()) {
+            forget(address, " -p tcp --state SYN_SENT");
+        }
+    }
+
+    /// Ends the connections that have waited long enough.
+    pub(super) fn end_connections(&mut self) {
+        self.take_due(Instant::now()).into_iter().for_each(|address| forget(address, ""));
+    }
+
+    /// Whether [`LostTasks::end_connections`] has work.
+    pub(super) fn is_due(&self) -> bool {
+        self.0.values().any(|due| *due <= Instant::now())
+    }
+
+    /// Returns the lost tasks that got new connections until now.
+    fn note(&mut self, before: Option<&NetworkConfig>, after: &NetworkConfig, now: Instant) -> BTreeSet<IpAddr> {
+        let lost: BTreeSet<_> = after.lost.iter().map(SocketAddr::ip).collect();
+        let has_node = |address: &IpAddr| {
+            after.nodes.contains(address)
+                || only_v4(*address).is_some_and(|v4| after.subnets().any(|one| one.contains(v4)))
+        };
+        // A task that is no longer lost is back, unless its node was removed.
+        self.0.retain(|address, _| lost.contains(address) || !has_node(address));
+        let used = before.map_or(lost, |before| {
+            let tasks = before.published.values().chain(before.services.values()).flat_map(|backends| &backends.all);
+            tasks.filter(|task| after.lost.contains(*task)).map(SocketAddr::ip).collect()
+        });
+        for address in &used {
+            self.0.entry(*address).or_insert(now + PATIENCE);
+        }
+        used
+    }
+
+    fn take_due(&mut self, now: Instant) -> Vec<IpAddr> {
+        let due = self.0.iter().filter(|(_, due)| **due <= now).map(|(address, _)| *address).collect();
+        self.0.retain(|_, due| *due > now);
+        due
+    }
+}
+
+/// Deletes the connections that the mesh has led to an address.
+fn forget(address: IpAddr, condition: &str) {
+    // Fails if there is no such connection.
+    let _ = run_line(&format!("conntrack -D{condition} --dst-nat {address} --mark {MARK}/{MARK}"));
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use gossipd::record::network::Protocol;
+
+    use super::*;
+    use crate::mesh::config::Backends;
+
+    #[test]
+    fn open_connections_end_only_if_their_machine_stays_silent() {
+        let task: SocketAddr = "10.130.0.2:80".parse().unwrap();
+        let backends = Backends { all: [task].into(), ..Backends::default() };
+        let without_task = NetworkConfig { nodes: [task.ip()].into(), ..NetworkConfig::default() };
+        let up = NetworkConfig { published: [((Protocol::Tcp, 8080), backends)].into(), ..without_task.clone() };
+        let down = NetworkConfig { lost: [task].into(), ..without_task.clone() };
+        let removed = NetworkConfig::default();
+        let (begin, later) = (Instant::now(), PATIENCE / 2);
+        for (then, ends) in [(&down, true), (&removed, true), (&up, false), (&without_task, false)] {
+            for before in [Some(&up), None] {
+                let mut lost = LostTasks::default();
+                assert_eq!(lost.note(before, &down, begin), [task.ip()].into(), "new connections move at once");
+                assert!(lost.note(Some(&down), then, begin + later).is_empty());
+                assert!(lost.take_due(begin + later).is_empty());
+                assert_eq!(lost.take_due(begin + PATIENCE).len(), usize::from(ends), "{then:?}");
+                assert!(lost.0.is_empty());
+            }
+        }
+    }
+}
