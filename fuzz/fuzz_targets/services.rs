@@ -3,7 +3,6 @@
 #![no_main]
 #![allow(dead_code, reason = "the agent uses more of them")]
 
-use gossipd::record::network::Protocol;
 use serde_json::json;
 
 #[path = "../../services/src/docker_api/canonical.rs"]
@@ -35,7 +34,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         assert!(findings.check().is_err() || canonical::stored(&stored) == stored);
     }
     let _ = flow::Flow::parse(text);
-    listeners::Listening::default().add(Protocol::Tcp, text, "0A");
+    listeners::Listening::parse(text);
     assert!(resolv_conf::ResolvConf::parse(text).servers.iter().filter_map(resolv_conf::NameServer::socket).count() <= 3);
     let names = json!({ "Service": { "Name": "web", "Labels": { "a": "b" } }, "Task": { "Slot": "1" } });
     let expanded = language::expand(text, &names);

@@ -2,25 +2,15 @@
 //! program.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
+use std::process::Command;
 
 use gossipd::record::network::Protocol;
 
 /// Protocol and number of a published port.
 pub(crate) type PublishedPort = (Protocol, u16);
 
-/// A TCP socket that listens, and a UDP socket without a peer, in the column `st`.
-const SOCKETS: [(Protocol, &str, &str); 4] = [
-    (Protocol::Tcp, "/proc/net/tcp", "0A"),
-    (Protocol::Tcp, "/proc/net/tcp6", "0A"),
-    (Protocol::Udp, "/proc/net/udp", "07"),
-    (Protocol::Udp, "/proc/net/udp6", "07"),
-];
-/// What an IPv4 address begins with in the table of IPv6 sockets.
-const MAPPED: &str = "0000000000000000FFFF0000";
-
-/// The sockets of processes.
+/// The sockets of processes that take IPv4.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Listening {
     /// Ports with a socket for all addresses.
@@ -29,97 +19,93 @@ pub(crate) struct Listening {
     pub(crate) addresses: BTreeSet<(Ipv4Addr, PublishedPort)>,
 }
 
-/// The present sockets. A table that cannot be read counts as empty.
-pub(crate) fn read() -> Listening {
-    let mut found = Listening::default();
-    for (protocol, path, state) in SOCKETS {
-        found.add(protocol, &fs::read_to_string(path).unwrap_or_default(), state);
-    }
-    found
+/// The present sockets. None: `ss` fails. The tables in `/proc` do not tell whether a socket for IPv6 takes IPv4, too.
+pub(crate) fn read() -> Option<Listening> {
+    let listed = Command::new("ss").arg("-Hlntu").output().ok().filter(|output| output.status.success())?;
+    Some(Listening::parse(&String::from_utf8_lossy(&listed.stdout)))
+}
+
+/// The address and the port of a line of `ss`.
+fn socket(line: &str) -> Option<(Ipv4Addr, PublishedPort)> {
+    let mut words = line.split_whitespace();
+    let protocol = match (words.next()?, words.next()?) {
+        ("tcp", "LISTEN") => Protocol::Tcp,
+        ("udp", "UNCONN") => Protocol::Udp,
+        _ => return None,
+    };
+    let (address, port) = words.nth(2)?.rsplit_once(':')?;
+    // The name of an interface may follow. `*` stands for all addresses of both families, and `[::]` for those of IPv6.
+    let address = match address.split('%').next()?.trim_matches(['[', ']']) {
+        "*" => Ipv4Addr::UNSPECIFIED,
+        address => match address.parse().ok()? {
+            IpAddr::V4(v4) => v4,
+            IpAddr::V6(v6) => v6.to_ipv4_mapped()?,
+        },
+    };
+    Some((address, (protocol, port.parse().ok()?)))
 }
 
 impl Listening {
-    /// Adds the sockets in this state.
-    pub(crate) fn add(&mut self, protocol: Protocol, table: &str, state: &str) {
-        for line in table.lines().skip(1) {
-            let mut words = line.split_whitespace().skip(1);
-            let (Some(local), Some(found)) = (words.next(), words.nth(1)) else { continue };
-            let Some((address, port)) = local.rsplit_once(':') else { continue };
-            let Ok(port) = u16::from_str_radix(port, 16) else { continue };
-            if found != state {
-                continue;
-            }
-            let v4 = address.strip_prefix(MAPPED).unwrap_or(address);
-            if address.bytes().all(|digit| digit == b'0') {
-                self.ports.insert((protocol, port));
-            } else if let (8, Ok(number)) = (v4.len(), u32::from_str_radix(v4, 16)) {
-                // The kernel prints the bytes as a number of this machine.
-                self.addresses.insert((Ipv4Addr::from(number.to_ne_bytes()), (protocol, port)));
-            }
-        }
+    /// Reads what `ss -Hlntu` prints.
+    pub(crate) fn parse(listed: &str) -> Self {
+        let (all, addresses): (BTreeSet<_>, _) =
+            listed.lines().filter_map(socket).partition(|(address, _)| address.is_unspecified());
+        Self { ports: all.into_iter().map(|(_, port)| port).collect(), addresses }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
     use super::*;
     use crate::random::numbers;
 
     #[test]
-    fn only_a_socket_for_all_addresses_takes_the_port_of_all() {
-        let v4 = "\
-  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 3500007F:0035 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 20637
-   1: 0100007F:A2C4 0100007F:1F90 01 00000000:00000000 00:00000000 00000000     0        0 20712
-   2: 00000000:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 20713
-";
-        let v6 = "\
-  sl  local_address                         remote_address                        st tx_queue rx_queue
-   0: 00000000000000000000000000000000:1F91 00000000000000000000000000000000:0000 0A 00000000:00000000
-   1: 0000000000000000FFFF00000100007F:1F92 00000000000000000000000000000000:0000 0A 00000000:00000000
-   2: 00000000000000000000000001000000:1F93 00000000000000000000000000000000:0000 0A 00000000:00000000
-";
-        let mut found = Listening::default();
-        found.add(Protocol::Tcp, v4, "0A");
-        found.add(Protocol::Tcp, v6, "0A");
-        assert_eq!(found.ports, [(Protocol::Tcp, 8080), (Protocol::Tcp, 8081)].into());
-        #[cfg(target_endian = "little")]
+    fn only_a_socket_for_all_addresses_of_ipv4_takes_the_port_of_all() {
+        let found = Listening::parse(
+            "udp UNCONN 0      0           127.0.0.53%lo:53   0.0.0.0:*
+             udp UNCONN 0      0            0.0.0.0%eth0:68   0.0.0.0:*
+             udp UNCONN 0      0          [fe80::1]%eth0:546     [::]:*
+             tcp LISTEN 0      128               0.0.0.0:8080 0.0.0.0:*
+             tcp LISTEN 0      4096                    *:8081       *:*
+             tcp LISTEN 0      4096   [::ffff:127.0.0.1]:8082       *:*
+             tcp LISTEN 0      4096                [::1]:8083    [::]:*
+             tcp LISTEN 0      4096                 [::]:8084    [::]:*",
+        );
+        assert_eq!(found.ports, [(Protocol::Udp, 68), (Protocol::Tcp, 8080), (Protocol::Tcp, 8081)].into());
         assert_eq!(
             found.addresses,
-            [([127, 0, 0, 53].into(), (Protocol::Tcp, 53)), ([127, 0, 0, 1].into(), (Protocol::Tcp, 8082))].into()
+            [([127, 0, 0, 53].into(), (Protocol::Udp, 53)), ([127, 0, 0, 1].into(), (Protocol::Tcp, 8082))].into()
         );
     }
 
     #[test]
-    fn any_table_of_the_kernel_is_read_and_any_text_is_survived() {
+    fn any_list_of_sockets_is_read_and_any_text_is_survived() {
         let mut random = numbers(1);
         for _ in 0..200 {
-            let (mut table, mut expected) = ("header\n".to_owned(), Listening::default());
-            for line in 0..random(20) {
-                let (number, port) = (random(u32::MAX) | 1, u16::try_from(random(65_536)).unwrap());
-                let (is_all, is_mapped, listens) = (random(3) == 0, random(2) == 0, random(4) > 0);
-                let v4 = if is_all { 0 } else { number };
-                let prefix = if is_mapped && !is_all { MAPPED } else { "" };
-                let state = if listens { "0A" } else { "01" };
-                table += &format!("{line:4}: {prefix}{v4:08X}:{port:04X} 00000000:0000 {state} 0:0 0:0 0\n");
-                if listens && is_all {
-                    expected.ports.insert((Protocol::Tcp, port));
-                } else if listens {
-                    expected.addresses.insert((Ipv4Addr::from(v4.to_ne_bytes()), (Protocol::Tcp, port)));
-                }
+            let (mut lines, mut expected) = (Vec::new(), Listening::default());
+            for _ in 0..random(20) {
+                let address = Ipv4Addr::from_bits(random(u32::MAX) | 1);
+                let port = (Protocol::Tcp, u16::try_from(random(65_536)).unwrap());
+                let kind = random(5);
+                let shown = match kind {
+                    0 => "*".to_owned(),
+                    1 => "0.0.0.0".to_owned(),
+                    2 => address.to_string(),
+                    3 => format!("[::ffff:{address}]"),
+                    _ => "[::]".to_owned(),
+                };
+                expected.ports.extend((kind < 2).then_some(port));
+                expected.addresses.extend(matches!(kind, 2 | 3).then_some((address, port)));
+                let interface = if random(2) == 0 { "%eth0" } else { "" };
+                lines.push(format!("tcp LISTEN 0   128  {shown}{interface}:{} *:*", port.1));
             }
-            let mut found = Listening::default();
-            found.add(Protocol::Tcp, &table, "0A");
-            assert_eq!(found, expected, "{table}");
-            // The same table, damaged.
-            let damaged = table.chars().map(|c| match random(40) {
-                0 => ' ',
-                1 => ':',
-                2 => '\n',
-                3 => 'é',
-                _ => c,
-            });
-            Listening::default().add(Protocol::Tcp, &damaged.collect::<String>(), "0A");
+            let listed = lines.join("\n");
+            assert_eq!(Listening::parse(&listed), expected, "{listed}");
+            let damaged =
+                listed.chars().map(|c| [' ', ':', '\n', 'é'].into_iter().find(|_| random(40) == 0).unwrap_or(c));
+            Listening::parse(&damaged.collect::<String>());
         }
     }
 }

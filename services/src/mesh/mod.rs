@@ -33,7 +33,7 @@
 //!   every [`POLL_INTERVAL`].
 //! * Another program may delete or replace the rules of the firewall. The agent looks every [`POLL_INTERVAL`] whether there was any change.
 //! * A process of this machine may begin to listen on a published port. The port is its own from then on. The agent looks every
-//!   [`LISTENING_INTERVAL`]: the kernel needs milliseconds for its list.
+//!   [`LISTENING_INTERVAL`]: the list takes milliseconds.
 
 mod complete_lists;
 mod config;
@@ -213,7 +213,8 @@ pub(crate) async fn run_agent(
                 let is_read = agent.listening_due <= Instant::now();
                 let needs_look = agent.needs_firewall_look() || agent.lost_tasks.is_due();
                 let waits = agent.applied.as_ref().is_some_and(NetworkConfig::waits_for_answers);
-                if waits || isolated != agent.is_isolated || needs_look || is_read && listeners::read() != agent.listening {
+                let has_other_listeners = is_read && listeners::read().is_some_and(|found| found != agent.listening);
+                if waits || isolated != agent.is_isolated || needs_look || has_other_listeners {
                     due = Instant::now();
                 }
                 if is_read {
@@ -287,7 +288,10 @@ impl Agent {
             return Ok(());
         }
         self.find_restarting_daemons().await;
-        self.listening = listeners::read();
+        // Without a list, the ports of other processes stay theirs.
+        if let Some(listening) = listeners::read() {
+            self.listening = listening;
+        }
         let now = Instant::now();
         if self.comparison_due <= now {
             self.addresses = links::host_addresses()?;

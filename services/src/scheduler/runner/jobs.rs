@@ -261,7 +261,7 @@ fn place(own: &OwnTasks, id: &str, document: &Document) -> Option<Place> {
 /// A port with the mode `host` belongs to one program of the node.
 fn check_ports(own: &OwnTasks, document: &Document) -> Result<()> {
     let wanted: Vec<_> = spec::host_ports(&document.content).collect();
-    let in_use = if wanted.is_empty() { BTreeSet::new() } else { listeners::read().ports };
+    let in_use = if wanted.is_empty() { BTreeSet::new() } else { listeners::read().unwrap_or_default().ports };
     let tables = own.access.tables.lock();
     for port in wanted {
         let has_begun = |own: &&OwnTask| own.record.state.has_begun();
