@@ -19,6 +19,10 @@ pub(crate) const TUNNEL: &str = "gossipdtun0";
 pub(crate) const SECURE: &str = "gossipdwg0";
 /// The device for packets with the address of a client, if the tunnel is encrypted: it refuses them.
 pub(crate) const CLIENTS: &str = "gossipdvx0";
+/// The devices of this agent, as a list of nftables.
+pub(super) const OWN_LINKS: &str = "{ \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" }";
+/// Those through which packets go to containers of other nodes.
+pub(super) const TUNNELS: &str = "{ \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" }";
 
 /// The tasks behind a published port, or behind a virtual address: then the port is 0, and stands for each one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

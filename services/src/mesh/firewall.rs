@@ -21,17 +21,10 @@ use std::net::SocketAddr;
 
 use gossipd::record::network::Protocol;
 
-use super::config::{BRIDGE, Backends, NetworkConfig, SECURE, TABLE, TUNNEL};
+use super::config::{BRIDGE, Backends, NetworkConfig, OWN_LINKS, SECURE, TABLE, TUNNEL, TUNNELS};
 use super::table::{SUBNETS, Table};
-use super::{separation, way_back};
+use super::{obstacle, separation, way_back};
 
-/// Counters of forwarded packets to tasks: before the chains of other programs, and after them.
-pub(crate) const ENTERED: &str = "entered";
-pub(crate) const PASSED: &str = "passed";
-/// The devices of this agent.
-const OWN_LINKS: &str = "{ \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" }";
-/// Those through which packets go to containers of other nodes.
-const TUNNELS: &str = "{ \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" }";
 /// Bit of the connection mark for connections to published ports and virtual addresses.
 pub(crate) const MARK: &str = "0x08000000";
 /// Another one, for those to published ports only: they are open to all containers. And both bits.
@@ -139,7 +132,7 @@ fn add_sources(config: &NetworkConfig, table: &mut Table) {
 
 /// The table for published ports and virtual addresses.
 pub(super) fn table(config: &NetworkConfig) -> Table {
-    let mut table = Table::new("inet", TABLE, &[ENTERED, PASSED]);
+    let mut table = Table::new("inet", TABLE, &obstacle::COUNTERS);
     table.set("nodes", "ipv4_addr", config.nodes.iter().filter(|node| node.is_ipv4()));
     table.set("hosts", "ipv4_addr", &config.hosts);
     table.set("subnets", SUBNETS, config.subnets());
@@ -172,7 +165,6 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     // Only nodes send packets for the tunnels of others: a container could write anything into them.
     let ports = [config.data_path_port, config.clients_port(), config.secure_port()].map(|port| port.to_string());
     let tunnel = format!("udp dport {{ {} }}", ports.join(", "));
-    let count = |name: &str| format!("oifname {OWN_LINKS} counter name \"{name}\"");
     // Until the other node answers there, these packets wait: TCP sends them again.
     let secret = format!("oifname \"{TUNNEL}\" ip saddr @secret ip daddr @subnets drop");
     let secret = if config.is_encrypted { "" } else { &secret };
@@ -191,7 +183,6 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
         iifname \"{BRIDGE}\" goto from_container"
     );
     table.hook("forward", "filter hook forward priority -150", &forward);
-    table.hook("entering", "filter hook forward priority -149", &count(ENTERED));
     let input = format!(
         "iifname \"{BRIDGE}\" {tunnel} drop
         ct state established,related accept
@@ -199,7 +190,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
         ip saddr @internal goto refuse"
     );
     table.hook("input", "filter hook input priority -150", &input);
-    table.hook("forwarded", "filter hook forward priority 300", &count(PASSED));
+    obstacle::add_counters(config, &mut table);
     // A client on the bridge would send the next packet for a virtual address to its task itself.
     let redirect = format!("oifname \"{BRIDGE}\" icmp type redirect drop");
     table.hook("local", "filter hook output priority -150", &redirect);
@@ -221,6 +212,10 @@ delete table inet gossipd_services
 table inet gossipd_services {
  counter entered {}
  counter passed {}
+ counter arrived {}
+ counter admitted {}
+ counter wrapped {}
+ counter unwrapped {}
  map groups { type ipv4_addr : verdict; }
  set guarded { type ipv4_addr; }
  set hosts { type ipv4_addr; }
@@ -238,6 +233,7 @@ table inet gossipd_services {
  chain entering {
   type filter hook forward priority -149;
   oifname { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"entered\"
+  ct state new iifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"arrived\"
  }
  chain forward {
   type filter hook forward priority -150;
@@ -255,6 +251,7 @@ table inet gossipd_services {
  chain forwarded {
   type filter hook forward priority 300;
   oifname { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"passed\"
+  ct state new iifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"admitted\"
  }
  chain from_container {
   ip saddr vmap @groups

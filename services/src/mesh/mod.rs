@@ -17,7 +17,7 @@
 //! | [`way_back`] | replies to clients that have asked another node |
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
-//! | [`obstacle`] | finds chains of other programs that drop packets to tasks |
+//! | [`obstacle`] | finds firewalls of other programs that drop packets of the mesh |
 //! | [`generation`] | tells when another program changes the firewall |
 //!
 //! # A machine that goes silent
@@ -422,7 +422,7 @@ impl Agent {
             let what = format!("the published ports of this node are not up to date: {error:#}");
             [what, "the services agent tries again every two seconds; correct what the message names".to_owned()]
         };
-        let found = error.map(failed).or_else(|| self.obstacle.finding());
+        let found = error.map(failed).or_else(|| self.obstacle.finding(self.applied.as_ref()?));
         if found.is_none() && !self.has_problem {
             return;
         }
