@@ -18,6 +18,7 @@
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
 //! | [`obstacle`] | finds firewalls of other programs that drop packets of the mesh |
+//! | [`notices`] | the log, and findings of the configuration |
 //! | [`generation`] | tells when another program changes the firewall |
 //!
 //! # A machine that goes silent
@@ -46,6 +47,7 @@ mod iptables;
 mod links;
 pub(crate) mod listeners;
 mod lost_tasks;
+mod notices;
 mod obstacle;
 pub(crate) mod pool;
 mod ports;
@@ -61,7 +63,7 @@ mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -77,8 +79,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::complete_lists::CompleteLists;
-use self::config::{NetworkConfig, SECURE, TUNNEL, Unpublished};
-use self::listeners::{Listening, PublishedPort};
+use self::config::{NetworkConfig, SECURE, TUNNEL};
+use self::listeners::Listening;
 use self::lost_tasks::LostTasks;
 use self::obstacle::Obstacle;
 use self::ports::Ports;
@@ -422,7 +424,8 @@ impl Agent {
             let what = format!("the published ports of this node are not up to date: {error:#}");
             [what, "the services agent tries again every two seconds; correct what the message names".to_owned()]
         };
-        let found = error.map(failed).or_else(|| self.obstacle.finding(self.applied.as_ref()?));
+        let of_config = |config| self.obstacle.finding(config).or_else(|| notices::finding(config));
+        let found = error.map(failed).or_else(|| self.applied.as_ref().and_then(of_config));
         if found.is_none() && !self.has_problem {
             return;
         }
@@ -508,7 +511,7 @@ impl Agent {
             let before = self.applied.as_ref().filter(|_| !is_lost);
             self.lost_tasks.update(before, &config);
             flows::forget_stale(before, &config);
-            report(self.applied.as_ref(), &config);
+            notices::log(self.applied.as_ref(), &config);
             self.applied = Some(config);
         }
         self.lost_tasks.end_connections();
@@ -550,42 +553,6 @@ fn forward_packets() -> Result<()> {
     }
     println!("sysctl net.ipv4.ip_forward=1");
     std::fs::write(FORWARDING, "1").with_context(|| format!("cannot write {FORWARDING}"))
-}
-
-fn report(before: Option<&NetworkConfig>, after: &NetworkConfig) {
-    let old = |port| before.and_then(|config| config.published.get(port));
-    for (port, backends) in after.published.iter().filter(|(port, backends)| old(port) != Some(backends)) {
-        let tasks: Vec<_> = backends.near.keys().map(ToString::to_string).collect();
-        println!("port {}/{} goes to {}", port.1, port.0, tasks.join(", "));
-    }
-    for ((protocol, port), cause) in &after.unpublished {
-        if before.is_none_or(|config| config.unpublished.get(&(*protocol, *port)) != Some(cause)) {
-            let reason = match cause {
-                Unpublished::Reserved => "it is needed to reach the node",
-                Unpublished::InUse => "another process listens on it",
-            };
-            eprintln!("port {port}/{protocol} is not published on this node: {reason}");
-        }
-    }
-    // This machine's own name server does not bother those who publish another one.
-    let is_told = |(address, _): &&(Ipv4Addr, PublishedPort)| {
-        !address.is_loopback() && after.own.is_none_or(|(subnet, _)| subnet.gateway() != *address)
-    };
-    for (address, (protocol, port)) in after.kept.iter().filter(is_told) {
-        if before.is_none_or(|config| !config.kept.contains(&(*address, (*protocol, *port)))) {
-            eprintln!(
-                "port {port}/{protocol} of the address {address} is not published: another process listens on it"
-            );
-        }
-    }
-    for node in after.mismatched.iter().filter(|node| before.is_none_or(|config| !config.mismatched.contains(*node))) {
-        eprintln!("no tunnel to node {node}: only one of both nodes has --encrypted");
-    }
-    let gone = before
-        .into_iter()
-        .flat_map(|config| config.published.keys())
-        .filter(|port| !after.published.contains_key(port));
-    gone.for_each(|(protocol, port)| println!("port {port}/{protocol} is not published any more"));
 }
 
 /// Removes everything that the agent has set up.

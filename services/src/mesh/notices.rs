@@ -1,0 +1,59 @@
+//! What the operator learns of a configuration: lines of the log, and findings of `gossipctl status`.
+
+use std::net::Ipv4Addr;
+
+use super::config::{NetworkConfig, Unpublished};
+use super::listeners::PublishedPort;
+
+/// What keeps clients from tasks although the configuration is in force, and how to fix it.
+pub(super) fn finding(config: &NetworkConfig) -> Option<[String; 2]> {
+    if let Some(node) = config.mismatched.first() {
+        return Some([
+            format!("this node has no tunnel to node {node}: only one of both agents has --encrypted"),
+            "start the services agents of all nodes with --encrypted, or all without (/etc/default/gossipd-services)"
+                .to_owned(),
+        ]);
+    }
+    let ((protocol, port), _) = config.unpublished.iter().find(|(_, cause)| **cause == Unpublished::InUse)?;
+    Some([
+        format!("port {port}/{protocol} is not published on this node: another process listens on it"),
+        format!("end the process that 'ss -lnp --{protocol} sport = {port}' shows, or publish another port"),
+    ])
+}
+
+/// Logs what has changed.
+pub(super) fn log(before: Option<&NetworkConfig>, after: &NetworkConfig) {
+    let old = |port| before.and_then(|config| config.published.get(port));
+    for (port, backends) in after.published.iter().filter(|(port, backends)| old(port) != Some(backends)) {
+        let tasks: Vec<_> = backends.near.keys().map(ToString::to_string).collect();
+        println!("port {}/{} goes to {}", port.1, port.0, tasks.join(", "));
+    }
+    for ((protocol, port), cause) in &after.unpublished {
+        if before.is_none_or(|config| config.unpublished.get(&(*protocol, *port)) != Some(cause)) {
+            let reason = match cause {
+                Unpublished::Reserved => "it is needed to reach the node",
+                Unpublished::InUse => "another process listens on it",
+            };
+            eprintln!("port {port}/{protocol} is not published on this node: {reason}");
+        }
+    }
+    // This machine's own name server does not bother those who publish another one.
+    let is_told = |(address, _): &&(Ipv4Addr, PublishedPort)| {
+        !address.is_loopback() && after.own.is_none_or(|(subnet, _)| subnet.gateway() != *address)
+    };
+    for (address, (protocol, port)) in after.kept.iter().filter(is_told) {
+        if before.is_none_or(|config| !config.kept.contains(&(*address, (*protocol, *port)))) {
+            eprintln!(
+                "port {port}/{protocol} of the address {address} is not published: another process listens on it"
+            );
+        }
+    }
+    for node in after.mismatched.iter().filter(|node| before.is_none_or(|config| !config.mismatched.contains(*node))) {
+        eprintln!("no tunnel to node {node}: only one of both nodes has --encrypted");
+    }
+    let gone = before
+        .into_iter()
+        .flat_map(|config| config.published.keys())
+        .filter(|port| !after.published.contains_key(port));
+    gone.for_each(|(protocol, port)| println!("port {port}/{protocol} is not published any more"));
+}
