@@ -29,7 +29,7 @@ fn start_task(engine: &Engine<'_>) {
 }
 
 /// Denies incoming and forwarded packets with ufw, except those of gossipd. The host's files stay as they are.
-fn start_ufw(host: &Host) {
+pub(crate) fn start_ufw(host: &Host) {
     let dir = host.dir.display();
     let script = format!(
         "mkdir {dir}/etc {dir}/etc-work

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `cluster` | the programs under test. `testkit::services` has the hosts, Docker Engines and load |
 //! | `mesh` | published ports while hosts, daemons, agents and tasks end |
+//! | `real_hosts` | the mesh beside old tools, systemd-networkd, firewalls and a NAT |
 //! | `near` | the nearest tasks of a service first |
 //! | `docker` | containers, beside the firewall rules of Docker and ufw |
 //! | `article` | the stock Docker client runs the commands of a tutorial about Swarm mode |
@@ -40,6 +41,7 @@ mod keeping;
 mod mesh;
 mod near;
 mod package;
+mod real_hosts;
 mod released;
 mod rolling;
 mod secrets;

@@ -24,7 +24,20 @@ fn programs_that_know_only_the_address_of_a_service_reach_it_while_all_tasks_are
         swarm[0].docker("network create --driver overlay office");
         send_over_tcp_and_udp(cluster, engines, &swarm[0]);
         ask_through_nginx(cluster, engines, &swarm[0]);
+        restart_with_a_stale_flow(&mut swarm[0]);
     });
+}
+
+/// A UDP flow to a task that has ended while the agent did not run is deleted.
+fn restart_with_a_stale_flow(swarm: &mut Swarm<'_>) {
+    let shown = swarm.docker("service inspect --format '{{(index .Endpoint.VirtualIPs 0).Addr}}' app");
+    let (address, subnet) = (shown.trim().trim_end_matches("/16"), swarm.host.subnet());
+    swarm.agent = None;
+    let request = format!("-p udp -s {subnet}.200 -d {address} --sport 1 --dport 2");
+    let reply = format!("-r {subnet}.201 -q {subnet}.200 --reply-port-src 2 --reply-port-dst 1");
+    swarm.host.namespace.sh(&format!("conntrack -I {request} {reply} --timeout 1000")).unwrap();
+    swarm.restart();
+    wait_for("the end of the flow", || swarm.host.namespace.sh(&format!("conntrack -G {request}")).map_or(Ok(()), Err));
 }
 
 fn send_over_tcp_and_udp(cluster: &Cluster, engines: &[Engine<'_>], swarm: &Swarm<'_>) {
