@@ -86,7 +86,7 @@ use self::obstacle::Obstacle;
 use self::ports::Ports;
 use self::ruleset::Ruleset;
 use self::secure_link::SecureLink;
-use self::underlay::Underlay;
+use self::underlay::{Daemon, Underlay};
 use self::wanted::Inputs;
 use self::way_back::WaysBack;
 use crate::args::AgentArgs;
@@ -129,8 +129,7 @@ struct Agent {
     restarting: BTreeMap<NodeId, Instant>,
     /// See [`links::host_addresses`].
     addresses: String,
-    /// The address on which gossipd listens.
-    daemon_address: Option<IpAddr>,
+    daemon: Option<Daemon>,
     /// Where processes of this machine listen.
     listening: Listening,
     /// When they are read again.
@@ -252,7 +251,7 @@ impl Agent {
             resyncs: 0,
             restarting: BTreeMap::new(),
             addresses: String::new(),
-            daemon_address: None,
+            daemon: None,
             listening: Listening::default(),
             listening_due: Instant::now(),
             claim_due: None,
@@ -285,7 +284,10 @@ impl Agent {
         let daemon = self.client.self_info().await?;
         let me = daemon.id;
         self.is_isolated = is_isolated(&daemon);
-        self.daemon_address = daemon.cluster.as_ref().map(|cluster| cluster.listen_addr.ip());
+        self.daemon = daemon
+            .cluster
+            .as_ref()
+            .map(|cluster| Daemon { advertised: cluster.advertise_addr.ip(), listening: cluster.listen_addr.ip() });
         if !self.complete_lists.are_told(&self.client, &daemon, revision).await? {
             return Ok(());
         }
@@ -439,7 +441,7 @@ impl Agent {
     /// Sets up links and routes. A step that fails holds back no other step.
     fn apply_links(&mut self, config: &NetworkConfig, own: (pool::Subnet, IpAddr)) -> Result<()> {
         let mut done = links::ensure_bridge(own.0).map(|hardware| self.hardware = hardware);
-        let underlay = Underlay::find(own.1, self.daemon_address);
+        let underlay = Underlay::find(own.1, self.daemon);
         done = done.and(underlay.and_then(|found| links::ensure_tunnels(config, self.args.vxlan_id, own.0, found)));
         if config.is_encrypted {
             done = done.and(wireguard::set_peers(config, TUNNEL));

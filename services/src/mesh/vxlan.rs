@@ -14,7 +14,7 @@ pub(super) struct Vxlan {
     pub(super) name: &'static str,
     pub(super) id: u32,
     pub(super) port: u16,
-    /// The source address of its packets.
+    /// The source address of its packets. Unspecified: that of their route.
     pub(super) local: IpAddr,
 }
 
@@ -31,7 +31,7 @@ impl Vxlan {
             let number = |key: &str| data.and_then(|data| data.get(key)).and_then(Value::as_u64);
             let found = data.and_then(|data| field(data, "local").or_else(|| field(data, "local6")));
             let settings = (number("id"), number("port"), found.and_then(|text| text.parse().ok()));
-            settings == (Some(id.into()), Some(port.into()), Some(local))
+            settings == (Some(id.into()), Some(port.into()), (!local.is_unspecified()).then_some(local))
                 && field(link, "address") == Some(subnet.mac().as_str())
         });
         if let Some(link) = links.first().filter(|_| !is_current) {
