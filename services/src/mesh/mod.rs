@@ -297,8 +297,11 @@ impl Agent {
             self.listening = listening;
         }
         let now = Instant::now();
-        if self.comparison_due <= now {
-            self.addresses = links::host_addresses()?;
+        // The comparison of the links reports that `ip` fails.
+        if self.comparison_due <= now
+            && let Ok(addresses) = links::host_addresses()
+        {
+            self.addresses = addresses;
         }
         self.secure_link.update(&self.tables);
         let labels = self.labels(me)?;
