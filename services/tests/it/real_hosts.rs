@@ -104,6 +104,10 @@ fn old_or_failing_bridge_program_holds_back_no_other_step() {
         let path = [("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()))];
         let words = [&host.program("gossipctl-service"), "--socket", &host.socket(), "agent"];
         host.agent = Some(Running::start(&host.namespace, &host.log("agent.log"), &words, &path));
+        wait_for("the first pass", || {
+            let own = http(host.socket().as_ref(), "GET", "/v1/members/self", "")?.body;
+            serde_json::from_str::<Value>(&own).unwrap()["services_agent"].as_u64().ok_or(own)
+        });
         // It waits until the agent has applied the change.
         host.start_task();
         wait_for("the finding", || remedy(host, "hairpin"));
@@ -306,8 +310,8 @@ fn node_behind_a_nat_has_a_tunnel_with_the_packet_size_of_its_interface() {
         let addresses = "--advertise-addr 10.130.0.2 --listen-addr 192.168.7.2";
         behind.ctl(&format!("join --token {} {addresses} 10.130.0.1", token.trim()));
         start_mesh(&mut cluster);
-        cluster.hosts[1].namespace.sh("ip link show gossipdtun0 | grep 'mtu 1410'").unwrap();
         assert_eq!(answer(&cluster, 1), "task2 10.130.0.9");
+        cluster.hosts[1].namespace.sh("ip link show gossipdtun0 | grep 'mtu 1410'").unwrap();
     });
 }
 
