@@ -130,6 +130,22 @@ fn add_sources(config: &NetworkConfig, table: &mut Table) {
     table.hook("postrouting", "nat hook postrouting priority 90", &rules);
 }
 
+/// Marks the packets of clients that keep their address, so that they take their own way to another node.
+fn part_clients(config: &NetworkConfig, table: &mut Table) {
+    let keeping = config.remotes.iter().filter(|(_, remote)| remote.keeps_clients);
+    let marks = keeping.map(|(subnet, _)| (subnet, way_back::mark(*subnet)));
+    table.map("by_address", "ipv4_addr : mark; flags interval", marks);
+    // Docker would give its containers the address of the tunnel, which gets no replies from an encrypted network. So they ask as this
+    // node does. A bridge of the operator may have such a name, too.
+    let of_docker = "iifname \"docker*\" return
+        iifname \"br-*\" ip saddr { 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 } return";
+    let of_docker = if config.has_secure_link { of_docker } else { "" };
+    // Among all these packets, only those that go to a task of another node match.
+    let client = format!("iifname != {OWN_LINKS} ct mark and {MARK} != 0 ip saddr != @hosts");
+    let rules = format!("{of_docker}\n{client} meta mark set ip daddr map @by_address");
+    table.hook("clients", "filter hook prerouting priority -90", &rules);
+}
+
 /// The table for published ports and virtual addresses.
 pub(super) fn table(config: &NetworkConfig) -> Table {
     let mut table = Table::new("inet", TABLE, &obstacle::COUNTERS);
@@ -137,7 +153,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     table.set("hosts", "ipv4_addr", &config.hosts);
     table.set("subnets", SUBNETS, config.subnets());
     let keeping = config.remotes.iter().filter(|(_, remote)| remote.keeps_clients);
-    table.set("keeping", SUBNETS, keeping.clone().map(|(subnet, _)| subnet));
+    table.set("keeping", SUBNETS, keeping.map(|(subnet, _)| subnet));
     let kept = config.kept.iter().map(|(address, (protocol, port))| format!("{address} . {protocol} . {port}"));
     table.set("kept", "ipv4_addr . inet_proto . inet_service", kept);
     add_tasks(config, &mut table);
@@ -152,12 +168,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     table.hook("output", "nat hook output priority -110", look_up);
     add_sources(config, &mut table);
     if config.parts_clients() {
-        let marks = keeping.map(|(subnet, _)| (subnet, way_back::mark(*subnet)));
-        table.map("by_address", "ipv4_addr : mark; flags interval", marks);
-        // Among all these packets, only those that go to a task of another node match.
-        let client = format!("iifname != {OWN_LINKS} ct mark and {MARK} != 0 ip saddr != @hosts");
-        let rules = format!("{client} meta mark set ip daddr map @by_address");
-        table.hook("clients", "filter hook prerouting priority -90", &rules);
+        part_clients(config, &mut table);
     }
     // Packets for the loopback address of this node, as `links::set_option` allows them.
     let loopback = format!("iifname {OWN_LINKS} ip daddr 127.0.0.0/8 drop");

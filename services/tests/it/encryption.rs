@@ -2,8 +2,8 @@
 
 use std::thread;
 
-use crate::cluster::{Cluster, Host, unmet_requirement, wait_for};
-use crate::engine::{Swarm, pack};
+use crate::cluster::{Host, unmet_requirement, wait_for};
+use crate::engine::{Engine, Swarm, pack};
 use crate::load::{Load, PORT, ROLE_ARGUMENTS, assert_connections_last, assert_no_failure, read_answers};
 use crate::mesh::no_wireguard;
 use crate::skip::skip;
@@ -18,12 +18,17 @@ fn has_plain_packets(host: &Host) -> bool {
     printed.contains("1 packet captured")
 }
 
-/// A node reaches a task of the encrypted network on another node, as a proxy of the host does.
-fn ask_from_another_node(cluster: &Cluster, swarm: &Swarm<'_>) {
+/// A node reaches a task of the encrypted network on another node, as a proxy of the host does. So do the containers of its engine.
+fn ask_from_another_node(engine: &Engine<'_>, swarm: &Swarm<'_>) {
     let options = "--network secret --constraint node.hostname==swarm2 --publish 8091:7";
     swarm.docker(&format!("service create --detach --name far {options} small nc -ll -p 7 -e /bin/busybox echo yes"));
     let ask = "timeout 1 bash -c 'cat </dev/tcp/127.0.0.1/8091' | grep yes";
-    wait_for("an answer on another node", || cluster.hosts[0].namespace.sh(ask));
+    wait_for("an answer on another node", || engine.host.namespace.sh(ask));
+    engine.run("network create local");
+    for network in ["bridge", "local"] {
+        let ask = format!("run --rm --network {network} small nc -w 1 10.130.0.1 8091 -e /bin/busybox grep -q yes");
+        wait_for("an answer in a container of Docker", || engine.try_run(&ask));
+    }
 }
 
 #[test]
@@ -87,7 +92,7 @@ fn network_with_encryption_switches_it_on_without_a_failed_request() {
 
         // From now on, nothing between containers is plain.
         create("db", &format!("--network secret {}", serve("db")));
-        ask_from_another_node(cluster, &swarm[0]);
+        ask_from_another_node(&engines[0], &swarm[0]);
         create("reader", &format!("--network secret {}", ask(&address("db"))));
         assert!(!has_plain_packets(&cluster.hosts[1]));
         wait_for("encrypted packets", || {
