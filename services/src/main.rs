@@ -15,7 +15,7 @@
 //! | [`docker`], [`tar`], [`tools`] | client of the local Docker Engine, with files for containers; `ip`, `bridge`, `nft`, `iptables`, `conntrack`, `wg` |
 //! | [`tables`] | what gossipd tells |
 //! | [`protocol`] | what the agents of all nodes agree on |
-//! | [`ids`], [`json_fields`] | small things that several modules need |
+//! | [`ids`], [`json_fields`], [`netns`] | small things that several modules need |
 #![forbid(unsafe_code)]
 
 mod args;
@@ -29,6 +29,7 @@ mod docker_api;
 mod ids;
 mod json_fields;
 mod mesh;
+mod netns;
 mod protocol;
 #[cfg(test)]
 mod random;
@@ -162,11 +163,11 @@ async fn run_agent(socket: &Path, args: AgentArgs) -> Result<()> {
     // Its commands change the kernel's configuration, and hold up their thread meanwhile.
     let mesh = (client.clone(), tables.clone(), docker.clone());
     let mesh = on_own_thread("mesh", || mesh::run_agent(mesh.0, mesh.1, args, Some(mesh.2)));
-    let names = tables.clone();
+    let names = (client.clone(), tables.clone());
     tokio::select! {
         ended = tables.follow(&client) => ended,
         done = mesh => done,
-        done = on_own_thread("dns", || async { match dns::serve(names).await {} }) => done,
+        done = on_own_thread("dns", || async { match dns::serve(names.0, names.1).await {} }) => done,
         never = scheduler::runner::run(client.clone(), docker, tables.clone(), (blobs, memory)) => match never {},
         never = recorded => match never {},
         never = api.attached.keep_endpoints(pools) => match never {},

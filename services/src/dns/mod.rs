@@ -5,6 +5,8 @@
 //! the name, the one of the container's own stack answers, or else the oldest. All other queries go to the name servers that the service
 //! wants (`--dns`), or to those of the host.
 //!
+//! The sockets are in a [network namespace of their own](names_link). Queries for other servers leave from that of the host.
+//!
 //! | module | part |
 //! |---|---|
 //! | [`names`] | the names of services and tasks |
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use gossipd::client::Client;
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -36,14 +39,18 @@ use self::message::{Code, DATAGRAM_BYTES_MAX, Query};
 use self::names::Found;
 pub(crate) use self::names::{service_with_name, shared_names};
 use self::resolv_conf::ResolvConf;
+use crate::mesh::names_link;
+use crate::netns;
+use crate::scheduler::report::Report;
 use crate::scheduler::spec;
 use crate::tables::{ListedTask, SharedTables, Tables};
+use crate::tools::LastError;
 
 /// Queries that wait for other name servers, and connections, at most.
 const FORWARDED_MAX: usize = 256;
 /// How long a connection may be silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval of looking whether the bridge has its address.
+/// Interval of looking whether containers still reach the server.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// What to do with a query.
@@ -54,47 +61,85 @@ enum Reply {
     Forward(Vec<SocketAddr>),
 }
 
-/// The name server on one address.
+/// The name server.
 #[derive(Debug, Clone)]
 struct Server {
     tables: SharedTables,
-    address: Ipv4Addr,
     slots: Arc<Semaphore>,
     forwarder: Forwarder,
 }
 
-/// Serves the containers of this node until the program ends.
-pub(crate) async fn serve(tables: SharedTables) -> Infallible {
-    let slots = Arc::new(Semaphore::new(FORWARDED_MAX));
-    let forwarder = Forwarder::default();
-    loop {
-        if let Some(address) = bridge_address(&tables)
-            && let (Ok(udp), Ok(tcp)) = (UdpSocket::bind((address, 53)).await, TcpListener::bind((address, 53)).await)
+/// The sockets of a server.
+#[derive(Debug)]
+struct Sockets(std::net::UdpSocket, std::net::TcpListener);
+
+impl Sockets {
+    /// Opens them in the network namespace of this thread.
+    fn bind(address: Ipv4Addr, port: u16) -> Result<Self> {
+        let udp = std::net::UdpSocket::bind((address, port))?;
+        let tcp = std::net::TcpListener::bind((address, port))?;
+        udp.set_nonblocking(true)?;
+        tcp.set_nonblocking(true)?;
+        Ok(Self(udp, tcp))
+    }
+
+    /// Opens those for the containers on the bridge. Sets up the way to them, unless it is whole.
+    fn for_bridge() -> Result<Self> {
+        let bind = || netns::inside(&names_link::namespace(), || Self::bind(names_link::ADDRESS, 53));
+        if names_link::exists()
+            && let Ok(sockets) = bind()
         {
-            let (slots, forwarder) = (Arc::clone(&slots), forwarder.clone());
-            let server = Server { tables: tables.clone(), address, slots, forwarder };
-            tokio::select! {
-                () = server.serve_udp(Arc::new(udp)) => {}
-                () = server.serve_tcp(&tcp) => {}
-                () = server.wait_until_moved() => {}
-            }
+            return Ok(sockets);
+        }
+        names_link::create()?;
+        bind()
+    }
+}
+
+/// Serves the containers of this node until the program ends.
+pub(crate) async fn serve(client: Client, tables: SharedTables) -> Infallible {
+    let mut changes = tables.lock().changes();
+    // Until then, the names are not known, and the other servers of the containers answer.
+    while !has_subnet(&tables) && changes.changed().await.is_ok() {}
+    let server = Server { tables, slots: Arc::new(Semaphore::new(FORWARDED_MAX)), forwarder: Forwarder::default() };
+    let (mut report, mut last_error) = (Report::new("names"), LastError::default());
+    loop {
+        let served = async {
+            let sockets = Sockets::for_bridge()?;
+            let while_linked = async {
+                while names_link::exists() {
+                    report.tell(&client, None).await;
+                    sleep(RETRY).await;
+                }
+            };
+            server.serve(sockets, while_linked).await
+        };
+        let served = served.await;
+        last_error.record(&served);
+        if let Err(error) = served {
+            let what = format!("the containers of this node find no service by its name: {error:#}");
+            let remedy = "the services agent tries again every second; correct what the message names";
+            report.tell(&client, Some((what, remedy.to_owned()))).await;
         }
         sleep(RETRY).await;
     }
 }
 
-/// The address of this node's bridge, which its tasks ask.
-fn bridge_address(tables: &SharedTables) -> Option<Ipv4Addr> {
+fn has_subnet(tables: &SharedTables) -> bool {
     let tables = tables.lock();
-    format!("{}.1", tables.subnet(tables.own()?.id)?).parse().ok()
+    tables.own().is_some_and(|own| tables.subnet(own.id).is_some())
 }
 
 impl Server {
-    /// After a conflict the bridge has another address.
-    async fn wait_until_moved(&self) {
-        while bridge_address(&self.tables) == Some(self.address) {
-            sleep(RETRY).await;
+    /// Answers on these sockets until `end`.
+    async fn serve(&self, Sockets(udp, tcp): Sockets, end: impl Future<Output = ()>) -> Result<()> {
+        let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
+        tokio::select! {
+            () = self.serve_udp(Arc::new(udp)) => {}
+            () = self.serve_tcp(&tcp) => {}
+            () = end => {}
         }
+        Ok(())
     }
 
     async fn serve_udp(&self, socket: Arc<UdpSocket>) {
@@ -112,10 +157,6 @@ impl Server {
                     continue;
                 }
             };
-            // The host's name server may ask the agent in turn.
-            if client.ip() == self.address {
-                continue;
-            }
             let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else { continue };
             let (socket, forwarder) = (Arc::clone(&socket), self.forwarder.clone());
             tokio::spawn(async move {
@@ -154,7 +195,6 @@ impl Server {
             let known = reply(&self.tables.lock(), &query, client, false);
             let answer = match known {
                 Reply::Answer(answer) => Some(answer),
-                Reply::Forward(_) if client == self.address => None,
                 Reply::Forward(servers) => forward(&self.forwarder, &servers, &query, true, Arc::clone(&slot)).await,
             };
             let Some(answer) = answer else { return Ok(()) };
@@ -342,7 +382,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let tables = tables(&[service("web", 1, None, &[])]);
         let (slots, forwarder) = (Arc::new(Semaphore::new(1)), Forwarder::default());
-        let server = Server { tables, address: Ipv4Addr::LOCALHOST, slots, forwarder };
+        let server = Server { tables, slots, forwarder };
         tokio::spawn(async move { server.serve_tcp(&listener).await });
         let mut stream = TcpStream::connect(address).await.unwrap();
         for _ in 0..2 {

@@ -23,7 +23,7 @@ use gossipd::record::network::Protocol;
 
 use super::config::{BRIDGE, Backends, NetworkConfig, OWN_LINKS, SECURE, TABLE, TUNNEL, TUNNELS};
 use super::table::{SUBNETS, Table};
-use super::{obstacle, separation, way_back};
+use super::{names_link, obstacle, separation, way_back};
 
 /// Bit of the connection mark for connections to published ports and virtual addresses.
 pub(crate) const MARK: &str = "0x08000000";
@@ -158,6 +158,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     table.set("kept", "ipv4_addr . inet_proto . inet_service", kept);
     add_tasks(config, &mut table);
     separation::add_rules(&config.separation, &mut table);
+    names_link::add_rules(config, &mut table);
     let look_up = "ip daddr . meta l4proto . th dport @kept return
         meta nfproto ipv4 fib daddr type local meta l4proto . th dport vmap @published";
     table.hook(
@@ -179,6 +180,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     // Until the other node answers there, these packets wait: TCP sends them again.
     let secret = format!("oifname \"{TUNNEL}\" ip saddr @secret ip daddr @subnets drop");
     let secret = if config.is_encrypted { "" } else { &secret };
+    let names = names_link::ADDRESS;
     // The tunnel takes smaller packets than the tasks and their clients send. Without its route, a packet for a container would leave in
     // plain text by the default route.
     let forward = format!(
@@ -190,6 +192,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
         {secret}
         iifname \"{BRIDGE}\" ip daddr @subnets oifname != {OWN_LINKS} drop
         ct state established,related accept
+        ip daddr {names} goto names
         ct mark and {PUBLISHED} != 0 ip saddr != @internal accept
         iifname \"{BRIDGE}\" goto from_container"
     );
@@ -197,7 +200,6 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     let input = format!(
         "iifname \"{BRIDGE}\" {tunnel} drop
         ct state established,related accept
-        ip saddr @internal meta l4proto {{ tcp, udp }} th dport 53 accept
         ip saddr @internal goto refuse"
     );
     table.hook("input", "filter hook input priority -150", &input);
@@ -256,6 +258,7 @@ table inet gossipd_services {
   oifname \"gossipdtun0\" ip saddr @secret ip daddr @subnets drop
   iifname \"gossipd0\" ip daddr @subnets oifname != { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } drop
   ct state established,related accept
+  ip daddr 169.254.210.53 goto names
   ct mark and 0x04000000 != 0 ip saddr != @internal accept
   iifname \"gossipd0\" goto from_container
  }
@@ -272,12 +275,23 @@ table inet gossipd_services {
   type filter hook input priority -150;
   iifname \"gossipd0\" udp dport { 4789, 4788, 4791 } drop
   ct state established,related accept
-  ip saddr @internal meta l4proto { tcp, udp } th dport 53 accept
   ip saddr @internal goto refuse
  }
  chain local {
   type filter hook output priority -150;
   oifname \"gossipd0\" icmp type redirect drop
+ }
+ chain names {
+  iifname \"gossipd0\" oifname \"gossipddns0\" accept
+  reject
+ }
+ chain names_query {
+  type nat hook prerouting priority -111;
+  iifname \"gossipd0\" ip daddr 10.210.1.1 meta l4proto { tcp, udp } th dport 53 dnat ip to 169.254.210.53
+ }
+ chain names_source {
+  type nat hook postrouting priority 89;
+  oifname \"gossipddns0\" snat ip to ip saddr
  }
  chain output {
   type nat hook output priority -110;

@@ -57,6 +57,9 @@ fn forget_flows(port: u16, backends: &Backends, kept: &BTreeSet<(Ipv4Addr, Publi
     let is_kept = |address: IpAddr| kept.iter().any(|(own, key)| *own == address && *key == (Protocol::Udp, port));
     let is_published = |address: IpAddr| is_here(address).then(|| !is_kept(address) && backends.answer_at(address));
     for (address, _) in stale_flows(&flows, &backends.all, is_published) {
+        if address == super::names_link::ADDRESS {
+            continue;
+        }
         // Flows from other nodes to a task here keep their way back: they are not translated on this node.
         let end = if is_here(address) { "reply-src" } else { "dst-nat" };
         let _ = run_line(&format!("conntrack -D -p udp --orig-port-dst {port} --{end} {address}"));

@@ -13,6 +13,7 @@ use anyhow::Result;
 use super::config::{BRIDGE, NetworkConfig, TABLE, TUNNEL};
 use super::firewall::MARK;
 use super::forward_rules::ForwardRules;
+use super::names_link;
 use super::pool::Subnet;
 use crate::tools::{run, run_line};
 
@@ -71,11 +72,16 @@ fn has_rules_of_docker(present: &[Rule]) -> bool {
     others().any(|rule| rule.text.starts_with(&start) && rule.text.ends_with(" -j ACCEPT") && is_reached(&rule.chain))
 }
 
+/// The devices through which tasks reach other nodes and the name server.
+fn links(config: &NetworkConfig) -> impl Iterator<Item = &'static str> {
+    config.tunnels().iter().copied().chain([names_link::LINK])
+}
+
 /// The lines for `iptables-restore` that give forwarded packets their rules.
 fn forward_changes(saved: &str, config: &NetworkConfig) -> Vec<String> {
     let present = parse(saved);
     let mut ahead = vec![accept(&format!("-i {BRIDGE} -o {BRIDGE}"))];
-    for tunnel in config.tunnels() {
+    for tunnel in links(config) {
         ahead.extend([accept(&format!("-i {tunnel} -o {BRIDGE}")), accept(&format!("-i {BRIDGE} -o {tunnel}"))]);
     }
     let mark = MARK.replacen("0x0", "0x", 1);
@@ -96,14 +102,11 @@ fn forward_changes(saved: &str, config: &NetworkConfig) -> Vec<String> {
 /// The rules for other packets that are missing, and those that are in the way.
 fn changes(saved: &str, subnet: Subnet, config: &NetworkConfig) -> (Vec<Rule>, Vec<Rule>) {
     let present = parse(saved);
-    let mut wanted = vec![
-        Rule::accept("filter", "INPUT", &format!("-i {BRIDGE} -p udp -m udp --dport 53")),
-        Rule::accept("filter", "INPUT", &format!("-i {BRIDGE} -p tcp -m tcp --dport 53")),
-    ];
+    let mut wanted = Vec::new();
     if let Some(port) = config.inner_port() {
         wanted.push(Rule::accept("filter", "INPUT", &format!("-i {TUNNEL} -p udp -m udp --dport {port}")));
     }
-    for tunnel in config.tunnels() {
+    for tunnel in links(config) {
         wanted.push(Rule::accept("raw", "PREROUTING", &format!("-d {subnet} -i {tunnel}")));
     }
     // Docker appends its rule, but an upgrade may put it first.
@@ -216,6 +219,8 @@ COMMIT
             let released = format!("{docker}-A DOCKER-USER {}\n", accept("-i gossipdtun0 -o gossipd0"));
             let expected = [
                 "-I FORWARD 2 -m connmark --mark 0x8000000/0x8000000",
+                "-I FORWARD 1 -i gossipd0 -o gossipddns0",
+                "-I FORWARD 1 -i gossipddns0 -o gossipd0",
                 "-I FORWARD 1 -i gossipd0 -o gossipdtun0",
                 "-I FORWARD 1 -i gossipdtun0 -o gossipd0",
                 "-I FORWARD 1 -i gossipd0 -o gossipd0",

@@ -12,6 +12,7 @@
 //! | [`listeners`] | ports that other processes use |
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
 //! | [`separation`], [`ports`] | which containers reach each other, and their interfaces |
+//! | [`names_link`] | the way to the name server of containers |
 //! | [`secure_link`] | encryption for overlay networks that want it |
 //! | [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
 //! | [`way_back`] | replies to clients that have asked another node |
@@ -47,6 +48,7 @@ mod iptables;
 mod links;
 pub(crate) mod listeners;
 mod lost_tasks;
+pub(crate) mod names_link;
 mod notices;
 mod obstacle;
 pub(crate) mod pool;
@@ -566,7 +568,7 @@ fn forward_packets() -> Result<()> {
 /// None: what does not exist is skipped, and an unreachable gossipd is reported.
 pub(crate) async fn cleanup(socket: &Path) -> Result<()> {
     let _ = way_back::remove();
-    let mut removed = links::remove();
+    let mut removed = [links::remove(), names_link::remove()].concat();
     for table in
         [format!("inet {}", config::TABLE), format!("inet {}", way_back::TABLE), format!("bridge {}", config::TABLE)]
     {

@@ -23,7 +23,7 @@ pub(crate) fn printable(text: &str, chars_max: usize) -> String {
 }
 
 #[derive(Debug)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// Its name at the daemon.
     name: &'static str,
     /// What the daemon knows, and since when. None: that of an earlier process, perhaps.
@@ -31,12 +31,12 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) const fn new(name: &'static str) -> Self {
+    pub(crate) const fn new(name: &'static str) -> Self {
         Self { name, told: None }
     }
 
     /// Tells the daemon of a problem, or that there is none any more.
-    pub(super) async fn tell(&mut self, client: &Client, problem: Option<Problem>) {
+    pub(crate) async fn tell(&mut self, client: &Client, problem: Option<Problem>) {
         if self
             .told
             .as_ref()
