@@ -1,5 +1,5 @@
-//! Specs of services and the templates in them, lists of sockets and flows, `resolv.conf`, and DNS queries. The services agent is
-//! a program, so this target includes its parsers as files.
+//! Specs of services and the templates in them, lists of sockets and flows, `resolv.conf`, settings of the engine, and DNS queries.
+//! The services agent is a program, so this target includes its parsers as files.
 #![no_main]
 #![allow(dead_code, reason = "the agent uses more of them")]
 
@@ -19,6 +19,8 @@ mod listeners;
 mod message;
 #[path = "../../services/src/dns/resolv_conf.rs"]
 mod resolv_conf;
+#[path = "../../services/src/docker/settings.rs"]
+mod settings;
 #[path = "../../services/src/docker_api/shapes.rs"]
 mod shapes;
 
@@ -36,6 +38,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let _ = flow::Flow::parse(text);
     listeners::Listening::parse(text);
     assert!(resolv_conf::ResolvConf::parse(text).servers.iter().filter_map(resolv_conf::NameServer::socket).count() <= 3);
+    assert!(settings::Settings::parse(text, |_| data.to_vec()).servers.len() <= data.len());
     let names = json!({ "Service": { "Name": "web", "Labels": { "a": "b" } }, "Task": { "Slot": "1" } });
     let expanded = language::expand(text, &names);
     assert!(text.contains("{{") || expanded.as_deref() == Ok(text));

@@ -1,10 +1,12 @@
 //! Client of the local Docker Engine: HTTP over its Unix socket.
 //!
-//! [`images`] fetches images.
+//! [`images`] fetches images. [`process`] finds the [`settings`] that the API does not tell.
 //!
 //! Requests use HTTP/1.0, so each answer ends with its connection, and paths without a version, which every engine accepts.
 
 pub(crate) mod images;
+pub(crate) mod process;
+pub(crate) mod settings;
 
 use std::path::PathBuf;
 use std::sync::Arc;

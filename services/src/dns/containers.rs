@@ -1,6 +1,6 @@
 //! What Docker writes into the `resolv.conf` of a task's container.
 //!
-//! Docker's own name server stands there. With an option `ndots`, of the service or of the host, it passes on no name without a dot. So with
+//! Docker's own name server stands there. With an option `ndots`, of the service, the engine or the host, it passes on no name without a dot. So with
 //! `ndots:1` or more, the container looks for names in the domain [`DOMAIN`] first, which the agent answers. Docker itself sets `ndots:0` if
 //! there is no such option.
 
@@ -9,6 +9,8 @@ use std::net::IpAddr;
 use serde_json::{Value, json};
 
 use super::resolv_conf::{ResolvConf, ndots};
+use crate::docker::process;
+use crate::docker::settings::Settings;
 use crate::scheduler::spec;
 
 /// The domain of services and tasks in their containers: `web.container.gossip.internal`.
@@ -19,9 +21,10 @@ const NO_OPTION: &str = "timeout:5";
 /// The files of the host. systemd-resolved listens on a loopback address, and names the other servers in the second one.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
-/// The name servers of a container: the agent, and for the time in which the agent does not run, those in its spec, or those of the host.
+/// The name servers of a container: the agent, and for the time in which the agent does not run, those in its spec, of the engine, or of the host.
 pub(crate) fn name_servers(subnet: &str, spec: &Value) -> Vec<String> {
     let wanted: Vec<_> = spec::name_servers(spec).collect();
+    let wanted = if wanted.is_empty() { process::settings().servers } else { wanted };
     let others = if wanted.is_empty() { first_reachable(&FILES) } else { wanted };
     std::iter::once(format!("{subnet}.1")).chain(others.iter().map(ToString::to_string)).collect()
 }
@@ -39,7 +42,13 @@ fn first_reachable(paths: &[&str]) -> Vec<IpAddr> {
 /// Completes the request for a container, so that it finds the names of services with any option.
 pub(crate) fn find_services_with_any_option(container: &mut Value) {
     let [host, _] = FILES;
-    complete(container, &ResolvConf::read(host));
+    complete(container, &defaults(process::settings(), ResolvConf::read(host)));
+}
+
+/// What a container gets that wants nothing itself: each list of the engine takes the place of the host's.
+fn defaults(engine: Settings, host: ResolvConf) -> ResolvConf {
+    let either = |first: Vec<String>, second| if first.is_empty() { second } else { first };
+    ResolvConf { search: either(engine.search, host.search), options: either(engine.options, host.options), ..host }
 }
 
 fn complete(container: &mut Value, host: &ResolvConf) {
@@ -82,6 +91,21 @@ mod tests {
         let servers = first_reachable(&[&stub, &uplink]);
         assert_eq!(servers, [IpAddr::from([10, 9, 9, 9]), "fd00::9".parse().unwrap()]);
         assert!(first_reachable(&[&stub, "/no/such/file"]).is_empty());
+    }
+
+    #[test]
+    fn lists_of_the_engine_take_the_place_of_those_of_the_host() {
+        let host = || ResolvConf::parse("search corp.example\noptions rotate\n");
+        let found = |options: &[&str], search: &[&str]| {
+            let [options, search] = [options, search].map(|all| all.iter().map(ToString::to_string).collect());
+            let mut container = json!({ "HostConfig": {} });
+            complete(&mut container, &defaults(Settings { options, search, ..Settings::default() }, host()));
+            container
+        };
+        let expected = |domain| json!({ "HostConfig": { "DnsOptions": ["ndots:1"], "DnsSearch": [DOMAIN, domain] } });
+        assert_eq!(found(&["ndots:1"], &[]), expected("corp.example"));
+        assert_eq!(found(&["ndots:1"], &["a.example"]), expected("a.example"));
+        assert_eq!(found(&[], &["a.example"]), json!({ "HostConfig": {} }), "the engine applies it");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Docker's own name server asks the agent for names that it does not know, over UDP or TCP. The agent answers for services and containers that
 //! share an overlay network with the container that asks. A container without overlay networks sees the services without any. If several have
 //! the name, the one of the container's own stack answers, or else the oldest. All other queries go to the name servers that the service
-//! wants (`--dns`), or to those of the host.
+//! wants (`--dns`), or else to those of the engine, or of the host.
 //!
 //! The sockets are in a [network namespace of their own](names_link). Queries for other servers leave from that of the host.
 //!
@@ -39,6 +39,7 @@ use self::message::{Code, DATAGRAM_BYTES_MAX, Query};
 use self::names::Found;
 pub(crate) use self::names::{service_with_name, shared_names};
 use self::resolv_conf::ResolvConf;
+use crate::docker::process;
 use crate::mesh::names_link;
 use crate::netns;
 use crate::scheduler::report::Report;
@@ -255,8 +256,12 @@ fn reply(tables: &Tables, message: &[u8], client: IpAddr, is_datagram: bool) -> 
     )
 }
 
-/// The name servers of the host, in the order for this query.
+/// The name servers of the engine, or else of the host, in the order for this query.
 fn servers_of_host(message: &[u8]) -> Vec<SocketAddr> {
+    let of_engine = process::settings().servers;
+    if !of_engine.is_empty() {
+        return of_engine.into_iter().map(|server| SocketAddr::new(server, 53)).collect();
+    }
     let host = ResolvConf::read("/etc/resolv.conf");
     let mut servers: Vec<_> = host.servers.iter().filter_map(resolv_conf::NameServer::socket).collect();
     if servers.is_empty() {
