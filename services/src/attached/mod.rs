@@ -6,6 +6,7 @@
 //!
 //! The text has the form of a service's spec, so [`spec`] reads it, and such a container finds names as a task does.
 
+mod local_names;
 mod namespace;
 pub(crate) mod own;
 

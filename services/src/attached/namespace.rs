@@ -1,50 +1,39 @@
 //! What the engine sets up in the network namespace of a container for one network only, and does not change for another one:
 //!
-//! * **The name servers** of a container that was created without an overlay network, and connected later. It does not ask the agent. Rules lead its
-//!   queries there, as the engine's own rules lead them to Docker's name server. They end by themselves unless the agent renews them: without it, the
-//!   container asks its own servers again.
+//! * **The name servers** of a container that was created without an overlay network, and connected later. It does not ask the agent, so it gets
+//!   a server [inside](crate::dns::inside).
 //! * **The default route** of a container in several networks. Routes lead to the tasks of all nodes.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::{Map, Value};
 use tokio::task::spawn_blocking;
 
+use super::local_names::LocalNames;
+use crate::dns::inside::{Container, Inside};
+use crate::docker::Docker;
 use crate::json_fields::{list, path, text};
+use crate::netns;
+use crate::tables::SharedTables;
 use crate::tools::run;
 
-/// In the container.
-const TABLE: &str = "gossipd_names";
 /// When all of this is set up again.
 pub(super) const INTERVAL: Duration = Duration::from_secs(20);
-/// How long the rules hold without that, in seconds.
-const TIMEOUT_S: u32 = 60;
+
 /// Whether a container asks the agent of its node for names by itself. `subnet`: the first three numbers of that of the node.
 fn asks_agent(container: &Value, subnet: &str) -> bool {
     let agent = format!("{subnet}.1");
     list(path(container, "HostConfig.Dns")).iter().any(|server| text(server) == agent)
 }
 
-/// The rules for `nft`. They lead all queries to the agent: the engine has given the container the servers that the host had at that time.
-fn rules(subnet: &str) -> String {
-    format!(
-        "table ip {TABLE} {{}}
-         delete table ip {TABLE}
-         table ip {TABLE} {{
-           set protocols {{ type inet_proto; flags timeout; elements = {{ tcp timeout {TIMEOUT_S}s, udp timeout {TIMEOUT_S}s }}; }}
-           chain output {{
-             type nat hook output priority -110
-             ip daddr != 127.0.0.0/8 meta l4proto @protocols th dport 53 dnat to {subnet}.1
-           }}
-           chain postrouting {{
-             type nat hook postrouting priority 90
-             ip daddr {subnet}.1 meta l4proto {{ tcp, udp }} th dport 53 masquerade
-           }}
-         }}
-"
-    )
+/// Where the namespace of a container is mounted. None: it has ended meanwhile.
+fn namespace(container: &Value) -> Option<&Path> {
+    Some(Path::new(text(path(container, "NetworkSettings.SandboxKey")))).filter(|mounted| mounted.exists())
 }
 
 /// The routes for `ip`. `destinations`: where tasks and services have their addresses.
@@ -54,22 +43,61 @@ fn routes(container: &Value, subnet: &str, destinations: &[String]) -> String {
     routes.map(|destination| format!("route replace {destination} via {subnet}.1\n")).collect()
 }
 
-/// Sets up the namespace of a running container, as far as it is necessary.
+/// Gives a running container its routes, as far as it is necessary.
 ///
 /// # Errors
-/// `nsenter`, `ip` or `nft` fails.
-pub(super) async fn set_up(container: &Value, subnet: &str, destinations: &[String]) -> Result<()> {
+/// `ip` fails.
+pub(super) async fn add_routes(container: &Value, subnet: &str, destinations: &[String]) -> Result<()> {
     let routes = routes(container, subnet, destinations);
-    let rules = if asks_agent(container, subnet) { String::new() } else { rules(subnet) };
-    let namespace = text(path(container, "NetworkSettings.SandboxKey"));
-    for (command, input) in [(["ip", "-batch", "-"], routes), (["nft", "-f", "-"], rules)] {
-        // The container may have ended meanwhile.
-        if !input.is_empty() && Path::new(namespace).exists() {
-            let enter = format!("--net={namespace}");
-            spawn_blocking(move || run("nsenter", &[&[enter.as_str()], &command[..]].concat(), &input)).await??;
-        }
+    let Some(namespace) = namespace(container).filter(|_| !routes.is_empty()).map(Path::to_owned) else {
+        return Ok(());
+    };
+    spawn_blocking(move || netns::inside(&namespace, || run("ip", &["-batch", "-"], &routes).map(drop))).await?
+}
+
+/// The name servers inside containers.
+#[derive(Debug, Default)]
+pub(super) struct NameServers {
+    /// By [`key`].
+    running: BTreeMap<(String, PathBuf), Arc<Inside>>,
+    local_names: LocalNames,
+}
+
+/// When a container has started, and its namespace: each start has another one, perhaps at the same path. None: it has ended.
+fn key(container: &Value) -> Option<(String, PathBuf)> {
+    Some((text(path(container, "State.StartedAt")).to_owned(), namespace(container)?.to_owned()))
+}
+
+impl NameServers {
+    /// Ends the servers of all other containers.
+    pub(super) fn retain<'a>(&mut self, containers: impl Iterator<Item = &'a Value>) {
+        let keys: Vec<_> = containers.filter_map(key).collect();
+        self.running.retain(|key, _| keys.contains(key));
+        self.local_names.forget();
     }
-    Ok(())
+
+    /// Gives a container its server, if it needs one, and tells the server the present names. `renews`: [`INTERVAL`] is over.
+    ///
+    /// # Errors
+    /// The engine does not answer, or `nft` fails.
+    pub(super) async fn keep(
+        &mut self,
+        (docker, tables): (&Docker, &SharedTables),
+        (container, address): (&Value, IpAddr),
+        subnet: &str,
+        renews: bool,
+    ) -> Result<()> {
+        let Some(key) = key(container).filter(|_| !asks_agent(container, subnet)) else { return Ok(()) };
+        let known = Container { address, local_names: self.local_names.of(docker, container).await? };
+        if let Some(server) = self.running.get(&key).cloned() {
+            server.update(known);
+            return if renews { spawn_blocking(move || server.renew()).await? } else { Ok(()) };
+        }
+        let (tables, namespace) = (tables.clone(), key.1.clone());
+        let server = spawn_blocking(move || Inside::start(tables, &namespace, known)).await??;
+        self.running.insert(key, Arc::new(server));
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! The agent chooses their addresses, as those of tasks. A container that a client starts gets a new one. One that the engine restarts by itself
 //! keeps it, so the address stays reserved for [`RESTART_GRACE`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -249,13 +249,21 @@ impl OwnAttached {
             self.attach(&one.container, &one.attached.spec, false).await?;
             last.moving.pop();
         }
-        let is_due = |one: &&mut Running| one.set_up.is_none_or(|at| at.elapsed() >= namespace::INTERVAL);
-        let destinations = self.destinations(pools);
+        self.set_up_namespaces(subnet, &self.destinations(pools), last).await
+    }
+
+    /// Gives the containers their routes and name servers. What fails is tried again with the next look, and holds up nothing else.
+    async fn set_up_namespaces(&self, subnet: &str, destinations: &[String], last: &mut Look) -> Result<()> {
+        last.name_servers.retain(last.running.iter().map(|one| &one.container));
         let mut done = Ok(());
-        for one in last.running.iter_mut().filter(is_due) {
-            match namespace::set_up(&one.container, subnet, &destinations).await {
-                Ok(()) => one.set_up = Some(asked),
-                // Tried again with the next look. The others do not wait for it.
+        for one in &mut last.running {
+            let is_due = one.set_up.is_none_or(|at| at.elapsed() >= namespace::INTERVAL);
+            let routed =
+                if is_due { namespace::add_routes(&one.container, subnet, destinations).await } else { Ok(()) };
+            let container = (&one.container, one.attached.address);
+            match routed.and(last.name_servers.keep((&self.docker, &self.tables), container, subnet, is_due).await) {
+                Ok(()) if is_due => one.set_up = Some(Instant::now()),
+                Ok(()) => {}
                 Err(error) => done = Err(error),
             }
         }
@@ -320,6 +328,7 @@ struct Look {
     running: Vec<Running>,
     /// They have lost their address, and get another one.
     moving: Vec<Running>,
+    name_servers: namespace::NameServers,
     /// Since when the engine does not answer.
     failed_since: Option<Instant>,
 }
@@ -348,13 +357,14 @@ impl Running {
 
     /// Whether nothing has changed. `listed`: the container in a list of the engine.
     fn is_still(&self, listed: &Value) -> bool {
-        let connection = |container| {
-            path(container, "NetworkSettings.Networks").get(DOCKER_NETWORK).map(|own| field(own, "EndpointID").clone())
+        let connections = |container| -> BTreeSet<_> {
+            let networks = path(container, "NetworkSettings.Networks").as_object().into_iter().flatten();
+            networks.map(|(_, own)| text(field(own, "EndpointID"))).collect()
         };
         let has_name = |name: &Value| text(name).strip_prefix('/') == Some(self.attached.name.as_str());
         !self.is_restarting
             && field(listed, "State") != "restarting"
-            && connection(listed) == connection(&self.container)
+            && connections(listed) == connections(&self.container)
             && list(field(listed, "Names")).iter().any(has_name)
     }
 }

@@ -14,23 +14,25 @@
 //! | [`mod@forward`] | queries for other name servers |
 //! | [`resolv_conf`] | the host's list of them |
 //! | [`containers`] | what containers need to ask the agent |
+//! | [`inside`] | the server for a container that does not ask the agent by itself |
 
 mod containers;
 mod forward;
+pub(crate) mod inside;
 mod message;
 mod names;
 mod resolv_conf;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use anyhow::Result;
 use gossipd::client::Client;
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::containers::{find_services_with_any_option, name_servers};
@@ -49,6 +51,7 @@ use crate::tools::LastError;
 
 /// Queries that wait for other name servers, and connections, at most.
 const FORWARDED_MAX: usize = 256;
+static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(FORWARDED_MAX)));
 /// How long a connection may be silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval of looking whether containers still reach the server.
@@ -60,14 +63,17 @@ enum Reply {
     Answer(Vec<u8>),
     /// These name servers know the answer.
     Forward(Vec<SocketAddr>),
+    /// Docker's server in the container does.
+    AskEngine,
 }
 
 /// The name server.
 #[derive(Debug, Clone)]
 struct Server {
     tables: SharedTables,
-    slots: Arc<Semaphore>,
     forwarder: Forwarder,
+    /// The one inside which it runs. None: it serves those on the bridge.
+    container: Option<watch::Receiver<inside::Container>>,
 }
 
 /// The sockets of a server.
@@ -102,7 +108,7 @@ pub(crate) async fn serve(client: Client, tables: SharedTables) -> Infallible {
     let mut changes = tables.lock().changes();
     // Until then, the names are not known, and the other servers of the containers answer.
     while !has_subnet(&tables) && changes.changed().await.is_ok() {}
-    let server = Server { tables, slots: Arc::new(Semaphore::new(FORWARDED_MAX)), forwarder: Forwarder::default() };
+    let server = Server::new(tables, None);
     let (mut report, mut last_error) = (Report::new("names"), LastError::default());
     loop {
         let served = async {
@@ -132,6 +138,10 @@ fn has_subnet(tables: &SharedTables) -> bool {
 }
 
 impl Server {
+    fn new(tables: SharedTables, container: Option<watch::Receiver<inside::Container>>) -> Self {
+        Self { tables, forwarder: Forwarder::default(), container }
+    }
+
     /// Answers on these sockets until `end`.
     async fn serve(&self, Sockets(udp, tcp): Sockets, end: impl Future<Output = ()>) -> Result<()> {
         let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
@@ -149,19 +159,16 @@ impl Server {
             // An error is that of an earlier answer, whose client has gone.
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
             let query = buffer.get(..length).unwrap_or_default().to_vec();
-            let known = reply(&self.tables.lock(), &query, client.ip(), true);
-            let servers = match known {
-                Reply::Forward(servers) => servers,
-                Reply::Answer(answer) => {
-                    // The client asks again.
-                    let _ = socket.send_to(&answer, client).await;
-                    continue;
-                }
-            };
-            let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else { continue };
-            let (socket, forwarder) = (Arc::clone(&socket), self.forwarder.clone());
+            let reply = self.reply(&query, client.ip(), true);
+            if let Reply::Answer(answer) = reply {
+                // The client asks again.
+                let _ = socket.send_to(&answer, client).await;
+                continue;
+            }
+            let Ok(slot) = Arc::clone(&SLOTS).try_acquire_owned() else { continue };
+            let (socket, server) = (Arc::clone(&socket), self.clone());
             tokio::spawn(async move {
-                if let Some(answer) = forward(&forwarder, &servers, &query, false, Arc::new(slot)).await {
+                if let Some(answer) = server.answer(reply, &query, false, Arc::new(slot)).await {
                     let _ = socket.send_to(&answer, client).await;
                 }
             });
@@ -175,7 +182,7 @@ impl Server {
                 sleep(RETRY).await;
                 continue;
             };
-            let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else { continue };
+            let Ok(slot) = Arc::clone(&SLOTS).try_acquire_owned() else { continue };
             let server = self.clone();
             tokio::spawn(async move {
                 // A client that hangs up ends its queries.
@@ -193,67 +200,82 @@ impl Server {
     ) -> Result<()> {
         loop {
             let query = timeout(IDLE_TIMEOUT, read_message(&mut stream)).await??;
-            let known = reply(&self.tables.lock(), &query, client, false);
-            let answer = match known {
-                Reply::Answer(answer) => Some(answer),
-                Reply::Forward(servers) => forward(&self.forwarder, &servers, &query, true, Arc::clone(&slot)).await,
-            };
+            let answer = self.answer(self.reply(&query, client, false), &query, true, Arc::clone(&slot)).await;
             let Some(answer) = answer else { return Ok(()) };
             timeout(IDLE_TIMEOUT, write_message(&mut stream, &answer)).await??;
         }
     }
+
+    fn reply(&self, query: &[u8], client: IpAddr, is_datagram: bool) -> Reply {
+        let tables = self.tables.lock();
+        match &self.container {
+            Some(container) => container.borrow().reply(&tables, query, is_datagram),
+            None => reply(&tables, query, client, is_datagram),
+        }
+    }
+
+    /// Gets the answer. If no other server has one, Docker asks the next server of the container. None: that was no query.
+    async fn answer(
+        &self,
+        reply: Reply,
+        query: &[u8],
+        is_tcp: bool,
+        slot: Arc<OwnedSemaphorePermit>,
+    ) -> Option<Vec<u8>> {
+        let answer = match reply {
+            Reply::Answer(answer) => Some(answer),
+            Reply::Forward(servers) => self.forwarder.ask(&servers, query, is_tcp, slot).await,
+            Reply::AskEngine => inside::ask_engine(query, is_tcp).await.ok(),
+        };
+        answer.or_else(|| Some(Query::parse(query)?.answer(Code::ServerFailure, &[], DATAGRAM_BYTES_MAX.into())))
+    }
 }
 
-/// The answer of another name server. If none has one, Docker asks the next server of the container. None: that was no query.
-async fn forward(
-    forwarder: &Forwarder,
-    servers: &[SocketAddr],
-    query: &[u8],
-    is_tcp: bool,
-    slot: Arc<OwnedSemaphorePermit>,
-) -> Option<Vec<u8>> {
-    let answer = forwarder.ask(servers, query, is_tcp, slot).await;
-    answer.or_else(|| Some(Query::parse(query)?.answer(Code::ServerFailure, &[], DATAGRAM_BYTES_MAX.into())))
-}
-
-/// The spec of the running container with an address.
-fn running(tables: &Tables, address: IpAddr) -> Option<&Value> {
-    let task = tables.tasks().iter().find(|task| task.addresses().any(|one| one == address));
-    let of_service = |task: &ListedTask| Some(&tables.services.find(&task.service_id)?.content);
-    let attached = || tables.attached().iter().find(|one| one.address == address).map(|one| &one.spec);
-    task.and_then(of_service).or_else(attached)
+/// Calls a function with the spec of the container that has an address.
+fn with_spec<T>(tables: &Tables, address: IpAddr, with: impl FnOnce(Option<&Value>) -> T) -> T {
+    let running = || {
+        let task = tables.tasks().iter().find(|task| task.addresses().any(|one| one == address));
+        let of_service = |task: &ListedTask| Some(&tables.services.find(&task.service_id)?.content);
+        let attached = || tables.attached().iter().find(|one| one.address == address).map(|one| &one.spec);
+        task.and_then(of_service).or_else(attached)
+    };
+    with(tables.own_addresses.spec(address).as_deref().or_else(running))
 }
 
 /// Answers a query about a service, or names the servers that know the answer.
 fn reply(tables: &Tables, message: &[u8], client: IpAddr, is_datagram: bool) -> Reply {
-    let own = tables.own_addresses.spec(client);
-    let asking = own.as_deref().or_else(|| running(tables, client));
-    let query = Query::parse(message);
-    let known = query.as_ref().map_or(Found::Nothing, |query| names::look_up(tables, &query.name, asking));
-    let answer =
-        |code, records: &[_]| query.as_ref().map(|query| query.answer(code, records, query.limit(is_datagram)));
-    let answer = match known {
+    if let Some(answer) = own_answer(tables, message, (client, false), is_datagram) {
+        return Reply::Answer(answer);
+    }
+    let wanted: Vec<_> = with_spec(tables, client, |asking| {
+        asking.into_iter().flat_map(spec::name_servers).map(|server| SocketAddr::new(server, 53)).collect()
+    });
+    Reply::Forward(if wanted.is_empty() { servers_of_host(message) } else { wanted })
+}
+
+/// The answer of the agent itself. None: another server has to give it. `has_way_out`: the client is in a local network, too.
+fn own_answer(
+    tables: &Tables,
+    message: &[u8],
+    (client, has_way_out): (IpAddr, bool),
+    is_datagram: bool,
+) -> Option<Vec<u8>> {
+    let query = Query::parse(message)?;
+    let answer = |code, records: &[_]| Some(query.answer(code, records, query.limit(is_datagram)));
+    with_spec(tables, client, |asking| match names::look_up(tables, &query.name, asking) {
         Found::Records(mut records) => {
             // Clients take the first one.
-            let first = query.as_ref().map_or(0, |query| usize::from(query.id)) % records.len().max(1);
+            let first = usize::from(query.id) % records.len().max(1);
             records.rotate_left(first);
             answer(Code::Done, &records)
         }
         Found::NoName => answer(Code::NoName, &[]),
         // It reaches no other name server, and could send data out by names.
-        Found::Nothing if asking.is_some_and(|spec| tables.are_internal(tables.networks(spec))) => {
+        Found::Nothing if !has_way_out && asking.is_some_and(|spec| tables.are_internal(tables.networks(spec))) => {
             answer(Code::ServerFailure, &[])
         }
         Found::Nothing => None,
-    };
-    answer.map_or_else(
-        || {
-            let wanted = asking.into_iter().flat_map(spec::name_servers);
-            let wanted: Vec<_> = wanted.map(|server| SocketAddr::new(server, 53)).collect();
-            Reply::Forward(if wanted.is_empty() { servers_of_host(message) } else { wanted })
-        },
-        Reply::Answer,
-    )
+    })
 }
 
 /// The name servers of the engine, or else of the host, in the order for this query.
@@ -299,6 +321,7 @@ mod tests {
     fn ask(tables: &Tables, client: [u8; 4], query: &[u8]) -> Option<Vec<u8>> {
         match reply(tables, query, client.into(), true) {
             Reply::Answer(answer) => Some(answer),
+            Reply::AskEngine => panic!("no container on the bridge has a server inside"),
             Reply::Forward(servers) => {
                 assert_eq!(servers, [([10, 9, 9, 9], 53).into()], "those that the service wants");
                 None
@@ -325,6 +348,17 @@ mod tests {
             assert_eq!(ask(&tables, CLIENT, &query("example.com", kind, None)), None);
         }
         assert_eq!(ask(&tables, CLIENT, b"no query"), None);
+    }
+
+    #[test]
+    fn server_inside_a_container_leaves_local_and_unknown_names_to_the_engine() {
+        let tables = cluster();
+        let container = inside::Container { address: CLIENT.into(), local_names: Some(["db".to_owned()].into()) };
+        let is_answered = |name| container.reply(&tables.lock(), &query(name, 1, None), true) != Reply::AskEngine;
+        assert_eq!(
+            ["web", "tasks.db", "DB", "other", "example.com"].map(is_answered),
+            [true, true, false, false, false]
+        );
     }
 
     #[test]
@@ -386,8 +420,7 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let tables = tables(&[service("web", 1, None, &[])]);
-        let (slots, forwarder) = (Arc::new(Semaphore::new(1)), Forwarder::default());
-        let server = Server { tables, slots, forwarder };
+        let server = Server::new(tables, None);
         tokio::spawn(async move { server.serve_tcp(&listener).await });
         let mut stream = TcpStream::connect(address).await.unwrap();
         for _ in 0..2 {
