@@ -17,16 +17,24 @@ use gossipd::api::{Endpoint, EndpointSpec};
 use gossipd::record::NodeId;
 use serde_json::Value;
 
-use crate::json_fields::text;
+use crate::json_fields::{field, list, text};
 use crate::scheduler::spec;
 
 /// Option of the engine's network, and label of the endpoint.
 pub(crate) const OPTION: &str = "gossipd.container";
 
+/// The field of a network in that text with the hardware address that the user wants there.
+pub(crate) const MAC_ADDRESS: &str = "MacAddress";
+
 /// How many characters of its id are a name of a container, as in Docker.
 pub(crate) const SHORT_ID_CHARS: usize = 12;
 /// Longest name of an endpoint's task, in bytes.
 const TASK_BYTES_MAX: usize = 128;
+
+/// The hardware address that the user wants for a container. It has one interface for all overlay networks, so the first address counts.
+pub(crate) fn mac_address(spec: &Value) -> Option<&str> {
+    list(field(spec, "Networks")).iter().find_map(|network| field(network, MAC_ADDRESS).as_str())
+}
 
 /// A running container in overlay networks, on any node.
 #[derive(Debug, Clone, PartialEq)]

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Attached, OPTION, namespace};
+use super::{Attached, OPTION, mac_address, namespace};
 use crate::docker::{Docker, escape};
 use crate::json_fields::{field, list, path, text};
 use crate::mesh::pool::Pool;
@@ -175,7 +175,9 @@ impl OwnAttached {
         let address = address.map(|address| json!({ "IPv4Address": address }));
         let links = before.map(|before| field(before, "Links"));
         let options = json!({ OPTION: spec.to_string() });
-        let done = connect(json!({ "IPAMConfig": address, "Links": links, "DriverOpts": options })).await;
+        let settings =
+            json!({ "IPAMConfig": address, "Links": links, "MacAddress": mac_address(spec), "DriverOpts": options });
+        let done = connect(settings).await;
         if let (Err(_), Some(before)) = (&done, before) {
             let _ = connect(json!({ "Links": links, "DriverOpts": field(before, "DriverOpts") })).await;
         }

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
-use crate::attached::OPTION;
 use crate::attached::own::{Starting, membership, name_of};
+use crate::attached::{MAC_ADDRESS, OPTION, mac_address};
 use crate::dns::{find_services_with_any_option, name_servers, service_with_name};
 use crate::docker::escape;
 use crate::json_fields::{entry, field, field_mut, is_blank, list, path, text};
@@ -36,7 +36,16 @@ fn member_of(network: &Document, settings: &Value) -> Result<Value, Refusal> {
         );
         return Err(refuse(400, message));
     }
-    Ok(json!({ "Target": network.id, "Aliases": list(field(settings, "Aliases")) }))
+    let mut member = json!({ "Target": network.id, "Aliases": list(field(settings, "Aliases")) });
+    copy_mac_address(settings, &mut member);
+    Ok(member)
+}
+
+fn copy_mac_address(from: &Value, member: &mut Value) {
+    let wanted = text(field(from, MAC_ADDRESS));
+    if let Some(fields) = member.as_object_mut().filter(|_| !wanted.is_empty()) {
+        fields.insert(MAC_ADDRESS.to_owned(), wanted.into());
+    }
 }
 
 /// The text about a container in these networks. Its name servers are those that the user wants. The agent may be among them: the container was in
@@ -72,11 +81,17 @@ fn complete(container: &mut Value, overlays: &BTreeMap<String, Document>, subnet
     let links = settings.get(&mode).map(|own| field(own, "Links").clone());
     let mut members = Vec::new();
     for (reference, network) in overlays {
-        members.push(member_of(network, &settings.remove(reference).unwrap_or_default())?);
+        let mut member = member_of(network, &settings.remove(reference).unwrap_or_default())?;
+        // Clients before version 25 have one address for the whole container.
+        if *reference == mode {
+            copy_mac_address(container, &mut member);
+        }
+        members.push(member);
     }
     let spec = new_spec(&members, container, subnet);
     check_spec(&spec)?;
-    settings.insert(DOCKER_NETWORK.to_owned(), json!({ "Links": links, "DriverOpts": { OPTION: spec.to_string() } }));
+    let own = json!({ "Links": links, "MacAddress": mac_address(&spec), "DriverOpts": { OPTION: spec.to_string() } });
+    settings.insert(DOCKER_NETWORK.to_owned(), own);
     let mut set = |object: &str, name: &str, value: Value| {
         if let Some(place) = entry(container, object).and_then(|object| entry(object, name)) {
             *place = value;
@@ -268,6 +283,21 @@ mod tests {
 
         // A copy of it has the same name servers.
         assert_eq!(new_spec(&[], &container, "10.210.1")["TaskTemplate"], spec["TaskTemplate"]);
+    }
+
+    #[test]
+    fn hardware_address_of_an_old_or_a_new_client_is_kept_for_each_start() {
+        const WANTED: &str = "02:00:00:00:00:07";
+        for (of_container, of_network, expected) in
+            [(WANTED, "", Some(WANTED)), ("", WANTED, Some(WANTED)), ("", "", None)]
+        {
+            let mut container = json!({ "MacAddress": of_container, "HostConfig": { "NetworkMode": "office" },
+                "NetworkingConfig": { "EndpointsConfig": { "office": { "MacAddress": of_network }, "front": {} } } });
+            complete(&mut container, &[network("office", true), network("front", true)].into(), "10.210.1").unwrap();
+            let own = &container["NetworkingConfig"]["EndpointsConfig"]["gossipd"];
+            let spec = serde_json::from_str(own["DriverOpts"][OPTION].as_str().unwrap()).unwrap();
+            assert_eq!((own["MacAddress"].as_str(), mac_address(&spec)), (expected, expected));
+        }
     }
 
     #[test]
