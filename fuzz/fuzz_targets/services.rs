@@ -23,6 +23,8 @@ mod resolv_conf;
 mod settings;
 #[path = "../../services/src/docker_api/shapes.rs"]
 mod shapes;
+#[path = "../../services/src/docker/unix_sockets.rs"]
+mod unix_sockets;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     if let Some(query) = message::Query::parse(data) {
@@ -39,6 +41,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     listeners::Listening::parse(text);
     assert!(resolv_conf::ResolvConf::parse(text).servers.iter().filter_map(resolv_conf::NameServer::socket).count() <= 3);
     assert!(settings::Settings::parse(text, |_| data.to_vec()).servers.len() <= data.len());
+    assert!(unix_sockets::listening(text).all(|(_, path)| path.starts_with('/')));
     let names = json!({ "Service": { "Name": "web", "Labels": { "a": "b" } }, "Task": { "Slot": "1" } });
     let expanded = language::expand(text, &names);
     assert!(text.contains("{{") || expanded.as_deref() == Ok(text));

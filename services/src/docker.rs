@@ -1,15 +1,19 @@
 //! Client of the local Docker Engine: HTTP over its Unix socket.
 //!
-//! [`images`] fetches images. [`process`] finds the [`settings`] that the API does not tell.
+//! [`images`] fetches images. [`process`] finds the [`settings`] that the API does not tell. [`activation`] keeps the agent from
+//! starting an engine that was stopped.
 //!
 //! Requests use HTTP/1.0, so each answer ends with its connection, and paths without a version, which every engine accepts.
 
+mod activation;
 pub(crate) mod images;
 pub(crate) mod process;
 pub(crate) mod settings;
+mod unix_sockets;
 
+use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
@@ -19,6 +23,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
+use self::activation::Activation;
 use self::images::Fetched;
 
 /// Largest answer, in bytes.
@@ -46,12 +51,31 @@ pub(crate) struct Docker {
     /// The engine has not listed its containers for a while.
     pub(crate) is_away: watch::Sender<bool>,
     fetched: Fetched,
+    activation: Arc<std::sync::Mutex<Activation>>,
 }
 
 impl Docker {
     pub(crate) fn new(socket: PathBuf) -> Self {
         let is_away = watch::Sender::new(false);
-        Self { socket, task_socket: None, network_lock: Arc::default(), is_away, fetched: Fetched::default() }
+        Self {
+            socket,
+            task_socket: None,
+            network_lock: Arc::default(),
+            is_away,
+            fetched: Fetched::default(),
+            activation: Arc::default(),
+        }
+    }
+
+    /// Connects to the engine.
+    ///
+    /// # Errors
+    /// It does not run.
+    pub(crate) async fn connect(&self) -> io::Result<UnixStream> {
+        if self.activation.lock().unwrap_or_else(PoisonError::into_inner).is_stopped(&self.socket) {
+            return Err(io::Error::new(io::ErrorKind::ConnectionRefused, "it was stopped"));
+        }
+        UnixStream::connect(&self.socket).await
     }
 }
 
@@ -93,7 +117,7 @@ impl Docker {
         body: &[u8],
     ) -> Result<BufReader<UnixStream>> {
         let refused = || format!("the Docker Engine does not answer on {}", self.socket.display());
-        let mut stream = UnixStream::connect(&self.socket).await.with_context(refused)?;
+        let mut stream = self.connect().await.with_context(refused)?;
         let head =
             format!("{method} {path} HTTP/1.0\r\nHost: docker\r\n{headers}Content-Length: {}\r\n\r\n", body.len());
         stream.write_all(&[head.as_bytes(), body].concat()).await.with_context(refused)?;

@@ -146,7 +146,7 @@ async fn reply_to(stream: BufReader<UnixStream>, request: &Request, reply: Reply
 
 /// Passes a request on to the local engine, and then all bytes in both directions: the client may take the connection over.
 async fn forward(mut client: BufReader<UnixStream>, head: &Head, body: Vec<u8>, api: &Api) -> io::Result<()> {
-    let Ok(engine) = UnixStream::connect(&api.docker.socket).await else {
+    let Ok(engine) = api.docker.connect().await else {
         let message = format!("the Docker Engine does not answer on {}", api.docker.socket.display());
         return answer(client, 503, &json!({ "message": message })).await;
     };
@@ -178,7 +178,7 @@ async fn forward(mut client: BufReader<UnixStream>, head: &Head, body: Vec<u8>, 
 /// `Swarm`. It waits neither for gossipd nor for an engine that does not answer.
 async fn ping(mut client: BufReader<UnixStream>, request: &Request, api: &Api) -> io::Result<()> {
     let of_engine = async {
-        let mut engine = BufReader::new(UnixStream::connect(&api.docker.socket).await?);
+        let mut engine = BufReader::new(api.docker.connect().await?);
         engine.write_all(b"HEAD /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n").await?;
         Head::read(&mut engine).await
     };

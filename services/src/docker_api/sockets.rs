@@ -129,10 +129,10 @@ impl TaskSocket {
     /// Passes all connections on to the engine.
     pub(crate) async fn forward_all(&self, docker: &Docker) -> Infallible {
         loop {
-            let (mut stream, socket) = (accept(&self.listener).await, docker.socket.clone());
+            let (mut stream, docker) = (accept(&self.listener).await, docker.clone());
             tokio::spawn(async move {
                 // Either side may hang up.
-                if let Ok(mut engine) = UnixStream::connect(socket).await {
+                if let Ok(mut engine) = docker.connect().await {
                     let _ = copy_bidirectional(&mut stream, &mut engine).await;
                 }
             });

@@ -18,6 +18,7 @@ use crate::protocol::WORKER;
 use crate::scheduler::docker_network::DOCKER_NETWORK;
 use crate::scheduler::plan::State;
 use crate::scheduler::processes;
+use crate::scheduler::report::Problem;
 use crate::tables::ListedTask;
 use crate::tools::LastError;
 
@@ -84,6 +85,14 @@ impl Containers {
     /// Whether it has been silent for so long that this node takes no tasks.
     pub(super) fn is_engine_away(&self) -> bool {
         *self.docker.is_away.borrow()
+    }
+
+    /// The finding about that.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        let what =
+            format!("the Docker Engine does not answer on {}: this node runs no tasks", self.docker.socket.display());
+        let remedy = "if the engine was stopped, run 'systemctl start docker'; otherwise its log says why";
+        self.is_engine_away().then(|| (what, remedy.to_owned()))
     }
 
     /// Asks for the containers if the last list is old.

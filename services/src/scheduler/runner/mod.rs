@@ -85,7 +85,7 @@ struct Runner {
     decisions: Decisions,
     jobs: Jobs,
     start_failures: StartFailures,
-    /// That of [`StartFailures`], and those about volumes.
+    /// That of the engine or of [`StartFailures`], and those about volumes.
     reports: (Report, [Report; VOLUME_REPORTS.len()]),
     /// When the daemon has last answered.
     answered: Instant,
@@ -221,7 +221,7 @@ impl Runner {
         let is_present = |service: &str, version| {
             tables.lock().services.find(service).is_some_and(|one| one.name == service && one.revision == version)
         };
-        let problem = self.start_failures.problem(is_present);
+        let problem = self.containers.problem().or_else(|| self.start_failures.problem(is_present));
         self.reports.0.tell(&self.own.access.client, problem).await;
         if let Some(problems) = self.decisions.problems.take() {
             self.report_volumes(
