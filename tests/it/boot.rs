@@ -75,6 +75,8 @@ fn check_services_agent(machine: &Machine) {
     };
     machine.sh("systemctl start gossipd-services").ok();
     let inode = ask();
+    // The daemon passes the calls of other nodes to another socket in that folder.
+    machine.sh("setpriv --reuid=gossipd --clear-groups test -x /run/gossipd-services").ok();
     machine.sh("systemctl restart gossipd-services").ok();
     assert_eq!(ask(), inode);
     machine.sh("systemctl stop gossipd-services-api.socket").ok();

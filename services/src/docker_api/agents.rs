@@ -8,8 +8,8 @@
 //! | `handover`, `backup`, `restore` | gossipd | see `src/agent/services_data.rs` there |
 //! | `leave` | gossipd | stop all tasks: this node is about to leave its cluster |
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -51,7 +51,9 @@ const LEAVE_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn serve(gossipd: &Path, api: Api) -> Result<()> {
     let path = socket_path(gossipd);
     let refused = || format!("cannot create the socket {}", path.display());
-    DirBuilder::new().recursive(true).mode(0o711).create(SOCKETS_DIR).with_context(refused)?;
+    fs::create_dir_all(SOCKETS_DIR).with_context(refused)?;
+    // systemd creates the folder for the socket of tasks, and another part of the agent may do so. What is inside has rights of its own.
+    fs::set_permissions(SOCKETS_DIR, Permissions::from_mode(0o711)).with_context(refused)?;
     let gossipd_uid = fs::metadata(gossipd).with_context(refused)?.uid();
     let listener = bind(&path, (Some(gossipd_uid), None), 0o600).with_context(refused)?;
     let arriving = Arc::new(Mutex::new(Arriving::default()));
