@@ -3,8 +3,10 @@
 //! * **The name servers** of a container that was created without an overlay network, and connected later. It does not ask the agent, so it gets
 //!   a server [inside](crate::dns::inside).
 //! * **The default route** of a container in several networks. Routes lead to the tasks of all nodes.
+//! * **The hardware address** of a container that had to be connected anew.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,12 +17,13 @@ use serde_json::{Map, Value};
 use tokio::task::spawn_blocking;
 
 use super::local_names::LocalNames;
+use super::{Attached, mac_address};
 use crate::dns::inside::{Container, Inside};
 use crate::docker::Docker;
 use crate::json_fields::{list, path, text};
 use crate::netns;
 use crate::tables::SharedTables;
-use crate::tools::run;
+use crate::tools::{field, rows, run};
 
 /// When all of this is set up again.
 pub(super) const INTERVAL: Duration = Duration::from_secs(20);
@@ -43,16 +46,38 @@ fn routes(container: &Value, subnet: &str, destinations: &[String]) -> String {
     routes.map(|destination| format!("route replace {destination} via {subnet}.1\n")).collect()
 }
 
-/// Gives a running container its routes, as far as it is necessary.
+/// Gives the interface with an IP address this hardware address, in the namespace of this thread.
+fn set_mac_address(address: IpAddr, wanted: &str) -> Result<()> {
+    let links = rows(&format!("ip -j address show to {address}"))?;
+    let Some(link) = links.iter().find_map(|link| field(link, "ifname")) else { return Ok(()) };
+    let present = rows(&format!("ip -j link show dev {link}"))?;
+    if present.iter().filter_map(|link| field(link, "address")).any(|present| present.eq_ignore_ascii_case(wanted)) {
+        return Ok(());
+    }
+    // So its neighbours learn it at once.
+    fs::write(format!("/proc/sys/net/ipv4/conf/{link}/arp_notify"), "1")?;
+    run("ip", &["link", "set", "dev", link, "address", wanted], "").map(drop)
+}
+
+/// Gives a running container its routes and its hardware address, as far as it is necessary.
 ///
 /// # Errors
 /// `ip` fails.
-pub(super) async fn add_routes(container: &Value, subnet: &str, destinations: &[String]) -> Result<()> {
-    let routes = routes(container, subnet, destinations);
-    let Some(namespace) = namespace(container).filter(|_| !routes.is_empty()).map(Path::to_owned) else {
-        return Ok(());
+pub(super) async fn set_up(
+    container: &Value,
+    attached: &Attached,
+    subnet: &str,
+    destinations: &[String],
+) -> Result<()> {
+    let routes = Some(routes(container, subnet, destinations)).filter(|routes| !routes.is_empty());
+    let (address, hardware) = (attached.address, mac_address(&attached.spec).map(str::to_owned));
+    let namespace = namespace(container).filter(|_| routes.is_some() || hardware.is_some());
+    let Some(namespace) = namespace.map(Path::to_owned) else { return Ok(()) };
+    let work = move || {
+        let routed = routes.map_or(Ok(()), |routes| run("ip", &["-batch", "-"], &routes).map(drop));
+        routed.and(hardware.map_or(Ok(()), |wanted| set_mac_address(address, &wanted)))
     };
-    spawn_blocking(move || netns::inside(&namespace, || run("ip", &["-batch", "-"], &routes).map(drop))).await?
+    spawn_blocking(move || netns::inside(&namespace, work)).await?
 }
 
 /// The name servers inside containers.

@@ -3,6 +3,9 @@
 //!
 //! The agent chooses their addresses, as those of tasks. A container that a client starts gets a new one. One that the engine restarts by itself
 //! keeps it, so the address stays reserved for [`RESTART_GRACE`].
+//!
+//! A new address needs a new connection to the engine's network, for which Docker 25 to 28 take no hardware address. So a container that wants one
+//! gets its IP address when it is created, and keeps it while no other container has taken it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -86,6 +89,14 @@ pub(crate) fn membership(container: &Value) -> Option<Value> {
     serde_json::from_str(options.get(OPTION)?.as_str()?).ok()
 }
 
+/// The address of a container that should keep its connection to the engine's network, and with it its hardware address.
+fn address_to_keep(container: &Value, spec: &Value, subnet: &str) -> Option<IpAddr> {
+    let own = path(container, "NetworkSettings.Networks").get(DOCKER_NETWORK)?;
+    let address = text(path(own, "IPAMConfig.IPv4Address"));
+    let is_valid = address.starts_with(&format!("{subnet}.")) && membership(container).as_ref() == Some(spec);
+    mac_address(spec).filter(|_| is_valid).and_then(|_| address.parse().ok())
+}
+
 /// Whether a container runs, or the engine starts it again by itself. `state`: in the words of the engine.
 fn lives(state: &Value) -> bool {
     matches!(text(state), "running" | "paused" | "restarting")
@@ -143,9 +154,13 @@ impl OwnAttached {
         let id = text(field(container, "Id")).to_owned();
         // It has another text from now on.
         self.lock().remove(&id);
-        let held = match present.and_then(|address| address.parse().ok()) {
-            Some(address) => self.tables.lock().own_addresses.hold(address, spec),
-            None => addresses::choose(&self.tables, &subnet, &network, spec)?,
+        let same = address_to_keep(container, spec, &subnet).filter(|_| !runs);
+        let same = same.and_then(|address| addresses::take(&self.tables, address, &network, spec));
+        let is_connected = same.is_some();
+        let held = match (same, present.and_then(|address| address.parse().ok())) {
+            (Some(held), _) => held,
+            (None, Some(address)) => self.tables.lock().own_addresses.hold(address, spec),
+            (None, None) => addresses::choose(&self.tables, &subnet, &network, spec)?,
         };
         let address = held.address;
         self.lock().insert(id.clone(), Kept { held, is_starting: true, changed: Instant::now(), ended: None });
@@ -156,7 +171,10 @@ impl OwnAttached {
             // It is published again later.
             eprintln!("container {}: {error:#}", name_of(container));
         }
-        self.connect(container, spec, Some(address)).await.map(|()| Some(starting))
+        if !is_connected {
+            self.connect(container, spec, Some(address)).await?;
+        }
+        Ok(Some(starting))
     }
 
     /// Connects a container to the engine's network, anew if it is there already. Its aliases stay with the agent: for the engine, they would count in
@@ -260,8 +278,11 @@ impl OwnAttached {
         let mut done = Ok(());
         for one in &mut last.running {
             let is_due = one.set_up.is_none_or(|at| at.elapsed() >= namespace::INTERVAL);
-            let routed =
-                if is_due { namespace::add_routes(&one.container, subnet, destinations).await } else { Ok(()) };
+            let routed = if is_due {
+                namespace::set_up(&one.container, &one.attached, subnet, destinations).await
+            } else {
+                Ok(())
+            };
             let container = (&one.container, one.attached.address);
             match routed.and(last.name_servers.keep((&self.docker, &self.tables), container, subnet, is_due).await) {
                 Ok(()) if is_due => one.set_up = Some(Instant::now()),

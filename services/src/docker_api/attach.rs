@@ -16,7 +16,7 @@ use crate::docker::escape;
 use crate::json_fields::{entry, field, field_mut, is_blank, list, path, text};
 use crate::scheduler::docker_network::DOCKER_NETWORK;
 use crate::scheduler::documents::{Document, Documents};
-use crate::scheduler::spec;
+use crate::scheduler::{addresses, spec};
 
 /// Longest text about a container, in bytes. With its name, it has to fit into the label of an endpoint.
 const TEXT_BYTES_MAX: usize = ENDPOINT_LABEL_BYTES_MAX - 1_024;
@@ -136,8 +136,14 @@ impl Api {
             return Ok(false);
         }
         self.check_name(request.parameter("name").unwrap_or_default())?;
-        let (_, subnet, _) = self.attached.ensure_network().await?;
+        let (_, subnet, network) = self.attached.ensure_network().await?;
         complete(&mut request.body, &overlays, &subnet)?;
+        // With a hardware address, it should keep this connection to the engine's network.
+        let own = request.body.pointer_mut(&format!("/NetworkingConfig/EndpointsConfig/{DOCKER_NETWORK}"));
+        if let Some(own) = own.filter(|own| field(own, MAC_ADDRESS).is_string()).and_then(Value::as_object_mut) {
+            let chosen = addresses::choose(&self.tables, &subnet, &network, &Value::Null)?;
+            own.insert("IPAMConfig".to_owned(), json!({ "IPv4Address": chosen.address }));
+        }
         find_services_with_any_option(&mut request.body);
         Ok(true)
     }

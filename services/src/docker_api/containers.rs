@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::http::Request;
 use super::refusal::Reply;
-use crate::attached::SHORT_ID_CHARS;
 use crate::attached::own::membership;
+use crate::attached::{MAC_ADDRESS, SHORT_ID_CHARS, mac_address};
 use crate::json_fields::{entry, field, list, path, text};
 use crate::scheduler::docker_network::DOCKER_NETWORK;
 use crate::scheduler::documents::Documents;
@@ -29,6 +29,7 @@ fn show_networks(container: &mut Value, spec: &Value, overlays: &Documents) {
         let mut shown = own.as_object().cloned().unwrap_or_default();
         let changed = json!({ "NetworkID": id, "Aliases": Vec::from_iter(aliases), "DriverOpts": null });
         shown.extend(changed.as_object().cloned().unwrap_or_default());
+        shown.extend(mac_address(spec).map(|wanted| (MAC_ADDRESS.to_owned(), wanted.into())));
         networks.insert(name(id), shown.into());
     }
     let Some(config) = container.get_mut("HostConfig").and_then(Value::as_object_mut) else { return };

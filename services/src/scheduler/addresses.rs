@@ -62,20 +62,31 @@ impl Drop for Held {
     }
 }
 
+/// The addresses that the engine and gossipd know, and those that only this agent knows.
+fn used(tables: &SharedTables, network: &Value) -> (BTreeSet<IpAddr>, OwnAddresses) {
+    let containers = field(network, "Containers").as_object().into_iter().flatten();
+    let address = |(_, container): (_, &Value)| text(path(container, "IPv4Address")).split('/').next()?.parse().ok();
+    let mut used: BTreeSet<IpAddr> = containers.filter_map(address).collect();
+    let tables = tables.lock();
+    used.extend(tables.tasks().iter().flat_map(|task| task.addresses().collect::<Vec<_>>()));
+    (used, tables.own_addresses.clone())
+}
+
+/// Takes this address, unless a container has it. `network`: as for [`choose`].
+pub(crate) fn take(tables: &SharedTables, address: IpAddr, network: &Value, spec: &Value) -> Option<Held> {
+    let (used, own) = used(tables, network);
+    let assignments = own.lock();
+    let is_free = !used.contains(&address) && !assignments.specs.contains_key(&address);
+    is_free.then(|| own.hold_locked(assignments, address, spec))
+}
+
 /// Chooses an address that no container has. The one that was free for the longest time comes first, as clients may still know it by the
 /// name of its last task. `network`: what the Docker Engine says of the network of all tasks.
 ///
 /// # Errors
 /// The subnet is full.
 pub(crate) fn choose(tables: &SharedTables, subnet: &str, network: &Value, spec: &Value) -> Result<Held> {
-    let containers = field(network, "Containers").as_object().into_iter().flatten();
-    let address = |(_, container): (_, &Value)| text(path(container, "IPv4Address")).split('/').next()?.parse().ok();
-    let mut used: BTreeSet<IpAddr> = containers.filter_map(address).collect();
-    let own = {
-        let tables = tables.lock();
-        used.extend(tables.tasks().iter().flat_map(|task| task.addresses().collect::<Vec<_>>()));
-        tables.own_addresses.clone()
-    };
+    let (used, own) = used(tables, network);
     let mut assignments = own.lock();
     // The first one is that of the bridge.
     let numbers = (assignments.last.saturating_add(1)..=254).chain(2..=assignments.last).filter(|number| *number > 1);
@@ -104,6 +115,8 @@ mod tests {
         let first = choose().unwrap();
         assert_eq!(first.address, IpAddr::from([10, 210, 1, 2]));
         assert_eq!(tables.lock().own_addresses.spec(first.address).as_deref(), Some(&spec));
+        let is_free = |number| take(&tables, [10, 210, 1, number].into(), &network, &spec).is_some();
+        assert_eq!([2, 3, 4].map(is_free), [false, false, true]);
         drop(first);
         let others: Vec<_> = (4..=254).map(|_| choose().unwrap()).collect();
         let expected = (4..=254).map(|number| IpAddr::from([10, 210, 1, number]));
