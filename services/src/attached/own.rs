@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Error, Result};
 use gossipd::api::EndpointsRequest;
 use gossipd::client::Client;
 use gossipd::record::NodeId;
@@ -29,6 +29,7 @@ use crate::protocol::NETWORK;
 use crate::scheduler::addresses::{self, Held};
 use crate::scheduler::docker_network::{self, DOCKER_NETWORK};
 use crate::scheduler::record::LABEL;
+use crate::scheduler::report::{Problem, Report};
 use crate::tables::SharedTables;
 use crate::tools::LastError;
 
@@ -234,13 +235,17 @@ impl OwnAttached {
 
     async fn look_again(&self, pools: [Pool; 2]) -> Infallible {
         let (mut last, mut last_error) = (Look::default(), LastError::default());
+        let (mut report, mut failed_since) = (Report::new("attached"), None);
         loop {
             let Some((me, subnet)) = self.place() else {
                 sleep(PLACE_INTERVAL).await;
                 continue;
             };
             let done = self.look((me, &subnet), pools, &mut last).await;
-            last_error.record(&done);
+            failed_since = last_error.record(&done).then(|| failed_since.unwrap_or_else(Instant::now));
+            // A container that ends in the middle of a look is no problem.
+            let lasting = done.err().filter(|_| failed_since.is_some_and(|since| since.elapsed() >= POLL_INTERVAL));
+            report.tell(&self.client, lasting.map(|error| problem(&error))).await;
             let _ = timeout(POLL_INTERVAL, self.happened.notified()).await;
             sleep(PAUSE).await;
         }
@@ -256,20 +261,39 @@ impl OwnAttached {
             Err(_) => last.running.clear(),
         }
         let request = self.compare(me, asked, &last.running);
+        let mut published = Ok(());
         if request != EndpointsRequest::default() {
-            self.client.set_endpoints(NETWORK, &request, None).await?;
+            published = self.client.set_endpoints(NETWORK, &request, None).await.map(drop).map_err(Into::into);
         }
-        // After a conflict over its subnet, or in another cluster, this node has another one. The engine replaces its network when that is empty.
+        // No step holds up the next one.
+        let moved = self.move_to(subnet, last).await;
+        let set_up = self.set_up_namespaces(subnet, &self.destinations(pools), last).await;
+        published.and(moved).and(set_up)
+    }
+
+    /// After a conflict over its subnet, or in another cluster, this node has another one. The engine replaces its network when that is empty.
+    async fn move_to(&self, subnet: &str, last: &mut Look) -> Result<()> {
         let is_old = |one: &mut Running| !one.attached.address.to_string().starts_with(&format!("{subnet}."));
+        let mut done = Ok(());
         for one in last.running.extract_if(.., is_old) {
-            self.detach(&one.container).await?;
-            last.moving.push(one);
+            match self.detach(&one.container).await {
+                Ok(()) => last.moving.push(one),
+                Err(error) => done = Err(one.failed(error)),
+            }
         }
-        while let Some(one) = last.moving.last() {
-            self.attach(&one.container, &one.attached.spec, false).await?;
-            last.moving.pop();
+        // The network is not empty.
+        done?;
+        let mut done = Ok(());
+        for one in std::mem::take(&mut last.moving) {
+            let Err(error) = self.attach(&one.container, &one.attached.spec, false).await else { continue };
+            let found = self.docker.send("GET", &format!("/containers/{}/json", one.attached.id), None).await;
+            // Otherwise a user has removed it meanwhile.
+            if !found.is_ok_and(|answer| answer.status == 404) {
+                done = Err(one.failed(error));
+                last.moving.push(one);
+            }
         }
-        self.set_up_namespaces(subnet, &self.destinations(pools), last).await
+        done
     }
 
     /// Gives the containers their routes and name servers. What fails is tried again with the next look, and holds up nothing else.
@@ -287,7 +311,7 @@ impl OwnAttached {
             match routed.and(last.name_servers.keep((&self.docker, &self.tables), container, subnet, is_due).await) {
                 Ok(()) if is_due => one.set_up = Some(Instant::now()),
                 Ok(()) => {}
-                Err(error) => done = Err(error),
+                Err(error) => done = Err(one.failed(error)),
             }
         }
         done
@@ -345,6 +369,12 @@ impl OwnAttached {
     }
 }
 
+/// The finding about an error that lasts.
+fn problem(error: &Error) -> Problem {
+    let remedy = "the services agent tries again every five seconds; correct what the message names";
+    (format!("an overlay network does not work for a container of this node: {error:#}"), remedy.to_owned())
+}
+
 /// The last look at the containers.
 #[derive(Debug, Default)]
 struct Look {
@@ -376,6 +406,10 @@ impl Running {
         let attached = Attached { node, id, name, address, spec: membership(&container)? };
         let is_restarting = text(path(&container, "State.Status")) == "restarting";
         Some(Self { attached, is_restarting, set_up: None, container })
+    }
+
+    fn failed(&self, error: Error) -> Error {
+        error.context(format!("container {}", self.attached.name))
     }
 
     /// Whether nothing has changed. `listed`: the container in a list of the engine.
