@@ -12,6 +12,7 @@
 //! | `rolling` | services while they are updated, scaled and moved |
 //! | `encryption` | overlay networks that want encryption |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
+//! | `host` | names and the engine beside what a machine has: a name server, a firewall, settings of the engine, systemd |
 //! | `three_hosts` | three hosts with Docker Engines, and the state of services |
 //! | `jobs` | services whose tasks end, while nodes vanish |
 //! | `attached` | containers that users start in overlay networks |
@@ -36,6 +37,7 @@ mod docker;
 mod documents;
 mod encryption;
 mod faults;
+mod host;
 mod jobs;
 mod keeping;
 mod mesh;

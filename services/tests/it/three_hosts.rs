@@ -8,10 +8,10 @@ use crate::machines::Machine;
 use crate::skip::skip;
 
 /// Commands that have to work on this machine.
-const TOOLS: [&str; 3] = ["dockerd --version", "busybox true", "ldd --version"];
+pub(crate) const TOOLS: [&str; 3] = ["dockerd --version", "busybox true", "ldd --version"];
 
 /// Gives engines the image `small`, with busybox.
-fn import_small<'a>(dir: &Path, engines: impl Iterator<Item = &'a Engine<'a>>) {
+pub(crate) fn import_small<'a>(dir: &Path, engines: impl Iterator<Item = &'a Engine<'a>>) {
     // Health checks need a shell.
     std::fs::create_dir_all(dir.join("small/bin")).unwrap();
     std::os::unix::fs::symlink("busybox", dir.join("small/bin/sh")).unwrap();

@@ -36,6 +36,11 @@ impl<'a> Machine<'a> {
         self.engine.stop();
     }
 
+    /// Tells gossipd that the machine shuts down, as `gossipd-shutdown.service` does.
+    pub fn announce_shutdown(&self) {
+        self.host.namespace.sh(&format!("kill -s PWR {}", self.daemon.as_ref().unwrap().0.id())).unwrap();
+    }
+
     pub fn boot(&mut self) {
         self.daemon = Some(self.host.new_daemon());
         self.engine.restart();
