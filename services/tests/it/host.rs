@@ -253,7 +253,8 @@ fn engine_under_systemd_keeps_its_settings_stays_stopped_and_ends_after_its_task
         systemd.sh("systemctl stop docker");
         machine.wait_for_text("gossipctl status", "run 'systemctl start docker'");
         machine.swarm.restart();
-        let refused = machine.swarm.docker("ps 2>&1 || true");
+        // A request in the socket's queue would wait for ever.
+        let refused = machine.sh(&format!("timeout 60 {} ps", machine.swarm.command()));
         assert!(refused.contains("the Docker Engine does not answer"), "{refused}");
         assert_eq!(systemd.waiting_connections(), "0");
         systemd.sh("systemctl start docker");
