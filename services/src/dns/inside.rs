@@ -86,11 +86,12 @@ pub(crate) struct Inside {
 /// The rules that lead queries to these ports. They come before those of the engine.
 fn rules(udp: u16, tcp: u16) -> String {
     let query = format!("ip saddr != {OWN} ip daddr {ENGINE} meta l4proto @protocols");
+    let elements = format!("tcp timeout {TIMEOUT_S}s, udp timeout {TIMEOUT_S}s");
     format!(
         "table ip {TABLE} {{}}
          delete table ip {TABLE}
          table ip {TABLE} {{
-           set protocols {{ type inet_proto; flags timeout; elements = {{ tcp timeout {TIMEOUT_S}s, udp timeout {TIMEOUT_S}s }}; }}
+           set protocols {{ type inet_proto; flags timeout; elements = {{ {elements} }}; }}
            chain output {{
              type nat hook output priority -110
              {query} udp dport 53 dnat to {OWN}:{udp}

@@ -14,7 +14,7 @@ use anyhow::Result;
 
 use super::config::{BRIDGE, NetworkConfig};
 use super::table::Table;
-use crate::tools::{run, run_line};
+use crate::tools::{batch, run, run_line};
 
 /// The address of the name server. No container sees it.
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 210, 53);
@@ -41,13 +41,12 @@ pub(crate) fn exists() -> bool {
 /// `ip` fails.
 pub(crate) fn create() -> Result<()> {
     remove();
-    println!("network namespace {NAMESPACE}");
     run_line(&format!("ip netns add {NAMESPACE}"))?;
     let peer = format!("peer name eth0 address {HARDWARE} netns {NAMESPACE}");
     run_line(&format!("ip link add {LINK} address {HARDWARE} type veth {peer}"))?;
     let inner = format!("link set eth0 arp off up\naddress add {ADDRESS}/32 dev eth0\nroute add default dev eth0\n");
     run("nsenter", &[&format!("--net={}", namespace().display()), "ip", "-batch", "-"], &inner)?;
-    run("ip", &["-batch", "-"], &format!("link set {LINK} arp off up\nroute replace {ADDRESS} dev {LINK}\n")).map(drop)
+    batch("ip", &[format!("link set {LINK} arp off up"), format!("route replace {ADDRESS} dev {LINK}")])
 }
 
 /// Removes the link and the namespace. Returns what was there.
