@@ -244,7 +244,8 @@ fn engine_under_systemd_keeps_its_settings_stays_stopped_and_ends_after_its_task
         finds(machine, &web, "web.container.gossip.internal", VIRTUAL);
         let file = machine.engine.run(&format!("exec {web} /bin/busybox cat /etc/resolv.conf"));
         assert!(file.contains("search container.gossip.internal") && file.contains("ndots:1"), "{file}");
-        finds(machine, &web, OUTSIDE.0, FAR);
+        // The agent itself is asked: after its failure, Docker would ask the same server.
+        finds(machine, &web, &format!("{} {}.1", OUTSIDE.0, machine.host.subnet()), FAR);
         wait_for_replicas(&other.swarm, "web", "2/2");
 
         check_shutdown(other, machine, &systemd);
