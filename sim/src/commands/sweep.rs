@@ -158,7 +158,9 @@ pub(crate) fn sweep(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8> {
         let bar = ProgressBar::with_draw_target(Some(runs.len() as u64), ProgressDrawTarget::stderr());
         let late = AtomicBool::new(false);
         let made: Vec<_> = pool.install(|| {
+            // Runs differ much in length, so no thread takes several at once.
             runs.par_iter()
+                .with_max_len(1)
                 .filter_map(|(job, seed)| {
                     late.fetch_or(flags.time.is_some_and(|time| began.elapsed() > time), Ordering::Relaxed);
                     if late.load(Ordering::Relaxed) {
