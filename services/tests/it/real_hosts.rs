@@ -384,7 +384,7 @@ fn receive_through_a_gap(cluster: &mut Cluster, dir: &Path) {
     // The gap may take any time now.
     first.agent = None;
     let connection = "conntrack -L -p tcp --orig-port-dst 8090 2>&1 | grep ESTABLISHED";
-    first.namespace.sh(connection).expect("the connection is still known");
+    assert!(first.namespace.sh(connection).is_ok(), "the connection is still known");
     second.namespace.sh("ip link set eth1 up").unwrap();
     send("after");
 
