@@ -13,6 +13,7 @@
 //! | [`args`], [`commands`] | the command line; `ls`, `ps`, `inspect`, `scale`, `rm` |
 //! | [`blobs`], [`crypto`] | the data of secrets and large configs |
 //! | [`docker`], [`tar`], [`tools`] | client of the local Docker Engine, with files for containers; `ip`, `bridge`, `nft`, `iptables`, `conntrack`, `wg` |
+//! | [`shutdown`] | the end of the agent, and of its machine |
 //! | [`tables`] | what gossipd tells |
 //! | [`protocol`] | what the agents of all nodes agree on |
 //! | [`ids`], [`json_fields`], [`netns`] | small things that several modules need |
@@ -36,11 +37,13 @@ mod random;
 #[cfg(test)]
 mod released;
 mod scheduler;
+mod shutdown;
 mod tables;
 mod tar;
 mod tools;
 mod volumes;
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
@@ -131,9 +134,10 @@ async fn run_agent(socket: &Path, args: AgentArgs) -> Result<()> {
     let tables = SharedTables::new();
     let Some(engine) = engine else {
         let client = Client::connect(socket).await?;
+        let end = shutdown::wait(&client, &tables);
         return tokio::select! {
             ended = tables.follow(&client) => ended,
-            done = mesh::run_agent(client.clone(), tables.clone(), args, None) => done,
+            done = mesh::run_agent(client.clone(), tables.clone(), args, None, end) => done,
         };
     };
     let tasks = TaskSocket::inherited(&engine);
@@ -162,13 +166,20 @@ async fn run_agent(socket: &Path, args: AgentArgs) -> Result<()> {
     let pools = [args.default_addr_pool, args.vip_pool];
     // Its commands change the kernel's configuration, and hold up their thread meanwhile.
     let mesh = (client.clone(), tables.clone(), docker.clone());
-    let mesh = on_own_thread("mesh", || mesh::run_agent(mesh.0, mesh.1, args, Some(mesh.2)));
+    let (end, ended) = oneshot::channel();
+    let mesh = on_own_thread("mesh", || mesh::run_agent(mesh.0, mesh.1, args, Some(mesh.2), async { ended.await? }));
+    // All parts go on meanwhile. The mesh ends first, after its present pass.
+    let until_end = async {
+        let _ = end.send(shutdown::wait(&client, &tables).await);
+        std::future::pending::<Infallible>().await
+    };
     let names = (client.clone(), tables.clone());
     tokio::select! {
         ended = tables.follow(&client) => ended,
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names.0, names.1).await {} }) => done,
         never = scheduler::runner::run(client.clone(), docker, tables.clone(), (blobs, memory)) => match never {},
+        never = until_end => match never {},
         never = recorded => match never {},
         never = api.attached.keep_endpoints(pools) => match never {},
         never = keepers => match never {},

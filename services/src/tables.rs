@@ -210,6 +210,21 @@ impl Tables {
         self.leaves_until.is_some_and(|until| until > Instant::now())
     }
 
+    /// Whether this machine [shuts down](crate::shutdown).
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.own().is_some_and(Member::is_shutting_down)
+    }
+
+    /// The names of this node's tasks that take traffic.
+    pub(crate) fn serving_here(&self) -> Vec<String> {
+        let me = self.own().map(|own| own.id);
+        let enabled =
+            self.network.endpoints().filter(|one| Some(one.node) == me && one.state == EndpointState::Enabled);
+        let enabled: BTreeSet<_> = enabled.filter_map(|one| one.task.as_ref()).collect();
+        let tasks = self.tasks().iter().filter(|task| !task.record.is_unreadable && enabled.contains(&task.name));
+        tasks.map(|task| task.name.clone()).collect()
+    }
+
     /// The address that a service keeps while its tasks change.
     pub(crate) fn virtual_address(&self, service: &Document) -> Option<Ipv4Addr> {
         self.virtual_addresses.of(&service.id).filter(|_| spec::wants_virtual_address(&service.content))

@@ -75,7 +75,6 @@ use gossipd::client::Client;
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Status};
 use tokio::net::TcpStream;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -172,15 +171,16 @@ struct Wanted {
     revision: u64,
 }
 
-/// Runs the agent until it is told to end.
+/// Runs the agent until `end`, which interrupts no pass.
 ///
 /// # Errors
-/// The program cannot receive signals.
+/// That of `end`.
 pub(crate) async fn run_agent(
     client: Client,
     tables: SharedTables,
     args: AgentArgs,
     docker: Option<Docker>,
+    end: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     if !args.encrypted {
         eprintln!("warning: traffic between tasks on different nodes is not encrypted: see --encrypted");
@@ -193,7 +193,7 @@ pub(crate) async fn run_agent(
     let mut agent = Agent::new(client, tables, args, ports);
     let mut due = Instant::now() + CHECK_INTERVAL;
     let mut last_error = LastError::default();
-    let mut end = signal(SignalKind::terminate())?;
+    let mut end = std::pin::pin!(end);
     loop {
         let is_due = due <= Instant::now();
         if is_due {
@@ -229,8 +229,7 @@ pub(crate) async fn run_agent(
                 due = Instant::now();
                 continue;
             }
-            _ = end.recv() => return Ok(()),
-            _ = tokio::signal::ctrl_c() => return Ok(()),
+            ended = &mut end => return ended,
         };
         if changed.is_ok() {
             due = due.min(Instant::now() + BATCH_DELAY);

@@ -147,6 +147,9 @@ impl Job {
         ports: Vec<Port>,
         wait: Option<Duration>,
     ) -> Result<()> {
+        // As a task that stops.
+        let is_withdrawn = is_enabled && self.tables.lock().is_shutting_down();
+        let (address, is_enabled) = if is_withdrawn { (None, false) } else { (address, is_enabled) };
         let (id, name) = self.service.clone();
         let stays = self.is_pinned.then(|| (STAYS_LABEL.to_owned(), "its volume is on this node".to_owned()));
         let endpoint = EndpointSpec {

@@ -287,8 +287,15 @@ fn check_shutdown(other: &Machine<'_>, machine: &mut Machine<'_>, systemd: &Syst
     assert_eq!(machine.containers("web"), before, "it is the engine that stops the container");
 
     terminate_agent(machine);
-    systemd.sh("systemctl stop docker; systemctl start docker");
-    machine.restart_programs();
+    systemd.sh("systemctl stop docker");
+
+    // At the next boot, gossipd starts first.
+    machine.restart_daemon();
+    other.wait_for_text("gossipctl status", "2 ready");
+    let endpoints = other.sh("gossipctl endpoint ls --service web");
+    assert_eq!(endpoints.to_lowercase().matches("enabled").count(), 1, "{endpoints}");
+    systemd.sh("systemctl start docker");
+    machine.swarm.restart();
 }
 
 #[test]

@@ -275,6 +275,9 @@ impl Runner {
         // The network agent claims the subnet.
         let subnet = |me: NodeId| Some((me, self.own.access.tables.lock().subnet(me)?));
         let Some((me, subnet)) = self.own.me().and_then(subnet) else { return Ok(()) };
+        if self.own.access.tables.lock().is_shutting_down() {
+            return self.leave_mesh().await;
+        }
         self.containers.refresh();
         self.volumes.refresh(&self.own, &self.jobs);
         self.end_tasks_of_old_subnet(me, &subnet).await?;
@@ -296,6 +299,18 @@ impl Runner {
             self.own.outdated(self.decisions.is_complete).iter().for_each(|id| self.containers.remove(id, false));
         }
         published
+    }
+
+    /// The machine shuts down. The engine stops the containers, and no task starts.
+    async fn leave_mesh(&mut self) -> Result<()> {
+        let serving = self.own.access.tables.lock().serving_here();
+        for id in serving {
+            // The job of a task that starts has a newer record. It is published when the job is done.
+            if self.own.get(&id).is_some_and(|own| own.record.state == State::Running) {
+                self.own.publish(&id).await?;
+            }
+        }
+        self.containers.withdraw(&mut self.own).await
     }
 
     /// After a conflict over its subnet, this node has another one. The old addresses lead elsewhere.

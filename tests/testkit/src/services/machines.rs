@@ -49,9 +49,13 @@ impl<'a> Machine<'a> {
 
     /// Restarts gossipd, then the agent. They are the programs that are installed now.
     pub fn restart_programs(&mut self) {
+        self.restart_daemon();
+        self.swarm.restart();
+    }
+
+    pub fn restart_daemon(&mut self) {
         self.daemon = None;
         self.daemon = Some(self.host.new_daemon());
-        self.swarm.restart();
     }
 
     /// The running containers of a service. None while the engine does not run.
