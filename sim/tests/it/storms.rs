@@ -2,7 +2,7 @@
 //! number of nodes.
 
 use gossip_sim::results::outcome::Verdict;
-use gossip_sim::scenario::catalogue;
+use gossip_sim::scenario::Scenario;
 use gossip_sim::{Setup, World, run_plan};
 use gossipd::node::PacketKind;
 use gossipd::record::Status;
@@ -92,9 +92,11 @@ fn few_nodes_check_a_killed_process() {
 #[test]
 #[ignore = "long runs; `.ci/run` runs it with `cargo test --release`"]
 fn former_message_storms_do_not_occur() {
-    let (scenario, variant) = catalogue::find("S46@16").unwrap();
+    // These storms were in one data centre. A scenario with delays of its own gets no regions.
+    let text = format!("{}\n[network]\nlatency_us = [[250]]\n", include_str!("../../scenarios/S46-random-faults.toml"));
+    let scenario = Scenario::parse(&text).unwrap();
     for seed in [14, 88, 99, 218] {
-        let plan = scenario.plan(&variant.clone().unwrap(), seed).unwrap();
+        let plan = scenario.plan("16", seed).unwrap();
         let outcome = run_plan(&plan);
         assert_eq!(outcome.verdict, Verdict::Passed, "seed {seed}");
     }

@@ -7,6 +7,9 @@
 //! Members at different distances have different paths. So [`PER_DISTANCE`] members are asked at each distance. A request takes
 //! longer than a round, so it lasts for the whole probe, with a nonce and a challenge of its own.
 //!
+//! To an overloaded node all members seem far, and more packets would make it worse. So while members that were near seem far, this
+//! node uses detours only after a connection to the target has timed out.
+//!
 //! A lying detour cannot cause a `down`, as its report replaces no other report. It cannot prevent a `down`: it has to pass on the
 //! target's signature, and the wait for its report is limited.
 
@@ -54,9 +57,10 @@ fn missing(candidates: &[(NodeId, Option<Duration>)], mut present: Vec<Option<Du
 }
 
 impl Probe {
-    /// Whether the target is far, and its process should answer.
+    /// Whether the target is in another region, and a broken link may hide it. A machine that refuses probes is behind no broken link.
     pub(super) fn needs_detours(&self, core: &Context, members: &MemberList) -> bool {
-        !members.trip(self.target.id).is_zero() && !self.is_away && !core.config.has(Mutant::NoDetours)
+        let is_silent = self.doubts_link && !self.is_away && !self.was_refused && !self.icmp_refused;
+        members.is_remote(self.target.id) && is_silent && !core.config.has(Mutant::NoDetours)
     }
 }
 

@@ -112,7 +112,7 @@ impl DirectPaths {
             return;
         }
         let ids = members.iter_active().map(|member| member.swim.identity.id);
-        let far: Vec<_> = ids.filter(|id| !members.trip(*id).is_zero()).collect();
+        let far: Vec<_> = ids.filter(|id| members.is_remote(*id)).collect();
         self.rests_until = now.mono + core.config.probe_period + times(SHARE, far.len());
         far.into_iter().for_each(|id| self.check(core, now, id));
     }

@@ -176,7 +176,8 @@ impl Detector {
             return;
         }
         core.stats.indirect_probes += 1;
-        if !trip.is_zero() && !is_detour && members.maintenance_until(target) <= now.mono {
+        let shares_path = !is_detour && members.is_remote(target) && !members.has_slowed();
+        if shares_path && members.maintenance_until(target) <= now.mono {
             self.paths.check_all(core, members, now, target);
         }
         let probe = IndirectProbe {

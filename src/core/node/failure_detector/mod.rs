@@ -170,6 +170,8 @@ struct Probe {
     challenge: u64,
     probers: Vec<Prober>,
     detours: Detours,
+    /// This node is not merely slow: its near members are near, or a connection to the target has timed out.
+    doubts_link: bool,
     /// Additional time for answers of the target and of the nearest probers, if they are far.
     trips: Duration,
     tcp: Tcp,
@@ -205,6 +207,7 @@ impl Probe {
             challenge: 0,
             probers: Vec::new(),
             detours: Detours::default(),
+            doubts_link: false,
             trips: Duration::ZERO,
             tcp: Tcp::NotTried,
             was_refused: false,
@@ -852,6 +855,10 @@ impl Detector {
         let probe = self.probes.get_mut(&target)?;
         probe.tcp = tcp_result(&outcome);
         probe.was_refused = probe.tcp == Tcp::Refused;
+        probe.doubts_link |= probe.tcp == Tcp::Timeout;
+        if probe.tcp == Tcp::Timeout && probe.needs_detours(core, members) {
+            self.paths.check_all(core, members, now, target);
+        }
         if let Ok(answer) = outcome {
             if !probe.is_away {
                 self.health.acked_over_tcp();

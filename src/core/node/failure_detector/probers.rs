@@ -26,7 +26,7 @@ use crate::wire::evidence::FailureReport;
 use crate::wire::packet::{ProbeMessage, ProbeResult};
 use crate::wire::rpc::Liveness;
 
-/// Far members that are asked about a near target in a round that waits for them. Else one is asked.
+/// Far members that are asked in a round that waits for them, or about a far target without detours of its own. Else one is asked.
 const DETOURS: usize = 3;
 
 /// A member that probes a target for this node.
@@ -90,6 +90,9 @@ impl Detector {
     /// Starts a round: chooses probers and asks them.
     pub(super) fn choose_probers(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
         self.check_relay(target);
+        if let Some(probe) = self.probes.get_mut(&target) {
+            probe.doubts_link |= !members.has_slowed();
+        }
         let Some(probe) = self.probes.get(&target) else { return };
         let lacks_quorum = probe.rounds_without_quorum > 0;
         let mut count = core.config.indirect_checks.max(1) * if lacks_quorum { 2 } else { 1 };
@@ -98,8 +101,9 @@ impl Detector {
         let searched = self.searched_lately(core, now);
         let mut chosen = Vec::new();
         if members.has_far() {
-            let in_round = if probe.pace().awaits_detour() { DETOURS } else { 1 };
-            let detours = if members.trip(target).is_zero() { in_round } else { 0 };
+            let is_far = !members.trip(target).is_zero();
+            let in_round = if is_far || probe.pace().awaits_detour() { DETOURS } else { 1 };
+            let detours = if probe.needs_detours(core, members) || is_far && probe.is_away { 0 } else { in_round };
             chosen = self.nearest_and_detours(core, members, now, probe, count, detours);
             count += detours;
         } else if lacks_quorum || searched.is_some() {

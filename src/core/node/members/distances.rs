@@ -22,6 +22,8 @@ struct Distance {
     rtt: Duration,
     /// This node has measured it. Else the member has told it.
     is_measured: bool,
+    /// The member was near before, so it is in no other region.
+    was_near: bool,
 }
 
 /// Round trips to members, by id. Members that are not in it are near, or unknown.
@@ -52,7 +54,9 @@ impl Distances {
 
     /// Adds a sample. The distance follows a longer one at once, and shorter ones slowly, because of jitter.
     pub(super) fn add(&mut self, id: NodeId, acked: Option<Duration>, sample: Duration, is_in_time: bool) {
-        let rtt = self.measured(id, acked).map_or(sample, |known| {
+        let before = self.measured(id, acked);
+        let was_near = before.is_some_and(|rtt| rtt <= NEAR) || self.was_near(id);
+        let rtt = before.map_or(sample, |known| {
             // The way to a far member can become much longer at once, and too little time would list a healthy member as down.
             let believed = if known > NEAR { sample } else { sample.min(limit(known)) };
             believed.max((3 * known + believed) / 4).min(limit(sample))
@@ -60,7 +64,7 @@ impl Distances {
         let rtt = rtt.min(MAX);
         self.farthest = self.farthest.max(rtt);
         if rtt.max(sample) > NEAR || acked.is_none() && !is_in_time {
-            self.known.insert(id, Distance { rtt, is_measured: true });
+            self.known.insert(id, Distance { rtt, is_measured: true, was_near });
         } else {
             self.known.remove(&id);
         }
@@ -68,7 +72,7 @@ impl Distances {
 
     /// A member that this node has not measured says how far away it is.
     pub(super) fn told(&mut self, id: NodeId, rtt: Duration) {
-        self.known.insert(id, Distance { rtt: rtt.min(MAX), is_measured: false });
+        self.known.insert(id, Distance { rtt: rtt.min(MAX), is_measured: false, was_near: false });
     }
 
     pub(super) fn remove(&mut self, id: NodeId) {
@@ -79,6 +83,15 @@ impl Distances {
     pub(super) fn refresh(&mut self, is_active: impl Fn(NodeId) -> bool) {
         let measured = self.known.iter().filter(|(id, distance)| distance.is_measured && is_active(**id));
         self.farthest = measured.map(|(_, distance)| distance.rtt).max().unwrap_or_default();
+    }
+
+    pub(super) fn was_near(&self, id: NodeId) -> bool {
+        self.known.get(&id).is_some_and(|distance| distance.was_near)
+    }
+
+    /// Whether an active member that was near seems far now: this node, that member or their network is overloaded.
+    pub(super) fn has_slowed(&self, is_active: impl Fn(NodeId) -> bool) -> bool {
+        self.known.iter().any(|(id, distance)| distance.was_near && distance.rtt > NEAR && is_active(*id))
     }
 
     /// The longest round trip to a member.

@@ -582,6 +582,16 @@ impl MemberList {
         self.distances.trip(id, self.acked_rtt(id))
     }
 
+    /// Whether a member is far, and never was near: it may be in another region.
+    pub(in crate::node) fn is_remote(&self, id: NodeId) -> bool {
+        !self.trip(id).is_zero() && !self.distances.was_near(id)
+    }
+
+    /// See [`Distances::has_slowed`].
+    pub(in crate::node) fn has_slowed(&self) -> bool {
+        self.distances.has_slowed(|id| self.swim(id).is_some_and(|known| known.is_active()))
+    }
+
     /// How long a member may be silent before it is suspected.
     pub(in crate::node) fn patience(&self, id: NodeId) -> Duration {
         self.distances.patience(id, self.acked_rtt(id))
