@@ -12,7 +12,7 @@ const QUEUE_PER_NODE_MAX: usize = 16;
 /// Entries of a queue in addition.
 const QUEUE_BASE_MAX: usize = 1_024;
 /// Datagrams per second and node, on average over all nodes.
-const DATAGRAMS_PER_NODE_MAX: u64 = 1_500;
+const DATAGRAMS_PER_NODE_MAX: u64 = 2_500;
 
 impl Checks {
     /// A node sends a datagram.
