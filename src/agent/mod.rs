@@ -18,6 +18,7 @@
 //! | `security` | keys, certificates, join tokens, CA rotation; join and renewal between nodes |
 //! | `leases` | endpoints that are tied to connections |
 //! | `membership` | handles of a running membership |
+//! | `boot` | endpoints that end with a boot of the machine |
 //! | `health_checks` | the task that checks this node's endpoints |
 //! | `endpoints` | which endpoints can take traffic; writes to those of this node |
 //! | `program_calls` | calls between programs of different nodes |
@@ -39,6 +40,7 @@
 //! before it is used.
 
 mod address_watch;
+mod boot;
 mod broken_links;
 pub mod config;
 mod convert;

@@ -157,6 +157,25 @@ fn endpoints_survive_a_restart_and_are_marked_while_their_node_is_down() {
     wait_for_tasks(&nodes.iter().collect::<Vec<_>>(), &["shop.1"]);
 }
 
+#[test]
+fn restart_disables_only_the_endpoints_of_another_boot() {
+    let mut nodes = start_cluster_on_fixed_ports(&["one", "two"]);
+    let present = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+    let labels =
+        [("earlier", "gossipd.boot=0"), ("present", &format!("gossipd.boot={}", present.trim())), ("any", "a=b")];
+    for (task, label) in labels {
+        nodes[0].ctl(&["endpoint", "set", "--network", "host", "--task", task, "--label", label]).ok();
+    }
+    wait_for_tasks(&[&nodes[1]], &["any", "earlier", "present"]);
+    nodes[0].kill();
+    nodes[0].start();
+    wait_for("one disabled endpoint", || {
+        let disabled = endpoints(&nodes[1])?.into_iter().filter(|one| one.state == EndpointState::Disabled);
+        let disabled: Vec<_> = disabled.filter_map(|one| one.task).collect();
+        if disabled == ["earlier"] { Ok(()) } else { Err(format!("{disabled:?}")) }
+    });
+}
+
 /// A host that lost its disk joins as a new node at the same address.
 #[test]
 fn endpoints_of_a_wiped_node_are_removed_when_it_rejoins_at_the_same_address() {

@@ -175,6 +175,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("security", &["metrics", "mutex", "net", "protocol_task", "storage", "time"]),
     ("leases", &["mutex", "protocol_task", "storage"]),
     ("membership", &["convert", "event_log", "leases", "mutex", "net", "protocol_task", "security"]),
+    ("boot", &[]),
     ("health_checks", &["event_log", "protocol_task"]),
     ("endpoints", &["convert", "health_checks", "membership", "references"]),
     ("program_calls", &["net", "protocol_task", "security"]),
@@ -186,6 +187,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
         "daemon",
         &[
             "address_watch",
+            "boot",
             "config",
             "event_log",
             "health_checks",

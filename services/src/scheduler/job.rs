@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use gossipd::api::{EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName};
+use gossipd::api::{BOOT_LABEL, EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName, boot_id};
 use gossipd::client::Client;
 use gossipd::record::network::{EndpointState, Protocol};
 use gossipd::record::{NodeId, Status};
@@ -152,13 +152,15 @@ impl Job {
         let (address, is_enabled) = if is_withdrawn { (None, false) } else { (address, is_enabled) };
         let (id, name) = self.service.clone();
         let stays = self.is_pinned.then(|| (STAYS_LABEL.to_owned(), "its volume is on this node".to_owned()));
+        let boot = boot_id().filter(|_| is_enabled).map(|boot| (BOOT_LABEL.to_owned(), boot.to_owned()));
+        let labels = self.traffic_labels.clone().into_iter().chain([self.record.label()]).chain(stays).chain(boot);
         let endpoint = EndpointSpec {
             service: Some(ServiceName { id: Some(id), name, vip_v4: None, vip_v6: None }),
             task: Some(self.name.clone()),
             state: if is_enabled { EndpointState::Enabled } else { EndpointState::Disabled },
             addresses: address.map(|address| format!("{address}/24")).into_iter().collect(),
             ports: if address.is_some() { ports } else { Vec::new() },
-            labels: self.traffic_labels.clone().into_iter().chain([self.record.label()]).chain(stays).collect(),
+            labels: labels.collect(),
             ..EndpointSpec::default()
         };
         let request = EndpointsRequest { set: vec![endpoint], ..EndpointsRequest::default() };

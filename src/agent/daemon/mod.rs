@@ -27,6 +27,7 @@ use tokio::sync::{Mutex as AsyncMutex, Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::address_watch::{AddressConfig, AddressWatch};
+use super::boot;
 use super::config::{OnTerminate, Settings};
 use super::event_log::EventLog;
 use super::health_checks;
@@ -532,6 +533,7 @@ impl Daemon {
         let is_first = contacts.is_empty() && !start.had_contacts;
         let (clock, generation) = (start.clock, start.generation);
         let mut node = self.node(&trust, addresses, contacts, start);
+        boot::disable_earlier_endpoints(&mut node, clock.now());
         attach_host_network(&mut node, clock.now(), addresses.data_path);
         if lock(&self.state).has_applier() {
             // Its first report follows.

@@ -5,7 +5,9 @@
 //! nodes have that version.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +31,16 @@ pub const REMOVAL_LABEL_PREFIX: &str = "gossipd.on-removal.";
 
 /// Label of an endpoint that stays enabled on a drained node, with the reason: `its volume is on this node`.
 pub const STAYS_LABEL: &str = "gossipd.stays";
+
+/// Label of an endpoint whose program does not outlast a reboot, with the [`boot_id`]. A daemon that starts in another boot disables the endpoint.
+pub const BOOT_LABEL: &str = "gossipd.boot";
+
+/// The id that Linux has given to the present boot of this machine.
+#[must_use]
+pub fn boot_id() -> Option<&'static str> {
+    static ID: LazyLock<Option<String>> = LazyLock::new(|| fs::read_to_string("/proc/sys/kernel/random/boot_id").ok());
+    ID.as_deref().map(str::trim)
+}
 
 /// A request to a program.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
