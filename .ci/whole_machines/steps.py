@@ -1,0 +1,266 @@
+"""What happens to the two machines, in this order. Each step leaves the cluster as the next one needs it."""
+
+import itertools
+import shutil
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from clients import datagrams, get, no_request_fails, redis, repeating
+from machine import Failure, Machine, eventually, on_each
+
+DOCKER = "docker --host unix:///run/gossipd-docker.sock"
+ENGINE = "docker --host unix:///run/docker.sock"
+CREATE = f"{DOCKER} service create --detach --quiet --no-resolve-image"
+# Each service has a page with its name.
+PORTS = {"everywhere": 8080, "far": 8081, "vault": 8082}
+IMAGE = f"""
+mkdir -p image/bin image/data; cp /bin/busybox image/bin; cp /usr/bin/redis-server image/bin
+cp --parents -L $(ldd /usr/bin/redis-server | grep -o '/[^ ]*') image
+cat >image/bin/serve <<'end'
+#!/bin/busybox sh
+echo "page of $1" >/data/index.html; trap exit TERM
+/bin/busybox httpd -f -h /data & wait
+end
+chmod +x image/bin/serve; tar -C image -c . | {ENGINE} import - tools
+"""
+
+
+@dataclass
+class Lab:
+    one: Machine
+    two: Machine
+    work: Path
+    source: Path
+    packages: Path
+    released: Path
+
+    @property
+    def both(self) -> list[Machine]:
+        return [self.one, self.two]
+
+
+def fetch(name: str) -> str:
+    """A command for swarm1, on which its task of the service `probe` gets a page by the service's name."""
+    probe = f"$({ENGINE} ps -q --filter label=com.docker.swarm.service.name=probe)"
+    return f"{ENGINE} exec {probe} /bin/busybox timeout 20 /bin/busybox wget -qO- http://{name}/"
+
+
+def check_cluster(lab: Lab, is_released: bool = False) -> None:
+    """Waits until each port answers on each machine, tasks reach each other by name, and no node has a finding."""
+    # With 0.3.0, a node does not reach the tasks of an encrypted network itself.
+    local = [name for name in PORTS if not (is_released and name == "vault")]
+
+    def attempt() -> None:
+        for machine, (name, port) in itertools.product(lab.both, PORTS.items()):
+            get(machine, port, f"page of {name}")
+        lab.one.expect(f"{DOCKER} service ls --filter name=everywhere", " 2/2 ")
+        lab.one.expect(f"{fetch('far')}; {fetch('vault')}", "page of far\npage of vault")
+        lab.one.sh("\n".join(f"curl -fsS -m 5 localhost:{PORTS[name]}" for name in local))
+        on_each(lab.both, lambda machine: machine.sh("gossipctl status"))
+
+    eventually(attempt)
+
+
+def walk_through(lab: Lab) -> None:
+    """deploy/README.md on swarm1: the package, ufw, a new cluster"""
+    lab.one.switch_on()
+    lab.one.put(next(lab.packages.glob("gossipd_*.deb")), "new")
+    lab.one.expect(
+        """apt-get install -qy ./new/gossipd_*.deb
+        sh /usr/share/gossipd/ufw/setup.sh --interface eth1 --overlay --encrypted --close-docker-tcp
+        gossipctl init --advertise-addr eth1
+        ufw status verbose""",
+        "Default: deny (incoming)",
+    )
+
+
+def cloud_init(lab: Lab) -> None:
+    """swarm2 joins by cloud-init/user-data.yaml"""
+    seed = lab.work / "seed"
+    seed.mkdir()
+    variables = {
+        "GOSSIPD_PACKAGE=": "GOSSIPD_PACKAGE=/mnt/gossipd.deb",
+        'GOSSIPD_SEEDS=""': f"GOSSIPD_SEEDS={lab.one.address}",
+        "GOSSIPD_JOIN_TOKEN=": f"GOSSIPD_JOIN_TOKEN={lab.one.sh('gossipctl join-token -q worker')}",
+        'GOSSIPD_UFW_OPTIONS=""': "GOSSIPD_UFW_OPTIONS=--overlay",
+    }
+    text = (lab.source / "deploy/cloud-init/user-data.yaml").read_text()
+    for empty, filled in variables.items():
+        text = text.replace(f" {empty}\n", f" {filled}\n", 1)
+    (seed / "user-data").write_text(text)
+    (seed / "meta-data").write_text(f"instance-id: {lab.two.name}\nlocal-hostname: {lab.two.name}\n")
+    (seed / "vendor-data").write_text("#cloud-config\nbootcmd: [mount -o ro LABEL=CIDATA /mnt]\n")
+    shutil.copy(next(lab.packages.glob("gossipd_*.deb")), seed / "gossipd.deb")
+    lab.two.switch_on(seed)
+    lab.two.expect("cat /var/log/cloud-init-output.log", "gossipd-droplet: this node is in a cluster:")
+    # Later boots are faster without it.
+    lab.two.expect("touch /etc/cloud/cloud-init.disabled; ufw status", "gossipd on eth1")
+    eventually(lambda: lab.one.expect("getent hosts swarm2.node.gossip.internal", lab.two.address))
+
+
+def services(lab: Lab) -> None:
+    """the services agent, with a plain and an encrypted network"""
+
+    def install(machine: Machine) -> None:
+        machine.put(next(lab.packages.glob("gossipd-services_*.deb")), "new")
+        machine.sh(f"""echo OPTIONS=--docker-api /run/gossipd-docker.sock >/etc/default/gossipd-services
+            apt-get install -qy ./new/gossipd-services_*.deb\n{IMAGE}""")
+
+    on_each(lab.both, install)
+    on_two = "--constraint node.hostname==swarm2"
+    lab.one.sh(f"""{DOCKER} network create --driver overlay shop
+        {CREATE} --name everywhere --mode global --network shop --publish 8080:80 tools serve everywhere
+        {CREATE} --name far {on_two} --network shop --publish 8081:80 tools serve far
+        {CREATE} --name probe --constraint node.hostname==swarm1 --network shop tools serve probe""")
+    # Without encryption the page can be read. So its absence below has a meaning.
+    with datagrams(lab.one) as seen:
+        eventually(lambda: lab.one.expect(fetch("far"), "page of far"))
+    if b"page of far" not in seen:
+        raise Failure("the page did not pass the tunnel")
+    lab.one.sh(f"""{DOCKER} network create --driver overlay --opt encrypted safe
+        {CREATE} --name vault {on_two} --network safe --publish 8082:80 tools serve vault
+        {DOCKER} service update --detach --network-add safe probe""")
+    check_cluster(lab)
+    check_secret(lab, lambda: lab.one.expect(fetch("vault"), "page of vault"))
+
+
+def check_secret(lab: Lab, request: Callable[[], None]) -> None:
+    lab.one.expect("ip -o link show type wireguard", "gossipd")
+    with datagrams(lab.one) as seen:
+        request()
+    if b"page of" in seen:
+        raise Failure("a page went between the machines in plain text")
+
+
+def changes_of_the_host(lab: Lab) -> None:
+    """netplan apply; restarts of networkd, ufw, gossipd, the agent and Docker"""
+    rules = lab.two.sh("ip rule")
+    for command in ("netplan apply", "systemctl restart systemd-networkd", "ufw reload"):
+        on_each(lab.both, lambda machine: machine.sh(command))
+        check_cluster(lab)
+        lab.two.expect("ip rule", rules)
+    tasks = lab.two.sh(f"{ENGINE} ps -q")
+    with no_request_fails(lab.one, PORTS["far"], "page of far"):
+        lab.two.sh("systemctl restart gossipd; systemctl restart gossipd-services")
+        check_cluster(lab)
+    lab.two.expect(f"{ENGINE} ps -q", tasks)
+    # The agent does not start the engine through docker.socket.
+    lab.two.sh("systemctl stop docker")
+    eventually(lambda: lab.two.expect("gossipctl status || true", "systemctl start docker"))
+    lab.two.sh('[ "$(systemctl is-active docker)" = inactive ]; systemctl start docker')
+    check_cluster(lab)
+
+
+def database_and_reboot(lab: Lab) -> None:
+    """a database on NFS through a drain and a reboot; the reboot fails no request"""
+    lab.one.sh("""mkdir -p /srv/db; echo '/srv/db 10.130.0.0/24(rw,no_root_squash)' >/etc/exports
+        ufw allow in on eth1 to any port 2049 proto tcp; systemctl enable nfs-server; systemctl restart nfs-server""")
+    nfs = f'volume-opt=type=nfs,volume-opt=device=:/srv/db,\\"volume-opt=o=addr={lab.one.address},nfsvers=4\\"'
+    server = "redis-server --dir /data --appendonly yes --appendfsync always --protected-mode no"
+    confirmed, rows = set[str](), itertools.count()
+
+    def write() -> None:
+        row = f"row{next(rows)}"
+        try:
+            redis(lab.one, f"SADD rows {row}")
+            confirmed.add(row)
+        except Failure:
+            pass
+
+    def check_rows() -> None:
+        expected = set(confirmed)
+        eventually(lambda: redis(lab.one, "SADD rows probe"))
+        if lost := expected - set(eventually(lambda: redis(lab.one, "SMEMBERS rows"))):
+            raise Failure(f"confirmed rows are lost: {sorted(lost)}")
+
+    def move(source: Machine, target: Machine) -> None:
+        lab.one.sh(f"gossipctl node update --availability drain {source.name}")
+        eventually(lambda: target.expect(f"{ENGINE} ps --format '{{{{.Names}}}}'", "db.1"))
+        lab.one.sh(f"gossipctl node update --availability active {source.name}")
+        check_rows()
+
+    lab.one.sh(f"""gossipctl node update --availability pause --wait swarm2
+        {CREATE} --name db --publish 6379:6379 --mount type=volume,source=db,target=/data,{nfs} tools {server}""")
+    eventually(lambda: redis(lab.one, "PING"))
+    lab.one.sh("gossipctl node update --availability active swarm2")
+    with repeating(write, 0.5):
+        move(lab.one, lab.two)
+        check_cluster(lab)
+        with no_request_fails(lab.one, PORTS["everywhere"], "page of everywhere"):
+            lab.two.reboot()
+            check_cluster(lab)
+        check_rows()
+    if not confirmed:
+        raise Failure("the database has confirmed no row")
+    print(f"   all {len(confirmed)} confirmed rows are there")
+    lab.one.sh(f"{DOCKER} service rm db")
+
+
+def power_cut(lab: Lab) -> None:
+    """a power cut of swarm2"""
+    lab.two.cut_power()
+    eventually(lambda: lab.one.expect(f"{DOCKER} service ls --filter name=far", " 0/1 "))
+    # swarm1 lists the machine as ready a moment before it has the machine's new endpoints.
+    with no_request_fails(lab.one, PORTS["everywhere"], "page of everywhere", but=1):
+        lab.two.switch_on()
+        check_cluster(lab)
+
+
+def replace_tasks(lab: Lab) -> None:
+    """New tasks show whether what the other version has left in the kernel does harm."""
+    earlier = {task for machine in lab.both for task in machine.sh(f"{ENGINE} ps -q").split()}
+    lab.one.sh("\n".join(f"{DOCKER} service update --detach --force {name}" for name in [*PORTS, "probe"]))
+
+    def attempt() -> None:
+        if left := earlier & {task for machine in lab.both for task in machine.sh(f"{ENGINE} ps -q").split()}:
+            raise Failure(f"these tasks are not replaced: {left}")
+
+    eventually(attempt, 300)
+
+
+def way_back(lab: Lab) -> None:
+    """the way back to the released packages, with new tasks"""
+    for machine in lab.both:
+        for package in lab.released.glob("gossipd*.deb"):
+            machine.put(package, "released")
+        machine.sh("apt-get install -qy --allow-downgrades ./released/gossipd_*.deb")
+        eventually(lambda: machine.sh("gossipctl members"))
+        machine.sh("apt-get install -qy --allow-downgrades ./released/gossipd-services_*.deb")
+    replace_tasks(lab)
+    check_cluster(lab, is_released=True)
+
+
+def upgrade(lab: Lab) -> None:
+    """the upgrade from the released packages, after a boot with them, and with new tasks"""
+    lab.two.put(next(lab.packages.glob("gossipd_*.deb")), "new")
+    on_each(lab.both, Machine.reboot)
+    check_cluster(lab, is_released=True)
+    with no_request_fails(lab.one, PORTS["far"], "page of far"):
+        for machine in reversed(lab.both):
+            machine.sh("apt-get install -qy ./new/*.deb")
+        check_cluster(lab)
+    on_each(lab.both, lambda machine: machine.sh("systemctl is-active gossipd-shutdown"))
+    replace_tasks(lab)
+    check_cluster(lab)
+
+
+def option_encrypted(lab: Lab) -> None:
+    """the agent's option --encrypted"""
+    script = "sed -i 's/$/ --encrypted/' /etc/default/gossipd-services; systemctl restart gossipd-services"
+    on_each(lab.both, lambda machine: machine.sh(script))
+    check_cluster(lab)
+    check_secret(lab, lambda: get(lab.one, PORTS["far"], "page of far"))
+
+
+STEPS = [
+    walk_through,
+    cloud_init,
+    services,
+    changes_of_the_host,
+    database_and_reboot,
+    power_cut,
+    way_back,
+    upgrade,
+    option_encrypted,
+]
