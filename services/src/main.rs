@@ -27,6 +27,8 @@ mod crypto;
 mod dns;
 mod docker;
 mod docker_api;
+#[cfg(test)]
+mod golden;
 mod ids;
 mod json_fields;
 mod mesh;

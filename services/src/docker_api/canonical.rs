@@ -238,7 +238,7 @@ pub(super) fn note_chosen_ports(spec: &mut Value, asked: &Value) {
 }
 
 /// A stored spec as clients see it. `network_id`: the id of a network, by the name or id in the spec.
-pub(super) fn shown(spec: &Value, network_id: impl Fn(&str) -> Option<String>) -> Value {
+pub(crate) fn shown(spec: &Value, network_id: impl Fn(&str) -> Option<String>) -> Value {
     let chosen = list(field(spec, CHOSEN_PORTS));
     let mut spec = stored(spec);
     for port in path_mut(&mut spec, "EndpointSpec.Ports").and_then(Value::as_array_mut).into_iter().flatten() {

@@ -37,7 +37,7 @@ mod networks;
 pub(crate) mod nodes;
 mod refusal;
 mod routes;
-mod services;
+pub(crate) mod services;
 mod shapes;
 pub(crate) mod sockets;
 #[cfg(test)]

@@ -88,7 +88,7 @@ fn publish_address(spec: &Value) -> Option<String> {
 }
 
 /// The values that clients show for what is not set.
-fn insert_defaults(spec: &mut Value) {
+pub(crate) fn insert_defaults(spec: &mut Value) {
     for (name, is_rollback) in [("UpdateConfig", false), ("RollbackConfig", true)] {
         let order = if spec::starts_first(spec, is_rollback) { "start-first" } else { "stop-first" };
         let Some(config) = entry(spec, name) else { continue };

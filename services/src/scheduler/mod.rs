@@ -47,6 +47,6 @@ mod simulation;
 pub(crate) mod spec;
 mod start_failures;
 mod task_files;
-mod template;
+pub(crate) mod template;
 pub(crate) mod view;
 pub(crate) mod virtual_addresses;

@@ -1,0 +1,117 @@
+//! What follows from the spec of a service must not change by accident: agents of two versions have to agree on it, and another fingerprint
+//! restarts tasks. `tests/golden/specs.txt` has it for each line of `specs.ndjson`. `GOSSIPD_UPDATE_GOLDEN=1` writes that file again.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use std::fs;
+use std::path::Path;
+
+use gossipd::api::Member;
+use gossipd::record::NodeId;
+use serde_json::{Value, json};
+
+use crate::docker_api::canonical;
+use crate::docker_api::services::insert_defaults;
+use crate::json_fields::{field, text};
+use crate::protocol::Rules;
+use crate::scheduler::fields::check_service;
+use crate::scheduler::plan::{Restart, Service};
+use crate::scheduler::service::{Version, check_spec, planned_service};
+use crate::scheduler::template::{Names, expand_spec};
+use crate::scheduler::{sameness, spec};
+
+fn member(n: u8, zone: &str, arch: &str) -> Member {
+    let member = json!({ "id": NodeId::from_bytes([n; 16]), "address": format!("10.130.{}.1:7946", n / 3), "status": "ready", "since": "",
+        "incarnation": 0, "self": false, "generation": 0, "degraded": [], "hostname": format!("swarm{n}"), "labels": {},
+        "platform": { "os": "linux", "arch": arch }, "daemon_labels": { "zone": zone } });
+    serde_json::from_value(member).unwrap()
+}
+
+fn describe_plan(service: &Service) -> String {
+    let Service {
+        mode, reserved, per_node_max, parallelism, update_pause_ms, on_failure, failures_percent_max, ..
+    } = service;
+    let Restart { after_failure, after_success, delay_ms, attempts_max } = service.restart;
+    let nodes: Vec<_> =
+        service.eligible.iter().map(|node| (node.as_bytes().first(), service.groups.get(node))).collect();
+    let volumes = service.volumes.as_ref().map(|volumes| (&volumes.sources, volumes.is_written));
+    let flags = [service.is_pinned, service.shares_data, service.is_exclusive, service.may_move].map(u8::from);
+    format!(
+        "{mode:?} job {:?}, on {nodes:?}, {per_node_max:?} each, reserves {} {}, update {parallelism} {update_pause_ms} {on_failure:?} \
+         {failures_percent_max}, restart {after_failure} {after_success} {delay_ms} {attempts_max:?}, {volumes:?} {flags:?}, agent {}",
+        service.job.as_ref().map(|job| job.concurrent_max),
+        reserved.nano_cpus,
+        reserved.memory_bytes,
+        service.agent_min,
+    )
+}
+
+/// `sent`: a request. Earlier versions have stored it as it came.
+fn describe(sent: &Value) -> Vec<String> {
+    let members = [member(1, "a", "x86_64"), member(2, "b", "x86_64"), member(3, "a", "aarch64")];
+    let network_id = |name: &str| (name == "back").then(|| "n2".to_owned());
+    let (stored, findings) = canonical::service(sent);
+    let mut shown = canonical::shown(sent, network_id);
+    insert_defaults(&mut shown);
+    let names = Names::new(sent, "s1", members.first().unwrap(), "web.2.t1");
+    let container =
+        expand_spec(sent, &names).map(|spec| spec::container(&spec, "gossipd", &[], &[].into()).to_string());
+    let files =
+        spec::configs(sent).map(|one| (one, "ConfigID")).chain(spec::secrets(sent).map(|one| (one, "SecretID")));
+    let files = files.map(|(one, id)| {
+        (text(field(one, id)), spec::file(one, "/run").map(|file| (file.path, file.mode, file.owner)))
+    });
+    let ports = spec::ports(sent)
+        .into_iter()
+        .map(|port| format!("{}:{}/{} {:?}", port.published, port.target, port.protocol, port.mode));
+    let mut lines = vec![
+        format!("stored {stored}"),
+        format!(
+            "checks {:?} {:?} {:?} {:?}",
+            findings.check(),
+            findings.unknown,
+            check_spec(sent),
+            check_service(sent, &Value::Null)
+        ),
+        format!("fingerprints {:?}", [sent, &stored].map(|spec| sameness::fingerprint(spec, &network_id))),
+        format!("shown {shown}"),
+        format!("container {}", container.unwrap_or_else(|error| error)),
+        format!(
+            "networks {:?} {:?} {:?} {:?} {:?}",
+            Vec::from_iter(spec::networks(sent)),
+            Vec::from_iter(spec::aliases(sent)),
+            Vec::from_iter(spec::name_servers(sent)),
+            spec::stack(sent),
+            [spec::uses_host_network(sent), spec::wants_virtual_address(sent)],
+        ),
+        format!("traffic {:?} {:?}", Vec::from_iter(ports), spec::traffic_labels(sent)),
+        format!(
+            "files {:?} {:?}",
+            Vec::from_iter(files),
+            [spec::mounts_engine_socket(sent), spec::wants_engine_socket(sent)]
+        ),
+        format!("stable after {:?}", spec::stable_run_ms(sent)),
+    ];
+    for (rules, is_rollback) in [(Rules::of(1), true), (Rules::of(4), false)] {
+        let version = Version { revision: 1, is_rollback, rules, common: rules.max(Rules::of(2)) };
+        let order = [spec::starts_first(sent, is_rollback), spec::allows_two_on_node(sent, is_rollback)];
+        lines.push(format!("plan {} {order:?}", describe_plan(&planned_service("s1", version, sent, members.iter()))));
+        lines.push(format!("data {}", serde_json::to_string(&spec::data(sent, rules, &names)).unwrap()));
+    }
+    lines
+}
+
+#[test]
+fn specs_have_the_recorded_effects() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let specs = fs::read_to_string(folder.join("specs.ndjson")).unwrap();
+    let numbered = (1..).zip(specs.lines()).flat_map(|(number, line)| {
+        describe(&serde_json::from_str(line).unwrap()).into_iter().map(move |line| format!("{number} {line}\n"))
+    });
+    let found: String = numbered.collect();
+    if std::env::var_os("GOSSIPD_UPDATE_GOLDEN").is_some() {
+        fs::write(folder.join("specs.txt"), &found).unwrap();
+    }
+    let recorded = fs::read_to_string(folder.join("specs.txt")).unwrap();
+    found.lines().zip(recorded.lines()).for_each(|(found, recorded)| assert_eq!(found, recorded));
+    assert_eq!(found.lines().count(), recorded.lines().count());
+}
