@@ -540,8 +540,7 @@ impl Daemon {
             node.handle_command(clock.now(), Command::Applied(Some(0)));
         }
         let trust = Arc::new(trust);
-        let (stop, stopped) = watch::channel(false);
-        let Sockets { udp, tcp, addr } = sockets;
+        let ((stop, stopped), Sockets { udp, tcp, addr }) = (watch::channel(false), sockets);
         let event_log = Arc::new(EventLog::new(node.revision()));
         // Without another member, there is no full-state sync to wait for.
         event_log.change_view(|view| view.joined = is_first);
