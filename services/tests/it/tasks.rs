@@ -84,9 +84,9 @@ networks:
 
 /// What answers at this address, over TCP and UDP.
 fn ask(from: &Namespace, dir: &Path, address: &str) -> String {
-    let (log, end) = (dir.join("asked.log"), dir.join("no-such-file").display().to_string());
+    let log = dir.join("asked.log");
     let _ = fs::remove_file(&log);
-    let variables = [("ROLE", "load"), ("ADDRESSES", address), ("COUNT", "1"), ("RATE", "1"), ("END", &end)];
+    let variables = [("ROLE", "load"), ("ADDRESSES", address), ("COUNT", "1"), ("RATE", "1")];
     let variables = variables.map(|(name, value)| (name, value.to_owned()));
     assert!(Running::this_program(from, &log, &variables).0.wait().unwrap().success());
     let answers = fs::read_to_string(&log).unwrap();

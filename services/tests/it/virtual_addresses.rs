@@ -68,8 +68,7 @@ fn send_over_tcp_and_udp(cluster: &Cluster, engines: &[Engine<'_>], swarm: &Swar
     assert_eq!(addresses("tasks.web").len(), 3);
 
     // Clients beside the tasks, on each node.
-    let load =
-        format!("--env ROLE=load --env ADDRESSES={address}:80 --env COUNT=4000000000 --env RATE=20 --env END=/end");
+    let load = format!("--env ROLE=load --env ADDRESSES={address}:80 --env COUNT=0 --env RATE=20 --env END=/end");
     create("load", &format!("--mode global --restart-condition none {load} tools {role}"));
     wait_for_replicas(swarm, "load", "3/3");
     swarm.docker("service update --env-add NAME=v2 web");

@@ -37,6 +37,8 @@ use crate::skip::skip;
 const SWARM: usize = 4;
 /// Number of scenarios that run at once.
 const AT_ONCE: usize = 4;
+/// The start of the result of a scenario that has not reached its end.
+const PANICKED: &str = "the scenario has panicked: ";
 const MANUAL: &str = include_str!("../../../../docs/services.md");
 
 /// Runs a scenario on both sides. Returns what is wrong.
@@ -47,7 +49,7 @@ fn compare(scenario: &Scenario, sides: &[Side<'_>; 2]) -> Option<String> {
         let runs = sides.each_ref().map(|side| scope.spawn(move || run(side)));
         runs.map(|run| {
             let failure = |cause: Box<dyn Any + Send>| cause.downcast_ref::<String>().cloned().unwrap_or_default();
-            run.join().unwrap_or_else(|cause| (format!("failed: {}", failure(cause)), begun.elapsed().as_secs()))
+            run.join().unwrap_or_else(|cause| (format!("{PANICKED}{}", failure(cause)), begun.elapsed().as_secs()))
         })
     });
     println!("{}\n  Swarm, {swarm_s} s:   {on_swarm}\n  gossipd, {gossipd_s} s: {on_gossipd}", scenario.name);
@@ -56,8 +58,10 @@ fn compare(scenario: &Scenario, sides: &[Side<'_>; 2]) -> Option<String> {
         Gossipd::Same => (of_swarm, ""),
         Gossipd::Differs { result, manual } => (result, manual),
     };
-    let wrong =
-        |side, result: &str, expected| (result != expected).then(|| format!("{side}: {result}, not {expected}"));
+    // Two sides that fail in the same way are not alike.
+    let wrong = |side, result: &str, expected| {
+        (result != expected || result.starts_with(PANICKED)).then(|| format!("{side}: {result}, not {expected}"))
+    };
     let unexplained = || format!("docs/services.md does not say {sentence:?}");
     let found = [
         wrong("Swarm", &on_swarm, of_swarm),

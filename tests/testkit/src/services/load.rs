@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::cluster::Running;
+use super::cluster::{Running, wait_for};
 use super::{names, pairs};
 use crate::hosts::{self, Namespace};
 
@@ -93,13 +93,25 @@ pub(super) fn ask_over_udp(address: SocketAddr) -> io::Result<String> {
     }
 }
 
-/// Sends requests to each address in turn, until there were `count` or the file `end` exists. `rate`: requests a second, over TCP
+/// Whether a role goes on. The first call tells the test that the role has begun.
+fn is_wanted(end: &Path) -> bool {
+    if end.as_os_str().is_empty() {
+        return false;
+    }
+    let begun = end.with_extension("begun");
+    if !begun.exists() {
+        fs::write(begun, "").unwrap();
+    }
+    !end.exists()
+}
+
+/// Sends requests to each address in turn, until there were `count` and the file `end` exists. `rate`: requests a second, over TCP
 /// and as many over UDP. Prints how often each task has answered, and the longest time until an answer.
 fn send_requests(addresses: Vec<SocketAddr>, count: u32, rate: u32, end: &Path) {
     let (sender, answers) = mpsc::channel();
     let begun = Instant::now();
-    let requests = (0..count).zip(addresses.iter().copied().cycle());
-    for (n, address) in requests.take_while(|_| !end.exists()) {
+    let requests = (0..).zip(addresses.iter().copied().cycle());
+    for (n, address) in requests.take_while(|(n, _)| is_wanted(end) || *n < count) {
         thread::sleep((begun + Duration::from_secs(1) / rate * n).saturating_duration_since(Instant::now()));
         for (protocol, ask) in [("tcp", ask_over_tcp as fn(_) -> _), ("udp", ask_over_udp)] {
             let sender = sender.clone();
@@ -124,7 +136,7 @@ fn send_requests(addresses: Vec<SocketAddr>, count: u32, rate: u32, end: &Path) 
 /// Opens connections at a fixed rate until the file `end` exists. Then each of them has to lead to a server that sends back what it gets.
 fn hold_connections(address: SocketAddr, end: &Path) {
     let mut open = Vec::new();
-    while !end.exists() {
+    while is_wanted(end) {
         open.push(TcpStream::connect_timeout(&address, REQUEST_TIMEOUT));
         thread::sleep(Duration::from_millis(10));
     }
@@ -141,24 +153,17 @@ fn hold_connections(address: SocketAddr, end: &Path) {
     }
 }
 
-/// Plays a role on a host while `meanwhile` runs. An endless one ends then. Returns what it has printed. `name`: that of its files.
+/// Plays a role on a host while `meanwhile` runs. Returns what it has printed. `name`: that of its files.
 #[track_caller]
-fn play_beside(
-    from: &Namespace,
-    name: &Path,
-    variables: &[(&str, String)],
-    is_endless: bool,
-    meanwhile: impl FnOnce(),
-) -> String {
-    let [log, end] = ["log", "end"].map(|kind| format!("{}.{kind}", name.display()));
-    let _ = (fs::remove_file(&log), fs::remove_file(&end));
+fn play_beside(from: &Namespace, name: &Path, variables: &[(&str, String)], meanwhile: impl FnOnce()) -> String {
+    let [log, end, begun] = ["log", "end", "begun"].map(|kind| format!("{}.{kind}", name.display()));
+    let _ = [&log, &end, &begun].map(fs::remove_file);
     let variables = [variables, &[("END", end.clone())]].concat();
     let mut role = Running::this_program(from, log.as_ref(), &variables);
+    wait_for("the first request", || fs::metadata(&begun).map_err(|error| error.to_string()));
     thread::sleep(Duration::from_millis(500));
     meanwhile();
-    if is_endless {
-        fs::write(&end, "").unwrap();
-    }
+    fs::write(&end, "").unwrap();
     let has_succeeded = role.0.wait().unwrap().success();
     let printed = fs::read_to_string(&log).unwrap();
     assert!(has_succeeded, "{printed}");
@@ -169,7 +174,7 @@ fn play_beside(
 #[track_caller]
 pub fn assert_connections_last(from: &Namespace, dir: &Path, address: &str, meanwhile: impl FnOnce()) {
     let variables = [("ROLE", "hold".to_owned()), ("ADDRESSES", address.to_owned())];
-    let printed = play_beside(from, &dir.join(format!("held-{address}")), &variables, true, meanwhile);
+    let printed = play_beside(from, &dir.join(format!("held-{address}")), &variables, meanwhile);
     let count = |answer: &str| printed.matches(&format!("connection {answer}")).count();
     assert!(count("held") > 0 && count("failed") == 0, "{address}: {printed}");
 }
@@ -217,21 +222,21 @@ pub struct Load<'a> {
 }
 
 impl Load<'_> {
-    /// Sends requests through these hosts while `meanwhile` runs. Returns the answers over TCP, and those over UDP.
+    /// Sends requests through these hosts while `meanwhile` runs, and for `seconds` at least. Returns the answers over TCP, and those over UDP.
     #[track_caller]
     pub fn run(&self, through: &[usize], meanwhile: impl FnOnce()) -> [Answers; 2] {
-        self.send(through, &[PORT], Some(self.rate * self.seconds), meanwhile)
+        self.send(through, &[PORT], self.rate * self.seconds, meanwhile)
     }
 
     /// Sends requests to these ports of these hosts until `meanwhile` returns, however long that takes.
     #[track_caller]
     pub fn run_during(&self, through: &[usize], ports: &[u16], meanwhile: impl FnOnce()) -> [Answers; 2] {
-        self.send(through, ports, None, meanwhile)
+        self.send(through, ports, 0, meanwhile)
     }
 
-    /// Without a `count`, the requests end with `meanwhile`.
+    /// `count`: the least number of requests.
     #[track_caller]
-    fn send(&self, through: &[usize], ports: &[u16], count: Option<u32>, meanwhile: impl FnOnce()) -> [Answers; 2] {
+    fn send(&self, through: &[usize], ports: &[u16], count: u32, meanwhile: impl FnOnce()) -> [Answers; 2] {
         let Self { client, dir, rate, .. } = *self;
         let address = |port| through.iter().map(move |number| format!("{}:{port}", hosts::v4(*number)));
         let addresses: Vec<_> = ports.iter().flat_map(address).collect();
@@ -239,10 +244,10 @@ impl Load<'_> {
         let variables = [
             ("ROLE", text(&"load")),
             ("ADDRESSES", addresses.join(",")),
-            ("COUNT", text(&count.unwrap_or(u32::MAX))),
+            ("COUNT", text(&count)),
             ("RATE", text(&rate)),
         ];
-        read_answers(&play_beside(client, &dir.join("load"), &variables, count.is_none(), meanwhile))
+        read_answers(&play_beside(client, &dir.join("load"), &variables, meanwhile))
     }
 }
 
