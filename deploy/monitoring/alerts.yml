@@ -44,3 +44,24 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in less than a week"
           description: "Renewal has failed for weeks. 'gossipctl status' gives the reason."
+      - alert: GossipdTasksFailToStart
+        expr: increase(gossipd_services_task_starts_total{result="failed"}[10m]) > 2
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Tasks keep failing to start on {{ $labels.instance }}"
+          description: "'docker service ps SERVICE' has their errors."
+      - alert: GossipdMeshFails
+        expr: rate(gossipd_services_mesh_passes_total{result="failed"}[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The services agent cannot set up the network of {{ $labels.instance }}"
+          description: "Its log names the step: journalctl -u gossipd-services."
+      - alert: GossipdContainerQueriesFail
+        expr: rate(gossipd_services_dns_queries_total{result=~"failed|dropped"}[5m]) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "DNS queries of containers on {{ $labels.instance }} get no answer"
+          description: "Check the name servers of that machine."

@@ -1,10 +1,13 @@
 //! The command line.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
+use tracing::level_filters::LevelFilter;
 
-use crate::mesh::pool::Pool;
+use crate::host::logging::LogFormat;
+use crate::model::net::Pool;
 
 const CREATE: &str = "\
 To create a service, use Docker's client:
@@ -107,6 +110,15 @@ pub(crate) struct AgentArgs {
     /// Where the data of secrets and large configs is stored, and which machines have volumes
     #[arg(long, value_name = "PATH", env = "GOSSIPD_SERVICES_STATE_DIR", default_value = "/var/lib/gossipd-services")]
     pub(crate) state_dir: PathBuf,
+    /// How much the agent logs: off, error, warn, info, debug or trace
+    #[arg(long, value_name = "LEVEL", default_value = "info")]
+    pub(crate) log_level: LevelFilter,
+    /// Format of the log
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    pub(crate) log_format: LogFormat,
+    /// Serve Prometheus metrics on this address, such as 10.130.0.1:9947. There is no authentication
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) metrics_listen: Option<SocketAddr>,
     /// Remove everything that the agent has set up on this machine, and end
     #[arg(long)]
     pub(crate) cleanup: bool,

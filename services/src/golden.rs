@@ -9,15 +9,17 @@ use gossipd::api::Member;
 use gossipd::record::NodeId;
 use serde_json::{Value, json};
 
-use crate::docker_api::canonical;
-use crate::docker_api::services::insert_defaults;
-use crate::json_fields::{field, text};
-use crate::protocol::Rules;
-use crate::scheduler::fields::check_service;
-use crate::scheduler::plan::{Restart, Service};
-use crate::scheduler::service::{Version, check_spec, planned_service};
-use crate::scheduler::template::{Names, expand_spec};
-use crate::scheduler::{sameness, spec};
+use crate::engine::request;
+use crate::model::document::Spec as _;
+use crate::model::equality;
+use crate::model::fields::check_service;
+use crate::model::protocol::Rules;
+use crate::model::service::{Restart, ServiceSpec};
+use crate::model::stored;
+use crate::model::template::{Expanded, Names};
+use crate::planner::plan::Service;
+use crate::planner::service::Version;
+use crate::planner::service::planned_service;
 
 fn member(n: u8, zone: &str, arch: &str) -> Member {
     let member = json!({ "id": NodeId::from_bytes([n; 16]), "address": format!("10.130.{}.1:7946", n / 3), "status": "ready", "since": "",
@@ -49,53 +51,45 @@ fn describe_plan(service: &Service) -> String {
 fn describe(sent: &Value) -> Vec<String> {
     let members = [member(1, "a", "x86_64"), member(2, "b", "x86_64"), member(3, "a", "aarch64")];
     let network_id = |name: &str| (name == "back").then(|| "n2".to_owned());
-    let (stored, findings) = canonical::service(sent);
-    let mut shown = canonical::shown(sent, network_id);
-    insert_defaults(&mut shown);
-    let names = Names::new(sent, "s1", members.first().unwrap(), "web.2.t1");
-    let container =
-        expand_spec(sent, &names).map(|spec| spec::container(&spec, "gossipd", &[], &[].into()).to_string());
-    let files =
-        spec::configs(sent).map(|one| (one, "ConfigID")).chain(spec::secrets(sent).map(|one| (one, "SecretID")));
-    let files = files.map(|(one, id)| {
-        (text(field(one, id)), spec::file(one, "/run").map(|file| (file.path, file.mode, file.owner)))
-    });
-    let ports = spec::ports(sent)
-        .into_iter()
-        .map(|port| format!("{}:{}/{} {:?}", port.published, port.target, port.protocol, port.mode));
+    let (stored, findings) = stored::service(sent);
+    let mut shown = stored::shown(sent, network_id);
+    stored::insert_defaults(&mut shown);
+    let spec = ServiceSpec::parse(sent);
+    let names = Names::new(&spec, "s1", members.first().unwrap(), "web.2.t1");
+    let container = Expanded::of(sent, &names).map(|spec| request::body(&spec, "gossipd", &[], &[].into()).to_string());
+    let files = spec.configs.iter().chain(&spec.secrets);
+    let files = files.map(|one| (&one.id, one.file("/run").map(|file| (file.path, file.mode, file.owner))));
+    let ports =
+        spec.ports.iter().map(|port| format!("{}:{}/{} {:?}", port.published, port.target, port.protocol, port.mode));
     let mut lines = vec![
         format!("stored {stored}"),
         format!(
             "checks {:?} {:?} {:?} {:?}",
             findings.check(),
             findings.unknown,
-            check_spec(sent),
+            spec.problem.as_ref().map_or(Ok(()), Err),
             check_service(sent, &Value::Null)
         ),
-        format!("fingerprints {:?}", [sent, &stored].map(|spec| sameness::fingerprint(spec, &network_id))),
+        format!("fingerprints {:?}", [sent, &stored].map(|spec| equality::fingerprint(spec, &network_id))),
         format!("shown {shown}"),
         format!("container {}", container.unwrap_or_else(|error| error)),
         format!(
             "networks {:?} {:?} {:?} {:?} {:?}",
-            Vec::from_iter(spec::networks(sent)),
-            Vec::from_iter(spec::aliases(sent)),
-            Vec::from_iter(spec::name_servers(sent)),
-            spec::stack(sent),
-            [spec::uses_host_network(sent), spec::wants_virtual_address(sent)],
+            Vec::from_iter(spec.membership.networks()),
+            Vec::from_iter(spec.membership.aliases()),
+            spec.membership.name_servers,
+            spec.membership.stack,
+            [spec.membership.uses_host_network(), spec.wants_virtual_address()],
         ),
-        format!("traffic {:?} {:?}", Vec::from_iter(ports), spec::traffic_labels(sent)),
-        format!(
-            "files {:?} {:?}",
-            Vec::from_iter(files),
-            [spec::mounts_engine_socket(sent), spec::wants_engine_socket(sent)]
-        ),
-        format!("stable after {:?}", spec::stable_run_ms(sent)),
+        format!("traffic {:?} {:?}", Vec::from_iter(ports), spec.traffic_labels()),
+        format!("files {:?} {:?}", Vec::from_iter(files), [spec.mounts_engine_socket(), spec.wants_engine_socket()]),
+        format!("stable after {:?}", spec.stable_run_ms),
     ];
     for (rules, is_rollback) in [(Rules::of(1), true), (Rules::of(4), false)] {
         let version = Version { revision: 1, is_rollback, rules, common: rules.max(Rules::of(2)) };
-        let order = [spec::starts_first(sent, is_rollback), spec::allows_two_on_node(sent, is_rollback)];
-        lines.push(format!("plan {} {order:?}", describe_plan(&planned_service("s1", version, sent, members.iter()))));
-        lines.push(format!("data {}", serde_json::to_string(&spec::data(sent, rules, &names)).unwrap()));
+        let order = [spec.starts_first(is_rollback), spec.allows_two_on_node(is_rollback)];
+        lines.push(format!("plan {} {order:?}", describe_plan(&planned_service("s1", version, &spec, members.iter()))));
+        lines.push(format!("data {}", serde_json::to_string(&spec.data(rules, &names)).unwrap()));
     }
     lines
 }

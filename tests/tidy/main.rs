@@ -4,6 +4,7 @@
 
 mod imports;
 mod records;
+mod rooms;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -393,6 +394,8 @@ fn dashboard_and_alerts_use_existing_metrics() {
         let text = read(file);
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let used: Vec<_> = words.filter(|word| word.starts_with("gossipd_")).collect();
+        // A test of the services agent checks its metrics.
+        let used: Vec<_> = used.into_iter().filter(|name| !name.starts_with("gossipd_services_")).collect();
         assert!(used.len() > 5, "{file}");
         for name in used {
             assert!(gossipd::agent::metrics::ALL.iter().any(|metric| metric.name == name), "{file}: no metric {name}");

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use serde_json::Value;
 
-use crate::docker::{Docker, escape};
-use crate::json_fields::{field, list, path, text};
-use crate::scheduler::docker_network::DOCKER_NETWORK;
+use crate::engine::Docker;
+use crate::engine::containers::Container;
+use crate::model::network::DOCKER_NETWORK;
 
 /// The engine's default network. It has no names.
 const DEFAULT_NETWORK: &str = "bridge";
@@ -21,10 +20,9 @@ pub(super) struct LocalNames {
 }
 
 /// The names of a container in a network, beside its own one.
-fn aliases(container: &Value, network: &str) -> Vec<String> {
-    let own = field(path(container, "NetworkSettings.Networks"), network);
-    let all = [field(own, "Aliases"), field(own, "DNSNames")].into_iter().flat_map(list);
-    all.map(|alias| text(alias).to_ascii_lowercase()).collect()
+fn aliases(container: &Container, network: &str) -> Vec<String> {
+    let own = container.network_settings.networks.get(network).into_iter();
+    own.flat_map(|own| own.aliases.iter().chain(&own.dns_names)).map(|alias| alias.to_ascii_lowercase()).collect()
 }
 
 impl LocalNames {
@@ -37,28 +35,28 @@ impl LocalNames {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub(super) async fn of(&mut self, docker: &Docker, container: &Value) -> Result<Option<BTreeSet<String>>> {
-        let networks = path(container, "NetworkSettings.Networks").as_object().into_iter().flatten();
+    pub(super) async fn of(&mut self, docker: &Docker, container: &Container) -> Result<Option<BTreeSet<String>>> {
+        let networks = container.network_settings.networks.iter();
         let mut found: Option<BTreeSet<_>> = None;
         for (network, own) in networks.filter(|(name, _)| *name != DOCKER_NETWORK) {
             let names = found.get_or_insert_default();
             if network == DEFAULT_NETWORK {
                 continue;
             }
-            let links = list(field(own, "Links")).iter().filter_map(|link| text(link).rsplit(':').next());
+            let links = own.links.iter().filter_map(|link| link.rsplit(':').next());
             names.extend(links.map(str::to_ascii_lowercase));
-            let listed = docker.get(&format!("/networks/{}", escape(text(field(own, "NetworkID"))))).await?;
-            for (id, one) in field(&listed, "Containers").as_object().into_iter().flatten() {
-                names.insert(text(field(one, "Name")).to_ascii_lowercase());
-                let connection = text(field(one, "EndpointID"));
+            let listed = docker.network(&own.network).await?;
+            for (id, one) in &listed.containers {
+                names.insert(one.name.to_ascii_lowercase());
+                let connection = &one.connection;
                 let mut known = self.unused.remove(connection).or_else(|| self.used.remove(connection));
                 if known.is_none() {
                     // It may have ended meanwhile.
-                    let inspected = docker.get(&format!("/containers/{}/json", escape(id))).await;
+                    let inspected = docker.container(id).await;
                     known = inspected.ok().map(|inspected| aliases(&inspected, network));
                 }
                 names.extend(known.iter().flatten().cloned());
-                self.used.extend(known.map(|known| (connection.to_owned(), known)));
+                self.used.extend(known.map(|known| (connection.clone(), known)));
             }
         }
         Ok(found)

@@ -1,125 +1,364 @@
-//! Containers that users start in overlay networks: `docker run --network NAME`, `docker network connect NAME CONTAINER`.
+//! The attached containers of this node. Each running one has an endpoint, from the moment before it starts: its first connections need the
+//! rules of all nodes.
 //!
-//! All of them are in the one network of the local engine that tasks have, too. A text of JSON names their overlay networks, with the aliases in each.
-//! The engine keeps it with the container, as the option [`OPTION`] of that network's driver. While the container runs, its node publishes an
-//! endpoint with the same text ([`own`]).
+//! The agent chooses their addresses, as those of tasks. A container that a client starts gets a new one. One that the engine restarts by itself
+//! keeps it, so the address stays reserved for [`RESTART_GRACE`].
 //!
-//! The text has the form of a service's spec, so [`spec`] reads it, and such a container finds names as a task does.
+//! A new address needs a new connection to the engine's network, for which Docker 25 to 28 take no hardware address. So a container that wants one
+//! gets its IP address when it is created, and keeps it while no other container has taken it.
 
 mod local_names;
 mod namespace;
-pub(crate) mod own;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use gossipd::api::{Endpoint, EndpointSpec};
+use anyhow::{Context as _, Error, Result};
+use gossipd::api::EndpointsRequest;
+use gossipd::client::Client;
 use gossipd::record::NodeId;
-use serde_json::Value;
 
-use crate::json_fields::{field, list, text};
-use crate::scheduler::spec;
+use tokio::time::{Instant, sleep, timeout};
 
-/// Option of the engine's network, and label of the endpoint.
-pub(crate) const OPTION: &str = "gossipd.container";
+use crate::cluster::SharedTables;
+use crate::cluster::report::Report;
+use crate::engine::Docker;
+use crate::engine::api::Engine as _;
+use crate::engine::containers::{Connection, Container, Listed, NetworkSettings, Phase};
+use crate::host::addresses::Held;
+use crate::host::local::Local;
+use crate::host::tools::LastError;
+use crate::model::attached::{Attached, Overlays};
+use crate::model::net::{Pool, Subnet};
+use crate::model::network::DOCKER_NETWORK;
+use crate::model::problem::Problem;
+use crate::model::protocol::NETWORK;
+use crate::model::record::LABEL;
 
-/// The field of a network in that text with the hardware address that the user wants there.
-pub(crate) const MAC_ADDRESS: &str = "MacAddress";
+/// How long the address of a container that has ended stays its own, and how long the engine may be silent until all have ended.
+const RESTART_GRACE: Duration = Duration::from_secs(10);
+/// How long a start waits for the agents of all nodes.
+const MESH_WAIT: Duration = Duration::from_secs(5);
+/// Interval of asking the engine for its containers. Its events come at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval of looking whether this node has a subnet.
+const PLACE_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause between two looks.
+const PAUSE: Duration = Duration::from_millis(100);
 
-/// How many characters of its id are a name of a container, as in Docker.
-pub(crate) const SHORT_ID_CHARS: usize = 12;
-/// Longest name of an endpoint's task, in bytes.
-const TASK_BYTES_MAX: usize = 128;
-
-/// The hardware address that the user wants for a container. It has one interface for all overlay networks, so the first address counts.
-pub(crate) fn mac_address(spec: &Value) -> Option<&str> {
-    list(field(spec, "Networks")).iter().find_map(|network| field(network, MAC_ADDRESS).as_str())
+/// A container whose address nothing else may get.
+#[derive(Debug)]
+struct Kept {
+    held: Held,
+    /// A request is about to start it, or to connect it.
+    is_starting: bool,
+    /// When that has changed. Earlier lists of the engine say nothing about it.
+    changed: Instant,
+    ended: Option<Instant>,
 }
 
-/// A running container in overlay networks, on any node.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Attached {
-    pub(crate) node: NodeId,
-    pub(crate) id: String,
-    pub(crate) name: String,
-    pub(crate) address: IpAddr,
-    /// Its networks by id, with its aliases in each, and its name servers.
-    pub(crate) spec: Value,
+/// The attached containers of this node, and the ways to change them.
+#[derive(Debug, Clone)]
+pub(crate) struct OwnAttached {
+    client: Client,
+    docker: Docker,
+    tables: SharedTables,
+    /// By id.
+    kept: Arc<Mutex<BTreeMap<String, Kept>>>,
+    local: Local,
 }
 
-impl Attached {
-    /// The container of an endpoint.
-    pub(crate) fn read(endpoint: &Endpoint) -> Option<Self> {
-        let mut spec: Value = serde_json::from_str(endpoint.labels.get(OPTION)?).ok()?;
-        let fields = spec.as_object_mut()?;
-        let mut word = |name| Some(text(&fields.remove(name)?).to_owned());
-        let (id, name) = (word("ID")?, word("Name")?);
-        Some(Self { node: endpoint.node, id, name, address: endpoint.cidrs().next()?.addr, spec })
-    }
+/// A container has its endpoint, whether it runs or not, until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Starting {
+    own: OwnAttached,
+    id: String,
+}
 
-    /// Its endpoint.
-    fn endpoint(&self) -> EndpointSpec {
-        let mut text = self.spec.clone();
-        if let Some(fields) = text.as_object_mut() {
-            fields.extend(
-                [("ID", &self.id), ("Name", &self.name)].map(|(key, value)| (key.to_owned(), value.as_str().into())),
-            );
+impl Drop for Starting {
+    fn drop(&mut self) {
+        if let Some(kept) = self.own.lock().get_mut(&self.id) {
+            (kept.is_starting, kept.changed) = (false, Instant::now());
         }
-        EndpointSpec {
-            task: Some(self.task()),
-            addresses: vec![format!("{}/24", self.address)],
-            labels: [(OPTION.to_owned(), text.to_string())].into(),
-            ..EndpointSpec::default()
-        }
-    }
-
-    /// The name of its endpoint: that of no task, and of none that agents write about their nodes.
-    fn task(&self) -> String {
-        let (id, name) = (self.short_id(), &self.name);
-        format!("{}.{id}", name.get(..TASK_BYTES_MAX - SHORT_ID_CHARS - 1).unwrap_or(name))
-    }
-
-    fn short_id(&self) -> &str {
-        self.id.get(..SHORT_ID_CHARS).unwrap_or(&self.id)
-    }
-
-    /// Whether it is found by this name in one of these networks. An alias counts in its own one only.
-    pub(crate) fn has_name(&self, name: &str, networks: &BTreeSet<&str>) -> bool {
-        let is_own = |one: &str| one.eq_ignore_ascii_case(name);
-        let is_alias = |(network, alias)| networks.contains(network) && is_own(alias);
-        let has_fixed_name = is_own(&self.name) || is_own(self.short_id());
-        spec::aliases(&self.spec).any(is_alias) || has_fixed_name && self.is_in(networks)
-    }
-
-    /// Whether it is in one of these networks.
-    pub(crate) fn is_in(&self, networks: &BTreeSet<&str>) -> bool {
-        spec::networks(&self.spec).any(|network| networks.contains(network))
+        self.own.docker.happened().attached.notify_one();
     }
 }
 
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
+/// The address of a container that should keep its connection to the engine's network, and with it its hardware address.
+fn address_to_keep(container: &Container, overlays: &Overlays, subnet: Subnet) -> Option<IpAddr> {
+    let is_kept = overlays.mac_address().is_some() && container.overlays().as_ref() == Some(overlays);
+    container.network_settings.own()?.wanted_address().filter(|address| is_kept && subnet.has(*address))
+}
 
-    use gossipd::record::network::{EndpointId, NetworkId};
-    use serde_json::json;
+impl Kept {
+    /// Whether a list that was asked for at this time may not know the present state.
+    fn is_newer(&self, asked: Instant) -> bool {
+        self.is_starting || self.changed > asked
+    }
+}
 
-    use super::*;
+impl OwnAttached {
+    pub(crate) fn new(client: Client, docker: Docker, tables: SharedTables, local: Local) -> Self {
+        Self { client, docker, tables, kept: Arc::default(), local }
+    }
 
-    #[test]
-    fn endpoint_tells_all_of_a_container() {
-        for name in ["shell", &"long".repeat(100)] {
-            let spec =
-                json!({ "Networks": [{ "Target": "n1", "Aliases": ["tool"] }, { "Target": "n2", "Aliases": [] }] });
-            let (node, id, address) =
-                (NodeId::from_bytes([1; 16]), "0123456789abcdef".to_owned(), IpAddr::from([10, 210, 1, 5]));
-            let container = Attached { node, id, name: name.to_owned(), address, spec };
-            let mut written = serde_json::to_value(container.endpoint()).unwrap();
-            let more = json!({ "id": EndpointId::from_bytes([1; 16]), "network": NetworkId::from_bytes([2; 16]), "node": node });
-            written.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-            let endpoint: Endpoint = serde_json::from_value(written).unwrap();
-            assert!(endpoint.task.as_ref().unwrap().len() <= TASK_BYTES_MAX);
-            assert_eq!(Attached::read(&endpoint), Some(container));
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Kept>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// This node, and its subnet.
+    fn place(&self) -> Option<(NodeId, Subnet)> {
+        let tables = self.tables.snapshot();
+        let me = tables.own()?.id;
+        Some((me, tables.subnet(me)?))
+    }
+
+    /// Creates the engine's network, unless it is there. Returns this node, its subnet, and the addresses that containers have.
+    ///
+    /// # Errors
+    /// The engine refuses, or this node has no subnet.
+    pub(crate) async fn ensure_network(&self) -> Result<(NodeId, Subnet, BTreeSet<IpAddr>)> {
+        let (me, subnet) = self.place().context("this node has no subnet for containers yet: try again")?;
+        let of_engine = self.docker.ensure_network(subnet).await?;
+        Ok((me, subnet, self.tables.snapshot().used_addresses(of_engine)))
+    }
+
+    // ---- changes of one container ------------------------------------------------------------------------------------
+
+    /// Puts a container into these overlay networks. If it runs, or `starts` next, it has its address and its endpoint on all nodes before.
+    ///
+    /// # Errors
+    /// The engine refuses.
+    pub(crate) async fn attach(
+        &self,
+        container: &Container,
+        overlays: &Overlays,
+        starts: bool,
+    ) -> Result<Option<Starting>> {
+        let (node, subnet, used) = self.ensure_network().await?;
+        let runs = container.state.status.lives();
+        if !runs && !starts {
+            return self.docker.attach(container, overlays, None).await.map(|()| None);
         }
+        let present = container.network_settings.own().and_then(Connection::address);
+        let (id, name) = (container.id.clone(), container.name().to_owned());
+        // It has another text from now on.
+        self.lock().remove(&id);
+        let (addresses, membership) = (&self.local.addresses, &overlays.membership);
+        let same = address_to_keep(container, overlays, subnet).filter(|_| !runs);
+        let same = same.and_then(|address| addresses.take(address, &used, membership));
+        let is_connected = same.is_some();
+        let held = match (same, present.filter(|address| runs && subnet.has(*address))) {
+            (Some(held), _) => held,
+            (None, Some(address)) => addresses.hold(address, membership),
+            (None, None) => addresses.choose(subnet, &used, membership)?,
+        };
+        let address = held.address;
+        self.lock().insert(id.clone(), Kept { held, is_starting: true, changed: Instant::now(), ended: None });
+        let starting = Starting { own: self.clone(), id: id.clone() };
+        let set = vec![Attached { node, id, name, address, overlays: overlays.clone() }.endpoint()];
+        let request = EndpointsRequest { set, ..EndpointsRequest::default() };
+        if let Err(error) = self.client.set_endpoints(NETWORK, &request, Some(MESH_WAIT)).await {
+            // It is published again later.
+            tracing::warn!("container {}: {error:#}", container.name());
+        }
+        if !is_connected {
+            self.docker.attach(container, overlays, Some(address)).await?;
+        }
+        Ok(Some(starting))
+    }
+
+    // ---- all containers ----------------------------------------------------------------------------------------------
+
+    /// Keeps the endpoints of all containers until the program ends. `pools`: the addresses of tasks and of services.
+    pub(crate) async fn keep_endpoints(&self, pools: [Pool; 2]) -> Infallible {
+        let (mut last, mut last_error) = (Look::default(), LastError::default());
+        let (mut report, mut failed_since) = (Report::new("attached"), None);
+        loop {
+            let Some((me, subnet)) = self.place() else {
+                sleep(PLACE_INTERVAL).await;
+                continue;
+            };
+            let done = self.look((me, subnet), pools, &mut last).await;
+            failed_since = last_error.record(&done).then(|| failed_since.unwrap_or_else(Instant::now));
+            // A container that ends in the middle of a look is no problem.
+            let lasting = done.err().filter(|_| failed_since.is_some_and(|since| since.elapsed() >= POLL_INTERVAL));
+            report.tell(&self.client, lasting.map(|error| problem(&error))).await;
+            let _ = timeout(POLL_INTERVAL, self.docker.happened().attached.notified()).await;
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Compares the containers with their endpoints.
+    async fn look(&self, (me, subnet): (NodeId, Subnet), pools: [Pool; 2], last: &mut Look) -> Result<()> {
+        let asked = Instant::now();
+        match self.running(me, &last.running).await {
+            Ok(running) => (last.running, last.failed_since) = (running, None),
+            // The scheduler tells of it.
+            Err(_) if last.failed_since.get_or_insert(asked).elapsed() < RESTART_GRACE => return Ok(()),
+            Err(_) => last.running.clear(),
+        }
+        let request = self.compare(me, asked, &last.running);
+        let mut published = Ok(());
+        if request != EndpointsRequest::default() {
+            published = self.client.set_endpoints(NETWORK, &request, None).await.map(drop).map_err(Into::into);
+        }
+        // No step holds up the next one.
+        let moved = self.move_to(subnet, last).await;
+        let set_up = self.set_up_namespaces(subnet, &self.destinations(pools), last).await;
+        published.and(moved).and(set_up)
+    }
+
+    /// After a conflict over its subnet, or in another cluster, this node has another one. The engine replaces its network when that is empty.
+    async fn move_to(&self, subnet: Subnet, last: &mut Look) -> Result<()> {
+        let is_old = |one: &mut Running| !subnet.has(one.attached.address);
+        let mut done = Ok(());
+        for one in last.running.extract_if(.., is_old) {
+            match self.docker.detach(&one.container).await {
+                Ok(()) => last.moving.push(one),
+                Err(error) => done = Err(one.failed(error)),
+            }
+        }
+        // The network is not empty.
+        done?;
+        let mut done = Ok(());
+        for one in std::mem::take(&mut last.moving) {
+            let Err(error) = self.attach(&one.container, &one.attached.overlays, false).await else { continue };
+
+            // Otherwise a user has removed it meanwhile.
+            if !self.docker.is_gone(&one.attached.id).await {
+                done = Err(one.failed(error));
+                last.moving.push(one);
+            }
+        }
+        done
+    }
+
+    /// Gives the containers their routes and name servers. What fails is tried again with the next look, and holds up nothing else.
+    async fn set_up_namespaces(&self, subnet: Subnet, destinations: &[String], last: &mut Look) -> Result<()> {
+        last.name_servers.retain(last.running.iter().map(|one| &one.container));
+        let mut done = Ok(());
+        for one in &mut last.running {
+            let is_due = one.set_up.is_none_or(|at| at.elapsed() >= namespace::INTERVAL);
+            let routed = if is_due {
+                namespace::set_up(&one.container, &one.attached, subnet, destinations).await
+            } else {
+                Ok(())
+            };
+            let container = (&one.container, one.attached.address);
+            match routed
+                .and(last.name_servers.keep((&self.docker, &self.tables, &self.local), container, subnet, is_due).await)
+            {
+                Ok(()) if is_due => one.set_up = Some(Instant::now()),
+                Ok(()) => {}
+                Err(error) => done = Err(one.failed(error)),
+            }
+        }
+        done
+    }
+
+    /// Where tasks and services have their addresses. Managers may have other pools than this node.
+    fn destinations(&self, pools: [Pool; 2]) -> Vec<String> {
+        let tables = self.tables.snapshot();
+        let others = tables.virtual_addresses.all().map(|(address, _)| address);
+        let others = others.filter(|address| pools.iter().all(|pool| pool.subnet_of(*address).is_none()));
+        pools.iter().map(Pool::to_string).chain(others.map(|address| address.to_string())).collect()
+    }
+
+    /// The attached containers that run, or that the engine starts again by itself. `known`: from the last time.
+    async fn running(&self, me: NodeId, known: &[Running]) -> Result<Vec<Running>> {
+        let listed = self.docker.containers("network", DOCKER_NETWORK, false).await?;
+        let mut running = Vec::new();
+        for one in listed.iter().filter(|one| !one.labels.contains_key(LABEL)) {
+            if let Some(known) = known.iter().find(|known| known.is_still(one)) {
+                running.push(known.clone());
+                continue;
+            }
+            // It may have ended meanwhile.
+            let found = self.docker.container(&one.id).await;
+            running.extend(found.ok().and_then(|container| Running::read(me, container)));
+        }
+        Ok(running)
+    }
+
+    /// The endpoints that have to change. Reserves the addresses of the containers.
+    fn compare(&self, me: NodeId, asked: Instant, running: &[Running]) -> EndpointsRequest {
+        let mut kept = self.lock();
+        for Running { attached, .. } in running {
+            let is_other = |one: &Kept| !one.is_newer(asked) && one.held.address != attached.address;
+            if kept.get(&attached.id).is_none_or(is_other) {
+                kept.remove(&attached.id);
+                let held = self.local.addresses.hold(attached.address, &attached.overlays.membership);
+                kept.insert(attached.id.clone(), Kept { held, is_starting: false, changed: asked, ended: None });
+            }
+        }
+        for (id, one) in kept.iter_mut().filter(|(_, one)| !one.is_newer(asked)) {
+            let is_running = running.iter().any(|running| running.attached.id == *id);
+            one.ended = if is_running { None } else { one.ended.or(Some(asked)) };
+        }
+        kept.retain(|_, one| one.ended.is_none_or(|ended| ended.elapsed() < RESTART_GRACE));
+        let is_known = |one: &Attached| kept.get(&one.id).is_none_or(|kept| !kept.is_newer(asked));
+        let present: Vec<_> = running.iter().filter(|one| !one.is_restarting).map(|one| &one.attached).collect();
+        let tables = self.tables.snapshot();
+        let published: Vec<_> = tables.attached().iter().filter(|one| one.node == me).collect();
+        let new = present.iter().filter(|one| is_known(one) && !published.contains(one));
+        let is_gone = |one: &&&Attached| is_known(one) && !present.iter().any(|present| present.task() == one.task());
+        let gone = published.iter().filter(is_gone).filter_map(|one| tables.endpoint_id(Some(me), &one.task()));
+        EndpointsRequest { set: new.map(|one| one.endpoint()).collect(), remove: gone.collect(), wait: None }
+    }
+}
+
+/// The finding about an error that lasts.
+fn problem(error: &Error) -> Problem {
+    let remedy = "the services agent tries again every five seconds; correct what the message names";
+    (format!("an overlay network does not work for a container of this node: {error:#}"), remedy.to_owned())
+}
+
+/// The last look at the containers.
+#[derive(Debug, Default)]
+struct Look {
+    running: Vec<Running>,
+    /// They have lost their address, and get another one.
+    moving: Vec<Running>,
+    name_servers: namespace::NameServers,
+    /// Since when the engine does not answer.
+    failed_since: Option<Instant>,
+}
+
+/// An attached container that runs, or that the engine starts again by itself.
+#[derive(Debug, Clone)]
+struct Running {
+    attached: Attached,
+    is_restarting: bool,
+    /// When its network namespace was set up.
+    set_up: Option<Instant>,
+    /// As the engine describes it.
+    container: Container,
+}
+
+impl Running {
+    fn read(node: NodeId, container: Container) -> Option<Self> {
+        let own = container.network_settings.own()?;
+        let (id, name, address) =
+            (container.id.clone(), container.name().to_owned(), own.address().or_else(|| own.wanted_address())?);
+        let attached = Attached { node, id, name, address, overlays: container.overlays()? };
+        Some(Self { attached, is_restarting: container.state.status == Phase::Restarting, set_up: None, container })
+    }
+
+    fn failed(&self, error: Error) -> Error {
+        error.context(format!("container {}", self.attached.name))
+    }
+
+    /// Whether nothing has changed.
+    fn is_still(&self, listed: &Listed) -> bool {
+        let connections =
+            |of: &NetworkSettings| -> BTreeSet<_> { of.networks.values().map(|own| own.id.clone()).collect() };
+        !self.is_restarting
+            && listed.state != Phase::Restarting
+            && connections(&listed.network_settings) == connections(&self.container.network_settings)
+            && listed.names().any(|name| name == self.attached.name)
     }
 }

@@ -13,37 +13,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use serde_json::{Map, Value};
+
 use tokio::task::spawn_blocking;
 
 use super::local_names::LocalNames;
-use super::{Attached, mac_address};
-use crate::dns::inside::{Container, Inside};
-use crate::docker::Docker;
-use crate::json_fields::{list, path, text};
-use crate::netns;
-use crate::tables::SharedTables;
-use crate::tools::{field, rows, run};
+use crate::cluster::SharedTables;
+use crate::dns::inside::{self, Inside};
+use crate::engine::Docker;
+use crate::engine::containers::Container;
+use crate::host::local::Local;
+use crate::host::netns;
+use crate::host::tools::field;
+use crate::host::tools::{rows, run};
+use crate::model::attached::Attached;
+use crate::model::net::Subnet;
 
 /// When all of this is set up again.
 pub(super) const INTERVAL: Duration = Duration::from_secs(20);
 
-/// Whether a container asks the agent of its node for names by itself. `subnet`: the first three numbers of that of the node.
-fn asks_agent(container: &Value, subnet: &str) -> bool {
-    let agent = format!("{subnet}.1");
-    list(path(container, "HostConfig.Dns")).iter().any(|server| text(server) == agent)
+/// Whether a container asks the agent of its node for names by itself.
+fn asks_agent(container: &Container, subnet: Subnet) -> bool {
+    container.host_config.dns.contains(&subnet.gateway().to_string())
 }
 
 /// Where the namespace of a container is mounted. None: it has ended meanwhile.
-fn namespace(container: &Value) -> Option<&Path> {
-    Some(Path::new(text(path(container, "NetworkSettings.SandboxKey")))).filter(|mounted| mounted.exists())
+fn namespace(container: &Container) -> Option<&Path> {
+    Some(container.network_settings.sandbox_key.as_path()).filter(|mounted| mounted.exists())
 }
 
 /// The routes for `ip`. `destinations`: where tasks and services have their addresses.
-fn routes(container: &Value, subnet: &str, destinations: &[String]) -> String {
-    let networks = path(container, "NetworkSettings.Networks").as_object().map_or(0, Map::len);
-    let routes = destinations.iter().filter(|_| networks > 1);
-    routes.map(|destination| format!("route replace {destination} via {subnet}.1\n")).collect()
+fn routes(container: &Container, subnet: Subnet, destinations: &[String]) -> String {
+    let routes = destinations.iter().filter(|_| container.network_settings.networks.len() > 1);
+    routes.map(|destination| format!("route replace {destination} via {}\n", subnet.gateway())).collect()
 }
 
 /// Gives the interface with an IP address this hardware address, in the namespace of this thread.
@@ -64,13 +65,13 @@ fn set_mac_address(address: IpAddr, wanted: &str) -> Result<()> {
 /// # Errors
 /// `ip` fails.
 pub(super) async fn set_up(
-    container: &Value,
+    container: &Container,
     attached: &Attached,
-    subnet: &str,
+    subnet: Subnet,
     destinations: &[String],
 ) -> Result<()> {
     let routes = Some(routes(container, subnet, destinations)).filter(|routes| !routes.is_empty());
-    let (address, hardware) = (attached.address, mac_address(&attached.spec).map(str::to_owned));
+    let (address, hardware) = (attached.address, attached.overlays.mac_address().map(str::to_owned));
     let namespace = namespace(container).filter(|_| routes.is_some() || hardware.is_some());
     let Some(namespace) = namespace.map(Path::to_owned) else { return Ok(()) };
     let work = move || {
@@ -89,13 +90,13 @@ pub(super) struct NameServers {
 }
 
 /// When a container has started, and its namespace: each start has another one, perhaps at the same path. None: it has ended.
-fn key(container: &Value) -> Option<(String, PathBuf)> {
-    Some((text(path(container, "State.StartedAt")).to_owned(), namespace(container)?.to_owned()))
+fn key(container: &Container) -> Option<(String, PathBuf)> {
+    Some((container.state.started_at.clone(), namespace(container)?.to_owned()))
 }
 
 impl NameServers {
     /// Ends the servers of all other containers.
-    pub(super) fn retain<'a>(&mut self, containers: impl Iterator<Item = &'a Value>) {
+    pub(super) fn retain<'a>(&mut self, containers: impl Iterator<Item = &'a Container>) {
         let keys: Vec<_> = containers.filter_map(key).collect();
         self.running.retain(|key, _| keys.contains(key));
         self.local_names.forget();
@@ -107,19 +108,19 @@ impl NameServers {
     /// The engine does not answer, or `nft` fails.
     pub(super) async fn keep(
         &mut self,
-        (docker, tables): (&Docker, &SharedTables),
-        (container, address): (&Value, IpAddr),
-        subnet: &str,
+        (docker, tables, local): (&Docker, &SharedTables, &Local),
+        (container, address): (&Container, IpAddr),
+        subnet: Subnet,
         renews: bool,
     ) -> Result<()> {
         let Some(key) = key(container).filter(|_| !asks_agent(container, subnet)) else { return Ok(()) };
-        let known = Container { address, local_names: self.local_names.of(docker, container).await? };
+        let known = inside::Container { address, local_names: self.local_names.of(docker, container).await? };
         if let Some(server) = self.running.get(&key).cloned() {
             server.update(known);
             return if renews { spawn_blocking(move || server.renew()).await? } else { Ok(()) };
         }
-        let (tables, namespace) = (tables.clone(), key.1.clone());
-        let server = spawn_blocking(move || Inside::start(tables, &namespace, known)).await??;
+        let (tables, local, namespace) = (tables.clone(), local.clone(), key.1.clone());
+        let server = spawn_blocking(move || Inside::start(tables, local, &namespace, known)).await??;
         self.running.insert(key, Arc::new(server));
         Ok(())
     }
@@ -127,13 +128,17 @@ impl NameServers {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use serde_json::{Value, json};
 
     use super::*;
 
     #[test]
     fn container_asks_the_agent_if_it_was_created_in_an_overlay_network() {
-        let asks = |servers: Value| asks_agent(&json!({ "HostConfig": { "Dns": servers } }), "10.210.1");
+        let asks = |servers: Value| {
+            asks_agent(&Container::parse(&json!({ "HostConfig": { "Dns": servers } })).unwrap(), Subnet::EXAMPLE)
+        };
         assert!(asks(json!(["10.210.1.1", "10.9.9.9"])));
         assert!(!asks(json!(["10.210.7.1", "10.9.9.9"])), "another subnet");
         assert!(!asks(Value::Null));
@@ -142,8 +147,8 @@ mod tests {
     #[test]
     fn containers_in_several_networks_have_routes_to_all_tasks() {
         let routes = |networks: Value| {
-            let container = json!({ "NetworkSettings": { "Networks": networks } });
-            routes(&container, "10.210.1", &["10.210.0.0/16".to_owned()])
+            let container = Container::parse(&json!({ "NetworkSettings": { "Networks": networks } })).unwrap();
+            routes(&container, Subnet::EXAMPLE, &["10.210.0.0/16".to_owned()])
         };
         assert_eq!(routes(json!({ "gossipd": {}, "bridge": {} })), "route replace 10.210.0.0/16 via 10.210.1.1\n");
         assert_eq!(routes(json!({ "gossipd": {} })), "");

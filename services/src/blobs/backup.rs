@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::exchange::BLOB_BYTES_MAX;
 use super::{Blobs, Inventory, Kind};
-use crate::crypto;
+use crate::model::crypto;
 
 /// Longest archive, in bytes: the blobs of a cluster have 64 MiB, and each has a header.
 pub(crate) const BYTES_MAX: u64 = 128 << 20;

@@ -8,6 +8,7 @@
 //! claim tasks, so a worker with a modified program can get the secrets of the services that may run there. In Docker Swarm it is the same.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -23,12 +24,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blobs, Kind, Reference, reference};
-use crate::ids::{fnv1a, new_id};
-use crate::json_fields::{field, text};
-use crate::protocol::{NETWORK, Rules, WORKER};
-use crate::scheduler::documents::{Document, Documents};
-use crate::scheduler::{placement, spec};
-use crate::tables::{SharedTables, Tables};
+use crate::cluster::documents::Documents;
+use crate::cluster::{SharedTables, Tables};
+use crate::host::clock::new_id;
+use crate::model::document::{Document, FileSpec, login_name};
+use crate::model::ids::fnv1a;
+use crate::model::protocol::{NETWORK, Rules, WORKER};
 
 /// The endpoint of a node that lacks blobs.
 const NEEDS: &str = "needs";
@@ -119,7 +120,7 @@ pub(super) async fn call(client: &Client, node: NodeId, request: &serde_json::Va
 /// The node does not answer, or refuses it.
 pub(crate) async fn send(client: &Client, node: NodeId, kind: Kind, blob: &[u8]) -> Result<()> {
     let Reference { hash, bytes } = Reference::of(blob);
-    let by = new_id();
+    let by = new_id()?;
     for (n, data) in blob.chunks(PIECE_BYTES).enumerate() {
         let (hash, data, from) = (hash.clone(), STANDARD.encode(data), n * PIECE_BYTES);
         let piece = Piece { hash, is_secret: kind == Kind::Secret, bytes, from, data, by: by.clone() };
@@ -144,30 +145,29 @@ pub(crate) async fn answer(stream: &mut (impl tokio::io::AsyncWrite + Unpin), do
 }
 
 /// Whether a service's tasks need the blob of a secret.
-fn uses(service: &Document, secret: &Document) -> bool {
-    let is_named = spec::secrets(&service.content).any(|one| text(field(one, "SecretID")) == secret.id);
-    is_named || secret.name == spec::login_name(&service.id)
+fn uses(service: &Document, secret: &Document<FileSpec>) -> bool {
+    let is_named = service.spec.secrets.iter().any(|one| one.id == secret.id);
+    is_named || secret.name == login_name(&service.id)
 }
 
 /// The blobs that this node has to have.
 fn wanted(tables: &Tables) -> BTreeMap<String, Kind> {
     let Some(own) = tables.own() else { return BTreeMap::new() };
-    let blobs = |documents: &Documents, kind, is_wanted: &dyn Fn(&Document) -> bool| {
-        let wanted = documents.all().filter(|one| is_wanted(one)).filter_map(reference);
+    let blobs = |documents: &Documents<FileSpec>, kind, is_wanted: &dyn Fn(&Document<FileSpec>) -> bool| {
+        let wanted = documents.all().filter(|one| is_wanted(one)).filter_map(|one| reference(one));
         wanted.map(|reference| (reference.hash, kind)).collect::<Vec<_>>()
     };
     let configs = blobs(&tables.configs, Kind::Config, &|_| true);
-    let is_needed = |secret: &Document| own.role == Some(Role::Manager) || may_have(tables, own.id, secret);
+    let is_needed = |secret: &Document<FileSpec>| own.role == Some(Role::Manager) || may_have(tables, own.id, secret);
     configs.into_iter().chain(blobs(&tables.secrets, Kind::Secret, &is_needed)).collect()
 }
 
 /// Whether a worker has a live task that uses a secret, on a node that the service may use.
-fn may_have(tables: &Tables, node: NodeId, secret: &Document) -> bool {
+fn may_have(tables: &Tables, node: NodeId, secret: &Document<FileSpec>) -> bool {
     let Some(member) = tables.members.get(node) else { return false };
     let live = tables.tasks().iter().filter(|task| task.node == node && task.record.state.is_live());
     let mut services = live.filter_map(|task| tables.services.find(&task.service_id)).filter(|one| uses(one, secret));
-    services
-        .any(|service| placement::eligible(&service.content, Rules::Second, std::iter::once(member)).next().is_some())
+    services.any(|service| service.spec.placement.allows(member, Rules::V2))
 }
 
 /// What the other nodes lack: the node, the hash and the kind.
@@ -178,7 +178,8 @@ pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
     for endpoint in needs {
         let hashes = endpoint.labels.get(HASHES_LABEL).map(String::as_str).unwrap_or_default();
         for hash in hashes.split(',').take(NEEDS_MAX) {
-            let has_hash = |one: &&Document| reference(one).is_some_and(|reference| reference.hash == hash);
+            let has_hash =
+                |one: &&Arc<Document<FileSpec>>| reference(one).is_some_and(|reference| reference.hash == hash);
             let is_manager = tables.members.get(endpoint.node).is_some_and(|one| one.role == Some(Role::Manager));
             if tables.configs.all().any(|one| has_hash(&one)) {
                 found.push((endpoint.node, hash.to_owned(), Kind::Config));
@@ -215,13 +216,13 @@ fn asked(missing: &[&str], after: Duration) -> String {
 /// # Errors
 /// None: what fails is tried again.
 pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> Result<()> {
-    let mut changes = tables.lock().changes();
+    let mut changes = tables.changes();
     let mut seen = BTreeMap::<(NodeId, String), Instant>::new();
     let (started, mut cleaned) = (Instant::now(), Instant::now());
     let (mut sending, mut busy) = (JoinSet::new(), BTreeSet::new());
     loop {
         let (missing, needs) = {
-            let tables = tables.lock();
+            let tables = tables.snapshot();
             let (wanted, is_manager) = (wanted(&tables), tables.own().and_then(|own| own.role) == Some(Role::Manager));
             if cleaned.elapsed() >= CALM_INTERVAL {
                 cleaned = Instant::now();
@@ -246,7 +247,7 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
             let (client, node, hash, kind) = (client.clone(), *node, hash.clone(), *kind);
             sending.spawn(async move {
                 if let Err(error) = send(&client, node, kind, &blob).await {
-                    eprintln!("blob {hash} for node {node}: {error:#}");
+                    tracing::warn!("blob {hash} for node {node}: {error:#}");
                     sleep(TURN).await;
                 }
                 node
@@ -268,7 +269,7 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
 /// Tells the managers what this node lacks, unless gossipd has that already. A node that joins again has lost its endpoints.
 async fn publish(client: &Client, tables: &SharedTables, hashes: &str) -> Result<()> {
     let known = {
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         let own = tables.own().map(|own| own.id);
         let known = tables.network.endpoints().find(|one| Some(one.node) == own && one.task.as_deref() == Some(NEEDS));
         if known.and_then(|one| one.labels.get(HASHES_LABEL)).map_or("", String::as_str) == hashes {

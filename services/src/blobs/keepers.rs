@@ -15,8 +15,9 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blobs, Inventory, Kind, exchange, inventory, is_hash, names};
-use crate::scheduler::report::{TEXT_CHARS_MAX, printable};
-use crate::tables::{SharedTables, Tables};
+use crate::cluster::report::TEXT_CHARS_MAX;
+use crate::cluster::{SharedTables, Tables};
+use crate::model::problem::printable;
 
 /// How long a manager that goes waits for the others to get its blobs.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,10 +106,10 @@ pub(crate) async fn check_handover(
     blobs: &Blobs,
     leaver: NodeId,
 ) -> Result<()> {
-    let mut open = inventory(&tables.lock());
+    let mut open = inventory(&tables.snapshot());
     let settled = timeout(HANDOVER_TIMEOUT, async {
         loop {
-            let managers = managers(&tables.lock());
+            let managers = managers(&tables.snapshot());
             settle(client, &managers, blobs, leaver, &mut open).await;
             if open.is_empty() {
                 return;
@@ -117,7 +118,7 @@ pub(crate) async fn check_handover(
         }
     });
     if settled.await.is_err() {
-        let (name, open) = (tables.lock().host_name(leaver), names(&open, NAMES_CHARS_MAX));
+        let (name, open) = (tables.snapshot().host_name(leaver), names(&open, NAMES_CHARS_MAX));
         bail!(
             "no manager other than {name} has confirmed that it has the data of {open}: try again when another manager has it. That needs a running services agent and Docker Engine on both, and room on the disk; 'gossipctl status' names managers that lack data"
         );
@@ -192,18 +193,18 @@ fn texts(lost: &Inventory, lacking: &Inventory, others: &[String]) -> [Option<(S
 
 /// On a manager, reports blobs that are lost, and managers that lack some, until the program ends.
 pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) -> Infallible {
-    let mut changes = tables.lock().changes();
+    let mut changes = tables.changes();
     let (mut own, mut others, mut checked) = (Since(BTreeMap::new()), Since(BTreeMap::new()), BTreeSet::new());
     // An earlier process may have reported something.
     let (mut are_reported, mut logged) = ([true; REPORTS.len()], Inventory::new());
     loop {
         let all = {
-            let tables = tables.lock();
+            let tables = tables.snapshot();
             if tables.own().is_some_and(is_manager) { inventory(&tables) } else { Inventory::new() }
         };
         let mut lacking = lacking_here(&blobs, &all, &mut checked);
         let (managers, behind) = {
-            let tables = tables.lock();
+            let tables = tables.snapshot();
             let behind = if all.is_empty() { BTreeSet::new() } else { others_lacking(&tables, &all, &lacking) };
             (managers(&tables), others.overdue(&behind).into_iter().map(|id| tables.host_name(id)).collect::<Vec<_>>())
         };
@@ -213,7 +214,7 @@ pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) ->
         lacking.retain(|hash, _| !lost.contains_key(hash));
         // A finding has room for some names only.
         for (_, item) in lost.iter().filter(|(hash, _)| !logged.contains_key(*hash)) {
-            eprintln!("the data of {} is lost", item.name);
+            tracing::warn!("the data of {} is lost", item.name);
         }
         for ((name, text), is_reported) in REPORTS.iter().zip(texts(&lost, &lacking, &behind)).zip(&mut are_reported) {
             let (what, remedy) = text.unzip();
@@ -241,7 +242,7 @@ mod tests {
     fn only_intact_files_with_a_hash_as_their_name_are_kept() -> Result<()> {
         let dir = tempfile::tempdir()?;
         let blobs = Blobs::at(dir.path(), &dir.path().join("memory"));
-        let [secret, damaged, missing] = [b"a", b"b", b"c"].map(|blob| crate::crypto::sha256(blob));
+        let [secret, damaged, missing] = [b"a", b"b", b"c"].map(|blob| crate::model::crypto::sha256(blob));
         blobs.write(Kind::Secret, true, b"a")?;
         blobs.write(Kind::Config, true, b"b")?;
         std::fs::write(blobs.config(&damaged), "x")?;

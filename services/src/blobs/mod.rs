@@ -14,23 +14,22 @@ pub(crate) mod exchange;
 pub(crate) mod keepers;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self};
+use std::io::{self};
+
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
-use crate::crypto;
-use crate::json_fields::{field, text};
-use crate::scheduler::documents::Document;
-use crate::scheduler::spec;
-use crate::tables::Tables;
+use crate::cluster::Tables;
+use crate::host::files::{check_in_memory, write_file};
+use crate::model::crypto;
+use crate::model::document::{Document, FileSpec, login_name};
 
 /// Random bytes before the data of a secret.
 pub(crate) const SALT_BYTES: usize = 32;
@@ -88,13 +87,13 @@ pub(crate) struct Item {
 /// Blobs by their hashes.
 pub(crate) type Inventory = BTreeMap<String, Item>;
 
-fn reference(document: &Document) -> Option<Reference> {
-    Reference::parse(text(field(&document.content, "Data")))
+fn reference(document: &Document<FileSpec>) -> Option<Reference> {
+    Reference::parse(&document.spec.data)
 }
 
 /// All blobs of the cluster.
 pub(crate) fn inventory(tables: &Tables) -> Inventory {
-    let logins: BTreeMap<_, _> = tables.services.all().map(|one| (spec::login_name(&one.id), &one.name)).collect();
+    let logins: BTreeMap<_, _> = tables.services.all().map(|one| (login_name(&one.id), &one.name)).collect();
     let configs = tables.configs.all().map(|one| (one, Kind::Config, format!("config {}", one.name)));
     let secrets = tables.secrets.all().map(|one| {
         let login = logins.get(&one.name).map(|service| format!("the login of service {service}"));
@@ -131,51 +130,12 @@ pub(crate) struct Blobs {
     arrivals: Arc<watch::Sender<()>>,
 }
 
-/// Writes a file that is there whole, or not at all.
-pub(crate) fn write_file(path: &Path, data: &[u8]) -> Result<()> {
-    let shown = || format!("cannot write {}", path.display());
-    if let Some(dir) = path.parent() {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir).with_context(shown)?;
-    }
-    let new = path.with_extension("new");
-    let write = || {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(data)?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
-    };
-    write().with_context(shown)
-}
-
 fn read_file(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>> {
     match fs::read(path) {
         Ok(data) => Ok(Some(Zeroizing::new(data))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
     }
-}
-
-/// Whether files below a directory are in memory only.
-fn is_in_memory(dir: &Path, mounts: &str) -> bool {
-    let mounts = mounts.lines().filter_map(|line| {
-        let mut words = line.split(' ').skip(1);
-        Some((words.next()?, words.next()?))
-    });
-    // Of several at one place, the last covers the others.
-    let under = mounts.filter(|(at, _)| dir.starts_with(at));
-    let (_, kind) = under.max_by_key(|(at, _)| at.len()).unwrap_or_default();
-    matches!(kind, "tmpfs" | "ramfs")
-}
-
-/// Refuses a place that is on a disk.
-///
-/// # Errors
-/// It is.
-pub(crate) fn check_in_memory(dir: &Path) -> Result<()> {
-    let mounts = fs::read_to_string("/proc/self/mounts").context("/proc is not mounted")?;
-    ensure!(is_in_memory(dir, &mounts), "{} is no tmpfs: secrets would be written to a disk", dir.display());
-    Ok(())
 }
 
 impl Blobs {
@@ -316,7 +276,7 @@ impl Blobs {
             if unnamed.entry(hash.clone()).or_insert_with(Instant::now).elapsed() >= KEPT_FOR
                 && let Err(error) = fs::remove_file(path)
             {
-                eprintln!("cannot delete {}: {error}", path.display());
+                tracing::warn!("cannot delete {}: {error}", path.display());
             }
         }
     }
@@ -356,12 +316,5 @@ mod tests {
         for data in ["", "aGVsbG8=", "sha256:xyz:3", "sha256:../../etc/passwd:3"] {
             assert_eq!(Reference::parse(data), None, "{data}");
         }
-    }
-
-    #[test]
-    fn place_on_a_disk_is_told_from_one_in_memory() {
-        let mounts = "/dev/sda1 / ext4 rw 0 0\ntmpfs /run tmpfs rw 0 0\n/dev/sda2 /run/disk ext4 rw 0 0\n";
-        assert!(is_in_memory(Path::new("/run/gossipd-services"), mounts));
-        assert!(!is_in_memory(Path::new("/run/disk/x"), mounts) && !is_in_memory(Path::new("/runner"), mounts));
     }
 }

@@ -19,10 +19,12 @@ use tokio::time::timeout;
 
 use super::forward::{read_message, write_message};
 use super::message::Query;
+use super::names::Known;
 use super::{Reply, Server, Sockets, own_answer};
-use crate::netns;
-use crate::tables::{SharedTables, Tables};
-use crate::tools::{run, run_line};
+use crate::cluster::SharedTables;
+use crate::host::local::Local;
+use crate::host::netns;
+use crate::host::tools::{run, run_line};
 
 /// Docker's name server in each container.
 const ENGINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
@@ -46,10 +48,10 @@ pub(crate) struct Container {
 
 impl Container {
     /// Answers a query about the overlay networks, or leaves it to Docker's server.
-    pub(super) fn reply(&self, tables: &Tables, message: &[u8], is_datagram: bool) -> Reply {
+    pub(super) fn reply(&self, known: Known<'_>, message: &[u8], is_datagram: bool) -> Reply {
         let name = Query::parse(message).map(|query| query.name.to_ascii_lowercase());
         let is_local = self.local_names.as_ref().zip(name).is_some_and(|(names, name)| names.contains(&name));
-        let own = || own_answer(tables, message, (self.address, self.local_names.is_some()), is_datagram);
+        let own = || own_answer(known, message, (self.address, self.local_names.is_some()), is_datagram);
         if is_local { None } else { own() }.map_or(Reply::AskEngine, Reply::Answer)
     }
 }
@@ -113,9 +115,9 @@ impl Inside {
     ///
     /// # Errors
     /// The container has ended, or `nft` fails.
-    pub(crate) fn start(tables: SharedTables, namespace: &Path, container: Container) -> Result<Self> {
+    pub(crate) fn start(tables: SharedTables, local: Local, namespace: &Path, container: Container) -> Result<Self> {
         let (container, mut known) = watch::channel(container);
-        let server = Server::new(tables, Some(known.clone()));
+        let server = Server::new(tables, local, Some(known.clone()));
         let rules = netns::inside(namespace, || {
             let sockets = Sockets::bind(OWN, 0)?;
             let rules = rules(sockets.0.local_addr()?.port(), sockets.1.local_addr()?.port());

@@ -12,16 +12,12 @@
 //! | [`names`] | the names of services and tasks |
 //! | [`message`] | queries and answers as bytes |
 //! | [`mod@forward`] | queries for other name servers |
-//! | [`resolv_conf`] | the host's list of them |
-//! | [`containers`] | what containers need to ask the agent |
 //! | [`inside`] | the server for a container that does not ask the agent by itself |
 
-mod containers;
 mod forward;
 pub(crate) mod inside;
-mod message;
+pub(crate) mod message;
 mod names;
-mod resolv_conf;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -30,24 +26,24 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gossipd::client::Client;
-use serde_json::Value;
+
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::containers::{find_services_with_any_option, name_servers};
 use self::forward::{Forwarder, read_message, write_message};
 use self::message::{Code, DATAGRAM_BYTES_MAX, Query};
-use self::names::Found;
+use self::names::{Found, Known};
 pub(crate) use self::names::{service_with_name, shared_names};
-use self::resolv_conf::ResolvConf;
-use crate::docker::process;
-use crate::mesh::names_link;
-use crate::netns;
-use crate::scheduler::report::Report;
-use crate::scheduler::spec;
-use crate::tables::{ListedTask, SharedTables, Tables};
-use crate::tools::LastError;
+use crate::cluster::report::Report;
+use crate::cluster::{ListedTask, SharedTables};
+use crate::engine::process;
+use crate::host::local::Local;
+use crate::host::metrics::DNS_QUERIES;
+use crate::host::resolv_conf::{self, ResolvConf};
+use crate::host::tools::LastError;
+use crate::host::{names_link, netns};
+use crate::model::network::Membership;
 
 /// Queries that wait for other name servers, and connections, at most.
 const FORWARDED_MAX: usize = 256;
@@ -71,6 +67,7 @@ enum Reply {
 #[derive(Debug, Clone)]
 struct Server {
     tables: SharedTables,
+    local: Local,
     forwarder: Forwarder,
     /// The one inside which it runs. None: it serves those on the bridge.
     container: Option<watch::Receiver<inside::Container>>,
@@ -104,11 +101,11 @@ impl Sockets {
 }
 
 /// Serves the containers of this node until the program ends.
-pub(crate) async fn serve(client: Client, tables: SharedTables) -> Infallible {
-    let mut changes = tables.lock().changes();
+pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) -> Infallible {
+    let mut changes = tables.changes();
     // Until then, the names are not known, and the other servers of the containers answer.
     while !has_subnet(&tables) && changes.changed().await.is_ok() {}
-    let server = Server::new(tables, None);
+    let server = Server::new(tables, local, None);
     let (mut report, mut last_error) = (Report::new("names"), LastError::default());
     loop {
         let served = async {
@@ -132,14 +129,19 @@ pub(crate) async fn serve(client: Client, tables: SharedTables) -> Infallible {
     }
 }
 
+/// None: too many queries wait, so this one is dropped.
+fn take_slot() -> Option<OwnedSemaphorePermit> {
+    Arc::clone(&SLOTS).try_acquire_owned().inspect_err(|_| DNS_QUERIES.count("dropped")).ok()
+}
+
 fn has_subnet(tables: &SharedTables) -> bool {
-    let tables = tables.lock();
+    let tables = tables.snapshot();
     tables.own().is_some_and(|own| tables.subnet(own.id).is_some())
 }
 
 impl Server {
-    fn new(tables: SharedTables, container: Option<watch::Receiver<inside::Container>>) -> Self {
-        Self { tables, forwarder: Forwarder::default(), container }
+    fn new(tables: SharedTables, local: Local, container: Option<watch::Receiver<inside::Container>>) -> Self {
+        Self { tables, local, forwarder: Forwarder::default(), container }
     }
 
     /// Answers on these sockets until `end`.
@@ -165,7 +167,7 @@ impl Server {
                 let _ = socket.send_to(&answer, client).await;
                 continue;
             }
-            let Ok(slot) = Arc::clone(&SLOTS).try_acquire_owned() else { continue };
+            let Some(slot) = take_slot() else { continue };
             let (socket, server) = (Arc::clone(&socket), self.clone());
             tokio::spawn(async move {
                 if let Some(answer) = server.answer(reply, &query, false, Arc::new(slot)).await {
@@ -182,7 +184,7 @@ impl Server {
                 sleep(RETRY).await;
                 continue;
             };
-            let Ok(slot) = Arc::clone(&SLOTS).try_acquire_owned() else { continue };
+            let Some(slot) = take_slot() else { continue };
             let server = self.clone();
             tokio::spawn(async move {
                 // A client that hangs up ends its queries.
@@ -207,11 +209,15 @@ impl Server {
     }
 
     fn reply(&self, query: &[u8], client: IpAddr, is_datagram: bool) -> Reply {
-        let tables = self.tables.lock();
-        match &self.container {
-            Some(container) => container.borrow().reply(&tables, query, is_datagram),
-            None => reply(&tables, query, client, is_datagram),
+        let known = Known { tables: &self.tables.snapshot(), local: &self.local };
+        let reply = match &self.container {
+            Some(container) => container.borrow().reply(known, query, is_datagram),
+            None => reply(known, query, client, is_datagram),
+        };
+        if matches!(reply, Reply::Answer(_)) {
+            DNS_QUERIES.count("answered");
         }
+        reply
     }
 
     /// Gets the answer. If no other server has one, Docker asks the next server of the container. None: that was no query.
@@ -223,46 +229,50 @@ impl Server {
         slot: Arc<OwnedSemaphorePermit>,
     ) -> Option<Vec<u8>> {
         let answer = match reply {
-            Reply::Answer(answer) => Some(answer),
+            Reply::Answer(answer) => return Some(answer),
             Reply::Forward(servers) => self.forwarder.ask(&servers, query, is_tcp, slot).await,
             Reply::AskEngine => inside::ask_engine(query, is_tcp).await.ok(),
         };
+        DNS_QUERIES.count(if answer.is_some() { "forwarded" } else { "failed" });
         answer.or_else(|| Some(Query::parse(query)?.answer(Code::ServerFailure, &[], DATAGRAM_BYTES_MAX.into())))
     }
 }
 
-/// Calls a function with the spec of the container that has an address.
-fn with_spec<T>(tables: &Tables, address: IpAddr, with: impl FnOnce(Option<&Value>) -> T) -> T {
-    let running = || {
+/// The networks of the container that has an address.
+fn membership(Known { tables, local }: Known<'_>, address: IpAddr) -> Option<Arc<Membership>> {
+    local.addresses.membership(address).or_else(|| {
         let task = tables.tasks().iter().find(|task| task.addresses().any(|one| one == address));
-        let of_service = |task: &ListedTask| Some(&tables.services.find(&task.service_id)?.content);
-        let attached = || tables.attached().iter().find(|one| one.address == address).map(|one| &one.spec);
-        task.and_then(of_service).or_else(attached)
-    };
-    with(tables.own_addresses.spec(address).as_deref().or_else(running))
+        let of_service = |task: &ListedTask| Some(&tables.services.find(&task.service_id)?.spec.membership);
+        let attached =
+            || tables.attached().iter().find(|one| one.address == address).map(|one| &one.overlays.membership);
+        task.and_then(of_service).or_else(attached).cloned()
+    })
 }
 
 /// Answers a query about a service, or names the servers that know the answer.
-fn reply(tables: &Tables, message: &[u8], client: IpAddr, is_datagram: bool) -> Reply {
-    if let Some(answer) = own_answer(tables, message, (client, false), is_datagram) {
+fn reply(known: Known<'_>, message: &[u8], client: IpAddr, is_datagram: bool) -> Reply {
+    if let Some(answer) = own_answer(known, message, (client, false), is_datagram) {
         return Reply::Answer(answer);
     }
-    let wanted: Vec<_> = with_spec(tables, client, |asking| {
-        asking.into_iter().flat_map(spec::name_servers).map(|server| SocketAddr::new(server, 53)).collect()
-    });
+    let wanted: Vec<_> = membership(known, client)
+        .iter()
+        .flat_map(|asking| &asking.name_servers)
+        .map(|server| SocketAddr::new(*server, 53))
+        .collect();
     Reply::Forward(if wanted.is_empty() { servers_of_host(message) } else { wanted })
 }
 
 /// The answer of the agent itself. None: another server has to give it. `has_way_out`: the client is in a local network, too.
 fn own_answer(
-    tables: &Tables,
+    known: Known<'_>,
     message: &[u8],
     (client, has_way_out): (IpAddr, bool),
     is_datagram: bool,
 ) -> Option<Vec<u8>> {
     let query = Query::parse(message)?;
     let answer = |code, records: &[_]| Some(query.answer(code, records, query.limit(is_datagram)));
-    with_spec(tables, client, |asking| match names::look_up(tables, &query.name, asking) {
+    let (tables, asking) = (known.tables, membership(known, client));
+    match names::look_up(known, &query.name, asking.as_deref()) {
         Found::Records(mut records) => {
             // Clients take the first one.
             let first = usize::from(query.id) % records.len().max(1);
@@ -271,11 +281,13 @@ fn own_answer(
         }
         Found::NoName => answer(Code::NoName, &[]),
         // It reaches no other name server, and could send data out by names.
-        Found::Nothing if !has_way_out && asking.is_some_and(|spec| tables.are_internal(tables.networks(spec))) => {
+        Found::Nothing
+            if !has_way_out && asking.is_some_and(|asking| tables.are_internal(tables.networks(&asking))) =>
+        {
             answer(Code::ServerFailure, &[])
         }
         Found::Nothing => None,
-    })
+    }
 }
 
 /// The name servers of the engine, or else of the host, in the order for this query.
@@ -306,7 +318,7 @@ mod tests {
 
     use super::names::tests::{service, tables, view_with};
     use super::*;
-    use crate::scheduler::plan::State;
+    use crate::model::task::State;
 
     /// A query with the sender's limit for datagrams, if it knows EDNS.
     fn query(name: &str, kind: u16, datagram_bytes: Option<u16>) -> Vec<u8> {
@@ -318,8 +330,8 @@ mod tests {
     }
 
     /// The answer to a service. None: it is passed on.
-    fn ask(tables: &Tables, client: [u8; 4], query: &[u8]) -> Option<Vec<u8>> {
-        match reply(tables, query, client.into(), true) {
+    fn ask(tables: &crate::cluster::Tables, client: [u8; 4], query: &[u8]) -> Option<Vec<u8>> {
+        match reply(Known { tables, local: &Local::default() }, query, client.into(), true) {
             Reply::Answer(answer) => Some(answer),
             Reply::AskEngine => panic!("no container on the bridge has a server inside"),
             Reply::Forward(servers) => {
@@ -340,7 +352,7 @@ mod tests {
     #[test]
     fn any_type_of_record_is_answered_for_a_service_and_only_addresses_exist() {
         let tables = cluster();
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         // A, AAAA, ANY, MX, SSHFP, HTTPS, and one that does not exist.
         for (kind, records) in [(1, 1), (28, 0), (255, 1), (15, 0), (44, 0), (65, 0), (9_999, 0)] {
             let answer = ask(&tables, CLIENT, &query("DB", kind, None)).unwrap();
@@ -354,7 +366,10 @@ mod tests {
     fn server_inside_a_container_leaves_local_and_unknown_names_to_the_engine() {
         let tables = cluster();
         let container = inside::Container { address: CLIENT.into(), local_names: Some(["db".to_owned()].into()) };
-        let is_answered = |name| container.reply(&tables.lock(), &query(name, 1, None), true) != Reply::AskEngine;
+        let is_answered = |name| {
+            container.reply(Known { tables: &tables.snapshot(), local: &Local::default() }, &query(name, 1, None), true)
+                != Reply::AskEngine
+        };
         assert_eq!(
             ["web", "tasks.db", "DB", "other", "example.com"].map(is_answered),
             [true, true, false, false, false]
@@ -364,7 +379,7 @@ mod tests {
     #[test]
     fn address_of_a_task_has_its_name_for_those_who_find_the_service() {
         let tables = cluster();
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         let name = |client, address: &str| {
             let query = query(&format!("{address}.in-addr.arpa"), 12, None);
             let answer = ask(&tables, client, &query)?;
@@ -388,7 +403,7 @@ mod tests {
     #[test]
     fn names_exist_in_the_domain_of_containers_and_unknown_ones_end_there() {
         let tables = cluster();
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         let code = |name: &str| ask(&tables, CLIENT, &query(name, 1, None)).map(|answer| (answer[3] & 0xf, answer[7]));
         assert_eq!(code("db.container.gossip.internal"), Some((0, 1)));
         assert_eq!(code("tasks.db.Container.gossip.internal"), Some((0, 1)));
@@ -402,7 +417,7 @@ mod tests {
         let names: Vec<_> = (2..=101).map(|n| (format!("web.{n}.x"), n)).collect();
         let tasks: Vec<_> = names.iter().map(|(name, n)| (name.as_str(), "web", State::Running, *n)).collect();
         let tables = view_with(&[service("web", 1, None, &[])], &tasks);
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         for (limit, expected, records) in
             [(None, 30, 0), (Some(100), 30, 1), (Some(1_232), 75, 1), (Some(9_999), 100, 1)]
         {
@@ -420,7 +435,7 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let tables = tables(&[service("web", 1, None, &[])]);
-        let server = Server::new(tables, None);
+        let server = Server::new(tables, Local::default(), None);
         tokio::spawn(async move { server.serve_tcp(&listener).await });
         let mut stream = TcpStream::connect(address).await.unwrap();
         for _ in 0..2 {

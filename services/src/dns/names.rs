@@ -5,33 +5,41 @@
 //! | `redis`, `redis.NETWORK` | that service. Without a virtual address: its tasks that can take traffic; the nearest ones, if it prefers them |
 //! | `tasks.redis`, `tasks.redis.NETWORK` | its tasks, also those that are starting: clusters form before their members are healthy |
 //! | `redis.1.ID`, `redis.1.ID.NETWORK` | one task. The second is the name of its address |
-//! | the name, short id or alias of another container, also with `.NETWORK` | containers that users have [started](crate::attached) with it |
+//! | the name, short id or alias of another container, also with `.NETWORK` | containers that users have [started](crate::model::attached) with it |
 //!
 //! All of them exist below [`DOMAIN`], too.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use gossipd::api::{Member, nearness};
 use gossipd::record::{Availability, Status};
-use serde_json::Value;
 
-use super::containers::DOMAIN;
 use super::message::Record;
-use crate::scheduler::docker_network::DOCKER_NETWORK;
-use crate::scheduler::documents::Document;
-use crate::scheduler::plan::State;
-use crate::scheduler::spec;
-use crate::tables::{ListedTask, Tables, only_v4};
+use crate::cluster::{ListedTask, Tables};
+use crate::engine::name_servers::DOMAIN;
+use crate::host::local::Local;
+use crate::model::document::Document;
+use crate::model::net::only_v4;
+use crate::model::network::{DOCKER_NETWORK, Membership};
+use crate::model::task::State;
 
 /// Before the name of a service: all of its tasks.
 const TASKS: &str = "tasks.";
 /// After the numbers of an address, the last one first: the name of the address.
 const REVERSE: &str = ".in-addr.arpa";
 
+/// What the name server answers from.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Known<'a> {
+    pub(super) tables: &'a Tables,
+    pub(super) local: &'a Local,
+}
+
 /// Whether containers in these networks find a service.
 fn is_visible(tables: &Tables, service: &Document, seen: &BTreeSet<&str>) -> bool {
-    let own = tables.networks(&service.content);
+    let own = tables.networks(&service.spec.membership);
     own.is_empty() && seen.is_empty() || !own.is_disjoint(seen)
 }
 
@@ -41,14 +49,14 @@ fn has_name(tables: &Tables, service: &Document, name: &str, seen: &BTreeSet<&st
         alias.eq_ignore_ascii_case(name) && (seen.is_empty() || seen.contains(tables.overlay_id(network)))
     };
     is_visible(tables, service, seen)
-        && (service.name.eq_ignore_ascii_case(name) || spec::aliases(&service.content).any(is_alias))
+        && (service.name.eq_ignore_ascii_case(name) || service.spec.membership.aliases().any(is_alias))
 }
 
 /// The service that a name stands for in these networks. Of several, that of the stack comes first.
-fn find<'a>(tables: &'a Tables, name: &str, seen: &BTreeSet<&str>, stack: Option<&str>) -> Option<&'a Document> {
+fn find<'a>(tables: &'a Tables, name: &str, seen: &BTreeSet<&str>, stack: Option<&str>) -> Option<&'a Arc<Document>> {
     let named = tables.services.all().filter(|service| has_name(tables, service, name, seen));
     named.min_by_key(|service| {
-        let is_own_stack = stack.is_some() && spec::stack(&service.content) == stack;
+        let is_own_stack = stack.is_some() && service.spec.membership.stack.as_deref() == stack;
         (!is_own_stack, service.created_ms, &service.id)
     })
 }
@@ -61,16 +69,16 @@ fn attached(tables: &Tables, name: &str, seen: &BTreeSet<&str>) -> Option<Vec<Ip
     (!addresses.is_empty()).then_some(addresses)
 }
 
-/// The addresses that a name stands for, as the containers with this spec see it. None: nothing has the name.
-fn resolve(tables: &Tables, name: &str, asking: Option<&Value>) -> Option<Vec<Ipv4Addr>> {
+/// The addresses that a name stands for, as a container in these networks sees it. None: nothing has the name.
+fn resolve(Known { tables, local }: Known<'_>, name: &str, asking: Option<&Membership>) -> Option<Vec<Ipv4Addr>> {
     let seen = asking.map(|spec| tables.networks(spec)).unwrap_or_default();
-    let stack = asking.and_then(spec::stack);
+    let stack = asking.and_then(|asking| asking.stack.as_deref());
     let of_service = |name: &str, seen: &BTreeSet<&str>| {
         let of_tasks = name.get(..TASKS.len()).filter(|start| start.eq_ignore_ascii_case(TASKS));
         let all = of_tasks.and_then(|_| Some((find(tables, name.get(TASKS.len()..)?, seen, stack)?, true)));
         let (service, has_starting) = all.or_else(|| Some((find(tables, name, seen, stack)?, false)))?;
         let own = tables.virtual_address(service).filter(|_| !has_starting);
-        let own = own.filter(|address| tables.virtual_addresses.is_in_force(*address));
+        let own = own.filter(|address| local.is_in_force(*address));
         Some(own.map_or_else(|| addresses(tables, service, has_starting), |address| vec![address]))
     };
     let in_networks =
@@ -103,13 +111,13 @@ fn common_networks<'a>(
     service: &'a Document,
     seen: &BTreeSet<&str>,
 ) -> impl Iterator<Item = &'a str> {
-    let own = tables.networks(&service.content);
+    let own = tables.networks(&service.spec.membership);
     let common: Vec<_> = own.into_iter().filter(|id| seen.contains(id)).collect();
     common.into_iter().filter_map(|id| Some(tables.overlays.find(id)?.name.as_str())).chain([DOCKER_NETWORK])
 }
 
 /// The name of the container with an address, as Docker gives it: `TASK.NETWORK`. None: no subnet of the cluster has the address.
-fn reverse(tables: &Tables, name: &str, asking: Option<&Value>) -> Option<Option<String>> {
+fn reverse(tables: &Tables, name: &str, asking: Option<&Membership>) -> Option<Option<String>> {
     let end = name.len().checked_sub(REVERSE.len())?;
     let numbers = name.get(..end).filter(|_| name.get(end..).is_some_and(|end| end.eq_ignore_ascii_case(REVERSE)))?;
     let numbers: Vec<u8> = numbers.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
@@ -120,7 +128,7 @@ fn reverse(tables: &Tables, name: &str, asking: Option<&Value>) -> Option<Option
     }
     let seen = asking.map(|spec| tables.networks(spec)).unwrap_or_default();
     if let Some(found) = tables.attached().iter().find(|one| one.address == asked && one.is_in(&seen)) {
-        let network = spec::networks(&found.spec).find(|id| seen.contains(id))?;
+        let network = found.overlays.membership.networks().find(|id| seen.contains(id))?;
         return Some(Some(format!("{}.{}", found.name, tables.overlays.find(network)?.name)));
     }
     let mut tasks = tables.tasks().iter().filter(|task| is_ready(task, true));
@@ -141,9 +149,9 @@ pub(super) enum Found {
     Nothing,
 }
 
-/// Looks up what a container asks for. `asking`: the spec of its service.
-pub(super) fn look_up(tables: &Tables, name: &str, asking: Option<&Value>) -> Found {
-    let addresses = |name: &str| Some(resolve(tables, name, asking)?.into_iter().map(Record::Address).collect());
+/// Looks up what a container asks for.
+pub(super) fn look_up(known: Known<'_>, name: &str, asking: Option<&Membership>) -> Found {
+    let addresses = |name: &str| Some(resolve(known, name, asking)?.into_iter().map(Record::Address).collect());
     let start = name.len().checked_sub(DOMAIN.len());
     if let Some(start) = start.filter(|start| name.get(*start..).is_some_and(|end| end.eq_ignore_ascii_case(DOMAIN))) {
         match name.get(..start) {
@@ -154,7 +162,7 @@ pub(super) fn look_up(tables: &Tables, name: &str, asking: Option<&Value>) -> Fo
             _ => {}
         }
     }
-    match reverse(tables, name, asking) {
+    match reverse(known.tables, name, asking) {
         Some(Some(found)) => Found::Records(vec![Record::Name(found)]),
         Some(None) => Found::NoName,
         None => addresses(name).map_or(Found::Nothing, Found::Records),
@@ -162,23 +170,23 @@ pub(super) fn look_up(tables: &Tables, name: &str, asking: Option<&Value>) -> Fo
 }
 
 /// A service with this name or alias, in any network.
-pub(crate) fn service_with_name<'a>(tables: &'a Tables, name: &str) -> Option<&'a Document> {
+pub(crate) fn service_with_name<'a>(tables: &'a Tables, name: &str) -> Option<&'a Arc<Document>> {
     let is_name = |one: &str| one.eq_ignore_ascii_case(name);
-    let has_alias = |spec| spec::aliases(spec).any(|(_, alias)| is_name(alias));
-    tables.services.all().find(|service| is_name(&service.name) || has_alias(&service.content))
+    let has_alias = |service: &Document| service.spec.membership.aliases().any(|(_, alias)| is_name(alias));
+    tables.services.all().find(|service| is_name(&service.name) || has_alias(service))
 }
 
 /// Names of a new service that an older one has in the same networks, each with that one. Only containers of the new one's stack reach it
 /// by them.
 pub(crate) fn shared_names(tables: &Tables, service: &Document) -> Vec<(String, String)> {
-    let seen = tables.networks(&service.content);
-    let stack = spec::stack(&service.content);
-    let is_other = |other: &&Document| {
-        let is_own_stack = stack.is_some() && spec::stack(&other.content) == stack;
+    let seen = tables.networks(&service.spec.membership);
+    let stack = service.spec.membership.stack.as_deref();
+    let is_other = |other: &&Arc<Document>| {
+        let is_own_stack = stack.is_some() && other.spec.membership.stack.as_deref() == stack;
         other.id != service.id && !is_own_stack && other.created_ms <= service.created_ms
     };
     let older: Vec<_> = tables.services.all().filter(is_other).collect();
-    let names = spec::aliases(&service.content).map(|(_, alias)| alias).chain([service.name.as_str()]);
+    let names = service.spec.membership.aliases().map(|(_, alias)| alias).chain([service.name.as_str()]);
     let names: BTreeSet<_> = names.map(str::to_ascii_lowercase).collect();
     let shared = |name: String| {
         let others = older.iter().filter(|other| has_name(tables, other, &name, &seen));
@@ -206,7 +214,7 @@ fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv
     };
     let own = tables.tasks().iter().filter(|task| task.service_id == service.id);
     let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting)).filter(is_up).collect();
-    let labels = spec::traffic_labels(&service.content);
+    let labels = service.spec.traffic_labels();
     if has_starting {
         return ready.into_iter().flat_map(v4).collect();
     }
@@ -227,14 +235,14 @@ pub(super) mod tests {
     use gossipd::client::Update;
     use gossipd::record::NodeId;
     use gossipd::record::network::{EndpointId, NetworkId};
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::attached::OPTION;
-    use crate::ids::fnv1a;
-    use crate::protocol::GATEWAY;
-    use crate::scheduler::record::TaskRecord;
-    use crate::tables::SharedTables;
+    use crate::cluster::SharedTables;
+    use crate::model::attached::OPTION;
+    use crate::model::ids::fnv1a;
+    use crate::model::protocol::GATEWAY;
+    use crate::model::record::TaskRecord;
 
     /// The registers of a service: its head and its text. `networks`: each with an alias.
     pub(crate) fn service(name: &str, created_ms: u64, stack: Option<&str>, networks: &[(&str, &str)]) -> [Value; 2] {
@@ -290,7 +298,7 @@ pub(super) mod tests {
         let gateway = json!({ "id": EndpointId::from_bytes([255; 16]), "network": NetworkId::from_bytes([8; 16]), "node": node, "task": GATEWAY,
             "state": "disabled", "addresses": ["10.210.1.1/24"], "ports": [], "aliases": [], "task_aliases": [], "labels": {} });
         let tables = SharedTables::new();
-        tables.lock().apply(&Update::Snapshot {
+        tables.apply(&Update::Snapshot {
             revision: 1,
             members: vec![serde_json::from_value(member).unwrap()],
             specs: documents.iter().flatten().cloned().map(|one| serde_json::from_value(one).unwrap()).collect(),
@@ -324,9 +332,13 @@ pub(super) mod tests {
                 ("other.1.o", "other", State::Running, 5),
             ],
         );
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         let found = |asking: &str, name: &str| {
-            let addresses = resolve(&tables, name, tables.services.find(asking).map(|one| &one.content));
+            let addresses = resolve(
+                Known { tables: &tables, local: &Local::default() },
+                name,
+                tables.services.find(asking).map(|one| &*one.spec.membership),
+            );
             addresses.map(|addresses| addresses.iter().map(|address| address.octets()[3]).collect::<Vec<_>>())
         };
         assert_eq!(found("shop_web", "db"), Some(vec![2]));
@@ -349,13 +361,15 @@ pub(super) mod tests {
             &[("web.1.x", "web", State::Running, 2), ("other.1.y", "other", State::Running, 3)],
             &[("shell", "back", "tool", 200), ("second", "back", "tool", 201), ("far", "front", "web", 202)],
         );
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         let spec = |container: &str| {
-            let attached = tables.attached().iter().find(|one| one.name == container).map(|one| &one.spec);
-            attached.or_else(|| Some(&tables.services.find(container)?.content))
+            let attached =
+                tables.attached().iter().find(|one| one.name == container).map(|one| &*one.overlays.membership);
+            attached.or_else(|| Some(&tables.services.find(container)?.spec.membership))
         };
         let found = |asking: &str, name: &str| {
-            let addresses = resolve(&tables, name, spec(asking)).unwrap_or_default();
+            let addresses =
+                resolve(Known { tables: &tables, local: &Local::default() }, name, spec(asking)).unwrap_or_default();
             addresses.iter().map(|address| address.octets()[3]).collect::<Vec<_>>()
         };
         for asking in ["web", "second"] {
@@ -380,13 +394,13 @@ pub(super) mod tests {
         }
         let documents = [service("web", 1, None, &[]), [register.clone(), register]];
         let tables = view_with(&documents, &[("web.1.x", "web", State::Running, 2)]);
-        let mut tables = tables.lock();
+        let known = Known { tables: &tables.snapshot(), local: &Local::default() };
         let (virtual_one, task) = (Ipv4Addr::new(10, 211, 0, 7), Ipv4Addr::new(10, 210, 1, 2));
         let cases = [(None, virtual_one), (Some([].into()), task), (Some([virtual_one].into()), virtual_one)];
         for (in_force, expected) in cases {
-            tables.virtual_addresses.in_force = in_force;
-            assert_eq!(resolve(&tables, "web", None), Some(vec![expected]));
-            assert_eq!(resolve(&tables, "tasks.web", None), Some(vec![task]));
+            in_force.into_iter().for_each(|addresses| known.local.set_in_force(addresses));
+            assert_eq!(resolve(known, "web", None), Some(vec![expected]));
+            assert_eq!(resolve(known, "tasks.web", None), Some(vec![task]));
         }
     }
 
@@ -399,11 +413,11 @@ pub(super) mod tests {
             service("other", 4, None, &[("shared", "other")]),
             service("proxy", 5, None, &[("public", "proxy")]),
         ]);
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         let found = |asking: &str, name: &str| {
             let asking = tables.services.find(asking).unwrap();
-            let stack = spec::stack(&asking.content);
-            find(&tables, name, &tables.networks(&asking.content), stack).map_or("none", |service| &service.id)
+            let stack = asking.spec.membership.stack.as_deref();
+            find(&tables, name, &tables.networks(&asking.spec.membership), stack).map_or("none", |service| &service.id)
         };
         assert_eq!(found("blog_web", "db"), "blog_db");
         assert_eq!(found("shop_db", "DB"), "shop_db");

@@ -1,5 +1,5 @@
 //! The socket on which an agent answers those of other nodes. They call through gossipd, which encrypts the connections, and lets only managers
-//! call. A request is a line of JSON: for logs ([`super::logs`]), or one of these:
+//! call. A request is a line of JSON: for logs ([`crate::docker_api::logs`]), or one of these:
 //!
 //! | key | from | request |
 //! |---|---|---|
@@ -29,7 +29,7 @@ use super::logs;
 use super::sockets::{accept, bind};
 use crate::blobs::exchange::{self, Arriving};
 use crate::blobs::{backup, inventory, keepers, names};
-use crate::protocol::{LEAVE_REQUEST, NETWORK, SOCKETS_DIR, socket_path};
+use crate::model::protocol::{LEAVE_REQUEST, NETWORK, SOCKETS_DIR, socket_path};
 
 /// Longest request in bytes.
 const REQUEST_BYTES_MAX: u64 = 512 * 1024;
@@ -62,7 +62,7 @@ pub(crate) async fn serve(gossipd: &Path, api: Api) -> Result<()> {
         let (api, arriving) = (api.clone(), Arc::clone(&arriving));
         tokio::spawn(async move {
             if let Err(error) = answer(BufReader::new(stream), api, &arriving).await {
-                eprintln!("request of another agent: {error:#}");
+                tracing::warn!("request of another agent: {error:#}");
             }
         });
     }
@@ -72,8 +72,8 @@ pub(crate) async fn serve(gossipd: &Path, api: Api) -> Result<()> {
 async fn end_tasks(mut stream: BufReader<UnixStream>, api: &Api) -> Result<()> {
     loop {
         let has_tasks = {
-            let mut tables = api.tables.lock();
-            tables.leaves_until = Some(Instant::now() + LEAVE_TIME);
+            api.local.set_leaving(Instant::now() + LEAVE_TIME);
+            let tables = api.tables.snapshot();
             let me = tables.own().map(|own| own.id);
             tables.tasks().iter().any(|task| Some(task.node) == me && task.record.state.is_live())
         };
@@ -117,7 +117,7 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
     let Some(piece) = request.get_mut("piece").map(Value::take) else {
         return logs::answer(stream, request, api.docker, api.tables).await;
     };
-    let is_manager = api.tables.lock().own().and_then(|own| own.role) == Some(Role::Manager);
+    let is_manager = api.tables.snapshot().own().and_then(|own| own.role) == Some(Role::Manager);
     let taken = serde_json::from_value(piece).map_err(Into::into).and_then(|piece| {
         let mut arriving = arriving.lock().unwrap_or_else(PoisonError::into_inner);
         exchange::receive(&piece, &mut arriving, &api.blobs, is_manager)
@@ -137,7 +137,7 @@ async fn write_verdict(stream: &mut BufReader<UnixStream>, done: Result<()>) -> 
 async fn back_up(stream: &mut BufReader<UnixStream>, api: Api) -> Result<()> {
     let packed = async {
         api.manager().await?;
-        let (blobs, all) = (api.blobs.clone(), inventory(&api.tables.lock()));
+        let (blobs, all) = (api.blobs.clone(), inventory(&api.tables.snapshot()));
         spawn_blocking(move || backup::pack(&blobs, all)).await?
     };
     let (archive, lacks) = match packed.await {

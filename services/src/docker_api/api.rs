@@ -1,22 +1,25 @@
-//! What all handlers need: the cluster's state, the ways to change it, and how clients see versions, times and labels.
+//! What all handlers need: the cluster's state, the ways to change it, and how clients see versions.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::Duration;
 
 use gossipd::client::Client;
-use serde_json::Value;
+use gossipd::record::Role;
+
 use tokio::time::{sleep, timeout};
 
 use super::events::Events;
 use super::http::Request;
 use super::refusal::{Refusal, refuse};
-use crate::attached::own::OwnAttached;
+use crate::attached::OwnAttached;
 use crate::blobs::Blobs;
-use crate::docker::Docker;
-use crate::json_fields::field;
-use crate::mesh::pool::Pool;
-use crate::scheduler::documents::{Document, Documents};
-use crate::tables::SharedTables;
+use crate::cluster::SharedTables;
+use crate::cluster::daemon::Daemon;
+use crate::cluster::documents::Documents;
+use crate::engine::Docker;
+use crate::host::local::Local;
+use crate::model::document::{Document, Spec};
+use crate::model::net::Pool;
 
 /// How long a request waits until the tables are up to date.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,8 +30,11 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
     pub(crate) client: Client,
+    /// The same gossipd, for the requests about services.
+    pub(crate) daemon: Arc<dyn Daemon>,
     pub(crate) docker: Docker,
     pub(crate) tables: SharedTables,
+    pub(crate) local: Local,
     pub(crate) blobs: Blobs,
     pub(crate) events: Events,
     pub(crate) attached: OwnAttached,
@@ -46,7 +52,11 @@ pub(crate) fn unreadable(kind: &str, name: &str) -> String {
 }
 
 /// A document, by name or id.
-pub(super) fn find(documents: &Documents, kind: &str, reference: &str) -> Result<Document, Refusal> {
+pub(crate) fn find<T: Spec>(
+    documents: &Documents<T>,
+    kind: &str,
+    reference: &str,
+) -> Result<Arc<Document<T>>, Refusal> {
     documents.find(reference).cloned().ok_or_else(|| match documents.name(reference) {
         Some(name) => refuse(503, unreadable(kind, &name)),
         None => refuse(404, format!("{kind} {reference} not found")),
@@ -68,27 +78,28 @@ pub(super) fn check_version(request: &Request, version: u64) -> Result<(), Refus
     Err(refuse(500, "rpc error: code = Unknown desc = update out of sequence"))
 }
 
-/// The labels of a document.
-pub(super) fn labels(content: &Value) -> BTreeMap<String, String> {
-    let labels = field(content, "Labels").as_object().into_iter().flatten();
-    labels.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
-}
-
-/// A time as Docker's clients parse it.
-pub(super) fn time(unix_ms: u64) -> String {
-    humantime::format_rfc3339_nanos(UNIX_EPOCH + Duration::from_millis(unix_ms)).to_string()
+/// The role of a node in Docker's words, which are gossipd's.
+pub(super) fn role(role: Option<Role>) -> &'static str {
+    role.unwrap_or(Role::Worker).word()
 }
 
 impl Api {
     pub(crate) fn new(client: Client, docker: Docker, tables: SharedTables, blobs: Blobs) -> Self {
-        let attached = OwnAttached::new(client.clone(), docker.clone(), tables.clone());
+        let (daemon, local) = (Arc::new(client.clone()), Local::default());
+        let attached = OwnAttached::new(client.clone(), docker.clone(), tables.clone(), local.clone());
         let (events, vip_pool, is_readonly) = (Events::default(), Pool::VIRTUAL, false);
-        Self { client, docker, tables, blobs, events, attached, vip_pool, is_readonly }
+        Self { client, daemon, docker, tables, local, blobs, events, attached, vip_pool, is_readonly }
+    }
+
+    /// Changes of the cluster need the caller's own right to write to gossipd.
+    pub(super) fn acting_for(self, uid: u32, gid: u32) -> Self {
+        let client = self.client.acting_for(uid, gid);
+        Self { daemon: Arc::new(client.clone()), client, ..self }
     }
 
     /// Refuses to remove what a service uses. `what`: kind and name. A service that this version cannot read may use it.
     pub(super) fn check_unused(&self, what: &str, uses: impl Fn(&Document) -> bool) -> Result<(), Refusal> {
-        let tables = self.tables.lock();
+        let tables = self.tables.snapshot();
         if let Some(service) = tables.services.all().find(|service| uses(service)) {
             return Err(refuse(400, format!("{what} is in use by service {}", service.name)));
         }
@@ -100,11 +111,11 @@ impl Api {
     /// Waits until the tables have all that gossipd knew at a revision: an answer from them would miss a change that was just accepted, or
     /// tell of the cluster that this node has left.
     pub(super) async fn catch_up(&self, revision: u64) -> Result<(), Refusal> {
-        let mut changes = self.tables.lock().changes();
+        let mut changes = self.tables.changes();
         let caught_up = async {
             loop {
                 let is_interrupted = {
-                    let tables = self.tables.lock();
+                    let tables = self.tables.snapshot();
                     if tables.network.revision() >= revision {
                         return;
                     }

@@ -1,7 +1,8 @@
 //! `docker run --network` and `docker network connect` for overlay networks: requests for the local engine, which the agent completes
-//! ([`crate::attached`]).
+//! ([`crate::model::attached`]).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use gossipd::record::network::ENDPOINT_LABEL_BYTES_MAX;
 use serde_json::{Value, json};
@@ -9,22 +10,28 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
-use crate::attached::own::{Starting, membership, name_of};
-use crate::attached::{MAC_ADDRESS, OPTION, mac_address};
-use crate::dns::{find_services_with_any_option, name_servers, service_with_name};
-use crate::docker::escape;
-use crate::json_fields::{entry, field, field_mut, is_blank, list, path, text};
-use crate::scheduler::docker_network::DOCKER_NETWORK;
-use crate::scheduler::documents::{Document, Documents};
-use crate::scheduler::{addresses, spec};
+use crate::attached::Starting;
+use crate::cluster::documents::Documents;
+use crate::dns::service_with_name;
+use crate::engine::containers::Container;
+use crate::engine::escape;
+use crate::engine::name_servers::{find_services_with_any_option, name_servers};
+use crate::model::attached::{MAC_ADDRESS, OPTION, Overlays};
+use crate::model::document::Document;
+use crate::model::json::is_blank;
+use crate::model::json::{entry, field, field_mut, list, path, text};
+use crate::model::net::Subnet;
+use crate::model::network::{DOCKER_NETWORK, HOST_NETWORK, NetworkSpec};
 
 /// Longest text about a container, in bytes. With its name, it has to fit into the label of an endpoint.
 const TEXT_BYTES_MAX: usize = ENDPOINT_LABEL_BYTES_MAX - 1_024;
 
+type Overlay = Document<NetworkSpec>;
+
 /// An overlay network as the text about a container has it.
-fn member_of(network: &Document, settings: &Value) -> Result<Value, Refusal> {
+fn member_of(network: &Overlay, settings: &Value) -> Result<Value, Refusal> {
     let name = &network.name;
-    if *field(&network.content, "Attachable") != true {
+    if !network.spec.is_attachable {
         let message = format!(
             "Could not attach to network {name}: rpc error: code = PermissionDenied desc = network {name} not manually attachable: create it with --attachable"
         );
@@ -50,18 +57,16 @@ fn copy_mac_address(from: &Value, member: &mut Value) {
 
 /// The text about a container in these networks. Its name servers are those that the user wants. The agent may be among them: the container was in
 /// other overlay networks, or it is a copy of one.
-fn new_spec(networks: &[Value], container: &Value, subnet: &str) -> Value {
-    let agent = format!("{subnet}.1");
-    let servers = list(path(container, "HostConfig.Dns")).iter().filter(|server| **server != agent);
-    let servers: Vec<_> = servers.collect();
+fn new_spec<'a>(networks: &[Value], servers: impl Iterator<Item = &'a str>, subnet: Subnet) -> Value {
+    let servers: Vec<_> = servers.filter(|server| *server != subnet.gateway().to_string()).collect();
     json!({ "Networks": networks, "TaskTemplate": { "ContainerSpec": { "DNSConfig": { "Nameservers": servers } } } })
 }
 
 /// Refuses a text that no endpoint can have. Only the aliases are the user's.
-fn check_spec(spec: &Value) -> Result<(), Refusal> {
+fn check_spec(spec: Value) -> Result<Overlays, Refusal> {
     let text = spec.to_string();
     if text.len() <= TEXT_BYTES_MAX && !text.chars().any(char::is_control) {
-        return Ok(());
+        return Ok(Overlays::new(spec));
     }
     let message = format!("the aliases have control characters, or more than {TEXT_BYTES_MAX} bytes: choose others");
     Err(refuse(400, message))
@@ -75,7 +80,7 @@ fn references(container: &Value) -> BTreeSet<String> {
 }
 
 /// Replaces the overlay networks of a new container by the one of all tasks.
-fn complete(container: &mut Value, overlays: &BTreeMap<String, Document>, subnet: &str) -> Result<(), Refusal> {
+fn complete(container: &mut Value, overlays: &BTreeMap<String, Arc<Overlay>>, subnet: Subnet) -> Result<(), Refusal> {
     let mode = text(path(container, "HostConfig.NetworkMode")).to_owned();
     let mut settings = path(container, "NetworkingConfig.EndpointsConfig").as_object().cloned().unwrap_or_default();
     let links = settings.get(&mode).map(|own| field(own, "Links").clone());
@@ -88,9 +93,9 @@ fn complete(container: &mut Value, overlays: &BTreeMap<String, Document>, subnet
         }
         members.push(member);
     }
-    let spec = new_spec(&members, container, subnet);
-    check_spec(&spec)?;
-    let own = json!({ "Links": links, "MacAddress": mac_address(&spec), "DriverOpts": { OPTION: spec.to_string() } });
+    let spec = check_spec(new_spec(&members, list(path(container, "HostConfig.Dns")).iter().map(text), subnet))?;
+    let own =
+        json!({ "Links": links, "MacAddress": spec.mac_address(), "DriverOpts": { OPTION: spec.text().to_string() } });
     settings.insert(DOCKER_NETWORK.to_owned(), own);
     let mut set = |object: &str, name: &str, value: Value| {
         if let Some(place) = entry(container, object).and_then(|object| entry(object, name)) {
@@ -98,7 +103,7 @@ fn complete(container: &mut Value, overlays: &BTreeMap<String, Document>, subnet
         }
     };
     set("NetworkingConfig", "EndpointsConfig", settings.into());
-    set("HostConfig", "Dns", name_servers(subnet, &spec).into());
+    set("HostConfig", "Dns", name_servers(subnet, &spec.membership).into());
     if overlays.contains_key(&mode) {
         set("HostConfig", "NetworkMode", DOCKER_NETWORK.into());
     }
@@ -108,14 +113,15 @@ fn complete(container: &mut Value, overlays: &BTreeMap<String, Document>, subnet
 impl Api {
     /// The overlay network with this name or id. A network of the local engine with the name comes first: containers used it before they could use
     /// overlay networks.
-    async fn overlay(&self, reference: &str) -> Option<Document> {
-        let own = ["", "default", "bridge", "none", spec::HOST_NETWORK, DOCKER_NETWORK];
+    async fn overlay(&self, reference: &str) -> Option<Arc<Overlay>> {
+        let own = ["", "default", "bridge", "none", HOST_NETWORK, DOCKER_NETWORK];
         if own.contains(&reference) || reference.starts_with("container:") {
             return None;
         }
-        let find =
-            |networks: &Documents| networks.all().find(|one| one.name == reference || one.id == reference).cloned();
-        let known = find(&self.tables.lock().overlays);
+        let find = |networks: &Documents<NetworkSpec>| {
+            networks.all().find(|one| one.name == reference || one.id == reference).cloned()
+        };
+        let known = find(&self.tables.snapshot().overlays);
         match self.local_network(reference).await {
             Some(local) if known.is_none() || local == reference => None,
             // It may have been created a moment ago.
@@ -136,12 +142,12 @@ impl Api {
             return Ok(false);
         }
         self.check_name(request.parameter("name").unwrap_or_default())?;
-        let (_, subnet, network) = self.attached.ensure_network().await?;
-        complete(&mut request.body, &overlays, &subnet)?;
+        let (_, subnet, used) = self.attached.ensure_network().await?;
+        complete(&mut request.body, &overlays, subnet)?;
         // With a hardware address, it should keep this connection to the engine's network.
         let own = request.body.pointer_mut(&format!("/NetworkingConfig/EndpointsConfig/{DOCKER_NETWORK}"));
         if let Some(own) = own.filter(|own| field(own, MAC_ADDRESS).is_string()).and_then(Value::as_object_mut) {
-            let chosen = addresses::choose(&self.tables, &subnet, &network, &Value::Null)?;
+            let chosen = self.local.addresses.choose(subnet, &used, &Arc::default())?;
             own.insert("IPAMConfig".to_owned(), json!({ "IPv4Address": chosen.address }));
         }
         find_services_with_any_option(&mut request.body);
@@ -151,7 +157,7 @@ impl Api {
     /// Refuses the name of a container in overlay networks if a service has it: the engine would lead the tasks of this node to the container, in
     /// whatever networks they are.
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
-        let tables = self.tables.lock();
+        let tables = self.tables.snapshot();
         let Some(service) = service_with_name(&tables, name) else { return Ok(()) };
         let message = format!(
             "the name {name} belongs to service {}, whose place the container would take for tasks on this node: choose another one. As --network-alias, it is possible",
@@ -163,28 +169,28 @@ impl Api {
     /// The same for a container that gets another name.
     pub(super) async fn check_new_name(&self, reference: &str, name: &str) -> Result<(), Refusal> {
         let container = self.container(reference).await.ok();
-        if container.as_ref().and_then(membership).is_some() { self.check_name(name) } else { Ok(()) }
+        if container.and_then(|container| container.overlays()).is_some() { self.check_name(name) } else { Ok(()) }
     }
 
     /// What the engine says of a container.
-    pub(super) async fn container(&self, reference: &str) -> Reply {
+    pub(super) async fn container(&self, reference: &str) -> Result<Container, Refusal> {
         let answer = self.docker.send("GET", &format!("/containers/{}/json", escape(reference)), None).await?;
         let status = answer.status;
-        answer.json().map_err(|error| refuse(status, format!("{error:#}")))
+        Ok(Container::parse(&answer.json().map_err(|error| refuse(status, format!("{error:#}")))?)?)
     }
 
     /// Gives a container that is about to start its place in its overlay networks, which it has until the value is dropped.
     pub(super) async fn prepare_start(&self, reference: &str) -> Result<Option<Starting>, Refusal> {
         // The engine says why it knows no such container.
         let Ok(container) = self.container(reference).await else { return Ok(None) };
-        let Some(spec) = membership(&container).filter(|_| *path(&container, "State.Running") != true) else {
+        let Some(spec) = container.overlays().filter(|_| !container.state.running) else {
             return Ok(None);
         };
         let networks = self.overlays().await;
-        if let Some(gone) = spec::networks(&spec).find(|id| networks.find(id).is_none()) {
+        if let Some(gone) = spec.membership.networks().find(|id| networks.find(id).is_none()) {
             let message = format!(
                 "Could not attach to network {gone}: it does not exist any more. To start the container without it: docker network disconnect {gone} {}",
-                name_of(&container)
+                container.name()
             );
             return Err(refuse(404, message));
         }
@@ -197,48 +203,50 @@ impl Api {
         Some(self.connect_to(&network, body).await)
     }
 
-    async fn connect_to(&self, network: &Document, body: &Value) -> Reply {
+    async fn connect_to(&self, network: &Overlay, body: &Value) -> Reply {
         let container = self.container(text(field(body, "Container"))).await?;
         let member = member_of(network, field(body, "EndpointConfig"))?;
-        let name = name_of(&container);
+        let name = container.name();
         let (_, subnet, _) = self.attached.ensure_network().await?;
-        let mut spec = membership(&container).unwrap_or_else(|| new_spec(&[], &container, &subnet));
-        if spec::networks(&spec).any(|id| id == network.id) {
+        let servers = container.host_config.dns.iter().map(String::as_str);
+        let present = container.overlays().unwrap_or_else(|| Overlays::new(new_spec(&[], servers, subnet)));
+        let mut spec = present.text().clone();
+        if present.membership.networks().any(|id| id == network.id) {
             return Err(refuse(403, format!("{name} is already attached to network {}", network.name)));
         }
-        self.check_name(&name)?;
+        self.check_name(name)?;
         let networks = [list(field(&spec, "Networks")), &[member]].concat();
         if let Some(place) = field_mut(&mut spec, "Networks") {
             *place = networks.into();
         }
-        check_spec(&spec)?;
-        self.attached.attach(&container, &spec, false).await?;
+        self.attached.attach(&container, &check_spec(spec)?, false).await?;
         Ok(Value::Null)
     }
 
     /// `docker network disconnect`. None: the network is one of the local engine.
     pub(super) async fn disconnect(&self, network: &str, body: &Value) -> Option<Reply> {
-        let known = self.overlay(network).await.map(|known| known.id);
+        let known = self.overlay(network).await.map(|known| known.id.clone());
         let container = match self.container(text(field(body, "Container"))).await {
             Ok(container) => container,
             Err(refusal) => return known.map(|_| Err(refusal)),
         };
         // One that is gone has only its id.
         let id = known.as_deref().unwrap_or(network);
-        match membership(&container).filter(|spec| spec::networks(spec).any(|one| one == id)) {
-            Some(spec) => Some(self.disconnect_from(id, &container, spec).await),
+        match container.overlays().filter(|spec| spec.membership.networks().any(|one| one == id)) {
+            Some(spec) => Some(self.disconnect_from(id, &container, spec.text().clone()).await),
             None => known.map(|_| {
-                Err(refuse(404, format!("container {} is not connected to network {network}", name_of(&container))))
+                Err(refuse(404, format!("container {} is not connected to network {network}", container.name())))
             }),
         }
     }
 
-    async fn disconnect_from(&self, network: &str, container: &Value, mut spec: Value) -> Reply {
+    async fn disconnect_from(&self, network: &str, container: &Container, mut spec: Value) -> Reply {
         if let Some(Value::Array(networks)) = field_mut(&mut spec, "Networks") {
             networks.retain(|one| text(field(one, "Target")) != network);
         }
-        if spec::networks(&spec).next().is_none() {
-            self.attached.detach(container).await?;
+        let spec = Overlays::new(spec);
+        if spec.membership.networks().next().is_none() {
+            self.docker.detach(container).await?;
         } else {
             self.attached.attach(container, &spec, false).await?;
         }
@@ -252,20 +260,21 @@ mod tests {
 
     use super::*;
 
-    fn network(name: &str, is_attachable: bool) -> (String, Document) {
+    fn network(name: &str, is_attachable: bool) -> (String, Arc<Overlay>) {
         let network = Document {
             name: name.to_owned(),
             id: format!("id-{name}"),
-            version: 1,
+            index: 1,
             revision: 1,
             created_ms: 1,
             updated_at: String::new(),
             content: json!({ "Attachable": is_attachable }),
+            spec: NetworkSpec { is_attachable, is_internal: false, is_encrypted: false },
             previous: None,
             is_rollback: false,
             rules: 3,
         };
-        (name.to_owned(), network)
+        (name.to_owned(), Arc::new(network))
     }
 
     #[test]
@@ -275,20 +284,23 @@ mod tests {
                 "office": { "Aliases": ["tool"], "IPAMConfig": {}, "Links": ["db"] }, "front": null, "local": { "Aliases": ["a"] } } } });
         assert_eq!(references(&container), ["front", "local", "office"].map(str::to_owned).into());
         let overlays = [network("office", true), network("front", true)].into();
-        complete(&mut container, &overlays, "10.210.1").unwrap();
+        complete(&mut container, &overlays, Subnet::EXAMPLE).unwrap();
         let host = &container["HostConfig"];
         assert_eq!((&host["NetworkMode"], &host["Dns"]), (&json!("gossipd"), &json!(["10.210.1.1", "10.9.9.9"])));
         let settings = &container["NetworkingConfig"]["EndpointsConfig"];
         assert_eq!((&settings["local"], settings.as_object().unwrap().len()), (&json!({ "Aliases": ["a"] }), 2));
         assert_eq!((&settings["gossipd"]["Links"], &settings["gossipd"]["Aliases"]), (&json!(["db"]), &Value::Null));
         let text = settings["gossipd"]["DriverOpts"][OPTION].as_str().unwrap();
-        let spec: Value = serde_json::from_str(text).unwrap();
-        assert_eq!(spec::networks(&spec).collect::<Vec<_>>(), ["id-front", "id-office"]);
-        assert_eq!(spec::aliases(&spec).collect::<Vec<_>>(), [("id-office", "tool")]);
-        assert_eq!(spec::name_servers(&spec).collect::<Vec<_>>(), [std::net::IpAddr::from([10, 9, 9, 9])]);
+        let spec = Overlays::new(serde_json::from_str(text).unwrap());
+        assert_eq!(spec.membership.networks().collect::<Vec<_>>(), ["id-front", "id-office"]);
+        assert_eq!(spec.membership.aliases().collect::<Vec<_>>(), [("id-office", "tool")]);
+        assert_eq!(spec.membership.name_servers, [std::net::IpAddr::from([10, 9, 9, 9])]);
 
         // A copy of it has the same name servers.
-        assert_eq!(new_spec(&[], &container, "10.210.1")["TaskTemplate"], spec["TaskTemplate"]);
+        assert_eq!(
+            new_spec(&[], ["10.210.1.1", "10.9.9.9"].into_iter(), Subnet::EXAMPLE)["TaskTemplate"],
+            spec.text()["TaskTemplate"]
+        );
     }
 
     #[test]
@@ -299,10 +311,11 @@ mod tests {
         {
             let mut container = json!({ "MacAddress": of_container, "HostConfig": { "NetworkMode": "office" },
                 "NetworkingConfig": { "EndpointsConfig": { "office": { "MacAddress": of_network }, "front": {} } } });
-            complete(&mut container, &[network("office", true), network("front", true)].into(), "10.210.1").unwrap();
+            complete(&mut container, &[network("office", true), network("front", true)].into(), Subnet::EXAMPLE)
+                .unwrap();
             let own = &container["NetworkingConfig"]["EndpointsConfig"]["gossipd"];
             let spec = serde_json::from_str(own["DriverOpts"][OPTION].as_str().unwrap()).unwrap();
-            assert_eq!((own["MacAddress"].as_str(), mac_address(&spec)), (expected, expected));
+            assert_eq!((own["MacAddress"].as_str(), Overlays::new(spec).mac_address()), (expected, expected));
         }
     }
 
@@ -310,7 +323,7 @@ mod tests {
     fn closed_network_chosen_address_and_invalid_alias_are_refused() {
         let refusal = |settings: Value, is_attachable| {
             let mut container = json!({ "HostConfig": { "NetworkMode": "office" }, "NetworkingConfig": { "EndpointsConfig": { "office": settings } } });
-            complete(&mut container, &[network("office", is_attachable)].into(), "10.210.1").unwrap_err()
+            complete(&mut container, &[network("office", is_attachable)].into(), Subnet::EXAMPLE).unwrap_err()
         };
         let closed = refusal(Value::Null, false);
         assert!(closed.status == 403 && closed.message.ends_with("create it with --attachable"), "{closed}");

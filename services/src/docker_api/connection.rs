@@ -9,16 +9,17 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::api::Api;
-use super::http::{Head, Request, answer, header_name, is_crooked, read_body};
+use super::http::{BODY_BYTES_MAX, Request, answer, has_dot_segment};
 use super::refusal::Reply;
 use super::{events, logs};
+use crate::host::http::{Error, Head, Headers, read_answer};
 
 /// Time limit for answers of the engine on the read-only socket.
 const READONLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the first request of a command waits for the engine.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// What clients are told if the engine does not answer. Docker 29 refuses earlier versions, and earlier clients take their own.
-const DEFAULT_PING: [&str; 2] = ["Api-Version: 1.44", "Ostype: linux"];
+const DEFAULT_PING: [(&str, &str); 2] = [("Api-Version", "1.44"), ("Ostype", "linux")];
 
 /// Whether the path may belong to gossipd. Only then is the body read here.
 fn is_swarm(path: &str) -> bool {
@@ -33,23 +34,29 @@ fn is_listing(request: &Request) -> bool {
     is_listed && logs::subject(request).is_none() && matches!(request.method.as_str(), "GET" | "HEAD")
 }
 
-/// Serves one connection. Changes of the cluster need the caller's own right to write to gossipd.
-pub(super) async fn serve(stream: UnixStream, mut api: Api) -> io::Result<()> {
+/// Tells a client why its request was not read.
+async fn refuse_unread(stream: BufReader<UnixStream>, error: Error) -> io::Result<()> {
+    let status = match error {
+        Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+        Error::Io(error) => return Err(error),
+        Error::HeadTooLong => 431,
+        Error::BodyTooLong => 413,
+        Error::Invalid(_) => 400,
+    };
+    answer(stream, status, &json!({ "message": error.to_string() })).await
+}
+
+/// Serves one connection.
+pub(super) async fn serve(stream: UnixStream, api: Api) -> io::Result<()> {
     let caller = stream.peer_cred()?;
-    api.client = api.client.acting_for(caller.uid(), caller.gid());
-    let api = &api;
+    let api = &api.acting_for(caller.uid(), caller.gid());
     let mut stream = BufReader::new(stream);
     let head = match Head::read(&mut stream).await {
-        Ok(Some(head)) => head,
-        Ok(None) => return Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
-            return answer(stream, 431, &json!({ "message": "the path and the headers of the request are too long" }))
-                .await;
-        }
-        Err(error) => return Err(error),
+        Ok(head) => head,
+        Err(error) => return refuse_unread(stream, error).await,
     };
-    let mut request = head.request();
-    if is_crooked(&request.path) {
+    let mut request = Request::of(&head);
+    if has_dot_segment(&request.path) {
         return answer(stream, 400, &json!({ "message": "the path has a segment '.' or '..': leave it out" })).await;
     }
     if api.is_readonly && !is_listing(&request) {
@@ -68,8 +75,9 @@ pub(super) async fn serve(stream: UnixStream, mut api: Api) -> io::Result<()> {
     if !is_swarm(&request.path) {
         return forward(stream, &head, Vec::new(), api).await;
     }
-    let Some(body) = read_body(&mut stream, &head).await? else {
-        return answer(stream, 413, &json!({ "message": "the request is too long" })).await;
+    let body = match head.read_body(&mut stream, BODY_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(error) => return refuse_unread(stream, error).await,
     };
     if !body.is_empty() {
         match serde_json::from_slice(&body) {
@@ -113,8 +121,9 @@ async fn serve_containers(
             api.check_new_name(container, request.parameter("name").unwrap_or_default()).await
         }
         ("POST", ["create"]) => {
-            let Some(sent) = read_body(&mut stream, head).await? else {
-                return answer(stream, 413, &json!({ "message": "the request is too long" })).await;
+            let sent = match head.read_body(&mut stream, BODY_BYTES_MAX).await {
+                Ok(body) => body,
+                Err(error) => return refuse_unread(stream, error).await,
             };
             // The engine says what is wrong with a text that is no JSON.
             request.body = serde_json::from_slice(&sent).unwrap_or_default();
@@ -150,22 +159,17 @@ async fn forward(mut client: BufReader<UnixStream>, head: &Head, body: Vec<u8>, 
         let message = format!("the Docker Engine does not answer on {}", api.docker.socket.display());
         return answer(client, 503, &json!({ "message": message })).await;
     };
-    let is_taken_over = head.header("upgrade").is_some() && !api.is_readonly;
-    // A body that was read here goes on in one piece.
-    let is_replaced = |line: &str| {
-        let key = header_name(line);
-        !is_taken_over && key == "connection"
-            || !body.is_empty() && (key == "transfer-encoding" || key == "content-length")
-    };
-    let mut lines: Vec<String> = head.lines.iter().filter(|line| !is_replaced(line)).cloned().collect();
-    if !is_taken_over {
-        lines.push("Connection: close".to_owned());
+    let mut head = head.clone();
+    if head.headers.get("upgrade").is_none() || api.is_readonly {
+        head.headers.set("Connection", "close");
     }
+    // A body that was read here goes on in one piece.
     if !body.is_empty() {
-        lines.push(format!("Content-Length: {}", body.len()));
+        head.headers.remove("transfer-encoding");
+        head.headers.set("Content-Length", &body.len().to_string());
     }
     let mut engine = BufReader::new(engine);
-    engine.write_all((lines.join("\r\n") + "\r\n\r\n").as_bytes()).await?;
+    engine.write_all(head.text().as_bytes()).await?;
     engine.write_all(&body).await?;
     if api.is_readonly {
         // Nothing that follows the checked request reaches the engine.
@@ -180,19 +184,18 @@ async fn ping(mut client: BufReader<UnixStream>, request: &Request, api: &Api) -
     let of_engine = async {
         let mut engine = BufReader::new(api.docker.connect().await?);
         engine.write_all(b"HEAD /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n").await?;
-        Head::read(&mut engine).await
+        read_answer(&mut engine).await
     };
-    let mut headers = match timeout(PING_TIMEOUT, of_engine).await {
-        Ok(Ok(Some(answered))) => answered.lines.into_iter().skip(1).collect(),
-        _ => DEFAULT_PING.map(str::to_owned).to_vec(),
-    };
-    let replaced = ["swarm", "content-length", "transfer-encoding", "connection"];
-    headers.retain(|line: &String| !replaced.contains(&header_name(line).as_str()));
-    let body = if request.method == "HEAD" { "" } else { "OK" };
-    let (headers, state) = (headers.join("\r\n"), api.swarm_state().await);
-    let answer = format!(
-        "HTTP/1.1 200 OK\r\n{headers}\r\nSwarm: {state}\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{body}"
-    );
+    let mut headers = Headers::default();
+    match timeout(PING_TIMEOUT, of_engine).await {
+        Ok(Ok((_, answered))) => headers = answered,
+        _ => DEFAULT_PING.into_iter().for_each(|(name, value)| headers.set(name, value)),
+    }
+    headers.remove("transfer-encoding");
+    headers.set("Swarm", &api.swarm_state().await);
+    headers.set("Content-Length", "2");
+    headers.set("Connection", "close");
+    let answer = headers.after("HTTP/1.1 200 OK") + if request.method == "HEAD" { "" } else { "OK" };
     client.write_all(answer.as_bytes()).await?;
     client.shutdown().await
 }

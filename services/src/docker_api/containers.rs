@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::http::Request;
 use super::refusal::Reply;
-use crate::attached::own::membership;
-use crate::attached::{MAC_ADDRESS, SHORT_ID_CHARS, mac_address};
-use crate::json_fields::{entry, field, list, path, text};
-use crate::scheduler::docker_network::DOCKER_NETWORK;
-use crate::scheduler::documents::Documents;
-use crate::scheduler::record::LABEL;
-use crate::scheduler::spec;
+use crate::cluster::documents::Documents;
+use crate::engine::containers::Container;
+use crate::model::attached::{MAC_ADDRESS, Overlays, SHORT_ID_CHARS};
+use crate::model::json::{entry, field, list, path, text};
+use crate::model::network::{DOCKER_NETWORK, NetworkSpec};
+use crate::model::record::LABEL;
 
-/// Shows the overlay networks of a container. `spec`: see [`crate::attached`].
-fn show_networks(container: &mut Value, spec: &Value, overlays: &Documents) {
+/// Shows the overlay networks of a container.
+fn show_networks(container: &mut Value, attached: &Overlays, overlays: &Documents<NetworkSpec>) {
+    let spec = attached.text();
     let name = |id: &str| overlays.find(id).map_or_else(|| id.to_owned(), |network| network.name.clone());
     let short_id: String = text(field(container, "Id")).chars().take(SHORT_ID_CHARS).collect();
     let mode = text(path(container, "HostConfig.NetworkMode")) == DOCKER_NETWORK;
@@ -29,11 +29,11 @@ fn show_networks(container: &mut Value, spec: &Value, overlays: &Documents) {
         let mut shown = own.as_object().cloned().unwrap_or_default();
         let changed = json!({ "NetworkID": id, "Aliases": Vec::from_iter(aliases), "DriverOpts": null });
         shown.extend(changed.as_object().cloned().unwrap_or_default());
-        shown.extend(mac_address(spec).map(|wanted| (MAC_ADDRESS.to_owned(), wanted.into())));
+        shown.extend(attached.mac_address().map(|wanted| (MAC_ADDRESS.to_owned(), wanted.into())));
         networks.insert(name(id), shown.into());
     }
     let Some(config) = container.get_mut("HostConfig").and_then(Value::as_object_mut) else { return };
-    if let (true, Some(first)) = (mode, spec::networks(spec).next()) {
+    if let (true, Some(first)) = (mode, attached.membership.networks().next()) {
         config.insert("NetworkMode".to_owned(), name(first).into());
     }
     // Those that the user has chosen, without the agent.
@@ -46,23 +46,23 @@ fn show_networks(container: &mut Value, spec: &Value, overlays: &Documents) {
 impl Api {
     /// Whether containers may be in overlay networks. Otherwise, clients see them as the engine does.
     pub(super) fn has_attachable_network(&self) -> bool {
-        self.tables.lock().overlays.all().any(|network| *field(&network.content, "Attachable") == true)
+        self.tables.snapshot().overlays.all().any(|network| network.spec.is_attachable)
     }
 
     /// One container, or a list. None: the engine needs more time, or refuses, and answers the client itself.
     pub(super) async fn containers(&self, request: &Request) -> Option<Reply> {
         let mut found = self.docker.get(&request.target).await.ok()?;
-        if let Some(spec) = membership(&found) {
-            show_networks(&mut found, &spec, &self.tables.lock().overlays);
+        if let Some(spec) = found.is_object().then(|| Container::parse(&found).ok()?.overlays()).flatten() {
+            show_networks(&mut found, &spec, &self.tables.snapshot().overlays);
         }
         for one in found.as_array_mut().into_iter().flatten() {
             let is_attached = path(one, "NetworkSettings.Networks").get(DOCKER_NETWORK).is_some();
             if is_attached && field(one, "Labels").get(LABEL).is_none()
                 // The list does not say in which networks it is. It may be gone.
                 && let Ok(container) = self.container(text(field(one, "Id"))).await
-                && let Some(spec) = membership(&container)
+                && let Some(spec) = container.overlays()
             {
-                show_networks(one, &spec, &self.tables.lock().overlays);
+                show_networks(one, &spec, &self.tables.snapshot().overlays);
             }
         }
         Some(Ok(found))
@@ -81,7 +81,7 @@ mod tests {
         let mut container = json!({ "Id": "0123456789abcdef", "HostConfig": { "NetworkMode": "gossipd", "Dns": ["10.210.1.1", "10.9.9.9"] },
             "NetworkSettings": { "Networks": { "gossipd": own, "local": {} } } });
         let spec = json!({ "Networks": [{ "Target": "gone", "Aliases": ["tool"] }] });
-        show_networks(&mut container, &spec, &Documents::new(""));
+        show_networks(&mut container, &Overlays::new(spec), &Documents::new(""));
         let shown = json!({ "IPAddress": "10.210.1.5", "NetworkID": "gone", "Aliases": ["tool", "0123456789ab"], "DriverOpts": null });
         assert_eq!(container["NetworkSettings"]["Networks"], json!({ "gone": shown, "local": {} }));
         assert_eq!(container["HostConfig"], json!({ "NetworkMode": "gone", "Dns": [] }));

@@ -18,13 +18,15 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::api::{Api, labels};
+use super::api::{Api, role};
 use super::http::{Filters, Request, answer};
-use crate::docker::read_status;
-use crate::json_fields::{self, field, path};
-use crate::scheduler::documents::Documents;
-use crate::scheduler::plan::Mode;
-use crate::scheduler::spec;
+use crate::cluster::Tables;
+use crate::cluster::documents::Documents;
+use crate::engine::read_status;
+use crate::model::document::{Document, Spec, is_login_name};
+use crate::model::json::{self, field, labels, path};
+use crate::model::service::Mode;
+use crate::status::Listing;
 
 /// Interval of looking whether an update has ended.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,47 +60,47 @@ fn node(member: &Member) -> Subject {
     let attributes = [
         ("state", if member.status.is_up() { "ready" } else { "down" }),
         ("availability", member.availability.unwrap_or(Availability::Active).word()),
-        ("role", spec::role(member.role)),
+        ("role", role(member.role)),
     ];
     let attributes = attributes.map(|(name, value)| (name, value.to_owned())).into();
     let name = member.hostname.clone().unwrap_or_default();
     Subject { name, version: 0, attributes, labels: member.labels.clone() }
 }
 
+/// The documents of one kind. `attributes`: what events tell of each.
+fn subjects<T: Spec>(
+    kind: &'static str,
+    documents: &Documents<T>,
+    attributes: impl Fn(&Document<T>) -> BTreeMap<&'static str, String>,
+) -> State {
+    let subject = |one: &Arc<Document<T>>| {
+        let (name, labels) = (one.name.clone(), labels(&one.content));
+        ((kind, one.id.clone()), Subject { name, version: one.index, attributes: attributes(one), labels })
+    };
+    documents.all().filter(|one| !is_login_name(&one.name)).map(subject).collect()
+}
+
 /// What this node can tell. None: it is no manager, which can tell nothing, as in a Swarm.
 fn state(api: &Api) -> Option<State> {
-    let listing = api.present();
-    let tables = api.tables.lock();
+    let tables = api.tables.snapshot();
     if tables.own().and_then(|own| own.role) != Some(Role::Manager) {
         return None;
     }
+    let listing = Listing::new(Arc::clone(&tables));
     let members = tables.members.iter().filter(|member| member.status != Status::Left);
-    let nodes = members.map(|member| (("node", member.id.to_string()), node(member)));
-    let documents = |kind, documents: &Documents| {
-        let subject = |one: &crate::scheduler::documents::Document| {
-            let mut attributes = BTreeMap::new();
-            if kind == "service" {
-                attributes.insert("image", spec::image(&one.content).to_owned());
-                if let (Mode::Replicated(replicas), false) = (spec::mode(&one.content), spec::is_job(&one.content)) {
-                    attributes.insert("replicas", replicas.to_string());
-                }
-                let service = listing.service(one);
-                let update = json_fields::text(path(&service, "UpdateStatus.State"));
-                attributes.insert(UPDATE_STATE, update.to_owned());
-            }
-            let (name, labels) = (one.name.clone(), labels(&one.content));
-            ((kind, one.id.clone()), Subject { name, version: one.version, attributes, labels })
-        };
-        documents.all().filter(|one| !spec::is_login_name(&one.name)).map(subject).collect::<Vec<_>>()
-    };
-    let documents = [
-        ("service", &tables.services),
-        ("network", &tables.overlays),
-        ("config", &tables.configs),
-        ("secret", &tables.secrets),
-    ]
-    .map(|(kind, all)| documents(kind, all));
-    Some(nodes.chain(documents.into_iter().flatten()).collect())
+    let mut state: State = members.map(|member| (("node", member.id.to_string()), node(member))).collect();
+    state.extend(subjects("service", &tables.services, |one| {
+        let update = listing.service(one).update.map(|update| update.state).unwrap_or_default();
+        let mut attributes = BTreeMap::from([("image", one.spec.image.clone()), (UPDATE_STATE, update)]);
+        if let (Mode::Replicated(replicas), false) = (one.spec.mode, one.spec.is_job()) {
+            attributes.insert("replicas", replicas.to_string());
+        }
+        attributes
+    }));
+    state.extend(subjects("network", &tables.overlays, |_| BTreeMap::new()));
+    state.extend(subjects("config", &tables.configs, |_| BTreeMap::new()));
+    state.extend(subjects("secret", &tables.secrets, |_| BTreeMap::new()));
+    Some(state)
 }
 
 /// Whether an update ends without a change of the tables: its tasks only have to run for a while.
@@ -166,7 +168,7 @@ impl Events {
 
 /// Keeps the events of the cluster until the program ends.
 pub(crate) async fn record(api: Api) -> Infallible {
-    let mut changes = api.tables.lock().changes();
+    let mut changes = api.tables.changes();
     let mut known = state(&api);
     loop {
         wait_for_change(&mut changes, known.as_ref().is_some_and(is_updating)).await;
@@ -206,11 +208,10 @@ fn difference(before: &State, after: &State) -> Vec<(Value, Subject)> {
 
 /// Whether a client wants an event of the cluster. A filter for one kind of subject excludes all others.
 fn is_wanted(filters: &Filters, event: &Value, subject: &Subject) -> bool {
-    let text = |name| json_fields::text(field(event, name));
+    let text = |name| json::text(field(event, name));
     let kind = text("Type");
-    let is_subject = |wanted: &str| {
-        subject.name.starts_with(wanted) || json_fields::text(path(event, "Actor.ID")).starts_with(wanted)
-    };
+    let is_subject =
+        |wanted: &str| subject.name.starts_with(wanted) || json::text(path(event, "Actor.ID")).starts_with(wanted);
     let kinds = ["container", "image", "volume", "plugin", "daemon", "network", "node", "service", "config", "secret"];
     filters.matches("type", |wanted| wanted == kind)
         && filters.matches("event", |wanted| wanted == text("Action"))
@@ -220,7 +221,7 @@ fn is_wanted(filters: &Filters, event: &Value, subject: &Subject) -> bool {
 }
 
 /// Waits for the next look at the cluster.
-async fn wait_for_change(changes: &mut watch::Receiver<()>, is_updating: bool) {
+async fn wait_for_change(changes: &mut watch::Receiver<Arc<Tables>>, is_updating: bool) {
     sleep(PAUSE).await;
     if is_updating {
         let _ = timeout(UPDATE_INTERVAL, changes.changed()).await;

@@ -15,11 +15,10 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::api::Api;
-use super::events;
-use super::sockets;
+use super::{events, sockets};
 use crate::blobs::Blobs;
-use crate::docker::Docker;
-use crate::tables::SharedTables;
+use crate::cluster::SharedTables;
+use crate::engine::Docker;
 
 /// The id of the engine's network `host`.
 pub(super) const HOST_ID: &str = "dc1a9586c9216d2981828bc735eb69f19746b8711642a69aba7e510dc6d01324";

@@ -1,6 +1,8 @@
 //! `/configs` and `/secrets`: files for containers. Any node can read small configs, as it can read the specs. The data of secrets, of larger
 //! configs and of templates travels apart ([`crate::blobs`]).
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use base64::engine::general_purpose::STANDARD;
 use base64::{DecodeError, Engine as _};
@@ -9,18 +11,20 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use zeroize::Zeroizing;
 
-use super::api::{Api, check_version, find, labels, time, version_index};
-use super::canonical::{set_default, typed};
+use super::api::{Api, check_version, find, version_index};
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
-use super::shapes::FILE_SPEC;
 use crate::blobs::{Kind, Reference, SALT_BYTES, exchange};
-use crate::crypto;
-use crate::ids::{new_id, now_unix_ms};
-use crate::json_fields::{entry, field, is_blank, path, text};
-use crate::scheduler::documents::{BYTES_MAX, Change, Document, Documents};
-use crate::scheduler::spec;
-use crate::tables::Tables;
+use crate::cluster::Tables;
+use crate::cluster::documents::{BYTES_MAX, Change, Documents};
+use crate::host::clock::{new_id, now_unix_ms};
+use crate::model::crypto;
+use crate::model::document::{Document, FileSpec, is_login_name, login_name};
+use crate::model::fields::check_name;
+use crate::model::json::{entry, field, is_blank, labels, path, text};
+use crate::model::schema::FILE_SPEC;
+use crate::model::stored::{set_default, typed};
+use crate::status::time;
 
 /// Longest name, as in Docker: a SHA-256 in hexadecimal digits.
 const NAME_BYTES_MAX: usize = 64;
@@ -43,7 +47,7 @@ impl Kind {
         }
     }
 
-    const fn documents(self, tables: &Tables) -> &Documents {
+    const fn documents(self, tables: &Tables) -> &Documents<FileSpec> {
         match self {
             Self::Config => &tables.configs,
             Self::Secret => &tables.secrets,
@@ -53,8 +57,8 @@ impl Kind {
     /// Whether a service has a file of this document.
     fn is_used(self, service: &Document, id: &str) -> bool {
         match self {
-            Self::Config => spec::configs(&service.content).any(|one| text(field(one, "ConfigID")) == id),
-            Self::Secret => spec::secrets(&service.content).any(|one| text(field(one, "SecretID")) == id),
+            Self::Config => service.spec.configs.iter().any(|one| one.id == id),
+            Self::Secret => service.spec.secrets.iter().any(|one| one.id == id),
         }
     }
 }
@@ -73,19 +77,19 @@ fn decode(data: &str) -> Result<Zeroizing<Vec<u8>>, Refusal> {
     })
 }
 
-fn reference(document: &Document) -> Option<Reference> {
-    Reference::parse(text(field(&document.content, "Data")))
+fn reference(document: &Document<FileSpec>) -> Option<Reference> {
+    Reference::parse(&document.spec.data)
 }
 
 impl Api {
-    fn file_document(&self, kind: Kind, reference: &str) -> Result<Document, Refusal> {
-        find(kind.documents(&self.tables.lock()), kind.word(), reference)
+    fn file_document(&self, kind: Kind, reference: &str) -> Result<Arc<Document<FileSpec>>, Refusal> {
+        find(kind.documents(&self.tables.snapshot()), kind.word(), reference)
     }
 
     /// The data of a document.
-    fn data(&self, kind: Kind, document: &Document) -> Result<Zeroizing<Vec<u8>>, Refusal> {
+    fn data(&self, kind: Kind, document: &Document<FileSpec>) -> Result<Zeroizing<Vec<u8>>, Refusal> {
         let Some(reference) = reference(document) else {
-            return decode(text(field(&document.content, "Data")));
+            return decode(&document.spec.data);
         };
         let missing = || refuse(503, format!("the data of {} {} has not arrived yet", kind.word(), document.name));
         let mut data = self.blobs.read(&reference.hash)?.ok_or_else(missing)?;
@@ -97,12 +101,12 @@ impl Api {
     }
 
     /// A document as clients see it: a config with its data, a secret without.
-    fn file(&self, kind: Kind, document: &Document) -> Reply {
+    fn file(&self, kind: Kind, document: &Document<FileSpec>) -> Reply {
         let data = if kind == Kind::Secret { None } else { Some(self.data(kind, document)?) };
         Ok(Self::shown(document, data))
     }
 
-    fn shown(document: &Document, data: Option<Zeroizing<Vec<u8>>>) -> Value {
+    fn shown(document: &Document<FileSpec>, data: Option<Zeroizing<Vec<u8>>>) -> Value {
         let (mut content, _) = typed(&document.content, &FILE_SPEC);
         set_default(&mut content, "Labels", json!({}));
         if let Some(fields) = content.as_object_mut() {
@@ -110,7 +114,7 @@ impl Api {
             fields.extend(data.map(|data| ("Data".to_owned(), STANDARD.encode(&*data).into())));
         }
         json!({
-            "ID": document.id, "Version": { "Index": version_index(document.version) }, "CreatedAt": time(document.created_ms),
+            "ID": document.id, "Version": { "Index": version_index(document.index) }, "CreatedAt": time(document.created_ms),
             "UpdatedAt": document.updated_at, "Spec": content,
         })
     }
@@ -123,22 +127,22 @@ impl Api {
         } else {
             &["id", "name", "label"]
         })?;
-        let documents: Vec<Document> = kind.documents(&self.tables.lock()).all().cloned().collect();
-        let matches = |document: &&Document| {
-            !spec::is_login_name(&document.name)
+        let documents: Vec<_> = kind.documents(&self.tables.snapshot()).all().cloned().collect();
+        let matches = |document: &&Arc<Document<FileSpec>>| {
+            !is_login_name(&document.name)
                 && filters.match_start("id", &document.id)
                 && filters.match_start("name", &document.name)
                 && filters.matches("names", |name| name == document.name)
                 && filters.match_labels("label", &labels(&document.content))
         };
         // Data that has not arrived, or that an earlier version has taken without a check, hides no other document.
-        let shown = |one: &Document| self.file(kind, one).unwrap_or_else(|_| Self::shown(one, None));
+        let shown = |one: &Arc<Document<FileSpec>>| self.file(kind, one).unwrap_or_else(|_| Self::shown(one, None));
         Ok(documents.iter().filter(matches).map(shown).collect())
     }
 
     pub(super) async fn inspect_file(&self, kind: Kind, reference: &str) -> Reply {
         self.manager().await?;
-        self.file(kind, &self.file_document(kind, reference)?)
+        self.file(kind, &*self.file_document(kind, reference)?)
     }
 
     pub(super) async fn create_file(&self, kind: Kind, body: &Value) -> Reply {
@@ -146,9 +150,9 @@ impl Api {
         let (body, findings) = typed(body, &FILE_SPEC);
         findings.check().map_err(|message| refuse(400, message))?;
         let (name, word, body) = (text(field(&body, "Name")), kind.word(), &body);
-        let checked = spec::check_name(&format!("{word} name"), name, NAME_BYTES_MAX);
+        let checked = check_name(&format!("{word} name"), name, NAME_BYTES_MAX);
         checked.map_err(|message| refuse(400, message))?;
-        if spec::is_login_name(name) {
+        if is_login_name(name) {
             return Err(refuse(400, format!("{word} name {name:?} is reserved for logins at registries")));
         }
         if !is_blank(field(body, "Driver")) {
@@ -158,11 +162,11 @@ impl Api {
         if !matches!(template, "" | "golang") {
             return Err(refuse(501, format!("template driver {template:?} is not supported: use golang")));
         }
-        if kind.documents(&self.tables.lock()).has_name(name) {
+        if kind.documents(&self.tables.snapshot()).has_name(name) {
             let message = format!("rpc error: code = AlreadyExists desc = {word} {name} already exists");
             return Err(refuse(409, message));
         }
-        let id = new_id();
+        let id = new_id()?;
         self.write_file(kind, (name, &id), body, 0).await?;
         Ok(json!({ "ID": id }))
     }
@@ -190,7 +194,7 @@ impl Api {
                 *data = reference.to_string().into();
             }
         }
-        let documents = kind.documents(&self.tables.lock()).clone();
+        let documents = kind.documents(&self.tables.snapshot()).clone();
         documents.write(&self.client, daemon.id, (name, id), (&content, version), Change::new(now_unix_ms())).await?;
         Ok(())
     }
@@ -198,11 +202,11 @@ impl Api {
     /// Stores a blob here, and on at least one other manager that runs an agent.
     async fn store_text(&self, me: NodeId, kind: Kind, data: &[u8]) -> Result<Reference, Refusal> {
         let (managers, stored) = {
-            let tables = self.tables.lock();
+            let tables = self.tables.snapshot();
             let workers = tables.workers();
             let managers = tables.members.iter().filter(|one| one.role == Some(Role::Manager) && one.status.is_up());
             let managers: Vec<_> = managers.map(|one| one.id).filter(|id| *id != me && workers.contains(id)).collect();
-            let blobs = tables.configs.all().chain(tables.secrets.all()).filter_map(reference);
+            let blobs = tables.configs.all().chain(tables.secrets.all()).filter_map(|one| reference(one));
             (managers, blobs.map(|reference| reference.bytes).sum::<usize>())
         };
         if stored + data.len() > BLOBS_BYTES_MAX {
@@ -240,7 +244,7 @@ impl Api {
         let document = self.file_document(kind, reference)?;
         let (body, findings) = typed(&request.body, &FILE_SPEC);
         findings.check().map_err(|message| refuse(400, message))?;
-        check_version(request, document.version)?;
+        check_version(request, document.index)?;
         let sent = decode(text(field(&body, "Data")))?;
         let is_other = !sent.is_empty() && *sent != *self.data(kind, &document)?;
         let templating = field(&body, "Templating");
@@ -254,11 +258,9 @@ impl Api {
             *labels = field(&body, "Labels").clone();
         }
         set_default(&mut content, "Labels", json!({}));
-        let documents = kind.documents(&self.tables.lock()).clone();
+        let documents = kind.documents(&self.tables.snapshot()).clone();
         let names = (document.name.as_str(), document.id.as_str());
-        documents
-            .write(&self.client, daemon.id, names, (&content, document.version), Change::new(now_unix_ms()))
-            .await?;
+        documents.write(&self.client, daemon.id, names, (&content, document.index), Change::new(now_unix_ms())).await?;
         Ok(Value::Null)
     }
 
@@ -267,29 +269,29 @@ impl Api {
         let document = self.file_document(kind, reference)?;
         let what = format!("{} {}", kind.word(), document.name);
         self.check_unused(&what, |service| kind.is_used(service, &document.id))?;
-        let documents = kind.documents(&self.tables.lock()).clone();
+        let documents = kind.documents(&self.tables.snapshot()).clone();
         documents.remove(&self.client, &document.name).await?;
         Ok(Value::Null)
     }
 
     /// Stores a login at a registry for the tasks of a service. `header`: the value of `X-Registry-Auth`.
     pub(super) async fn write_login(&self, service: &str, header: &str) -> Result<(), Refusal> {
-        let name = spec::login_name(service);
-        let present = self.tables.lock().secrets.find(&name).cloned();
+        let name = login_name(service);
+        let present = self.tables.snapshot().secrets.find(&name).cloned();
         // A login whose data is lost is replaced.
         if let Some(known) = present.as_ref().and_then(|one| self.data(Kind::Secret, one).ok())
             && **known == *header.as_bytes()
         {
             return Ok(());
         }
-        let (id, version) = present.map_or_else(|| (new_id(), 0), |one| (one.id, one.version));
+        let (id, version) = present.map_or((new_id()?, 0), |one| (one.id.clone(), one.index));
         let body = json!({ "Name": name, "Data": STANDARD.encode(header) });
         self.write_file(Kind::Secret, (&name, &id), &body, version).await
     }
 
     /// Deletes the login of a service, if it has one.
     pub(super) async fn remove_login(&self, service: &str) -> Result<(), Refusal> {
-        let (name, secrets) = (spec::login_name(service), self.tables.lock().secrets.clone());
+        let (name, secrets) = (login_name(service), self.tables.snapshot().secrets.clone());
         if secrets.has_name(&name) {
             secrets.remove(&self.client, &name).await?;
         }

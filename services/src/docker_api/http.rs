@@ -5,18 +5,16 @@ use std::io;
 
 use gossipd::api::watch::matches_labels;
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
 use super::refusal::{Refusal, refuse};
-use crate::docker::images::is_login;
+use crate::engine::images::is_login;
+use crate::host::http::Head;
 
-/// Longest head of a request, in bytes, as in Docker. Some clients send the data of a secret in the query, too.
-const HEAD_BYTES_MAX: usize = 1 << 20;
 /// Longest body of a request about the cluster, in bytes.
-const BODY_BYTES_MAX: usize = 4 << 20;
-/// Longest line before a chunk of a body, in bytes.
-const CHUNK_HEAD_BYTES_MAX: u64 = 256;
+pub(super) const BODY_BYTES_MAX: u64 = 4 << 20;
+
 /// A request with a JSON body.
 #[derive(Debug, Default)]
 pub(crate) struct Request {
@@ -33,6 +31,24 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    /// The request with this head, without its body.
+    pub(super) fn of(Head { method, target, headers, .. }: &Head) -> Self {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let pair = |pair: &str| {
+            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+            (unescape(key), unescape(value))
+        };
+        Self {
+            method: method.clone(),
+            path: unescape(without_version(path)),
+            query: query.split('&').map(pair).collect(),
+            raw_query: query.to_owned(),
+            target: target.clone(),
+            body: Value::Null,
+            login: headers.get("x-registry-auth").filter(|login| is_login(login)).map(str::to_owned),
+        }
+    }
+
     /// A request of this program itself.
     pub(crate) fn with_parameters(parameters: &[(&str, &str)]) -> Self {
         let query = parameters.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
@@ -141,95 +157,8 @@ fn without_version(path: &str) -> &str {
     }
 }
 
-/// The head of a request.
-pub(super) struct Head {
-    pub(super) lines: Vec<String>,
-}
-
-impl Head {
-    /// The next head; none: the connection has ended.
-    ///
-    /// # Errors
-    /// The connection fails, or the head is too long ([`io::ErrorKind::FileTooLarge`]).
-    pub(super) async fn read(stream: &mut BufReader<UnixStream>) -> io::Result<Option<Self>> {
-        let (mut lines, mut bytes) = (Vec::new(), 0);
-        loop {
-            let mut line = String::new();
-            bytes += (&mut *stream).take(HEAD_BYTES_MAX as u64).read_line(&mut line).await?;
-            if line.is_empty() {
-                return Ok(None);
-            }
-            if bytes > HEAD_BYTES_MAX || !line.ends_with('\n') {
-                return Err(io::ErrorKind::FileTooLarge.into());
-            }
-            match line.trim_end() {
-                "" => return Ok(Some(Self { lines })),
-                line => lines.push(line.to_owned()),
-            }
-        }
-    }
-
-    pub(super) fn header(&self, name: &str) -> Option<&str> {
-        let headers = self.lines.iter().skip(1).filter_map(|line| line.split_once(':'));
-        headers.filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim()).next()
-    }
-
-    pub(super) fn request(&self) -> Request {
-        let mut words = self.lines.first().map(String::as_str).unwrap_or_default().split(' ');
-        let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let pair = |pair: &str| {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (unescape(key), unescape(value))
-        };
-        Request {
-            method: method.to_owned(),
-            path: unescape(without_version(path)),
-            query: query.split('&').map(pair).collect(),
-            raw_query: query.to_owned(),
-            target: target.to_owned(),
-            body: Value::Null,
-            login: self.header("x-registry-auth").filter(|login| is_login(login)).map(str::to_owned),
-        }
-    }
-}
-
-/// The name in a line of a head, in lower case.
-pub(super) fn header_name(line: &str) -> String {
-    line.split(':').next().unwrap_or_default().to_ascii_lowercase()
-}
-
-/// Reads a body, also one in chunks. None: it is too long.
-pub(super) async fn read_body(stream: &mut BufReader<UnixStream>, head: &Head) -> io::Result<Option<Vec<u8>>> {
-    let mut body = Vec::new();
-    if head.header("transfer-encoding").is_some_and(|coding| coding.contains("chunked")) {
-        loop {
-            let mut line = String::new();
-            (&mut *stream).take(CHUNK_HEAD_BYTES_MAX).read_line(&mut line).await?;
-            let Ok(length) = usize::from_str_radix(line.trim(), 16) else { return Ok(None) };
-            if length > BODY_BYTES_MAX - body.len() {
-                return Ok(None);
-            }
-            let mut chunk = vec![0; length + 2];
-            stream.read_exact(&mut chunk).await?;
-            if length == 0 {
-                return Ok(Some(body));
-            }
-            chunk.truncate(length);
-            body.append(&mut chunk);
-        }
-    }
-    let length = head.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
-    if length > BODY_BYTES_MAX {
-        return Ok(None);
-    }
-    body.resize(length, 0);
-    stream.read_exact(&mut body).await?;
-    Ok(Some(body))
-}
-
 /// Whether the path leads to another place than it seems. The engine would follow it.
-pub(super) fn is_crooked(path: &str) -> bool {
+pub(super) fn has_dot_segment(path: &str) -> bool {
     path.split('/').any(|segment| matches!(segment, "." | ".."))
 }
 
@@ -250,10 +179,14 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn request_is_parsed_without_its_version() {
+    async fn read(line: &str) -> Request {
+        Request::of(&Head::read(&mut format!("{line}\r\n\r\n").as_bytes()).await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn request_is_parsed_without_its_version() {
         let line = "GET /v1.41/services?status=true&filters=%7B%22name%22%3A%7B%22web%22%3Atrue%7D%7D HTTP/1.1";
-        let request = Head { lines: vec![line.to_owned()] }.request();
+        let request = read(line).await;
         assert_eq!((request.method.as_str(), request.path.as_str()), ("GET", "/services"));
         assert!(request.is_set("status"));
         assert_eq!(request.filters().0["name"], ["web"]);
@@ -264,8 +197,8 @@ mod tests {
             ("/v1.41/../containers/json", true),
             ("/networks/a..b/", false),
         ] {
-            let request = Head { lines: vec![format!("GET {target} HTTP/1.1")] }.request();
-            assert_eq!(is_crooked(&request.path), expected, "{target}");
+            let request = read(&format!("GET {target} HTTP/1.1")).await;
+            assert_eq!(has_dot_segment(&request.path), expected, "{target}");
         }
     }
 }

@@ -23,13 +23,14 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::api::Api;
 use super::http::{Request, is_true};
-use super::listing::task_id;
+use crate::engine::{escape, read_status};
+use crate::model::task::TaskName;
+
 use super::refusal::{Refusal, refuse};
-use crate::docker::{Docker, escape, read_status};
-use crate::ids::now_unix_ms;
-use crate::json_fields::path;
-use crate::protocol::WORKER;
-use crate::tables::{ListedTask, SharedTables};
+use crate::cluster::{ListedTask, SharedTables};
+use crate::engine::Docker;
+use crate::host::clock::now_unix_ms;
+use crate::model::protocol::WORKER;
 
 /// Lines that wait for a slow reader, at most.
 const LINES_MAX: usize = 64;
@@ -110,7 +111,7 @@ impl LogRequest {
         let after_time = line.iter().position(|byte| *byte == b' ').map_or(0, |space| space + 1);
         let (time, text) = line.split_at(if self.is_set("timestamps") { after_time } else { 0 });
         let ListedTask { node, service_id, name, .. } = task;
-        let id = task_id(name);
+        let id = TaskName::parse(name).id;
         let details = format!(
             "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service_id},com.docker.swarm.task.id={id} "
         );
@@ -191,7 +192,7 @@ pub(super) async fn answer(
     let request: LogRequest = serde_json::from_value(request)?;
     let mut known = BTreeSet::new();
     let start = |sources: &mut JoinSet<()>, frames: &mpsc::Sender<Frame>| {
-        let locked = tables.lock();
+        let locked = tables.snapshot();
         let own = locked.own().map(|member| member.id);
         let wanted = locked.tasks().iter().filter(|task| Some(task.node) == own && request.subject.includes(task));
         for task in wanted.filter(|task| known.insert(task.name.clone())) {
@@ -227,7 +228,7 @@ impl TaskLog {
                 let _ = frames.send(self.request.error_frame(&self.task, &error)).await;
             }
             let is_live = |task: &ListedTask| task.name == self.task.name && task.record.state.is_live();
-            if !self.request.is_set("follow") || !self.tables.lock().tasks().iter().any(is_live) {
+            if !self.request.is_set("follow") || !self.tables.snapshot().tasks().iter().any(is_live) {
                 return;
             }
             sleep(FOLLOW_INTERVAL).await;
@@ -359,15 +360,15 @@ impl Api {
     /// The service or task, and whether its tasks have a terminal.
     pub(super) async fn find_logs(&self, (kind, reference): (&str, &str)) -> Result<(Subject, bool), Refusal> {
         self.manager().await?;
-        let tables = self.tables.lock();
+        let tables = self.tables.snapshot();
         let has_terminal = |service: &str| {
             let document = tables.services.find(service);
-            document.is_some_and(|one| path(&one.content, "TaskTemplate.ContainerSpec.TTY") == true)
+            document.is_some_and(|one| one.spec.has_terminal)
         };
         let found = if kind == "services" {
             tables.services.find(reference).map(|one| (Subject::Service(one.id.clone()), has_terminal(&one.id)))
         } else {
-            let mut tasks = tables.tasks().iter().filter(|task| task_id(&task.name).starts_with(reference));
+            let mut tasks = tables.tasks().iter().filter(|task| TaskName::parse(&task.name).id.starts_with(reference));
             tasks.next().map(|one| (Subject::Task(one.name.clone()), has_terminal(&one.service_id)))
         };
         found.ok_or_else(|| refuse(404, format!("{} {reference} not found", kind.trim_end_matches('s'))))
@@ -390,7 +391,7 @@ impl Api {
         let request = LogRequest { subject, parameters, has_details: request.is_set("details"), has_terminal };
         let mut known = BTreeSet::new();
         let start = |sources: &mut JoinSet<()>, frames: &mpsc::Sender<Frame>| {
-            let tables = self.tables.lock();
+            let tables = self.tables.snapshot();
             let tasks = tables.tasks().iter().filter(|task| request.subject.includes(task));
             // One task of each node.
             for task in tasks.filter(|task| known.insert(task.node)) {

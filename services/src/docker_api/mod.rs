@@ -8,9 +8,8 @@
 //! | [`http`], [`refusal`] | requests and answers |
 //! | [`routes`], [`api`] | which handler answers a request; what all handlers need |
 //! | [`nodes`] | `/info`, `/swarm`, `/nodes` |
-//! | [`canonical`], [`shapes`] | requests in the form of Docker's server; its types |
 //! | [`services`] | `/services`, `/tasks` |
-//! | [`listing`], [`update_status`], [`jobs`] | services and tasks as clients see them |
+//! | [`listing`] | services and tasks in Docker's JSON |
 //! | [`logs`] | `service logs`, from all nodes |
 //! | [`agents`] | what agents ask each other |
 //! | [`attach`], [`containers`] | containers in overlay networks: requests for them, and how clients see them |
@@ -22,7 +21,7 @@
 pub(crate) mod agents;
 pub(crate) mod api;
 mod attach;
-pub(crate) mod canonical;
+
 mod connection;
 mod containers;
 pub(crate) mod events;
@@ -30,16 +29,15 @@ pub(crate) mod events;
 mod fake;
 mod files;
 pub(crate) mod http;
-mod jobs;
+
 mod listing;
 mod logs;
 mod networks;
 pub(crate) mod nodes;
 mod refusal;
 mod routes;
-pub(crate) mod services;
-mod shapes;
+mod services;
+
 pub(crate) mod sockets;
 #[cfg(test)]
 mod tests;
-mod update_status;

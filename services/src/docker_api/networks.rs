@@ -1,24 +1,28 @@
 //! `/networks`: overlay networks. They group services that find each other by name ([`crate::dns`]). The traffic of all of them goes
 //! through the one network of the agents, which spans the cluster as well.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
-use super::api::{Api, labels, time};
-use super::canonical::typed;
+use super::api::Api;
 use super::http::Request;
 use super::refusal::{Reply, refuse};
-use super::shapes::NETWORK;
-use crate::docker::escape;
-use crate::ids::{new_id, now_unix_ms};
-use crate::json_fields::{entry, field, field_mut, is_blank, list, path, text};
-use crate::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL};
-use crate::scheduler::docker_network::DOCKER_NETWORK;
-use crate::scheduler::documents::{Change, Document, Documents};
-use crate::scheduler::plan::State;
-use crate::scheduler::spec;
+use crate::cluster::documents::{Change, Documents};
+use crate::engine::escape;
+use crate::host::clock::{new_id, now_unix_ms};
+use crate::model::document::Document;
+use crate::model::fields::check_name;
+use crate::model::json::{entry, field, field_mut, is_blank, labels, list, path, text};
+use crate::model::network::DOCKER_NETWORK;
+use crate::model::network::{HOST_NETWORK, Membership, NetworkSpec};
+use crate::model::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL};
+use crate::model::schema::NETWORK;
+use crate::model::stored::typed;
+use crate::model::task::State;
+use crate::status::{Listing, time};
 
 /// Option of a network that is shown while these nodes do not keep it apart from others.
 const OPEN: &str = "gossipd.open-on";
@@ -31,7 +35,7 @@ const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// How long an answer about the cluster waits for the engine.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn network(document: &Document) -> Value {
+fn network(document: &Document<NetworkSpec>) -> Value {
     // Earlier versions have stored requests as they came.
     let (content, _) = typed(&document.content, &NETWORK);
     let options = field(&content, "Options");
@@ -72,17 +76,17 @@ impl Api {
 
     /// The id of the network `host`. Clients find it in the list of networks, and compare it with those of services.
     pub(super) async fn host_network(&self) -> Option<String> {
-        self.local_network_field(spec::HOST_NETWORK, "Id").await
+        self.local_network_field(HOST_NETWORK, "Id").await
     }
 
     /// The present overlay networks. Without gossipd, those that are known.
-    pub(super) async fn overlays(&self) -> Documents {
+    pub(super) async fn overlays(&self) -> Documents<NetworkSpec> {
         match self.client.self_info().await.map(|daemon| daemon.cluster) {
             Ok(None) => return Documents::new(""),
             Ok(Some(cluster)) => _ = self.catch_up(cluster.revision).await,
             Err(_) => {}
         }
-        self.tables.lock().overlays.clone()
+        self.tables.snapshot().overlays.clone()
     }
 
     /// The networks of the local engine, and the overlay networks.
@@ -98,7 +102,7 @@ impl Api {
                 && filters.match_labels("label", &labels(&document.content))
         });
         if let Some(rows) = listed.as_array_mut() {
-            rows.extend(overlays.map(network));
+            rows.extend(overlays.map(|one| network(one)));
         }
         Ok(listed)
     }
@@ -111,10 +115,10 @@ impl Api {
         }
         if request.parameter("scope") == Some("swarm") {
             let host = self.host_network().await;
-            if reference == spec::HOST_NETWORK || host.as_deref() == Some(reference) {
-                let id = host.as_deref().unwrap_or(spec::HOST_NETWORK);
+            if reference == HOST_NETWORK || host.as_deref() == Some(reference) {
+                let id = host.as_deref().unwrap_or(HOST_NETWORK);
                 let network =
-                    json!({ "Name": spec::HOST_NETWORK, "Id": id, "Scope": "swarm", "Driver": "host", "Labels": {} });
+                    json!({ "Name": HOST_NETWORK, "Id": id, "Scope": "swarm", "Driver": "host", "Labels": {} });
                 return Some(Ok(network));
             }
         }
@@ -123,7 +127,7 @@ impl Api {
             if let Some(containers) = field_mut(&mut shown, "Containers") {
                 *containers = self.containers_in(&document.id);
             }
-            let open = self.tables.lock().open_nodes().join(", ");
+            let open = self.tables.snapshot().open_nodes().join(", ");
             if !open.is_empty() {
                 if let Some(internal) = entry(&mut shown, "Internal") {
                     *internal = false.into();
@@ -144,13 +148,14 @@ impl Api {
 
     /// The running containers of this node in an overlay network, by id.
     fn containers_in(&self, network: &str) -> Value {
-        let tables = self.tables.lock();
+        let tables = self.tables.snapshot();
         let me = tables.own().map(|own| own.id);
-        let is_in = |spec: &Value| tables.networks(spec).contains(network);
-        let attached = tables.attached().iter().filter(|one| Some(one.node) == me && is_in(&one.spec));
+        let is_in = |membership: &Membership| tables.networks(membership).contains(network);
+        let attached = tables.attached().iter().filter(|one| Some(one.node) == me && is_in(&one.overlays.membership));
         let attached = attached.map(|one| (one.id.clone(), one.name.clone(), format!("{}/24", one.address)));
         let tasks = tables.tasks().iter().filter(|task| Some(task.node) == me && task.record.state == State::Running);
-        let tasks = tasks.filter(|task| tables.services.find(&task.service_id).is_some_and(|one| is_in(&one.content)));
+        let tasks =
+            tasks.filter(|task| tables.services.find(&task.service_id).is_some_and(|one| is_in(&one.spec.membership)));
         let tasks = tasks.filter_map(|task| {
             Some((task.record.container.clone()?, task.name.clone(), task.addresses.first()?.to_string()))
         });
@@ -164,7 +169,7 @@ impl Api {
 
     /// The nodes that have none of these labels for their tunnels. `are_up`: only those that run.
     fn nodes_without(&self, labels: [&str; 2], are_up: bool) -> Vec<String> {
-        let tables = self.tables.lock();
+        let tables = self.tables.snapshot();
         let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
         let with = tables.nodes_with(&labels);
         let others = tables.gateways().map(|one| one.node).filter(|node| !with.contains(node));
@@ -173,7 +178,7 @@ impl Api {
 
     /// Waits until traffic between containers on all running nodes is encrypted. Returns those where it is not.
     async fn wait_for_encryption(&self) -> Vec<String> {
-        let mut changes = self.tables.lock().changes();
+        let mut changes = self.tables.changes();
         let plain = || self.nodes_without([KEY_LABEL, ENCRYPTS_LABEL], true);
         let encrypted = async {
             while !plain().is_empty() {
@@ -190,11 +195,11 @@ impl Api {
         let (body, findings) = typed(body, &NETWORK);
         findings.check().map_err(|message| refuse(400, message))?;
         let (name, body) = (text(field(&body, "Name")), &body);
-        spec::check_name("network name", name, 63).map_err(|message| refuse(400, message))?;
-        if self.tables.lock().overlays.has_name(name) {
+        check_name("network name", name, 63).map_err(|message| refuse(400, message))?;
+        if self.tables.snapshot().overlays.has_name(name) {
             return Err(refuse(409, format!("network with name {name} already exists")));
         }
-        let open = self.tables.lock().open_nodes().join(", ");
+        let open = self.tables.snapshot().open_nodes().join(", ");
         if field(body, "Internal") == true && !open.is_empty() {
             return Err(refuse(501, format!("--internal needs gossipd-services 0.3.0 on all nodes: upgrade {open}")));
         }
@@ -211,8 +216,8 @@ impl Api {
             );
             return Err(refuse(501, message));
         }
-        let id = new_id();
-        let networks = self.tables.lock().overlays.clone();
+        let id = new_id()?;
+        let networks = self.tables.snapshot().overlays.clone();
         networks.write(&self.client, daemon.id, (name, &id), (body, 0), Change::new(now_unix_ms())).await?;
         let plain = if is_encrypted { self.wait_for_encryption().await.join(", ") } else { String::new() };
         let late = (!plain.is_empty()).then(|| {
@@ -225,14 +230,14 @@ impl Api {
     /// Waits until the tasks of removed services in a network have ended: scripts wait for the end of a network before they deploy again.
     /// `is_meant`: whether a name or id is that of the network.
     async fn wait_for_removed_tasks(&self, is_meant: impl Fn(&str) -> bool) {
-        let mut changes = self.tables.lock().changes();
+        let mut changes = self.tables.changes();
         // The longest grace period of those tasks.
         let grace = || {
-            let listing = self.present();
-            let is_ending =
-                |one: &&Document| listing.tasks.iter().any(|task| task.service_id == one.id && listing.is_ending(task));
-            let inside = listing.removed.iter().filter(|one| spec::networks(&one.content).any(&is_meant));
-            inside.filter(is_ending).map(|one| Duration::from_secs(spec::stop_grace_s(&one.content))).max()
+            let listing = Listing::new(self.tables.snapshot());
+            let is_ending = |one: &&Arc<Document>| listing.recorded(one).any(|task| listing.is_ending(task));
+            let inside =
+                listing.tables.removed_services.iter().filter(|one| one.spec.membership.networks().any(&is_meant));
+            inside.filter(is_ending).map(|one| Duration::from_secs(one.spec.stop_grace_s)).max()
         };
         let Some(limit) = grace() else { return };
         let ended = async {
@@ -250,11 +255,11 @@ impl Api {
         let document = networks.find(reference).cloned()?;
         let is_own = |one: &str| one == document.name || one == document.id;
         let what = format!("network {}", document.name);
-        if let Err(refusal) = self.check_unused(&what, |one| spec::networks(&one.content).any(is_own)) {
+        if let Err(refusal) = self.check_unused(&what, |one| one.spec.membership.networks().any(is_own)) {
             return Some(Err(refusal));
         }
         let user = {
-            let tables = self.tables.lock();
+            let tables = self.tables.snapshot();
             let user = tables.attached().iter().find(|one| one.is_in(&[document.id.as_str()].into()));
             user.map(|one| format!("{} on node {}", one.name, tables.host_name(one.node)))
         };
@@ -263,7 +268,7 @@ impl Api {
         }
         self.wait_for_removed_tasks(is_own).await;
         // A service may have been created in it meanwhile.
-        if let Err(refusal) = self.check_unused(&what, |one| spec::networks(&one.content).any(is_own)) {
+        if let Err(refusal) = self.check_unused(&what, |one| one.spec.membership.networks().any(is_own)) {
             return Some(Err(refusal));
         }
         let removed = networks.remove(&self.client, &document.name).await;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd::api::{
@@ -13,17 +14,17 @@ use gossipd::record::{Availability, NodeId, Role, Status};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::api::{Api, check_version, labels, version_index};
-use super::canonical::typed;
+use super::api::{Api, check_version, role, version_index};
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
-use super::shapes::{CLUSTER, INIT};
-use crate::ids::{new_id, now_unix_ms};
-use crate::json_fields::{field, is_blank, path, path_mut};
-use crate::protocol::{ENGINE_LABEL, WORKER};
-use crate::scheduler::documents::{Change, Document};
-use crate::scheduler::fields::{check_init, refuse_change};
-use crate::scheduler::spec::role;
+use crate::cluster::documents::Change;
+use crate::host::clock::{new_id, now_unix_ms};
+use crate::model::document::Document;
+use crate::model::fields::{check_init, refuse_change};
+use crate::model::json::{field, is_blank, labels, path, path_mut};
+use crate::model::protocol::{ENGINE_LABEL, WORKER};
+use crate::model::schema::{CLUSTER, INIT};
+use crate::model::stored::typed;
 
 /// How long a command waits until its change is in force everywhere.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -156,7 +157,7 @@ impl Api {
     /// The header of `/_ping`, from what is known already. Without an event stream, this node may have left its cluster.
     pub(super) async fn swarm_state(&self) -> String {
         let (mut own, is_interrupted) = {
-            let tables = self.tables.lock();
+            let tables = self.tables.snapshot();
             (tables.own().map(|own| own.role), tables.is_interrupted())
         };
         if is_interrupted && let Ok(Ok(daemon)) = timeout(STATE_TIMEOUT, self.client.self_info()).await {
@@ -167,18 +168,18 @@ impl Api {
 
     /// The version of each node's Docker Engine.
     fn engine_versions(&self) -> BTreeMap<NodeId, String> {
-        let tables = self.tables.lock();
+        let tables = self.tables.snapshot();
         let workers = tables.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER));
         workers.filter_map(|one| Some((one.node, one.labels.get(ENGINE_LABEL)?.clone()))).collect()
     }
 
     async fn daemon(&self) -> Result<SelfInfo, Refusal> {
-        let daemon = self.client.self_info().await?;
+        let daemon = self.daemon.self_info().await?;
         if daemon.cluster.is_none() { Err(refuse(503, NOT_IN_SWARM)) } else { Ok(daemon) }
     }
 
     /// This node, which has to be a manager, as in a Swarm. The tables have all that it knows.
-    pub(super) async fn manager(&self) -> Result<SelfInfo, Refusal> {
+    pub(crate) async fn manager(&self) -> Result<SelfInfo, Refusal> {
         let daemon = self.daemon().await?;
         match &daemon.cluster {
             Some(cluster) if cluster.role == Role::Manager => {
@@ -192,7 +193,7 @@ impl Api {
         }
     }
 
-    pub(crate) async fn members(&self) -> Result<Vec<Member>, Refusal> {
+    async fn members(&self) -> Result<Vec<Member>, Refusal> {
         let listed = self.client.members(&gossipd::api::MemberFilter::default()).await?;
         Ok(listed.members.into_iter().filter(|member| member.status != Status::Left).collect())
     }
@@ -248,8 +249,8 @@ impl Api {
     }
 
     /// What clients have stored in the spec of the cluster.
-    fn cluster_document(&self) -> Option<Document> {
-        self.tables.lock().cluster.find(CLUSTER_NAME).cloned()
+    fn cluster_document(&self) -> Option<Arc<Document<()>>> {
+        self.tables.snapshot().cluster.find(CLUSTER_NAME).cloned()
     }
 
     /// Stores the labels of the cluster, and the number by which clients ask for a new CA. `spec`: that of the request.
@@ -257,10 +258,11 @@ impl Api {
         let daemon = self.manager().await?;
         let content =
             json!({ "Labels": labels(spec), (FORCE_ROTATE): path(spec, "CAConfig.ForceRotate").as_u64().unwrap_or(0) });
-        let (known, documents) = (self.cluster_document(), self.tables.lock().cluster.clone());
+        let (known, documents) = (self.cluster_document(), self.tables.snapshot().cluster.clone());
+        let id = new_id()?;
         let (id, version, before) = known.map_or_else(
-            || (new_id(), 0, json!({ "Labels": {}, (FORCE_ROTATE): 0 })),
-            |one| (one.id, one.version, one.content),
+            || (id, 0, json!({ "Labels": {}, (FORCE_ROTATE): 0 })),
+            |one| (one.id.clone(), one.index, one.content.clone()),
         );
         if content != before {
             let change = Change::new(now_unix_ms());
@@ -274,7 +276,7 @@ impl Api {
         let cluster = daemon.cluster.ok_or_else(|| refuse(503, NOT_IN_SWARM))?;
         let since = self.members().await?.into_iter().filter_map(|member| member.joined_at).min();
         let (ca, stored) = (self.client.ca().await?, self.cluster_document());
-        let (version, content) = stored.map_or((1, Value::Null), |one| (version_index(one.version), one.content));
+        let (version, content) = stored.map_or((1, Value::Null), |one| (version_index(one.index), one.content.clone()));
         let rotations = field(&content, FORCE_ROTATE).as_u64().unwrap_or(0);
         Ok(json!({
             "ID": cluster.id, "Version": { "Index": version }, "CreatedAt": since, "UpdatedAt": since,

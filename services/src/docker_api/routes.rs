@@ -6,7 +6,7 @@ use super::api::Api;
 use super::http::Request;
 use super::refusal::{Reply, refuse};
 use crate::blobs::Kind;
-use crate::json_fields::field;
+use crate::model::json::field;
 
 fn is_overlay(network: &Value) -> bool {
     field(network, "Driver") == "overlay" || field(network, "Scope") == "swarm"

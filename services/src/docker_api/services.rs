@@ -1,28 +1,32 @@
-//! `/services` and `/tasks`. Specs are stored in the form that [`canonical`] gives them.
+//! `/services` and `/tasks`. Specs are stored in the form that [`stored`] gives them.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use gossipd::api::{PUBLISH_ADDRESS_LABEL, check_publish_agents};
-use gossipd::record::NodeId;
 use gossipd::record::network::{Protocol, PublishMode};
+use gossipd::record::{NodeId, Status};
 use serde_json::{Value, json};
 
-use super::api::{Api, check_version, find, labels};
-use super::canonical::{self, set_default};
+use super::api::{Api, check_version, find};
 use super::http::Request;
-use super::listing::task_id;
 use super::refusal::{Refusal, Reply, refuse};
+use crate::cluster::documents::Change;
+use crate::cluster::virtual_addresses;
 use crate::dns::shared_names;
-use crate::ids::{fnv1a, new_id, now_unix_ms};
-use crate::json_fields::{entry, field, is_blank, path, path_mut, text};
-use crate::mesh::wanted::RESERVED;
-use crate::protocol::Rules;
-use crate::scheduler::documents::{Change, Document};
-use crate::scheduler::fields::check_service;
-use crate::scheduler::service::check_spec;
-use crate::scheduler::{placement, spec, virtual_addresses};
-use crate::tables::ListedTask;
+use crate::host::clock::{new_id, now_unix_ms};
+use crate::model::document::{Document, Spec as _};
+use crate::model::fields::check_service;
+use crate::model::ids::fnv1a;
+use crate::model::json::{entry, field, path, path_mut, text};
+use crate::model::net::RESERVED;
+use crate::model::network::{HOST_NETWORK, Membership};
+use crate::model::protocol::Rules;
+use crate::model::service::ServiceSpec;
+use crate::model::task::TaskName;
+use crate::model::{equality, stored};
+use crate::status::TaskStatus;
 
 /// Published ports for services that name none, as in Docker Swarm.
 const RANDOM_PORTS: RangeInclusive<u16> = 30_000..=32_767;
@@ -33,13 +37,13 @@ const ADDRESSES_TRIED_MAX: usize = 10;
 /// `start`: where the search begins.
 fn assign_ports(
     spec: &mut Value,
-    before: &Value,
+    before: &ServiceSpec,
     taken: &BTreeSet<(Protocol, u16)>,
     start: u16,
 ) -> Result<(), Refusal> {
     let mut taken = taken.clone();
-    taken.extend(spec::ports(spec).iter().map(|port| (port.protocol, port.published)));
-    let known = spec::ports(before);
+    taken.extend(ServiceSpec::parse(spec).ports.iter().map(|port| (port.protocol, port.published)));
+    let known = &before.ports;
     let ports = path_mut(spec, "EndpointSpec.Ports").and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten().filter(|port| field(port, "PublishedPort").as_u64().unwrap_or(0) == 0) {
         let protocol = text(field(port, "Protocol")).parse().unwrap_or(Protocol::Tcp);
@@ -62,8 +66,9 @@ fn assign_ports(
 }
 
 /// Refuses published ports that would lock the machine out. `before`: the spec that this one replaces; it may keep its ports.
-fn check_published(spec: &Value, before: &Value) -> Result<(), Refusal> {
-    let published = |spec| BTreeSet::from_iter(spec::ports(spec).iter().map(|port| (port.protocol, port.published)));
+fn check_published(spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refusal> {
+    let published =
+        |spec: &ServiceSpec| BTreeSet::from_iter(spec.ports.iter().map(|port| (port.protocol, port.published)));
     let (wanted, before) = (published(spec), published(before));
     let Some((_, port)) = wanted.difference(&before).find(|port| RESERVED.contains(port)) else { return Ok(()) };
     Err(refuse(400, format!("port {port} is the machine's own way in, or gossipd's: publish another one")))
@@ -71,8 +76,8 @@ fn check_published(spec: &Value, before: &Value) -> Result<(), Refusal> {
 
 /// Refuses to restrict the published ports of tasks that listen on the addresses of their nodes themselves. `before`: the spec that this
 /// one replaces.
-fn check_publish_address(spec: &Value, before: &Value) -> Result<(), Refusal> {
-    let is_ignored = |spec| spec::uses_host_network(spec) && publish_address(spec).is_some();
+fn check_publish_address(spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refusal> {
+    let is_ignored = |spec: &ServiceSpec| spec.membership.uses_host_network() && publish_address(spec).is_some();
     if is_ignored(spec) && !is_ignored(before) {
         let message = format!(
             "label {PUBLISH_ADDRESS_LABEL:?} has no effect with --network host: let the program listen on one address only"
@@ -83,56 +88,36 @@ fn check_publish_address(spec: &Value, before: &Value) -> Result<(), Refusal> {
 }
 
 /// The addresses that have the published ports of a service; none: all.
-fn publish_address(spec: &Value) -> Option<String> {
-    spec::traffic_labels(spec).remove(PUBLISH_ADDRESS_LABEL)
+fn publish_address(spec: &ServiceSpec) -> Option<&String> {
+    spec.labels.get(PUBLISH_ADDRESS_LABEL)
 }
 
-/// The values that clients show for what is not set.
-pub(crate) fn insert_defaults(spec: &mut Value) {
-    for (name, is_rollback) in [("UpdateConfig", false), ("RollbackConfig", true)] {
-        let order = if spec::starts_first(spec, is_rollback) { "start-first" } else { "stop-first" };
-        let Some(config) = entry(spec, name) else { continue };
-        if is_blank(field(config, "Order")) {
-            config.as_object_mut().map(|fields| fields.remove("Order"));
-        }
-        for (key, value) in [
-            ("Parallelism", json!(1)),
-            ("FailureAction", json!("pause")),
-            ("Monitor", json!(5_000_000_000_u64)),
-            ("MaxFailureRatio", json!(0)),
-            ("Order", json!(order)),
-        ] {
-            set_default(config, key, value);
-        }
-    }
-    if let Some(template) = entry(spec, "TaskTemplate") {
-        set_default(
-            template,
-            "RestartPolicy",
-            json!({ "Condition": "any", "Delay": 5_000_000_000_u64, "MaxAttempts": 0 }),
-        );
-    }
+/// Checks a new spec. `before`: the one that it replaces.
+fn check(content: &Value, before: &Value) -> Result<ServiceSpec, Refusal> {
+    let spec = ServiceSpec::parse(content);
+    spec.problem.clone().map_or_else(|| check_service(content, before), Err).map_err(|message| refuse(400, message))?;
+    Ok(spec)
 }
 
 impl Api {
-    fn document(&self, reference: &str) -> Result<Document, Refusal> {
-        find(&self.tables.lock().services, "service", reference)
+    fn document(&self, reference: &str) -> Result<Arc<Document>, Refusal> {
+        find(&self.tables.snapshot().services, "service", reference)
     }
 
     pub(crate) async fn services(&self, request: &Request) -> Reply {
         self.manager().await?;
         let filters = request.filters();
         filters.check(&["id", "name", "label", "mode", "runtime"])?;
-        let listing = self.listing().await;
-        let documents: Vec<Document> = self.tables.lock().services.all().cloned().collect();
-        let matches = |document: &&Document| {
+        let shown = self.shown_state().await;
+        let matches = |document: &&Arc<Document>| {
             filters.match_start("id", &document.id)
                 && filters.match_start("name", &document.name)
-                && filters.matches("mode", |mode| mode == spec::mode_name(&document.content))
+                && filters.matches("mode", |mode| mode == document.spec.mode_name())
                 && filters.match_start("runtime", "container")
-                && filters.match_labels("label", &labels(&document.content))
+                && filters.match_labels("label", &document.spec.labels)
         };
-        let mut services: Vec<_> = documents.iter().filter(matches).map(|one| listing.service(one)).collect();
+        let mut services: Vec<_> =
+            shown.listing.tables.services.all().filter(matches).map(|one| shown.service(one)).collect();
         if request.parameter("status").is_some() && !request.is_set("status") {
             for service in services.iter_mut().filter_map(Value::as_object_mut) {
                 service.remove("ServiceStatus");
@@ -144,11 +129,11 @@ impl Api {
     pub(crate) async fn service(&self, reference: &str, request: &Request) -> Reply {
         self.manager().await?;
         let document = self.document(reference)?;
-        let mut service = self.listing().await.service(&document);
+        let mut service = self.shown_state().await.service(&document);
         if request.is_set("insertDefaults")
             && let Some(spec) = service.get_mut("Spec")
         {
-            insert_defaults(spec);
+            stored::insert_defaults(spec);
         }
         Ok(service)
     }
@@ -162,34 +147,29 @@ impl Api {
         (version, change): (u64, Change),
     ) -> Result<(), Refusal> {
         let name = text(field(content, "Name")).to_owned();
-        let documents = self.tables.lock().services.clone();
-        documents.write(&self.client, me, (&name, id), (content, version), change).await?;
+        self.tables.snapshot().services.write(&*self.daemon, me, (&name, id), (content, version), change).await?;
         self.manager().await.map(drop)
     }
 
     /// `before`: the spec that this one replaces. What it has is not refused later.
-    fn check_references(&self, spec: &Value, before: &Value) -> Result<(), Refusal> {
-        let tables = self.tables.lock();
-        let missing = spec::configs(spec).map(|one| text(field(one, "ConfigID")));
-        if let Some(id) = missing.into_iter().find(|id| tables.configs.find(id).is_none()) {
+    fn check_references(&self, spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refusal> {
+        let tables = self.tables.snapshot();
+        if let Some(id) = spec.configs.iter().map(|one| &one.id).find(|id| tables.configs.find(id).is_none()) {
             return Err(refuse(404, format!("config {id} not found")));
         }
-        let secrets = spec::secrets(spec).map(|one| text(field(one, "SecretID")));
-        if let Some(id) = secrets.into_iter().find(|id| tables.secrets.find(id).is_none()) {
+        if let Some(id) = spec.secrets.iter().map(|one| &one.id).find(|id| tables.secrets.find(id).is_none()) {
             return Err(refuse(404, format!("secret {id} not found")));
         }
-        if spec::uses_host_network(spec) && spec::networks(spec).next().is_some() {
+        if spec.membership.uses_host_network() && spec.membership.networks().next().is_some() {
             return Err(refuse(400, "--network host cannot be combined with other networks: leave one of them out"));
         }
         check_published(spec, before)?;
         check_publish_address(spec, before)?;
-        let ingress = |spec| spec::ports(spec).into_iter().filter(|port| port.mode == PublishMode::Ingress);
-        let ports: BTreeSet<_> = ingress(spec).map(|port| (port.protocol, port.published)).collect();
-        let others = tables.services.all().filter(|other| other.name != text(field(spec, "Name")));
+        let ports: BTreeSet<_> = spec.published(PublishMode::Ingress).collect();
+        let others = tables.services.all().filter(|other| other.name != spec.name);
         for other in others {
-            let taken = ingress(&other.content).find(|port| ports.contains(&(port.protocol, port.published)));
-            if let Some(port) = taken {
-                let (port, name, id) = (port.published, &other.name, &other.id);
+            if let Some((_, port)) = other.spec.published(PublishMode::Ingress).find(|port| ports.contains(port)) {
+                let (name, id) = (&other.name, &other.id);
                 let message = format!("port '{port}' is already in use by service '{name}' ({id}) as an ingress port");
                 return Err(refuse(400, format!("rpc error: code = InvalidArgument desc = {message}")));
             }
@@ -199,14 +179,12 @@ impl Api {
 
     /// The ids of the networks that a spec names. That of the machine stays its name: its id is another one on each node.
     async fn resolve_networks(&self, spec: &mut Value) -> Result<(), Refusal> {
-        for target in canonical::networks(spec).filter(|target| *target != spec::HOST_NETWORK) {
+        for target in stored::networks(spec).filter(|target| *target != HOST_NETWORK) {
             let name = text(target).to_owned();
-            let overlay = self.tables.lock().overlays.find(&name).map(|network| network.id.clone());
+            let overlay = self.tables.snapshot().overlays.find(&name).map(|network| network.id.clone());
             let id = match overlay {
                 Some(id) => id,
-                None if self.local_network(&name).await.as_deref() == Some(spec::HOST_NETWORK) => {
-                    spec::HOST_NETWORK.to_owned()
-                }
+                None if self.local_network(&name).await.as_deref() == Some(HOST_NETWORK) => HOST_NETWORK.to_owned(),
                 None => {
                     let message =
                         format!("network {name} is no overlay network: docker network create --driver overlay {name}");
@@ -219,39 +197,40 @@ impl Api {
     }
 
     /// The spec of a request as it is stored, and warnings. `before`: the one that it replaces.
-    async fn complete(&self, request: &Request, before: &Value) -> Result<(Value, Vec<String>), Refusal> {
-        let (mut spec, findings) = canonical::service(&request.body);
+    async fn complete(&self, request: &Request, before: &ServiceSpec) -> Result<(Value, Vec<String>), Refusal> {
+        let (mut spec, findings) = stored::service(&request.body);
         findings.check().map_err(|message| refuse(400, message))?;
         if text(field(&spec, "Name")).is_empty()
             && let Some(name) = entry(&mut spec, "Name")
         {
-            *name = format!("service-{}", new_id().chars().take(8).collect::<String>()).into();
+            *name = format!("service-{}", new_id()?.chars().take(8).collect::<String>()).into();
         }
         self.resolve_networks(&mut spec).await?;
         let others: Vec<_> = {
-            let tables = self.tables.lock();
+            let tables = self.tables.snapshot();
             let others = tables.services.all().filter(|other| other.name != text(field(&spec, "Name")));
-            others.flat_map(|other| spec::ports(&other.content)).collect()
+            others.flat_map(|other| other.spec.ports.clone()).collect()
         };
         let taken = others.iter().map(|port| (port.protocol, port.published)).collect();
         let start = u16::try_from(fnv1a(text(field(&spec, "Name")).bytes()) % 10_000).unwrap_or(0);
         let asked = spec.clone();
         assign_ports(&mut spec, before, &taken, start)?;
-        canonical::note_chosen_ports(&mut spec, &asked);
-        if let Some(constraint) = placement::later_constraint(&spec)
-            && self.tables.lock().common_rules() < Rules::Third
+        stored::note_chosen_ports(&mut spec, &asked);
+        let typed = ServiceSpec::parse(&spec);
+        if let Some(constraint) = typed.placement.later_constraint()
+            && self.tables.snapshot().common_rules() < Rules::V3
         {
             let message = format!(
                 "constraint {constraint:?} needs gossipd-services 0.3.0 on all nodes: 'gossipctl status' shows the upgrade"
             );
             return Err(refuse(501, message));
         }
-        let idle = placement::idle_preferences(&spec).map(|key| {
+        let idle = typed.placement.idle_preferences().map(|key| {
             format!("placement preference {key:?} has no effect: expected node.labels.NAME or engine.labels.NAME")
         });
-        let subnets = publish_address(&spec);
+        let subnets = publish_address(&typed);
         if subnets.is_some() && subnets != publish_address(before) {
-            check_publish_agents(self.tables.lock().members.iter()).map_err(|message| refuse(501, message))?;
+            check_publish_agents(self.tables.snapshot().members.iter()).map_err(|message| refuse(501, message))?;
         }
         let warnings = findings.warnings(|name| request.parameter(name).is_some()).chain(idle).collect();
         Ok((spec, warnings))
@@ -259,9 +238,9 @@ impl Api {
 
     /// Clients create the services of a stack one after the other. If one is refused, the others run.
     fn name_started_services(&self, spec: &Value, refusal: Refusal) -> Refusal {
-        let Some(stack) = spec::stack(spec) else { return refusal };
-        let tables = self.tables.lock();
-        let started = tables.services.all().filter(|one| spec::stack(&one.content) == Some(stack));
+        let Some(stack) = Membership::parse(spec).stack else { return refusal };
+        let tables = self.tables.snapshot();
+        let started = tables.services.all().filter(|one| one.spec.membership.stack.as_ref() == Some(&stack));
         let started: Vec<_> = started.map(|one| one.name.as_str()).collect();
         if started.is_empty() {
             return refusal;
@@ -281,39 +260,40 @@ impl Api {
 
     /// Gives a service its virtual address, unless it has one. Also if it does not use any: to the agents, it means that the networks of the
     /// service are separated.
-    async fn assign_address(&self, id: &str, spec: &Value) -> Result<(), Refusal> {
+    async fn assign_address(&self, id: &str, spec: &ServiceSpec) -> Result<(), Refusal> {
         let free = {
-            let tables = self.tables.lock();
-            if spec::uses_host_network(spec) || tables.virtual_addresses.of(id).is_some() {
+            let tables = self.tables.snapshot();
+            if spec.membership.uses_host_network() || tables.virtual_addresses.of(id).is_some() {
                 return Ok(());
             }
             let free = tables.virtual_addresses.free(self.vip_pool, id).filter(|address| !tables.is_of_tasks(*address));
             free.take(ADDRESSES_TRIED_MAX).collect()
         };
-        Ok(virtual_addresses::assign(&self.client, id, free).await?)
+        Ok(virtual_addresses::assign(&*self.daemon, id, free).await?)
     }
 
-    pub(super) async fn create_service(&self, request: &Request) -> Reply {
+    pub(crate) async fn create_service(&self, request: &Request) -> Reply {
         self.create(request).await.map_err(|refusal| self.name_started_services(&request.body, refusal))
     }
 
     async fn create(&self, request: &Request) -> Reply {
         let daemon = self.manager().await?;
-        let (spec, unknown) = self.complete(request, &Value::Null).await?;
-        check_spec(&spec).and_then(|()| check_service(&spec, &Value::Null)).map_err(|message| refuse(400, message))?;
-        self.check_references(&spec, &Value::Null)?;
-        let name = text(field(&spec, "Name"));
-        if self.tables.lock().services.has_name(name) {
+        let none = ServiceSpec::parse(&Value::Null);
+        let (content, unknown) = self.complete(request, &none).await?;
+        let spec = check(&content, &Value::Null)?;
+        self.check_references(&spec, &none)?;
+        let name = &spec.name;
+        if self.tables.snapshot().services.has_name(name) {
             let message = format!(
                 "rpc error: code = AlreadyExists desc = name conflicts with an existing object: service {name} already exists"
             );
             return Err(refuse(409, message));
         }
-        let id = new_id();
+        let id = new_id()?;
         let login = self.share_login(&id, request).await?;
         self.assign_address(&id, &spec).await?;
-        self.write(daemon.id, &id, &spec, (0, Change::new(now_unix_ms()))).await?;
-        let tables = self.tables.lock();
+        self.write(daemon.id, &id, &content, (0, Change::new(now_unix_ms()))).await?;
+        let tables = self.tables.snapshot();
         let shared = tables.services.find(&id).map(|service| shared_names(&tables, service)).unwrap_or_default();
         let warning = |(name, other): (String, String)| {
             format!(
@@ -335,117 +315,137 @@ impl Api {
     pub(crate) async fn update_service(&self, reference: &str, request: &Request) -> Reply {
         let daemon = self.manager().await?;
         let document = self.document(reference)?;
-        check_version(request, document.version)?;
+        check_version(request, document.index)?;
         let is_rollback = request.parameter("rollback") == Some("previous");
         // Earlier versions have stored specs as they came.
-        let mut before = canonical::stored(&document.content);
-        for target in canonical::networks(&mut before) {
-            if let Some(network) = self.tables.lock().overlays.find(text(target)) {
+        let mut before = stored::stored(&document.content);
+        for target in stored::networks(&mut before) {
+            if let Some(network) = self.tables.snapshot().overlays.find(text(target)) {
                 *target = network.id.clone().into();
             }
         }
-        let (spec, unknown) = if is_rollback {
+        let (content, spec, unknown) = if is_rollback {
             let previous = document.previous.clone();
-            let spec = previous.ok_or_else(|| {
+            let content = previous.ok_or_else(|| {
                 let message = format!("service {} does not have a previous spec", document.name);
                 refuse(400, format!("rpc error: code = FailedPrecondition desc = {message}"))
             })?;
             // It was accepted before.
-            (spec, Vec::new())
+            let spec = ServiceSpec::parse(&content);
+            (content, spec, Vec::new())
         } else {
-            let (spec, unknown) = self.complete(request, &document.content).await?;
-            check_spec(&spec).and_then(|()| check_service(&spec, &before)).map_err(|message| refuse(400, message))?;
-            (spec, unknown)
+            let (content, unknown) = self.complete(request, &document.spec).await?;
+            let spec = check(&content, &before)?;
+            (content, spec, unknown)
         };
-        self.check_references(&spec, if is_rollback { &spec } else { &document.content })?;
-        if field(&spec, "Name").as_str() != Some(&document.name) {
+        self.check_references(&spec, if is_rollback { &spec } else { &document.spec })?;
+        if spec.name != document.name {
             return Err(refuse(501, "rpc error: code = Unimplemented desc = renaming services is not supported"));
         }
-        let is_job = [&before, &spec].map(spec::is_job);
-        if is_job != [false, false] && spec::mode_name(&before) != spec::mode_name(&spec) {
+        let is_job = [&document.spec, &spec].map(ServiceSpec::is_job);
+        if is_job != [false, false] && document.spec.mode_name() != spec.mode_name() {
             return Err(refuse(501, "rpc error: code = Unimplemented desc = service mode change is not allowed"));
         }
         // "docker service update --force" counts this field up. Each update runs a job again.
-        let replaces_tasks =
-            is_job == [true, true] || self.tables.lock().replaces_tasks(&before, &canonical::stored(&spec));
+        let replaces_tasks = is_job == [true, true]
+            || equality::replaces_tasks(&before, &stored::stored(&content), &|name| {
+                self.tables.snapshot().network_id(name)
+            });
         let change = Change { now_ms: now_unix_ms(), replaces_tasks, is_rollback };
         let login = self.share_login(&document.id, request).await?;
         // Programs may rely on the addresses of the tasks, so a service from before there were others keeps them until a client asks.
         let is_internal = {
-            let tables = self.tables.lock();
-            tables.are_internal(tables.networks(&spec))
+            let tables = self.tables.snapshot();
+            tables.are_internal(tables.networks(&spec.membership))
         };
         if is_internal || text(path(&request.body, "EndpointSpec.Mode")) == "vip" {
             self.assign_address(&document.id, &spec).await?;
         }
-        self.write(daemon.id, &document.id, &spec, (document.version, change)).await?;
+        self.write(daemon.id, &document.id, &content, (document.index, change)).await?;
         Ok(json!({ "Warnings": Vec::from_iter(login.into_iter().chain(unknown)) }))
     }
 
     pub(crate) async fn remove_service(&self, reference: &str) -> Reply {
         self.manager().await?;
-        let documents = self.tables.lock().services.clone();
+        let documents = &self.tables.snapshot().services;
         let name = documents.name(reference).ok_or_else(|| refuse(404, format!("service {reference} not found")))?;
         let id = documents.find(&name).map(|document| document.id.clone());
-        documents.remove(&self.client, &name).await?;
+        documents.remove(&*self.daemon, &name).await?;
         if let Some(id) = id {
             self.remove_login(&id).await?;
         }
         Ok(Value::Null)
     }
 
-    pub(crate) async fn tasks(&self, request: &Request) -> Reply {
+    pub(super) async fn tasks(&self, request: &Request) -> Reply {
         self.manager().await?;
         let filters = request.filters();
         filters.check(&["id", "name", "service", "node", "desired-state", "label", "runtime", "_up-to-date"])?;
-        let listing = self.listing().await;
-        let documents: Vec<Document> = self.tables.lock().services.all().cloned().collect();
-        let has = |key: &str, values: &[&str]| filters.matches(key, |wanted| values.contains(&wanted));
-        let mut tasks = Vec::new();
-        let meant = self.tables.lock().services.clone();
-        let services = filters.resolve("service", |service| Some(find(&meant, "service", service).ok()?.id));
+        let shown = self.shown_state().await;
+        let (listing, tables) = (&shown.listing, &shown.listing.tables);
+        let services = filters.resolve("service", |service| Some(tables.services.find(service)?.id.clone()));
         let services = services.map_err(|service| refuse(404, format!("service {service} not found")))?;
         let node_id = |node: &str| {
-            let mut members = listing.members.values().map(|member| (member.id.to_string(), &member.hostname));
-            let named = members.clone().find(|(id, hostname)| id == node || hostname.as_deref() == Some(node));
-            named.or_else(|| members.find(|(id, _)| id.starts_with(node))).map(|(id, _)| id)
+            let present = || tables.members.iter().filter(|member| member.status != Status::Left);
+            let named = present().find(|one| one.id.to_string() == node || one.hostname.as_deref() == Some(node));
+            named.or_else(|| present().find(|one| one.id.to_string().starts_with(node))).map(|one| one.id.to_string())
         };
         let nodes = filters.resolve("node", node_id);
         let nodes = nodes.map_err(|node| refuse(404, format!("node {node} not found")))?;
-        let is_meant = |document: &&Document| {
+        let is_meant = |document: &Document| {
             services.as_ref().is_none_or(|services| services.contains(&document.id))
                 // 'docker stack ps' names its stack so.
-                && filters.match_labels("label", &labels(&document.content))
+                && filters.match_labels("label", &document.spec.labels)
                 && filters.match_start("runtime", "container")
         };
-        let all = documents.iter().map(|one| (one, false)).chain(listing.removed.iter().map(|one| (one, true)));
+        let all = tables.services.all().map(|one| (one, false));
+        let all = all.chain(tables.removed_services.iter().map(|one| (one, true)));
+        let mut tasks = Vec::new();
         for (document, is_removed) in all.filter(|(document, _)| is_meant(document)) {
-            let is_new =
-                |task: &&ListedTask| !filters.is_set("_up-to-date") || task.record.version == document.revision;
-            let own = listing.tasks.iter().filter(|task| task.service_id == document.id).filter(is_new);
-            // 'docker stack rm' waits for the tasks that are still ending.
-            let own = own.filter(|task| !is_removed || listing.is_ending(task));
-            let unrecorded = if is_removed { Vec::new() } else { listing.unrecorded(document) };
-            let own = own.map(|task| listing.task(task, document)).chain(unrecorded);
-            tasks.extend(own.filter(|task| {
-                let text = |name: &str| text(field(task, name));
-                let name = format!("{}.{}.{}", document.name, field(task, "Slot"), text("ID"));
-                has("desired-state", &[text("DesiredState")])
-                    && nodes.as_ref().is_none_or(|nodes| nodes.iter().any(|node| node == text("NodeID")))
-                    && filters.match_start("name", &name)
-                    && filters.match_start("id", text("ID"))
-            }));
+            let is_wanted = |status: &&TaskStatus<'_>| {
+                let TaskStatus { id, slot, node, desired, task, .. } = status;
+                // 'docker stack rm' waits for the tasks that are still ending.
+                (!is_removed || task.is_some_and(|task| listing.is_ending(task)))
+                    && (!filters.is_set("_up-to-date")
+                        || task.is_none_or(|task| task.record.version == document.revision))
+                    && filters.matches("desired-state", |wanted| wanted == *desired)
+                    && nodes.as_ref().is_none_or(|nodes| node.is_some_and(|node| nodes.contains(&node.to_string())))
+                    && filters.match_start("name", &format!("{}.{slot}.{id}", document.name))
+                    && filters.match_start("id", id)
+            };
+            tasks.extend(listing.tasks(document).iter().filter(is_wanted).map(|status| shown.task(status, document)));
         }
         Ok(Value::Array(tasks))
     }
 
     pub(super) async fn task(&self, reference: &str) -> Reply {
         self.manager().await?;
-        let listing = self.listing().await;
-        let found = listing.tasks.iter().find(|task| task_id(&task.name).starts_with(reference));
+        let shown = self.shown_state().await;
+        let (listing, tables) = (&shown.listing, &shown.listing.tables);
+        let found = tables.tasks().iter().find(|task| TaskName::parse(&task.name).id.starts_with(reference));
         let task = found.ok_or_else(|| refuse(404, format!("task {reference} not found")))?;
-        let removed = listing.removed.iter().find(|one| one.id == task.service_id && listing.is_ending(task));
-        Ok(listing.task(task, &removed.cloned().map_or_else(|| self.document(&task.service_id), Ok)?))
+        let removed = tables.removed_services.iter().find(|one| one.id == task.service_id && listing.is_ending(task));
+        let document = removed.cloned().map_or_else(|| self.document(&task.service_id), Ok)?;
+        Ok(shown.task(&listing.task(task, &document), &document))
+    }
+
+    /// What `docker service inspect` prints of a service.
+    pub(crate) async fn inspect_service(&self, reference: &str) -> Result<String, Refusal> {
+        Ok(format!("{:#}", self.service(reference, &Request::with_parameters(&[("insertDefaults", "true")])).await?))
+    }
+
+    /// Changes the number of tasks, as `docker service scale` does.
+    pub(crate) async fn scale_service(&self, reference: &str, count: u32) -> Result<(), Refusal> {
+        let found = self.service(reference, &Request::default()).await?;
+        let mut request = Request::with_parameters(&[("version", &path(&found, "Version.Index").to_string())]);
+        request.body = field(&found, "Spec").clone();
+        let places = ["/Mode/Replicated/Replicas", "/Mode/ReplicatedJob/TotalCompletions"];
+        let place = places.into_iter().find(|place| request.body.pointer(place).is_some());
+        let Some(replicas) = place.and_then(|place| request.body.pointer_mut(place)) else {
+            return Err(refuse(400, format!("service {reference} is global: it has one task on each node")));
+        };
+        *replicas = count.into();
+        self.update_service(reference, &request).await.map(drop)
     }
 }
 
@@ -457,7 +457,8 @@ mod tests {
     fn port_of_a_process_with_the_address_of_its_node_cannot_be_restricted() {
         let spec = |network: &str, labels: Value| json!({ "Name": "web", "Labels": labels, "TaskTemplate": { "Networks": [{ "Target": network }] } });
         let restricted = json!({ PUBLISH_ADDRESS_LABEL: "10.130.0.0/16" });
-        let is_refused = |spec: Value| check_publish_address(&spec, &Value::Null).is_err();
+        let is_refused =
+            |spec: Value| check_publish_address(&ServiceSpec::parse(&spec), &ServiceSpec::parse(&Value::Null)).is_err();
         assert!(is_refused(spec("host", restricted.clone())));
         assert!(!is_refused(spec("office", restricted)) && !is_refused(spec("host", json!({}))));
     }
@@ -468,7 +469,11 @@ mod tests {
             let ports = ports.iter().map(|port| json!({ "Protocol": "tcp", "TargetPort": 80, "PublishedPort": port }));
             json!({ "Name": "web", "EndpointSpec": { "Ports": Vec::from_iter(ports) } })
         };
-        let refusal = |spec: Value, before: Value| check_published(&spec, &before).err().map(|refusal| refusal.message);
+        let refusal = |spec: Value, before: Value| {
+            check_published(&ServiceSpec::parse(&spec), &ServiceSpec::parse(&before))
+                .err()
+                .map(|refusal| refusal.message)
+        };
         assert_eq!(refusal(spec(&[22, 8080]), spec(&[22])), None);
         assert_eq!(refusal(spec(&[80]), Value::Null), None);
         for (wanted, before) in [(spec(&[22]), Value::Null), (spec(&[22, 7946]), spec(&[7946]))] {

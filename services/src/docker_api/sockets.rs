@@ -24,7 +24,7 @@ use tokio::time::sleep;
 
 use super::api::Api;
 use super::connection;
-use crate::docker::Docker;
+use crate::engine::Docker;
 
 /// The group of the socket if none is named. The package creates it.
 const DEFAULT_GROUP: &str = "gossipd-docker";
@@ -86,7 +86,7 @@ pub(crate) async fn serve(path: &Path, group: Option<&str>, api: Api) -> Result<
     };
     let listener = bind(path, (None, gid), mode).with_context(refused)?;
     if !api.is_readonly {
-        println!("Docker API: docker context create gossipd --docker host=unix://{}", path.display());
+        tracing::info!("Docker API: docker context create gossipd --docker host=unix://{}", path.display());
     }
     serve_all(&listener, &api).await
 }

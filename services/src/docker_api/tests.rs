@@ -102,7 +102,7 @@ async fn service_keeps_its_virtual_address_until_it_is_removed() {
     update(&spec).await;
     assert_eq!(endpoint("web").await, first);
     // gossipd 0.2.0 gives no address. Then a service keeps those of its tasks until a client asks for one.
-    let address = agent.api.tables.lock().virtual_addresses.of(&id).unwrap();
+    let address = agent.api.tables.snapshot().virtual_addresses.of(&id).unwrap();
     let none = RegisterRequest::default();
     agent.api.client.set_register(&format!("vips/{address}"), &none).await.unwrap();
     let old = agent.get("/services/web").await["Spec"].clone();
@@ -133,7 +133,7 @@ async fn removal_of_a_service_deletes_its_pieces_and_no_register_of_a_user() {
         assert_eq!(client.register(name).await.unwrap().value.as_deref(), Some("ann"), "{name}");
     }
     // Its address is known as an agent's, also to a process that has never seen the service.
-    let orphans = agent.api.tables.lock().virtual_addresses.orphans(|_| false, &[].into());
+    let orphans = agent.api.tables.snapshot().virtual_addresses.orphans(|_| false, &[].into());
     assert_eq!(orphans.into_keys().collect::<Vec<_>>(), [id]);
 }
 
@@ -149,7 +149,7 @@ async fn id_from_an_answer_is_valid_in_the_next_request() {
     // 'docker service update --network-rm host' compares with this one.
     assert_eq!(agent.get("/networks/host?scope=swarm").await["Id"], HOST_ID);
     // Earlier agents know it by its name only.
-    let stored = agent.api.tables.lock().services.find("h").unwrap().content.clone();
+    let stored = agent.api.tables.snapshot().services.find("h").unwrap().content.clone();
     assert_eq!(stored["TaskTemplate"]["Networks"], json!([{ "Target": "host" }]));
     let short: String = id.chars().take(12).collect();
     let service = |reference: &str| format!("GET /tasks?filters={{\"service\":[\"{reference}\"]}}");
@@ -197,7 +197,7 @@ async fn login_without_a_name_is_none() {
     for (name, login, expected) in [("a", "e30=", 0), ("b", "eyJ1c2VybmFtZSI6ImFubiIsInBhc3N3b3JkIjoieCJ9", 1)] {
         let header = format!("X-Registry-Auth: {login}\r\n");
         assert_eq!(agent.ask_with("POST /services/create", &header, &service(name)).await.0, 201);
-        assert_eq!(agent.api.tables.lock().secrets.all().count(), expected, "{login}");
+        assert_eq!(agent.api.tables.snapshot().secrets.all().count(), expected, "{login}");
     }
 }
 
@@ -244,9 +244,8 @@ async fn secrets_and_configs_are_checked_at_each_write() {
 async fn config_that_an_earlier_version_has_not_checked_hides_no_other() {
     let agent = Agent::start_manager().await;
     agent.create("configs", &json!({ "Name": "good", "Data": "eA==" })).await;
-    let documents = agent.api.tables.lock().configs.clone();
-    let (content, change) =
-        (json!({ "Name": "bad", "Data": "no base64!" }), crate::scheduler::documents::Change::new(1));
+    let documents = agent.api.tables.snapshot().configs.clone();
+    let (content, change) = (json!({ "Name": "bad", "Data": "no base64!" }), crate::cluster::documents::Change::new(1));
     let me = agent.api.client.self_info().await.unwrap().id;
     documents.write(&agent.api.client, me, ("bad", "b1"), (&content, 0), change).await.unwrap();
     let listed = agent.get("/configs").await;

@@ -6,8 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use gossipd::record::NodeId;
 use gossipd::record::network::Cidr;
 
-use super::listeners::PublishedPort;
-use super::pool::Subnet;
+use crate::model::net::{PublishedPort, Subnet};
 
 /// The name of the nftables tables for containers.
 pub(crate) const TABLE: &str = "gossipd_services";
@@ -62,7 +61,7 @@ pub(crate) struct Remote {
     pub(crate) key: Option<String>,
     /// The same for [`SECURE`].
     pub(crate) inner_key: Option<String>,
-    /// Its agent sends replies to a client's address back through the node that the client has asked ([`way_back`](super::way_back)).
+    /// Its agent sends replies to a client's address back through the node that the client has asked ([`return_path`](crate::mesh::return_path)).
     pub(crate) keeps_clients: bool,
 }
 
@@ -75,7 +74,7 @@ pub(crate) struct Group {
     /// It reaches nothing outside of its networks.
     pub(super) is_internal: bool,
     /// One of its networks wants encryption.
-    pub(super) is_secret: bool,
+    pub(super) is_encrypted: bool,
 }
 
 /// The containers of the cluster, as far as this node has to know them.

@@ -6,13 +6,13 @@
 //! * A connection from another node goes to a local task if there is one. Otherwise two nodes whose tasks use the published
 //!   port itself could pass a connection to and fro.
 //! * Replies have to come back through this node. Tasks of this node see the client's address, and so do those of nodes that send replies
-//!   back ([`way_back`]). For other nodes, the source address is replaced.
+//!   back ([`return_path`]). For other nodes, the source address is replaced.
 //! * A process that listens on one address keeps the port there (`@kept`): a published port 53 does not take the queries for the name
 //!   server of this machine.
 //! * Addresses outside the subnets that the tasks of a port name do not have the port ([`PUBLISH_ADDRESS_LABEL`](gossipd::api::PUBLISH_ADDRESS_LABEL)).
 //! * Tasks reach the virtual address of a service in the same way. The packets of connections that no task takes are refused.
 //! * Docker and ufw drop forwarded packets by default. Connections of this table have a mark ([`MARK`]), and a rule in front of
-//!   theirs accepts it ([`iptables`](super::iptables)).
+//!   theirs accepts it ([`iptables`](crate::mesh::iptables)).
 //! * Containers of this node reach other machines with its address. Docker has the same rule, until another program deletes it.
 
 use std::collections::BTreeMap;
@@ -22,8 +22,10 @@ use std::net::SocketAddr;
 use gossipd::record::network::Protocol;
 
 use super::config::{BRIDGE, Backends, NetworkConfig, OWN_LINKS, SECURE, TABLE, TUNNEL, TUNNELS};
+use super::return_path;
 use super::table::{SUBNETS, Table};
-use super::{names_link, obstacle, separation, way_back};
+use super::{names, other_firewalls, separation};
+use crate::host::names_link;
 
 /// Bit of the connection mark for connections to published ports and virtual addresses.
 pub(crate) const MARK: &str = "0x08000000";
@@ -133,7 +135,7 @@ fn add_sources(config: &NetworkConfig, table: &mut Table) {
 /// Marks the packets of clients that keep their address, so that they take their own way to another node.
 fn part_clients(config: &NetworkConfig, table: &mut Table) {
     let keeping = config.remotes.iter().filter(|(_, remote)| remote.keeps_clients);
-    let marks = keeping.map(|(subnet, _)| (subnet, way_back::mark(*subnet)));
+    let marks = keeping.map(|(subnet, _)| (subnet, return_path::mark(*subnet)));
     table.map("by_address", "ipv4_addr : mark; flags interval", marks);
     // Docker would give its containers the address of the tunnel, which gets no replies from an encrypted network. So they ask as this
     // node does. A bridge of the operator may have such a name, too.
@@ -148,7 +150,7 @@ fn part_clients(config: &NetworkConfig, table: &mut Table) {
 
 /// The table for published ports and virtual addresses.
 pub(super) fn table(config: &NetworkConfig) -> Table {
-    let mut table = Table::new("inet", TABLE, &obstacle::COUNTERS);
+    let mut table = Table::new("inet", TABLE, &other_firewalls::COUNTERS);
     table.set("nodes", "ipv4_addr", config.nodes.iter().filter(|node| node.is_ipv4()));
     table.set("hosts", "ipv4_addr", &config.hosts);
     table.set("subnets", SUBNETS, config.subnets());
@@ -158,7 +160,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     table.set("kept", "ipv4_addr . inet_proto . inet_service", kept);
     add_tasks(config, &mut table);
     separation::add_rules(&config.separation, &mut table);
-    names_link::add_rules(config, &mut table);
+    names::add_rules(config, &mut table);
     let look_up = "ip daddr . meta l4proto . th dport @kept return
         meta nfproto ipv4 fib daddr type local meta l4proto . th dport vmap @published";
     table.hook(
@@ -203,7 +205,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
         ip saddr @internal goto refuse"
     );
     table.hook("input", "filter hook input priority -150", &input);
-    obstacle::add_counters(config, &mut table);
+    other_firewalls::add_counters(config, &mut table);
     // A client on the bridge would send the next packet for a virtual address to its task itself.
     let redirect = format!("oifname \"{BRIDGE}\" icmp type redirect drop");
     table.hook("local", "filter hook output priority -150", &redirect);
@@ -217,7 +219,7 @@ mod tests {
     use gossipd::api::publish_subnets;
 
     use super::*;
-    use crate::mesh::pool::Pool;
+    use crate::model::net::Pool;
 
     const RULES: &str = "\
 table inet gossipd_services {}

@@ -3,17 +3,17 @@
 use std::net::{IpAddr, SocketAddr};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Flow {
+pub(crate) struct Flow {
     /// The address that the client has asked.
-    pub(super) asked: IpAddr,
+    pub(crate) asked: IpAddr,
     /// Where its packets go.
-    pub(super) target: SocketAddr,
-    pub(super) mark: u32,
+    pub(crate) target: SocketAddr,
+    pub(crate) mark: u32,
 }
 
 impl Flow {
     /// None: the line is no connection with ports.
-    pub(super) fn parse(line: &str) -> Option<Self> {
+    pub(crate) fn parse(line: &str) -> Option<Self> {
         let values = |key: &'static str| line.split(' ').filter_map(move |word| word.strip_prefix(key));
         // The second value of each is that of the replies.
         let (address, port) = (values("src=").nth(1)?.parse().ok()?, values("sport=").nth(1)?.parse().ok()?);

@@ -8,9 +8,8 @@ use gossipd::record::network::Protocol;
 use super::config::{Backends, NetworkConfig};
 use super::firewall::is_to_virtual_address;
 use super::flow::Flow;
-use super::listeners::PublishedPort;
-use crate::tables::only_v4;
-use crate::tools::run_line;
+use crate::host::tools::run_line;
+use crate::model::net::{PublishedPort, only_v4};
 
 /// Deletes UDP flows that lead elsewhere than new flows, so that the next packet of a client reaches a task. `before`: none if the agent
 /// does not know what the kernel had.

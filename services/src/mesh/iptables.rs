@@ -13,9 +13,10 @@ use anyhow::Result;
 use super::config::{BRIDGE, NetworkConfig, TABLE, TUNNEL};
 use super::firewall::MARK;
 use super::forward_rules::ForwardRules;
-use super::names_link;
-use super::pool::Subnet;
-use crate::tools::{run, run_line};
+use crate::host::names_link;
+use crate::host::tools::run;
+use crate::host::tools::run_line;
+use crate::model::net::Subnet;
 
 /// A rule as `iptables-save` prints it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -166,7 +167,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
-    use crate::mesh::pool::Pool;
+    use crate::model::net::Pool;
 
     /// The tables after these changes.
     fn apply(saved: &str) -> String {

@@ -1,6 +1,6 @@
 //! The links and routes of the overlay: a bridge for the tasks of this node, and one tunnel device.
 //!
-//! The tunnel device is a VXLAN ([`vxlan`](super::vxlan)), or with `--encrypted` a WireGuard device ([`wireguard`]). WireGuard refuses packets
+//! The tunnel device is a VXLAN ([`vxlan`](crate::mesh::vxlan)), or with `--encrypted` a WireGuard device ([`wireguard`]). WireGuard refuses packets
 //! with the address of a client, so these have a VXLAN inside it. Each other node has one route, and in a VXLAN also one forwarding entry and
 //! one neighbour. They follow from its subnet and its address, so a task that starts or
 //! stops changes nothing here.
@@ -13,11 +13,11 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::config::{BRIDGE, CLIENTS, NetworkConfig, Remote, SECURE, TUNNEL};
-use super::pool::{Pool, Subnet};
 use super::underlay::Underlay;
 use super::vxlan::Vxlan;
 use super::wireguard;
-use crate::tools::{batch, field, rows, run_line};
+use crate::host::tools::{batch, field, rows, run_line};
+use crate::model::net::{Pool, Subnet};
 
 /// Addresses of this machine that other nodes are told, at most.
 const ADDRESSES_MAX: usize = 100;

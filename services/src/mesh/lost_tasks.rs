@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::config::NetworkConfig;
 use super::firewall::MARK;
-use crate::tables::only_v4;
-use crate::tools::run_line;
+use crate::host::tools::run_line;
+use crate::model::net::only_v4;
 
 /// How long open connections wait for a silent machine. After that, the next packet of a client gets a reset.
 const PATIENCE: Duration = Duration::from_secs(10);

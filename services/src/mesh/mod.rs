@@ -7,18 +7,16 @@
 //! | module | part |
 //! |---|---|
 //! | [`wanted`], [`config`] | the configuration that this machine should have (pure), and its data |
-//! | [`pool`] | one subnet for each node |
 //! | [`links`], [`vxlan`], [`wireguard`], [`underlay`] | bridge, tunnel devices, routes |
-//! | [`listeners`] | ports that other processes use |
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
-//! | [`separation`], [`ports`] | which containers reach each other, and their interfaces |
-//! | [`names_link`] | the way to the name server of containers |
+//! | [`separation`], [`veths`] | which containers reach each other, and their interfaces |
+//! | [`names`] | the way to the name server of containers |
 //! | [`secure_link`] | encryption for overlay networks that want it |
 //! | [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
-//! | [`way_back`] | replies to clients that have asked another node |
+//! | [`return_path`] | replies to clients that have asked another node |
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
-//! | [`obstacle`] | finds firewalls of other programs that drop packets of the mesh |
+//! | [`other_firewalls`] | finds firewalls of other programs that drop packets of the mesh |
 //! | [`notices`] | the log, and findings of the configuration |
 //! | [`generation`] | tells when another program changes the firewall |
 //!
@@ -40,33 +38,33 @@
 mod complete_lists;
 mod config;
 mod firewall;
-mod flow;
+pub(crate) mod flow;
 mod flows;
 mod forward_rules;
 mod generation;
 mod iptables;
 mod links;
-pub(crate) mod listeners;
+
 mod lost_tasks;
-pub(crate) mod names_link;
+mod names;
 mod notices;
-mod obstacle;
-pub(crate) mod pool;
-mod ports;
+mod other_firewalls;
+
+mod return_path;
 mod ruleset;
 mod secure_link;
 mod separation;
 mod table;
 mod underlay;
+mod veths;
 mod vxlan;
-pub(crate) mod wanted;
-mod way_back;
+mod wanted;
 mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result};
@@ -81,20 +79,25 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::complete_lists::CompleteLists;
 use self::config::{NetworkConfig, SECURE, TUNNEL};
-use self::listeners::Listening;
 use self::lost_tasks::LostTasks;
-use self::obstacle::Obstacle;
-use self::ports::Ports;
+use self::other_firewalls::OtherFirewalls;
+use self::return_path::ReturnPaths;
 use self::ruleset::Ruleset;
 use self::secure_link::SecureLink;
 use self::underlay::{Daemon, Underlay};
+use self::veths::Veths;
 use self::wanted::Inputs;
-use self::way_back::WaysBack;
 use crate::args::AgentArgs;
-use crate::docker::Docker;
-use crate::protocol::{ADDRESSES_LABEL, AGENT_NUMBER, GATEWAY, KEY_LABEL, NETWORK};
-use crate::tables::SharedTables;
-use crate::tools::{LastError, batch, run_line};
+use crate::cluster::SharedTables;
+use crate::engine::Docker;
+use crate::host::listeners::{self, Listening};
+use crate::host::local::Local;
+use crate::host::metrics::MESH_PASSES;
+use crate::host::names_link;
+use crate::host::tools::{LastError, batch, run_line};
+use crate::model::net::Subnet;
+use crate::model::problem::printable;
+use crate::model::protocol::{ADDRESSES_LABEL, AGENT_NUMBER, GATEWAY, KEY_LABEL, NETWORK};
 
 /// Changes within this time are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
@@ -123,8 +126,9 @@ struct Agent {
     args: AgentArgs,
     client: Client,
     tables: SharedTables,
+    local: Local,
     secure_link: SecureLink,
-    /// How many times changes were missing before the last check ([`Tables::resyncs`](crate::tables::Tables::resyncs)).
+    /// How many times changes were missing before the last check ([`Tables::resyncs`](crate::cluster::Tables::resyncs)).
     resyncs: u64,
     /// Nodes whose gossipd has ended, but not their host, and until when their tasks get new connections.
     restarting: BTreeMap<NodeId, Instant>,
@@ -146,14 +150,14 @@ struct Agent {
     /// The last applied configuration.
     applied: Option<NetworkConfig>,
     ruleset: Ruleset,
-    ports: watch::Receiver<Ports>,
+    veths: watch::Receiver<Veths>,
     /// That of the bridge.
     hardware: String,
     /// The number of all rules of nftables at the last comparison.
     generation: Option<u32>,
     /// Whether `iptables` has tables of its own.
     is_iptables_legacy: bool,
-    obstacle: Obstacle,
+    other_firewalls: OtherFirewalls,
     /// Whether gossipd knows of a problem of the mesh.
     has_problem: bool,
     /// When the configuration has to be compared with the kernel's configuration again.
@@ -166,7 +170,7 @@ struct Wanted {
     is_attached: bool,
     /// gossipd has what this node has to say of itself.
     is_told: bool,
-    subnets: BTreeMap<NodeId, pool::Subnet>,
+    subnets: BTreeMap<NodeId, Subnet>,
     config: NetworkConfig,
     revision: u64,
 }
@@ -177,20 +181,20 @@ struct Wanted {
 /// That of `end`.
 pub(crate) async fn run_agent(
     client: Client,
-    tables: SharedTables,
+    (tables, local): (SharedTables, Local),
     args: AgentArgs,
     docker: Option<Docker>,
     end: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     if !args.encrypted {
-        eprintln!("warning: traffic between tasks on different nodes is not encrypted: see --encrypted");
+        tracing::warn!("traffic between tasks on different nodes is not encrypted: see --encrypted");
     }
-    let mut changes = tables.lock().changes();
-    let (found, ports) = watch::channel(Ports::new());
+    let mut changes = tables.changes();
+    let (found, veths) = watch::channel(Veths::new());
     if let Some(docker) = docker {
-        tokio::spawn(ports::follow(docker, tables.clone(), found));
+        tokio::spawn(veths::follow(docker, tables.clone(), found));
     }
-    let mut agent = Agent::new(client, tables, args, ports);
+    let mut agent = Agent::new(client, (tables, local), args, veths);
     let mut due = Instant::now() + CHECK_INTERVAL;
     let mut last_error = LastError::default();
     let mut end = std::pin::pin!(end);
@@ -200,8 +204,9 @@ pub(crate) async fn run_agent(
             due = Instant::now() + CHECK_INTERVAL;
         }
         // Without a snapshot, this node is in no cluster yet.
-        if is_due && agent.tables.lock().is_synced() {
+        if is_due && agent.tables.snapshot().is_synced() {
             let done = agent.check().await;
+            MESH_PASSES.count(if done.is_ok() { "done" } else { "failed" });
             if last_error.record(&done) {
                 due = Instant::now() + RETRY;
             }
@@ -225,7 +230,7 @@ pub(crate) async fn run_agent(
                 }
                 continue;
             }
-            Ok(()) = agent.ports.changed() => {
+            Ok(()) = agent.veths.changed() => {
                 due = Instant::now();
                 continue;
             }
@@ -243,12 +248,18 @@ fn is_isolated(daemon: &SelfInfo) -> bool {
 }
 
 impl Agent {
-    fn new(client: Client, tables: SharedTables, args: AgentArgs, ports: watch::Receiver<Ports>) -> Self {
+    fn new(
+        client: Client,
+        (tables, local): (SharedTables, Local),
+        args: AgentArgs,
+        veths: watch::Receiver<Veths>,
+    ) -> Self {
         Self {
             secure_link: SecureLink::new(args.encrypted),
             args,
             client,
             tables,
+            local,
             resyncs: 0,
             restarting: BTreeMap::new(),
             addresses: String::new(),
@@ -262,11 +273,11 @@ impl Agent {
             lost_tasks: LostTasks::default(),
             applied: None,
             ruleset: Ruleset::default(),
-            ports,
+            veths,
             hardware: String::new(),
             generation: None,
             is_iptables_legacy: iptables::is_legacy(),
-            obstacle: Obstacle::default(),
+            other_firewalls: OtherFirewalls::default(),
             has_problem: true,
             comparison_due: Instant::now(),
         }
@@ -275,7 +286,7 @@ impl Agent {
     /// One pass.
     async fn check(&mut self) -> Result<()> {
         let (resyncs, revision) = {
-            let tables = self.tables.lock();
+            let tables = self.tables.snapshot();
             (tables.resyncs(), tables.network.revision())
         };
         if resyncs != self.resyncs {
@@ -330,7 +341,7 @@ impl Agent {
         config.has_containers = self.args.docker.is_some() || self.args.docker_api.is_some();
         let services = config.services.keys().copied().collect();
         let failed = self.apply(config)?;
-        self.tables.lock().virtual_addresses.in_force = Some(services);
+        self.local.set_in_force(services);
         // Other nodes that wait for a change now learn that new connections follow it.
         self.client.report_applied_by_agent(revision, AGENT_NUMBER).await?;
         failed.map_or(Ok(()), Err)
@@ -340,7 +351,7 @@ impl Agent {
     fn wanted(&self, me: NodeId, labels: &BTreeMap<String, String>) -> Option<Wanted> {
         let now = Instant::now();
         let restarting = &self.restarting.iter().map(|(node, until)| (*node, *until > now)).collect();
-        let tables = self.tables.lock();
+        let tables = self.tables.snapshot();
         if tables.resyncs() != self.resyncs {
             return None;
         }
@@ -359,7 +370,7 @@ impl Agent {
         };
         let (subnets, mut config) = (inputs.subnets(), inputs.config());
         let is_container = |address| subnets.values().any(|subnet| subnet.contains(address));
-        config.separation = separation::separate(&tables, me, is_container);
+        config.separation = separation::separate(&tables, &self.local.addresses, me, is_container);
         Some(Wanted {
             is_attached: inputs.ingress().is_some(),
             is_told: inputs.gateway(me).is_some_and(|gateway| gateway.labels == *labels),
@@ -385,7 +396,7 @@ impl Agent {
     async fn claim_subnet(
         &self,
         me: NodeId,
-        subnets: &BTreeMap<NodeId, pool::Subnet>,
+        subnets: &BTreeMap<NodeId, Subnet>,
         labels: BTreeMap<String, String>,
     ) -> Result<()> {
         let taken: BTreeSet<_> = subnets.iter().filter(|(node, _)| **node != me).map(|(_, subnet)| *subnet).collect();
@@ -398,7 +409,7 @@ impl Agent {
         let gateway = EndpointSpec { task, state, addresses, labels, ..EndpointSpec::default() };
         let request = EndpointsRequest { set: vec![gateway], ..EndpointsRequest::default() };
         self.client.set_endpoints(NETWORK, &request, None).await?;
-        println!("subnet {subnet}");
+        tracing::info!("subnet {subnet}");
         Ok(())
     }
 
@@ -407,7 +418,7 @@ impl Agent {
     async fn find_restarting_daemons(&mut self) {
         let now = Instant::now();
         let silent: BTreeMap<_, _> = {
-            let tables = self.tables.lock();
+            let tables = self.tables.snapshot();
             let silent = tables.members.iter().filter(|one| matches!(one.status, Status::Suspect | Status::Down));
             silent.map(|one| (one.id, one.address)).collect()
         };
@@ -418,7 +429,7 @@ impl Agent {
             probes.spawn(async move { refuses_connections(address).await.then_some(node) });
         }
         for node in probes.join_all().await.into_iter().flatten() {
-            println!("node {node} has lost its gossipd: its tasks stay for {} s", RESTART_GRACE.as_secs());
+            tracing::info!("node {node} has lost its gossipd: its tasks stay for {} s", RESTART_GRACE.as_secs());
             self.restarting.insert(node, now + RESTART_GRACE);
         }
         self.silent = silent.into_keys().collect();
@@ -430,12 +441,13 @@ impl Agent {
             let what = format!("the published ports of this node are not up to date: {error:#}");
             [what, "the services agent tries again every two seconds; correct what the message names".to_owned()]
         };
-        let of_config = |config| self.obstacle.finding(config).or_else(|| notices::finding(config));
+        let of_config = |config| self.other_firewalls.finding(config).or_else(|| notices::finding(config));
         let found = error.map(failed).or_else(|| self.applied.as_ref().and_then(of_config));
         if found.is_none() && !self.has_problem {
             return;
         }
-        let (what, remedy) = found.map_or_else(Default::default, |[what, remedy]| (Some(printable(&what)), remedy));
+        let (what, remedy) =
+            found.map_or_else(Default::default, |[what, remedy]| (Some(printable(&what, REPORT_CHARS_MAX)), remedy));
         let for_s = u32::try_from(3 * CHECK_INTERVAL.as_secs()).unwrap_or(u32::MAX);
         self.has_problem = what.is_some();
         // gossipd may have just ended, and an earlier one has no such reports.
@@ -443,7 +455,7 @@ impl Agent {
     }
 
     /// Sets up links and routes. A step that fails holds back no other step.
-    fn apply_links(&mut self, config: &NetworkConfig, own: (pool::Subnet, IpAddr)) -> Result<()> {
+    fn apply_links(&mut self, config: &NetworkConfig, own: (Subnet, IpAddr)) -> Result<()> {
         let mut done = links::ensure_bridge(own.0).map(|hardware| self.hardware = hardware);
         let underlay = Underlay::find(own.1, self.daemon);
         done = done.and(underlay.and_then(|found| links::ensure_tunnels(config, self.args.vxlan_id, own.0, found)));
@@ -455,7 +467,7 @@ impl Agent {
         for link in config.tunnels() {
             done = done.and(links::ensure_entries(config, link));
         }
-        done.and(WaysBack::read(config).and_then(|present| batch("ip", &present.change(config))))
+        done.and(ReturnPaths::read(config).and_then(|present| batch("ip", &present.change(config))))
     }
 
     /// Whether the firewall needs a look, as another program may have changed it since the last pass. The kernel does not count changes of other tables than
@@ -468,7 +480,7 @@ impl Agent {
             // The next pass reports an error.
             let _ = iptables::accept_packets(subnet, config);
         }
-        self.obstacle.is_due() || !forwards_packets() || generation::generation() != self.generation
+        self.other_firewalls.is_due() || !forwards_packets() || generation::generation() != self.generation
     }
 
     /// Changes what differs from the configuration. Compares it with the kernel's links and routes every [`CHECK_INTERVAL`], and otherwise
@@ -498,8 +510,8 @@ impl Agent {
         }
         let is_lost = is_changed && self.ruleset.doubt();
         let is_whole = is_lost || is_due && self.ruleset.is_doubtful();
-        let bridge = separation::bridge(&config.separation, &self.ports.borrow_and_update(), &self.hardware);
-        let tables = vec![firewall::table(&config), way_back::table(&config), bridge];
+        let bridge = separation::bridge(&config.separation, &self.veths.borrow_and_update(), &self.hardware);
+        let tables = vec![firewall::table(&config), return_path::table(&config), bridge];
         // Without the bridge, `nft` refuses the tables. The first error names the cause.
         let is_written = match self.ruleset.write(tables, is_whole) {
             Ok(is_written) => is_written,
@@ -522,17 +534,11 @@ impl Agent {
         }
         self.lost_tasks.end_connections();
         self.generation = generation;
-        if is_due || is_changed || self.obstacle.is_due() {
-            self.obstacle.look(is_changed);
+        if is_due || is_changed || self.other_firewalls.is_due() {
+            self.other_firewalls.look(is_changed);
         }
         Ok(done.and(links::allow_hairpin()).err())
     }
-}
-
-/// The text of a report: gossipd refuses hidden characters.
-fn printable(text: &str) -> String {
-    let shown = |letter: char| if letter.is_ascii_graphic() || letter == ' ' { letter } else { '?' };
-    text.chars().take(REPORT_CHARS_MAX).map(shown).collect()
 }
 
 /// Whether a host runs, but no process listens at this address.
@@ -553,33 +559,23 @@ fn forward_packets() -> Result<()> {
     }
     // Else this machine would forward packets between all its networks.
     if run_line("iptables -w -P FORWARD DROP").is_err() {
-        eprintln!(
-            "warning: this machine now forwards packets between its networks, as there is no iptables to stop it"
-        );
+        tracing::warn!("this machine now forwards packets between its networks, as there is no iptables to stop it");
     }
-    println!("sysctl net.ipv4.ip_forward=1");
+    tracing::info!("sysctl net.ipv4.ip_forward=1");
     std::fs::write(FORWARDING, "1").with_context(|| format!("cannot write {FORWARDING}"))
 }
 
-/// Removes everything that the agent has set up.
-///
-/// # Errors
-/// None: what does not exist is skipped, and an unreachable gossipd is reported.
-pub(crate) async fn cleanup(socket: &Path) -> Result<()> {
-    let _ = way_back::remove();
+/// Removes everything that the agent has set up on this machine. Returns what was there.
+pub(crate) fn cleanup() -> Vec<String> {
+    let _ = return_path::remove();
     let mut removed = [links::remove(), names_link::remove()].concat();
     for table in
-        [format!("inet {}", config::TABLE), format!("inet {}", way_back::TABLE), format!("bridge {}", config::TABLE)]
+        [format!("inet {}", config::TABLE), format!("inet {}", return_path::TABLE), format!("bridge {}", config::TABLE)]
     {
         if run_line(&format!("nft delete table {table}")).is_ok() {
             removed.push(format!("nftables table {table}"));
         }
     }
     removed.extend(iptables::remove().iter().map(|chain| format!("rule in {chain}")));
-    removed.iter().for_each(|what| println!("removed: {what}"));
-    match Client::connect(socket).await {
-        Ok(client) => drop(client.detach(NETWORK, None).await),
-        Err(error) => eprintln!("the subnet stays claimed, because gossipd does not answer: {error}"),
-    }
-    Ok(())
+    removed
 }

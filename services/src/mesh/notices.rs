@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use super::config::{NetworkConfig, Unpublished};
-use super::listeners::PublishedPort;
+use crate::model::net::PublishedPort;
 
 /// What keeps clients from tasks although the configuration is in force, and how to fix it.
 pub(super) fn finding(config: &NetworkConfig) -> Option<[String; 2]> {
@@ -26,7 +26,7 @@ pub(super) fn log(before: Option<&NetworkConfig>, after: &NetworkConfig) {
     let old = |port| before.and_then(|config| config.published.get(port));
     for (port, backends) in after.published.iter().filter(|(port, backends)| old(port) != Some(backends)) {
         let tasks: Vec<_> = backends.near.keys().map(ToString::to_string).collect();
-        println!("port {}/{} goes to {}", port.1, port.0, tasks.join(", "));
+        tracing::info!("port {}/{} goes to {}", port.1, port.0, tasks.join(", "));
     }
     for ((protocol, port), cause) in &after.unpublished {
         if before.is_none_or(|config| config.unpublished.get(&(*protocol, *port)) != Some(cause)) {
@@ -34,7 +34,7 @@ pub(super) fn log(before: Option<&NetworkConfig>, after: &NetworkConfig) {
                 Unpublished::Reserved => "it is needed to reach the node",
                 Unpublished::InUse => "another process listens on it",
             };
-            eprintln!("port {port}/{protocol} is not published on this node: {reason}");
+            tracing::warn!("port {port}/{protocol} is not published on this node: {reason}");
         }
     }
     // This machine's own name server does not bother those who publish another one.
@@ -43,17 +43,17 @@ pub(super) fn log(before: Option<&NetworkConfig>, after: &NetworkConfig) {
     };
     for (address, (protocol, port)) in after.kept.iter().filter(is_told) {
         if before.is_none_or(|config| !config.kept.contains(&(*address, (*protocol, *port)))) {
-            eprintln!(
+            tracing::warn!(
                 "port {port}/{protocol} of the address {address} is not published: another process listens on it"
             );
         }
     }
     for node in after.mismatched.iter().filter(|node| before.is_none_or(|config| !config.mismatched.contains(*node))) {
-        eprintln!("no tunnel to node {node}: only one of both nodes has --encrypted");
+        tracing::warn!("no tunnel to node {node}: only one of both nodes has --encrypted");
     }
     let gone = before
         .into_iter()
         .flat_map(|config| config.published.keys())
         .filter(|port| !after.published.contains_key(port));
-    gone.for_each(|(protocol, port)| println!("port {port}/{protocol} is not published any more"));
+    gone.for_each(|(protocol, port)| tracing::info!("port {port}/{protocol} is not published any more"));
 }

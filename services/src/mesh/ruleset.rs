@@ -6,7 +6,8 @@ use anyhow::Result;
 use serde_json::Value;
 
 use super::table::Table;
-use crate::tools::{field, run, run_line};
+use crate::host::tools::field;
+use crate::host::tools::{run, run_line};
 
 #[derive(Debug, Default)]
 pub(super) struct Ruleset {

@@ -9,12 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::record::NodeId;
 
 use super::config::{Remote, SECURE};
-use super::pool::Subnet;
 use super::wireguard;
-use crate::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, INNER_KEY_LABEL};
-use crate::scheduler::placement::are_secret;
-use crate::tables::SharedTables;
-use crate::tools::LastError;
+use crate::cluster::SharedTables;
+use crate::host::tools::LastError;
+use crate::model::net::Subnet;
+use crate::model::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, INNER_KEY_LABEL};
 
 #[derive(Debug, Default)]
 pub(super) struct SecureLink {
@@ -43,8 +42,8 @@ impl SecureLink {
     /// Creates the device if a network wants encryption, and again if it was deleted.
     pub(super) fn update(&mut self, tables: &SharedTables) {
         let is_wanted = || {
-            let tables = tables.lock();
-            are_secret(&tables.overlays, tables.overlays.all().map(|network| network.id.as_str()))
+            let tables = tables.snapshot();
+            tables.overlays.all().any(|network| network.spec.is_encrypted)
         };
         if self.is_possible && (self.exists() || is_wanted()) {
             let created = wireguard::ensure(SECURE).map(|key| self.key = Some(key));
@@ -55,7 +54,7 @@ impl SecureLink {
 
     /// What the endpoint of this node's subnet says about it. `has_all`: all running nodes have answered.
     pub(super) fn labels(&self, tables: &SharedTables, me: NodeId, has_all: bool) -> BTreeMap<String, String> {
-        let is_told = || tables.lock().nodes_with(&[ENCRYPTS_LABEL]).contains(&me);
+        let is_told = || tables.snapshot().nodes_with(&[ENCRYPTS_LABEL]).contains(&me);
         let encrypts = self.exists() && (has_all || is_told());
         let flags = [(CAN_ENCRYPT_LABEL, self.is_possible), (ENCRYPTS_LABEL, encrypts)];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(label, _)| (label, true.to_string()));

@@ -15,26 +15,32 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
 use gossipd::record::NodeId;
-use serde_json::Value;
 
 use super::config::{BRIDGE, Group, Separation, TABLE};
 use super::table::Table;
-use crate::ids::fnv1a;
-use crate::json_fields::field;
-use crate::scheduler::placement::are_secret;
-use crate::tables::{Tables, only_v4};
+use crate::cluster::Tables;
+use crate::host::addresses::OwnAddresses;
+use crate::model::ids::fnv1a;
+use crate::model::net::only_v4;
+use crate::model::network::Membership;
 
 /// Mark of packets with a false source address.
 const FALSE: &str = "0x10000000";
 
 /// Finds out which containers reach each other. `is_container`: whether an address is in the subnet of a node.
-pub(super) fn separate(tables: &Tables, me: NodeId, is_container: impl Fn(Ipv4Addr) -> bool) -> Separation {
-    let networks =
-        |spec: &Value| -> BTreeSet<String> { tables.networks(spec).into_iter().map(str::to_owned).collect() };
+pub(super) fn separate(
+    tables: &Tables,
+    own: &OwnAddresses,
+    me: NodeId,
+    is_container: impl Fn(Ipv4Addr) -> bool,
+) -> Separation {
+    let networks = |membership: &Membership| -> BTreeSet<String> {
+        tables.networks(membership).into_iter().map(str::to_owned).collect()
+    };
     let services: BTreeMap<_, _> = tables
         .services
         .all()
-        .map(|one| (one.id.as_str(), (networks(&one.content), tables.virtual_addresses.of(&one.id).is_some())))
+        .map(|one| (one.id.as_str(), (networks(&one.spec.membership), tables.virtual_addresses.of(&one.id).is_some())))
         .collect();
     let mut all = BTreeMap::new();
     for task in tables.tasks() {
@@ -44,22 +50,22 @@ pub(super) fn separate(tables: &Tables, me: NodeId, is_container: impl Fn(Ipv4Ad
         }
     }
     for one in tables.attached() {
-        all.extend(only_v4(one.address).map(|address| (address, (one.node, networks(&one.spec), true))));
+        all.extend(only_v4(one.address).map(|address| (address, (one.node, networks(&one.overlays.membership), true))));
     }
     // A task that ends has left the table, but may still have something to store in another service.
-    for (address, spec) in tables.own_addresses.all() {
-        let service = field(&spec, "Name").as_str().and_then(|name| tables.services.find(name));
+    for (address, membership) in own.all() {
+        let service = membership.service.as_ref().and_then(|name| tables.services.find(name));
         let service = service.and_then(|one| services.get(one.id.as_str()));
         let is_separated = service.is_none_or(|(_, is_separated)| *is_separated);
-        all.extend(only_v4(address).map(|address| (address, (me, networks(&spec), is_separated))));
+        all.extend(only_v4(address).map(|address| (address, (me, networks(&membership), is_separated))));
     }
     let mut separation = Separation::default();
     for (address, (_, networks, is_separated)) in all.iter().filter(|(_, (node, ..))| *node == me) {
         separation.networks.extend(networks.iter().map(|network| (network.clone(), BTreeSet::new())));
         let is_separated = *is_separated && !networks.is_empty();
         let is_internal = is_separated && tables.are_internal(networks.iter().map(String::as_str));
-        let is_secret = are_secret(&tables.overlays, networks.iter().map(String::as_str));
-        separation.own.insert(*address, Group { networks: networks.clone(), is_separated, is_internal, is_secret });
+        let is_encrypted = tables.are_encrypted(networks.iter().map(String::as_str));
+        separation.own.insert(*address, Group { networks: networks.clone(), is_separated, is_internal, is_encrypted });
     }
     for (address, (_, networks, is_separated)) in all {
         if is_separated && !networks.is_empty() {
@@ -106,7 +112,7 @@ pub(super) fn add_rules(separation: &Separation, table: &mut Table) {
     );
     let internal = separation.own.iter().filter(|(_, group)| group.is_internal);
     table.set("internal", "ipv4_addr", internal.map(|(address, _)| address));
-    let secret = separation.own.iter().filter(|(_, group)| group.is_secret);
+    let secret = separation.own.iter().filter(|(_, group)| group.is_encrypted);
     table.set("secret", "ipv4_addr", secret.map(|(address, _)| address));
     let group_name = |group: &Group| {
         let kind = if group.is_internal {
@@ -182,7 +188,7 @@ mod tests {
             networks: networks.iter().map(|one| (*one).to_owned()).collect(),
             is_separated,
             is_internal,
-            is_secret: false,
+            is_encrypted: false,
         }
     }
 

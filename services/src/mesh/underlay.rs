@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use anyhow::Result;
 
-use crate::tools::rows;
+use crate::host::tools::rows;
 
 /// The largest packet on the internet. An interface behind a NAT may take larger packets, for its private network.
 const INTERNET_MTU: u64 = 1_500;

@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::pool::Subnet;
-use crate::tools::{field, rows, run_line};
+use crate::host::tools::run_line;
+use crate::host::tools::{field, rows};
+use crate::model::net::Subnet;
 
 /// What a device is created with. Other settings of a present one can be changed.
 #[derive(Debug, Clone, Copy)]

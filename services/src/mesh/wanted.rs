@@ -27,19 +27,15 @@ use gossipd::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
 use gossipd::record::{Availability, NodeId, Status};
 
 use super::config::{Backends, NetworkConfig, Remote, Unpublished};
-use super::listeners::{Listening, PublishedPort};
-use super::pool::{Pool, Subnet};
-use super::{way_back, wireguard};
-use crate::protocol::{ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, NETWORK};
-use crate::tables::only_v4;
+use super::{return_path, wireguard};
+use crate::host::listeners::Listening;
+use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
+use crate::model::protocol::{ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, NETWORK};
 
 /// Endpoint labels: connections of one client go to one task; tasks on the node that got the connection are preferred, which
 /// [`PREFER_LABEL`] can say for names, too.
 const STICKY_LABEL: &str = "gossipd.publish.sticky";
 const LOCAL_LABEL: &str = "gossipd.publish.local";
-
-/// Ports that no task can take over: the way into the machine, and gossipd's own.
-pub(crate) const RESERVED: [PublishedPort; 3] = [(Protocol::Tcp, 22), (Protocol::Tcp, 7946), (Protocol::Udp, 7946)];
 
 /// The ports on which the agent answers queries for names, on the address of the bridge.
 const NAME_SERVER: [PublishedPort; 2] = [(Protocol::Tcp, 53), (Protocol::Udp, 53)];
@@ -277,7 +273,8 @@ impl Inputs<'_> {
         let fits = |addr: &IpAddr| own.is_some_and(|(_, own)| own.is_ipv4() == addr.is_ipv4());
         let others = || tunnels().filter(|(node, _, tunnel)| *node != self.me && fits(tunnel));
         let is_matched = |node: NodeId| self.key(node).is_some() == self.is_encrypted;
-        let keeps_clients = |node| self.members.get(node)?.services_agent.map(|number| number >= way_back::FIRST_AGENT);
+        let keeps_clients =
+            |node| self.members.get(node)?.services_agent.map(|number| number >= return_path::FIRST_AGENT);
         let inner_key = |node| self.gateway(node)?.labels.get(INNER_KEY_LABEL).filter(|key| wireguard::is_key(key));
         let remote = |(node, subnet, address)| {
             let keeps_clients = keeps_clients(node).unwrap_or_default();

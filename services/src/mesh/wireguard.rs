@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use anyhow::{Context as _, Result};
 
 use super::config::{NetworkConfig, SECURE};
-use crate::tools::{run, run_line};
+use crate::host::tools::{run, run_line};
 
 /// A device that exists for a moment only.
 const TRIAL: &str = "gossipdwg9";
@@ -121,7 +121,7 @@ mod tests {
 
     use super::*;
     use crate::mesh::config::{Remote, TUNNEL};
-    use crate::mesh::pool::Pool;
+    use crate::model::net::Pool;
 
     #[test]
     fn each_other_node_is_a_peer_with_its_subnet() {

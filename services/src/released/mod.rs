@@ -16,13 +16,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use crate::blobs::{Blobs, Reference};
-use crate::docker::Docker;
+use crate::cluster::documents::Documents;
+use crate::cluster::{ListedTask, SharedTables};
 use crate::docker_api::api::Api;
 use crate::docker_api::sockets;
-use crate::scheduler::documents::{Document, Documents};
-use crate::scheduler::record::{LABEL, TaskRecord};
-use crate::scheduler::spec::is_login_name;
-use crate::tables::{ListedTask, SharedTables};
+use crate::engine::Docker;
+use crate::model::document::{Document, FileSpec, Spec, is_login_name};
+use crate::model::network::NetworkSpec;
+use crate::model::record::{LABEL, TaskRecord};
 
 /// The tables of an agent whose gossipd says what the released one said.
 async fn tables(daemon: &FakeDaemon) -> (Client, SharedTables) {
@@ -30,8 +31,14 @@ async fn tables(daemon: &FakeDaemon) -> (Client, SharedTables) {
     let tables = SharedTables::new();
     let snapshot = client.watch(WatchOptions::default()).next().await.unwrap().unwrap();
     assert!(matches!(snapshot, Update::Snapshot { .. }));
-    tables.lock().apply(&snapshot);
+    tables.apply(&snapshot);
     (client, tables)
+}
+
+/// The names of the documents, which all have to be readable.
+fn names<T: Spec>(documents: &Documents<T>) -> String {
+    assert_eq!(documents.unreadable().count(), 0);
+    documents.all().map(|one| one.name.as_str()).filter(|name| !is_login_name(name)).collect::<Vec<_>>().join(" ")
 }
 
 /// What the recorder has made with a version: services, overlay networks, configs, secrets.
@@ -58,14 +65,11 @@ async fn services_configs_secrets_and_tasks_of_released_versions_are_read() {
     for version in versions() {
         let daemon = FakeDaemon::start(&version);
         let (_, tables) = tables(&daemon).await;
-        let tables = tables.lock();
-        let all = [&tables.services, &tables.overlays, &tables.configs, &tables.secrets];
-        let names = all.map(|documents| {
-            let names = documents.all().map(|one| one.name.as_str()).filter(|name| !is_login_name(name));
-            names.collect::<Vec<_>>().join(" ")
-        });
-        assert_eq!(names, made_with(&version));
-        assert!(all.iter().all(|documents| documents.unreadable().count() == 0));
+        let tables = tables.snapshot();
+        assert_eq!(
+            [names(&tables.services), names(&tables.overlays), names(&tables.configs), names(&tables.secrets)],
+            made_with(&version)
+        );
         let web = tables.services.find("web").unwrap();
         let env = |content: &Value| content["TaskTemplate"]["ContainerSpec"]["Env"].clone();
         assert_eq!((env(&web.content), web.previous.as_ref().map(env)), (["A=2"].into(), Some(["A=1"].into())));
@@ -83,7 +87,7 @@ async fn jobs_virtual_addresses_and_protected_networks_of_released_versions_are_
     for version in versions().iter().filter(|version| !is_before(version, "0.3.0")) {
         let daemon = FakeDaemon::start(version);
         let (_, tables) = tables(&daemon).await;
-        let tables = tables.lock();
+        let tables = tables.snapshot();
         let batch = tables.services.find("batch").unwrap();
         assert_eq!(tables.completions.done(&batch.id, batch.revision), [0, 1, 2].into());
 
@@ -106,8 +110,8 @@ async fn blobs_of_released_versions_are_read() {
     for version in versions().iter().filter(|version| !version.ends_with("0.1.0")) {
         let daemon = FakeDaemon::start(version);
         let (_, tables) = tables(&daemon).await;
-        let (tables, blobs) = (tables.lock(), Blobs::new(&version.join("agent")));
-        let text = |document: &Document| {
+        let (tables, blobs) = (tables.snapshot(), Blobs::new(&version.join("agent")));
+        let text = |document: &std::sync::Arc<Document<FileSpec>>| {
             let reference = Reference::parse(document.content["Data"].as_str().unwrap())?;
             let text = blobs.read(&reference.hash).unwrap().unwrap_or_else(|| panic!("{} is lost", document.name));
             assert_eq!(text.len(), reference.bytes, "{}", document.name);
@@ -201,7 +205,7 @@ fn without_open_nodes(mut answer: Value) -> Value {
 }
 
 /// 0.1.0 and 0.2.0 said the name of a network where a stack has it. The client looks for its id, so it could not take a service out of one.
-fn with_network_ids(mut recorded: Value, networks: &Documents) -> Value {
+fn with_network_ids(mut recorded: Value, networks: &Documents<NetworkSpec>) -> Value {
     for one in recorded.as_array_mut().into_iter().flatten() {
         // Those of a service, or of a task.
         for place in ["/Spec/TaskTemplate/Networks", "/Spec/Networks"] {
@@ -219,7 +223,7 @@ async fn docker_api_answers_as_released_versions_do() {
     for version in versions() {
         let daemon = FakeDaemon::start(&version);
         let (client, tables) = tables(&daemon).await;
-        let (socket, networks) = (daemon.socket.with_file_name("docker"), tables.lock().overlays.clone());
+        let (socket, networks) = (daemon.socket.with_file_name("docker"), tables.snapshot().overlays.clone());
         let api = Api::new(client, Docker::new(PathBuf::from("/nowhere")), tables, Blobs::new(Path::new("")));
         let (path, group) = (socket.clone(), fs::metadata(&daemon.socket).unwrap().gid().to_string());
         let server = tokio::spawn(async move { sockets::serve(&path, Some(&group), api).await });

@@ -1,0 +1,137 @@
+//! `gossipctl service agent`: starts the parts of the agent, and wires them.
+
+pub(crate) mod shutdown;
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Result;
+use gossipd::client::Client;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::args::AgentArgs;
+use crate::blobs::{self, Blobs};
+use crate::cluster::SharedTables;
+use crate::docker_api::api::Api;
+use crate::docker_api::sockets::{self, TaskSocket};
+use crate::docker_api::{self, events};
+use crate::engine::{Docker, watcher};
+use crate::host::local::Local;
+use crate::host::{logging, metrics};
+use crate::tasks::access::Access;
+use crate::tasks::{runner, volumes_file};
+use crate::{dns, mesh};
+
+/// Interval of looking whether gossipd answers.
+const CONNECT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an agent without the socket from systemd waits for gossipd: a script may start both at once.
+const START_GRACE: Duration = Duration::from_secs(5);
+
+/// Connects to gossipd. Containers that have a socket of this agent reach their engine until then.
+async fn connect(socket: &Path, docker: &Docker, tasks: Option<&TaskSocket>) -> Result<Client> {
+    let connected = Client::connect(socket).await;
+    let Err(error) = connected else { return Ok(connected?) };
+    tracing::warn!("{error}");
+    let answers = async {
+        loop {
+            sleep(CONNECT_INTERVAL).await;
+            if let Ok(client) = Client::connect(socket).await {
+                return client;
+            }
+        }
+    };
+    let Some(tasks) = tasks else { return Ok(timeout(START_GRACE, answers).await.map_err(|_| error)?) };
+    tokio::select! {
+        client = answers => Ok(client),
+        never = tasks.forward_all(docker) => match never {},
+    }
+}
+
+/// Runs a part of the agent on a thread of its own, beside the one on which all others run. It ends when the part does.
+///
+/// # Errors
+/// Those of the part. There is no thread.
+async fn on_own_thread<F: Future<Output = Result<()>>>(
+    name: &str,
+    part: impl FnOnce() -> F + Send + 'static,
+) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (end, ended) = oneshot::channel();
+    thread::Builder::new().name(name.to_owned()).spawn(move || end.send(runtime.block_on(part())))?;
+    ended.await?
+}
+
+/// Runs the parts of the agent. It ends when one of them does.
+pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
+    logging::start(args.log_level, args.log_format);
+    if let Some(address) = args.metrics_listen {
+        metrics::start(address).await?;
+    }
+    let engine =
+        args.docker.clone().or_else(|| args.docker_api.as_ref().map(|_| PathBuf::from("/var/run/docker.sock")));
+    let tables = SharedTables::new();
+    let Some(engine) = engine else {
+        let client = Client::connect(socket).await?;
+        let end = shutdown::wait(&client, &tables);
+        return tokio::select! {
+            ended = tables.follow(&client) => ended,
+            done = mesh::run_agent(client.clone(), (tables.clone(), Local::default()), args, None, end) => done,
+        };
+    };
+    let tasks = TaskSocket::inherited(&engine);
+    let mut docker = Docker::new(engine);
+    docker.task_socket = tasks.as_ref().map(|socket| socket.path.clone());
+    let client = connect(socket, &docker, tasks.as_ref()).await?;
+    let (blobs, memory) = (Blobs::new(&args.state_dir), volumes_file::path(&args.state_dir));
+    let api = Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone());
+    let new_api = |is_readonly| Api { vip_pool: args.vip_pool, is_readonly, ..api.clone() };
+    let tasks = sockets::serve_tasks(tasks, new_api(false));
+    let recorded = events::record(new_api(false));
+    let serve = |path: Option<PathBuf>, is_readonly| {
+        let api = new_api(is_readonly);
+        let group = args.docker_api_group.clone();
+        async move {
+            match path {
+                Some(path) => sockets::serve(&path, group.as_deref(), api).await,
+                None => std::future::pending().await,
+            }
+        }
+    };
+    let agents = docker_api::agents::serve(socket, new_api(false));
+    let exchange = blobs::exchange::run(client.clone(), tables.clone(), blobs.clone());
+    let keepers = blobs::keepers::watch(client.clone(), tables.clone(), blobs.clone());
+    let (served, readonly) = (serve(args.docker_api.clone(), false), serve(args.docker_api_readonly.clone(), true));
+    let pools = [args.default_addr_pool, args.vip_pool];
+    // Its commands change the kernel's configuration, and hold up their thread meanwhile.
+    let mesh = (client.clone(), (tables.clone(), api.local.clone()), docker.clone());
+    let (end, ended) = oneshot::channel();
+    let mesh = on_own_thread("mesh", || mesh::run_agent(mesh.0, mesh.1, args, Some(mesh.2), async { ended.await? }));
+    // All parts go on meanwhile. The mesh ends first, after its present pass.
+    let until_end = async {
+        let _ = end.send(shutdown::wait(&client, &tables).await);
+        std::future::pending::<Infallible>().await
+    };
+    let names = (client.clone(), tables.clone(), api.local.clone());
+    let access =
+        Access::new(Arc::new(client.clone()), Arc::new(docker.clone()), tables.clone(), api.local.clone(), blobs);
+    tokio::select! {
+        ended = tables.follow(&client) => ended,
+        done = mesh => done,
+        done = on_own_thread("dns", || async { match dns::serve(names.0, names.1, names.2).await {} }) => done,
+        never = runner::run(access, memory) => match never {},
+        never = watcher::follow(&docker) => match never {},
+        never = until_end => match never {},
+        never = recorded => match never {},
+        never = api.attached.keep_endpoints(pools) => match never {},
+        never = keepers => match never {},
+        done = exchange => done,
+        done = served => done,
+        done = readonly => done,
+        done = agents => done,
+        done = tasks => done,
+    }
+}

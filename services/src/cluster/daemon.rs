@@ -1,0 +1,100 @@
+//! What the runner and the writers of documents need of gossipd. [`Client`] is the real one.
+
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use gossipd::api::{EndpointsRequest, LeaseRequest, ProgramReport, RegisterRequest, SelfInfo};
+use gossipd::client::{Client, ClientError};
+use tokio::time::{Instant, sleep};
+
+use crate::host::Pending;
+use crate::model::protocol::NETWORK;
+
+/// Locked by the program that writes documents.
+const LOCK: &str = "/run/gossipd-services.lock";
+const LOCK_INTERVAL: Duration = Duration::from_millis(20);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) type Answer<'a, T> = Pending<'a, Result<T, ClientError>>;
+
+/// The methods are those of [`Client`].
+pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
+    fn socket(&self) -> &Path;
+
+    fn self_info(&self) -> Answer<'_, SelfInfo>;
+
+    /// Changes endpoints of this node in the network of the agents. `wait`: for the agents of the other nodes.
+    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, ()>;
+
+    /// Keeps endpoints until the future is dropped. Returns when gossipd has ended.
+    fn hold(&self, request: LeaseRequest) -> Answer<'_, ()>;
+
+    fn report<'a>(&'a self, name: &'a str, report: ProgramReport) -> Answer<'a, ()>;
+
+    /// The version of a register; 0: it has no value.
+    fn register_version<'a>(&'a self, name: &'a str) -> Answer<'a, u64>;
+
+    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, ()>;
+
+    /// Waits until no other program of this machine writes documents: two would fill the same pieces. The lock ends with the value.
+    fn lock_documents(&self) -> Pending<'_, Result<Box<dyn Send + '_>>>;
+}
+
+impl Daemon for Client {
+    fn socket(&self) -> &Path {
+        self.path()
+    }
+
+    fn self_info(&self) -> Answer<'_, SelfInfo> {
+        Box::pin(Self::self_info(self))
+    }
+
+    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, ()> {
+        Box::pin(async move { self.set_endpoints(NETWORK, &request, wait).await.map(drop) })
+    }
+
+    fn hold(&self, request: LeaseRequest) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let _ = self.lease(&request).await?.lost().await;
+            Ok(())
+        })
+    }
+
+    fn report<'a>(&'a self, name: &'a str, report: ProgramReport) -> Answer<'a, ()> {
+        Box::pin(async move { self.report_problem(name, &report).await.map(drop) })
+    }
+
+    fn register_version<'a>(&'a self, name: &'a str) -> Answer<'a, u64> {
+        Box::pin(async move {
+            match self.register(name).await {
+                Err(ClientError::Problem(problem)) if problem.status == 404 => Ok(0),
+                found => found.map(|entry| entry.version),
+            }
+        })
+    }
+
+    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, ()> {
+        Box::pin(async move { self.set_register(name, &request).await.map(drop) })
+    }
+
+    fn lock_documents(&self) -> Pending<'_, Result<Box<dyn Send + '_>>> {
+        Box::pin(async { Ok(Box::new(lock().await?) as Box<dyn Send>) })
+    }
+}
+
+/// Users that may not create the file find that of the agent. Without one, no agent runs here.
+async fn lock() -> Result<Option<File>> {
+    let opened = File::open(LOCK).or_else(|_| File::create(LOCK));
+    let Ok(file) = opened else { return Ok(None) };
+    let end = Instant::now() + LOCK_TIMEOUT;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(Some(file)),
+            Err(TryLockError::WouldBlock) if Instant::now() < end => sleep(LOCK_INTERVAL).await,
+            Err(TryLockError::WouldBlock) => bail!("this machine is still busy with earlier changes: try again"),
+            Err(error) => return Err(error).with_context(|| format!("cannot lock {LOCK}")),
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! Documents of managers, such as the spec of a service: JSON of any length up to [`BYTES_MAX`], carried by gossipd's registers.
+//! So each part is signed by a manager, and on the disk of all nodes.
+//!
+//! ```text
+//! services/web              the head: id, revision, and where the text is
+//! services/web/WRITER/a/0   a piece of the text, up to 512 bytes
+//! ```
+//! A writer fills the pieces that neither the present text nor the previous one of its own uses, then replaces the head. Readers keep
+//! the text that they have until all pieces of the new one have arrived; a checksum tells. If two managers write at the same time,
+//! the later head stays, with its whole text.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use gossipd::api::watch::Values;
+use gossipd::api::{RegisterRequest, SpecEntry};
+use gossipd::client::Update;
+use gossipd::record::NodeId;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::daemon::Daemon;
+use crate::model::document::{Document, Spec};
+use crate::model::ids::fnv1a;
+use crate::model::protocol::AGENT_NUMBER;
+use crate::model::service::ServiceSpec;
+
+/// Longest text of a document, in bytes.
+pub(crate) const BYTES_MAX: usize = 32 * 1024;
+/// Bytes of a piece. A register holds 512.
+const PIECE_BYTES: usize = 500;
+/// How long a write waits until all nodes have it.
+const WAIT: Duration = Duration::from_secs(5);
+
+/// Where a text is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Location {
+    /// Prefix of the pieces' registers, without [`Documents::prefix`].
+    at: String,
+    pieces: usize,
+    /// FNV-1a of the text.
+    sum: u64,
+    /// See [`Document::rules`].
+    #[serde(default = "first_rules")]
+    rules: u16,
+}
+
+/// The value of a head.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Head {
+    id: String,
+    /// Increases when tasks have to be replaced.
+    revision: u64,
+    created_ms: u64,
+    text: Location,
+    previous: Option<Location>,
+    /// The text is the one before a failed update.
+    #[serde(default)]
+    is_rollback: bool,
+}
+
+/// The agent of gossipd 0.1.0 writes no number.
+const fn first_rules() -> u16 {
+    1
+}
+
+/// How a document is written.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Change {
+    /// Since the Unix epoch.
+    pub(crate) now_ms: u64,
+    /// Tasks of the earlier content have to be replaced.
+    pub(crate) replaces_tasks: bool,
+    /// It brings the earlier content back.
+    pub(crate) is_rollback: bool,
+}
+
+impl Change {
+    pub(crate) const fn new(now_ms: u64) -> Self {
+        Self { now_ms, replaces_tasks: true, is_rollback: false }
+    }
+}
+
+/// All documents, built from the updates of a subscription.
+#[derive(Debug, Clone)]
+pub(crate) struct Documents<T = ServiceSpec> {
+    /// What the names of the registers begin with: the kind of the documents.
+    prefix: &'static str,
+    /// The values are shared between the snapshots of the tables.
+    registers: BTreeMap<String, Arc<SpecEntry>>,
+    documents: BTreeMap<String, Arc<Document<T>>>,
+}
+
+/// Whether the rest of a register's name, after that of a document, is that of a piece. Other registers there are those of users.
+fn is_piece(rest: &str) -> bool {
+    let ["", writer, "a" | "b" | "c", number] = rest.split('/').collect::<Vec<_>>()[..] else { return false };
+    writer.len() == 8 && number.parse::<usize>().is_ok()
+}
+
+/// The text in pieces, at boundaries of characters.
+fn split(text: &str) -> Vec<&str> {
+    let (mut pieces, mut rest) = (Vec::new(), text);
+    while !rest.is_empty() {
+        let end = (0..=PIECE_BYTES.min(rest.len())).rev().find(|end| rest.is_char_boundary(*end)).unwrap_or(rest.len());
+        let (piece, after) = rest.split_at(end);
+        pieces.push(piece);
+        rest = after;
+    }
+    pieces
+}
+
+impl<T: Spec> Documents<T> {
+    pub(crate) const fn new(prefix: &'static str) -> Self {
+        Self { prefix, registers: BTreeMap::new(), documents: BTreeMap::new() }
+    }
+
+    /// Applies an update. Reads the documents again that it changes. Returns those that are gone.
+    pub(crate) fn apply(&mut self, update: &Update) -> Vec<Arc<Document<T>>> {
+        let prefix = self.prefix;
+        let name = |entry: &SpecEntry| {
+            let key = entry.key.as_deref().filter(|_| entry.field == "register")?;
+            key.strip_prefix(prefix).map(str::to_owned)
+        };
+        match update {
+            Update::Snapshot { specs, .. } => {
+                self.registers =
+                    specs.iter().filter_map(|entry| Some((name(entry)?, Arc::new(entry.clone())))).collect();
+                let heads = self.registers.keys().filter(|name| !name.contains('/')).cloned();
+                let names: BTreeSet<_> = heads.chain(self.documents.keys().cloned()).collect();
+                names.iter().filter_map(|name| self.read(name)).collect()
+            }
+            Update::Change(change) => {
+                let Values::Specs { old, new } = &change.values else { return Vec::new() };
+                let Some(name) = new.as_ref().or(old.as_ref()).and_then(|entry| name(entry)) else { return Vec::new() };
+                let document = name.split('/').next().unwrap_or_default().to_owned();
+                match new {
+                    Some(entry) => _ = self.registers.insert(name, Arc::new(SpecEntry::clone(entry))),
+                    None => _ = self.registers.remove(&name),
+                }
+                self.read(&document).into_iter().collect()
+            }
+            Update::Resumed { .. } | Update::Resync { .. } => Vec::new(),
+        }
+    }
+
+    fn head(&self, name: &str) -> Option<(Head, &SpecEntry)> {
+        let entry = self.registers.get(name).filter(|_| !name.contains('/'))?;
+        Some((serde_json::from_str(entry.value.as_deref()?).ok()?, entry))
+    }
+
+    fn text(&self, location: &Location) -> Option<Value> {
+        let piece = |n| self.registers.get(&format!("{}/{n}", location.at))?.value.as_deref();
+        let text: String = (0..location.pieces.min(BYTES_MAX)).map(piece).collect::<Option<Vec<_>>>()?.concat();
+        if fnv1a(text.bytes()) == location.sum { serde_json::from_str(&text).ok() } else { None }
+    }
+
+    /// Reads a document from its registers. Returns the one that had the name before, if that is gone.
+    fn read(&mut self, name: &str) -> Option<Arc<Document<T>>> {
+        let Some((head, entry)) = self.head(name) else { return self.documents.remove(name) };
+        // Without it, some pieces are on their way.
+        let content = self.text(&head.text)?;
+        let document = Document {
+            name: name.to_owned(),
+            index: entry.version,
+            revision: head.revision,
+            created_ms: head.created_ms,
+            is_rollback: head.is_rollback,
+            rules: head.text.rules,
+            updated_at: entry.at.clone(),
+            previous: head.previous.as_ref().and_then(|previous| self.text(previous)),
+            spec: T::parse(&content),
+            content,
+            id: head.id,
+        };
+        let id = document.id.clone();
+        self.documents.insert(name.to_owned(), Arc::new(document)).filter(|before| before.id != id)
+    }
+
+    /// The names of all documents, also of those that this version cannot read.
+    fn names(&self) -> impl Iterator<Item = &String> {
+        let heads = self.registers.iter().filter(|(name, entry)| !name.contains('/') && entry.value.is_some());
+        heads.map(|(name, _)| name)
+    }
+
+    /// Whether there is a document with this id. One that this version cannot read is known by its name only.
+    pub(crate) fn exists(&self, id: &str, name: &str) -> bool {
+        let has_id = |name: &str| self.head(name).is_some_and(|(head, _)| head.id == id);
+        let is_unreadable = self.has_name(name) && self.head(name).is_none();
+        is_unreadable || has_id(name) || self.names().any(|name| has_id(name))
+    }
+
+    /// Whether a name is taken.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        !name.contains('/') && self.registers.get(name).is_some_and(|entry| entry.value.is_some())
+    }
+
+    /// The name of a document, by name or id, also if this version cannot read it.
+    pub(crate) fn name(&self, reference: &str) -> Option<String> {
+        let found = self.find(reference).map(|document| document.name.clone());
+        let is_named =
+            |name: &&String| *name == reference || self.head(name).is_some_and(|(head, _)| head.id == reference);
+        found.or_else(|| self.names().find(is_named).cloned())
+    }
+
+    /// The names of documents that this version cannot read: a later one has written them, or a part has not arrived.
+    pub(crate) fn unreadable(&self) -> impl Iterator<Item = &String> {
+        self.names().filter(|name| !self.documents.contains_key(*name))
+    }
+
+    /// All documents by name.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Document<T>>> {
+        self.documents.values()
+    }
+
+    /// A document by name, id, or unique prefix of the id.
+    pub(crate) fn find(&self, reference: &str) -> Option<&Arc<Document<T>>> {
+        let exact = self.all().find(|one| one.name == reference || one.id == reference);
+        let mut matching = self.all().filter(|one| one.id.starts_with(reference));
+        exact.or_else(|| matching.next().filter(|_| matching.next().is_none()))
+    }
+
+    /// Creates a document, or replaces its content.
+    ///
+    /// # Errors
+    /// The content is too long; `index` is not the present one (0: there is none); this node is no manager.
+    pub(crate) async fn write(
+        &self,
+        daemon: &dyn Daemon,
+        me: NodeId,
+        (name, id): (&str, &str),
+        (content, index): (&Value, u64),
+        change: Change,
+    ) -> Result<()> {
+        let Change { now_ms, replaces_tasks, is_rollback } = change;
+        let text = content.to_string();
+        ensure!(text.len() <= BYTES_MAX, "the spec has {} bytes; up to {BYTES_MAX} are possible", text.len());
+        let _held = daemon.lock_documents().await?;
+        // The pieces are free only if the head is still the known one.
+        let present = daemon.register_version(&format!("{}{name}", self.prefix)).await?;
+        // Programs try again by these words of Docker's.
+        ensure!(
+            present == index,
+            "rpc error: code = Unknown desc = update out of sequence: {name} was changed meanwhile"
+        );
+        let before = self.head(name).map(|(head, _)| head);
+        let own = me.to_string().chars().take(8).collect::<String>();
+        let used = before.iter().flat_map(|head| std::iter::once(&head.text).chain(&head.previous)).map(|one| &one.at);
+        let used: Vec<_> = used.collect();
+        // Three places are enough: the present text and the previous one use two at most.
+        let free =
+            ["a", "b", "c"].map(|place| format!("{name}/{own}/{place}")).into_iter().find(|at| !used.contains(&at));
+        let Some(at) = free else { bail!("no place for the text of {name}") };
+        let pieces = split(&text);
+        for (n, piece) in pieces.iter().enumerate() {
+            let value = Some((*piece).to_owned());
+            let request = RegisterRequest { value, ..RegisterRequest::default() };
+            daemon.write_register(&format!("{}{at}/{n}", self.prefix), request).await?;
+        }
+        // Tasks that run on keep the rules by which they were started.
+        let rules = match &before {
+            Some(head) if !replaces_tasks => head.text.rules,
+            Some(Head { previous: Some(previous), .. }) if is_rollback => previous.rules,
+            _ => AGENT_NUMBER,
+        };
+        let text = Location { at, pieces: pieces.len(), sum: fnv1a(text.bytes()), rules };
+        let revision = before
+            .as_ref()
+            .map_or(now_ms, |head| if replaces_tasks { now_ms.max(head.revision + 1) } else { head.revision });
+        let head = Head {
+            id: id.to_owned(),
+            revision,
+            created_ms: before.as_ref().map_or(now_ms, |head| head.created_ms),
+            text,
+            previous: before.map(|head| head.text),
+            is_rollback,
+        };
+        let request = RegisterRequest {
+            value: Some(serde_json::to_string(&head)?),
+            if_version: Some(index),
+            wait: Some(format!("{}ms", WAIT.as_millis())),
+            ..RegisterRequest::default()
+        };
+        daemon.write_register(&format!("{}{name}", self.prefix), request).await?;
+        Ok(())
+    }
+
+    /// Deletes a document.
+    ///
+    /// # Errors
+    /// This node is no manager.
+    pub(crate) async fn remove(&self, daemon: &dyn Daemon, name: &str) -> Result<()> {
+        let _held = daemon.lock_documents().await?;
+        let wait = Some(format!("{}ms", WAIT.as_millis()));
+        let request = RegisterRequest { wait, ..RegisterRequest::default() };
+        daemon.write_register(&format!("{}{name}", self.prefix), request).await?;
+        let pieces = self
+            .registers
+            .iter()
+            .filter(|(key, entry)| key.strip_prefix(name).is_some_and(is_piece) && entry.value.is_some());
+        for (key, _) in pieces {
+            daemon.write_register(&format!("{}{key}", self.prefix), RegisterRequest::default()).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn entry(key: &str, value: &str, version: u64) -> SpecEntry {
+        serde_json::from_value(json!({ "node": null, "field": "register", "key": format!("services/{key}"), "value": value,
+            "by": NodeId::from_bytes([1; 16]), "at": "2026-03-12T15:00:00.000Z", "version": version, "reason": null, "deadline": null }))
+        .unwrap()
+    }
+
+    fn snapshot(specs: Vec<SpecEntry>) -> Update {
+        Update::Snapshot {
+            revision: 1,
+            specs,
+            members: Vec::new(),
+            networks: Vec::new(),
+            endpoints: Vec::new(),
+            conflicts: Vec::new(),
+        }
+    }
+
+    fn head(text: &str, at: &str) -> String {
+        let text = Location { at: at.to_owned(), pieces: split(text).len(), sum: fnv1a(text.bytes()), rules: 1 };
+        serde_json::to_string(&Head {
+            id: "x1".to_owned(),
+            revision: 1,
+            created_ms: 0,
+            text,
+            previous: None,
+            is_rollback: false,
+        })
+        .unwrap()
+    }
+
+    #[test]
+    fn text_is_complete_when_all_pieces_have_arrived() {
+        let (old, new) = (r#"{"n":1}"#.to_owned(), format!(r#"{{"n":"{}"}}"#, "ä".repeat(400)));
+        let mut documents = Documents::<()>::new("services/");
+        let mut registers = vec![entry("web", &head(&old, "web/me/a"), 1), entry("web/me/a/0", &old, 1)];
+        documents.apply(&snapshot(registers.clone()));
+        assert_eq!(documents.find("x").unwrap().content, json!({ "n": 1 }));
+
+        registers[0] = entry("web", &head(&new, "web/me/b"), 2);
+        registers.push(entry("web/me/b/1", split(&new)[1], 2));
+        documents.apply(&snapshot(registers.clone()));
+        assert_eq!((documents.find("web").unwrap().index, documents.all().count()), (1, 1), "a piece is missing");
+        registers.push(entry("web/me/b/0", split(&new)[0], 2));
+        documents.apply(&snapshot(registers));
+        assert_eq!(documents.find("web").unwrap().index, 2);
+    }
+}

@@ -1,0 +1,448 @@
+//! What gossipd tells: the state of the cluster, for all parts of the agent. One subscription to the event stream keeps it up to date, and
+//! nothing else writes into it. Readers get a snapshot, so no reader waits for another.
+//!
+//! | module | part |
+//! |---|---|
+//! | [`documents`] | the specs of services, networks, configs and secrets, in gossipd's registers |
+//! | [`virtual_addresses`], [`completions`] | in registers, too: one address for each service; what jobs have done |
+//! | [`view`] | the tables as the planner needs them |
+//! | [`daemon`], [`report`] | writes to gossipd; findings of `gossipctl status` |
+
+pub(crate) mod completions;
+pub(crate) mod daemon;
+pub(crate) mod documents;
+pub(crate) mod report;
+pub(crate) mod view;
+pub(crate) mod virtual_addresses;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context as _, Result};
+use gossipd::api::watch::Topic;
+use gossipd::api::{Endpoint, Member};
+use gossipd::client::{Client, MemberTable, NetworkTable, ResyncReason, Update, WatchOptions};
+use gossipd::record::network::{Cidr, EndpointId, EndpointState};
+use gossipd::record::{NodeId, Status};
+
+use tokio::sync::{Notify, watch};
+
+use self::completions::Completions;
+use self::documents::Documents;
+use self::virtual_addresses::VirtualAddresses;
+use crate::model::attached::Attached;
+use crate::model::document::{Document, FileSpec};
+use crate::model::equality;
+use crate::model::net::Subnet;
+use crate::model::network::{Membership, NetworkSpec};
+use crate::model::protocol::{AGENT_NUMBER, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, NETWORK, Rules, WORKER};
+use crate::model::record::TaskRecord;
+use crate::model::volumes::known::KnownVolumes;
+use crate::model::volumes::machine::Machine;
+use crate::planner::plan::Service;
+use crate::planner::service::{Version, planned_service};
+
+/// Members, endpoints and documents.
+#[derive(Debug, Clone)]
+pub(crate) struct Tables {
+    pub(crate) members: MemberTable,
+    pub(crate) network: NetworkTable,
+    /// Services.
+    pub(crate) services: Documents,
+    /// Overlay networks.
+    pub(crate) overlays: Documents<NetworkSpec>,
+    /// Files for containers.
+    pub(crate) configs: Documents<FileSpec>,
+    /// The same, and logins at registries. Their data is not in registers.
+    pub(crate) secrets: Documents<FileSpec>,
+    /// What clients store in the spec of the cluster.
+    pub(crate) cluster: Documents<()>,
+    /// What jobs have done.
+    pub(crate) completions: Completions,
+    pub(crate) virtual_addresses: VirtualAddresses,
+    pub(crate) volumes: KnownVolumes,
+    /// Services that are gone, while tasks of them are listed.
+    pub(crate) removed_services: Vec<Arc<Document>>,
+
+    /// See [`Tables::tasks`]. Empty after a change of endpoints.
+    tasks: OnceLock<Arc<[ListedTask]>>,
+    /// See [`Tables::attached`]. Empty after a change of endpoints.
+    attached: OnceLock<Arc<[Attached]>>,
+    /// See [`Tables::resyncs`].
+    resyncs: u64,
+    /// The event stream is interrupted, since this node is in no cluster, or gossipd does not answer.
+    is_interrupted: bool,
+}
+
+/// The subnet of the endpoint [`GATEWAY`].
+fn claimed_subnet(gateway: &Endpoint) -> Option<Subnet> {
+    Subnet::of_gateway(gateway.cidrs().next()?)
+}
+
+/// A task of any node.
+#[derive(Debug, Clone)]
+pub(crate) struct ListedTask {
+    pub(crate) node: NodeId,
+    /// `SERVICE.SLOT.ID`
+    pub(crate) name: String,
+    pub(crate) service_id: String,
+    pub(crate) service_name: String,
+    pub(crate) addresses: Vec<Cidr>,
+    pub(crate) record: TaskRecord,
+}
+
+impl ListedTask {
+    /// Its addresses, without prefix length.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().map(|cidr| cidr.addr)
+    }
+}
+
+impl Tables {
+    fn new() -> Self {
+        Self {
+            members: MemberTable::of(&WatchOptions::default()),
+            network: NetworkTable::default(),
+            services: Documents::new("services/"),
+            overlays: Documents::new("networks/"),
+            configs: Documents::new("configs/"),
+            secrets: Documents::new("secrets/"),
+            cluster: Documents::new("swarm/"),
+            completions: Completions::default(),
+            virtual_addresses: VirtualAddresses::default(),
+            volumes: KnownVolumes::default(),
+            removed_services: Vec::new(),
+
+            tasks: OnceLock::new(),
+            attached: OnceLock::new(),
+            resyncs: 0,
+            is_interrupted: false,
+        }
+    }
+
+    fn apply(&mut self, update: &Update) {
+        self.members.apply(update);
+        self.network.apply(update);
+        let mut removed = self.services.apply(update);
+        self.overlays.apply(update);
+        self.configs.apply(update);
+        self.secrets.apply(update);
+        self.cluster.apply(update);
+        self.completions.apply(update);
+        self.virtual_addresses.apply(update);
+        self.volumes.apply(update, &self.members, &self.network);
+        if !matches!(update, Update::Change(change) if change.values.topic() != Some(Topic::Endpoints)) {
+            (self.tasks, self.attached) = Default::default();
+        }
+        removed.append(&mut self.removed_services);
+        let has_tasks = |service: &Arc<Document>| self.tasks().iter().any(|task| task.service_id == service.id);
+        removed.retain(|service| has_tasks(service) && !self.services.exists(&service.id, &service.name));
+        self.removed_services = removed;
+
+        self.resyncs += u64::from(matches!(update, Update::Resync { .. }));
+        self.is_interrupted = false;
+    }
+
+    /// How many times changes were missing. The tables keep their content until the snapshot arrives. gossipd may have been restarted:
+    /// then the snapshot has the tasks of this node only.
+    pub(crate) const fn resyncs(&self) -> u64 {
+        self.resyncs
+    }
+
+    /// Whether there may be news that the tables do not get by themselves soon.
+    pub(crate) const fn is_interrupted(&self) -> bool {
+        self.is_interrupted
+    }
+
+    /// This node; none: it is in no cluster.
+    pub(crate) fn own(&self) -> Option<&Member> {
+        self.members.iter().find(|member| member.is_self)
+    }
+
+    /// Whether the first snapshot has arrived.
+    pub(crate) fn is_synced(&self) -> bool {
+        self.network.revision() > 0
+    }
+
+    /// The tasks of all nodes. Their records are parsed once after each change of endpoints.
+    pub(crate) fn tasks(&self) -> &[ListedTask] {
+        let task = |endpoint: &Endpoint| {
+            let (name, service) = (endpoint.task.clone()?, endpoint.service.as_ref()?);
+            let record = TaskRecord::read(&endpoint.labels, &name, endpoint.state == EndpointState::Enabled)?;
+            Some(ListedTask {
+                node: endpoint.node,
+                name,
+                service_id: service.id.clone().unwrap_or_else(|| service.name.clone()),
+                service_name: service.name.clone(),
+                addresses: endpoint.cidrs().collect(),
+                record,
+            })
+        };
+        self.tasks.get_or_init(|| self.network.endpoints().filter_map(task).collect())
+    }
+
+    /// The running containers of all nodes that users have started in overlay networks.
+    pub(crate) fn attached(&self) -> &[Attached] {
+        self.attached.get_or_init(|| self.network.endpoints().filter_map(Attached::read).collect())
+    }
+
+    /// The nodes that can run tasks.
+    pub(crate) fn workers(&self) -> BTreeSet<NodeId> {
+        self.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER)).map(|one| one.node).collect()
+    }
+
+    /// The rules that the agents of all nodes know, also of those that are down ([`Member::services_agent`]). A node without a number has
+    /// no agent.
+    pub(crate) fn common_rules(&self) -> Rules {
+        let present = self.members.iter().filter(|member| member.status != Status::Left);
+        let lowest = present.filter_map(|member| member.services_agent).min();
+        Rules::of(lowest.unwrap_or(AGENT_NUMBER)).max(Rules::V2)
+    }
+
+    /// The host names of nodes whose tasks reach those of all networks, as their agents are from before [`Rules::V3`].
+    pub(crate) fn open_nodes(&self) -> Vec<String> {
+        self.nodes_before(Rules::V3)
+    }
+
+    /// The host names of nodes whose agents do not know these rules.
+    pub(crate) fn nodes_before(&self, rules: Rules) -> Vec<String> {
+        let present = self.members.iter().filter(|member| member.status != Status::Left);
+        let open = present.filter(|member| member.services_agent.is_some_and(|agent| Rules::of(agent) < rules));
+        open.map(|member| self.host_name(member.id)).collect()
+    }
+
+    /// Whether this machine [shuts down](crate::agent::shutdown).
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.own().is_some_and(Member::is_shutting_down)
+    }
+
+    /// The names of this node's tasks that take traffic.
+    pub(crate) fn serving_here(&self) -> Vec<String> {
+        let me = self.own().map(|own| own.id);
+        let enabled =
+            self.network.endpoints().filter(|one| Some(one.node) == me && one.state == EndpointState::Enabled);
+        let enabled: BTreeSet<_> = enabled.filter_map(|one| one.task.as_ref()).collect();
+        let tasks = self.tasks().iter().filter(|task| !task.record.is_unreadable && enabled.contains(&task.name));
+        tasks.map(|task| task.name.clone()).collect()
+    }
+
+    /// The address that a service keeps while its tasks change.
+    pub(crate) fn virtual_address(&self, service: &Document) -> Option<Ipv4Addr> {
+        self.virtual_addresses.of(&service.id).filter(|_| service.spec.wants_virtual_address())
+    }
+
+    /// The services that have such an address.
+    pub(crate) fn virtual_services(&self) -> impl Iterator<Item = (Ipv4Addr, &Arc<Document>)> {
+        // Of two addresses, the first counts.
+        let all = self.virtual_addresses.all().rev();
+        let addresses: BTreeMap<_, _> = all.map(|(address, service)| (service, address)).collect();
+        let services = self.services.all().filter(|one| one.spec.wants_virtual_address());
+        services.filter_map(move |one| Some((*addresses.get(one.id.as_str())?, one)))
+    }
+
+    /// Whether the subnet of a node has an address.
+    pub(crate) fn is_of_tasks(&self, address: Ipv4Addr) -> bool {
+        self.gateways().filter_map(claimed_subnet).any(|subnet| subnet.contains(address))
+    }
+
+    /// The id of an overlay network. Clients name it by name or id.
+    pub(crate) fn overlay_id<'a>(&'a self, reference: &'a str) -> &'a str {
+        self.overlays.find(reference).map_or(reference, |found| &found.id)
+    }
+
+    /// The ids of the overlay networks of a container.
+    pub(crate) fn networks<'a>(&'a self, membership: &'a Membership) -> BTreeSet<&'a str> {
+        membership.networks().map(|one| self.overlay_id(one)).collect()
+    }
+
+    /// Whether containers in these networks reach nothing else.
+    pub(crate) fn are_internal<'a>(&self, networks: impl IntoIterator<Item = &'a str>) -> bool {
+        let is_internal = |id| self.overlays.find(id).is_some_and(|one| one.spec.is_internal);
+        let mut networks = networks.into_iter().peekable();
+        networks.peek().is_some() && networks.all(is_internal)
+    }
+
+    /// Whether one of these overlay networks, named by id or name, wants encryption.
+    pub(crate) fn are_encrypted<'a>(&self, networks: impl IntoIterator<Item = &'a str>) -> bool {
+        networks.into_iter().filter_map(|network| self.overlays.find(network)).any(|network| network.spec.is_encrypted)
+    }
+
+    /// What the planner needs of a service, whose tasks can run on these members at most. Only nodes with WireGuard run tasks in encrypted
+    /// networks.
+    pub(crate) fn planned<'a>(&self, document: &Document, members: impl Iterator<Item = &'a Member>) -> Service {
+        let encrypting = self.are_encrypted(document.spec.membership.networks()).then(|| self.encrypting_workers());
+        let members = members.filter(|member| encrypting.as_ref().is_none_or(|nodes| nodes.contains(&member.id)));
+        let version = Version::of(document, self.common_rules());
+        self.completions.complete(planned_service(&document.id, version, &document.spec, members))
+    }
+
+    /// The endpoints with which nodes claim their subnets.
+    pub(crate) fn gateways(&self) -> impl Iterator<Item = &Endpoint> {
+        self.network.endpoints().filter(|one| one.task.as_deref() == Some(GATEWAY))
+    }
+
+    /// The nodes whose gateways have one of these labels.
+    pub(crate) fn nodes_with(&self, labels: &[&str]) -> BTreeSet<NodeId> {
+        let has_one = |one: &&Endpoint| labels.iter().any(|label| one.labels.contains_key(*label));
+        self.gateways().filter(has_one).map(|one| one.node).collect()
+    }
+
+    /// The nodes that can run tasks whose traffic is encrypted.
+    pub(crate) fn encrypting_workers(&self) -> BTreeSet<NodeId> {
+        self.nodes_with(&[KEY_LABEL, CAN_ENCRYPT_LABEL])
+    }
+
+    /// The id of an overlay network, by its name or id.
+    pub(crate) fn network_id(&self, name: &str) -> Option<String> {
+        self.overlays.find(name).map(|network| network.id.clone())
+    }
+
+    /// See [`equality::fingerprint`].
+    pub(crate) fn fingerprint(&self, document: &Document) -> u64 {
+        equality::fingerprint(&document.content, &|name| self.network_id(name))
+    }
+
+    /// The overlay subnet of a node, once its agent has claimed it.
+    pub(crate) fn subnet(&self, node: NodeId) -> Option<Subnet> {
+        self.gateways().filter(|one| one.node == node).find_map(claimed_subnet)
+    }
+
+    /// The addresses of all tasks, beside these.
+    pub(crate) fn used_addresses(&self, mut used: BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        used.extend(self.tasks().iter().flat_map(ListedTask::addresses));
+        used
+    }
+
+    /// The host name of a node, or else its id.
+    pub(crate) fn host_name(&self, node: NodeId) -> String {
+        self.members.get(node).and_then(|member| member.hostname.clone()).unwrap_or_else(|| node.to_string())
+    }
+
+    /// The address of a node for the traffic of its tasks.
+    pub(crate) fn host_address(&self, node: NodeId) -> Option<IpAddr> {
+        let mut own = self.network.attachments().filter(|one| one.node == node && one.name == NETWORK);
+        own.next().map(|one| one.data_path_addr)
+    }
+
+    pub(crate) fn endpoint_id(&self, node: Option<NodeId>, task: &str) -> Option<EndpointId> {
+        let mut own =
+            self.network.endpoints().filter(|one| Some(one.node) == node && one.task.as_deref() == Some(task));
+        own.next().map(|one| one.id)
+    }
+}
+
+/// The same tables for all parts of the program.
+#[derive(Debug, Clone)]
+pub(crate) struct SharedTables {
+    tables: watch::Sender<Arc<Tables>>,
+    /// See [`SharedTables::reconnect`].
+    reconnect: Arc<Notify>,
+}
+
+impl SharedTables {
+    pub(crate) fn new() -> Self {
+        Self { tables: watch::Sender::new(Arc::new(Tables::new())), reconnect: Arc::default() }
+    }
+
+    /// The tables as they are now.
+    pub(crate) fn snapshot(&self) -> Arc<Tables> {
+        Arc::clone(&self.tables.borrow())
+    }
+
+    /// Tells of later changes.
+    pub(crate) fn changes(&self) -> watch::Receiver<Arc<Tables>> {
+        self.tables.subscribe()
+    }
+
+    /// The tables are copied only if a reader holds a snapshot at this moment.
+    fn change(&self, change: impl FnOnce(&mut Tables)) {
+        self.tables.send_modify(|tables| change(Arc::make_mut(tables)));
+    }
+
+    /// Takes what gossipd has told.
+    pub(crate) fn apply(&self, update: &Update) {
+        self.change(|tables| tables.apply(update));
+    }
+
+    /// gossipd tells nothing at present.
+    pub(crate) fn interrupt(&self) {
+        self.change(|tables| tables.is_interrupted = true);
+    }
+
+    /// Takes the machines that gossipd has told an earlier process of: see [`KnownVolumes::remember`].
+    pub(crate) fn remember(&self, machines: &BTreeMap<NodeId, Machine>) {
+        self.change(|tables| tables.volumes.remember(machines, &tables.members));
+    }
+
+    /// Opens the event stream now: its own next try may be seconds away.
+    pub(crate) fn reconnect(&self) {
+        self.reconnect.notify_one();
+    }
+
+    /// Keeps the tables up to date until the program ends.
+    ///
+    /// # Errors
+    /// The event stream has ended.
+    pub(crate) async fn follow(&self, client: &Client) -> Result<()> {
+        let mut updates = client.watch(WatchOptions::default());
+        loop {
+            let update = tokio::select! {
+                update = updates.next() => update.context("the event stream has ended")?,
+                () = self.reconnect.notified() => {
+                    updates = client.watch(WatchOptions::default());
+                    Ok(Update::Resync { reason: ResyncReason::Gone("the event stream was interrupted".to_owned()) })
+                }
+            };
+            match update {
+                Ok(update) => {
+                    if let Update::Resync { reason } = &update {
+                        tracing::warn!("missed changes: {reason}");
+                    }
+                    self.apply(&update);
+                }
+                // The subscription reconnects by itself. The tables keep their content until then.
+                Err(error) => {
+                    tracing::warn!("{error}");
+                    self.interrupt();
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn each_node_that_may_run_an_agent_counts_for_its_rules() {
+        let id = |n: u8| NodeId::from_bytes([n; 16]);
+        let member = |n: u8, status: &str, agent: Option<u16>| {
+            json!({ "id": id(n), "address": "10.130.0.1:7946", "status": status, "since": "", "incarnation": 0, "self": n == 1,
+                "generation": 0, "labels": {}, "degraded": [], "services_agent": agent })
+        };
+        let common = |others: &[Value]| {
+            let members = others.iter().cloned().chain([member(1, "ready", Some(3))]);
+            let tables = SharedTables::new();
+            tables.apply(&Update::Snapshot {
+                revision: 1,
+                members: members.map(|one| serde_json::from_value(one).unwrap()).collect(),
+                specs: Vec::new(),
+                networks: Vec::new(),
+                endpoints: Vec::new(),
+                conflicts: Vec::new(),
+            });
+            tables.snapshot().common_rules()
+        };
+        assert_eq!(common(&[]), Rules::V3);
+        assert_eq!(common(&[member(2, "ready", None), member(3, "down", None)]), Rules::V3, "no agent runs there");
+        assert_eq!(common(&[member(2, "ready", Some(2))]), Rules::V2);
+        assert_eq!(common(&[member(2, "down", Some(2)), member(3, "ready", Some(4))]), Rules::V2);
+        assert_eq!(common(&[member(2, "left", Some(2))]), Rules::V3);
+    }
+}

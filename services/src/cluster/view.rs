@@ -1,0 +1,78 @@
+//! The tables in the words of the planner. The runner adds when it has learned of each thing; answers to clients need no times.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gossipd::api::Member;
+use gossipd::record::{Availability, NodeId, Role, Status};
+
+use super::Tables;
+use crate::model::placement;
+use crate::model::protocol::Rules;
+use crate::model::volumes::announcement::Ending;
+use crate::planner::arrivals::Arrivals;
+use crate::planner::homes::Storage;
+use crate::planner::plan::{Node, Task, View};
+
+/// The members that have not left. `workers`: those that can run tasks. What is so, is so since `now_ms`.
+pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) -> BTreeMap<NodeId, Node> {
+    let node = |member: &Member| {
+        let (is_down, is_worker) = (member.status == Status::Down, workers.contains(&member.id));
+        let (has_announced, agent) = (tables.volumes.announcements.contains_key(&member.id), placement::agent(member));
+        let is_ready =
+            is_worker && (has_announced || member.services_agent.is_some_and(|one| !Rules::of(one).keep_homes()));
+        let node = Node {
+            down_since_ms: is_down.then_some(now_ms),
+            availability: member.availability.unwrap_or(Availability::Active),
+            is_manager: member.role == Some(Role::Manager),
+            is_worker,
+            has_announced,
+            awaited_since_ms: (!is_down && !is_ready).then_some(now_ms),
+            capacity: placement::capacity(member),
+            agent,
+        };
+        (member.id, node)
+    };
+    tables.members.iter().filter(|member| member.status != Status::Left).map(node).collect()
+}
+
+/// What the tables say about data. `ending`: what this node has seen itself.
+pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut ending: Vec<Ending>) -> Storage {
+    // Only an agent that runs ends what it has announced.
+    let is_heard = |node: &NodeId| nodes.get(node).is_some_and(|node| node.is_worker && node.down_since_ms.is_none());
+    let heard = tables.volumes.announcements.iter().filter(|(node, _)| is_heard(node));
+    ending.extend(heard.flat_map(|(_, announcement)| announcement.ending.iter().cloned()));
+    let known: BTreeSet<_> = tables.services.all().map(|service| &service.id).collect();
+    let writers = tables.tasks().iter().filter(|task| task.record.state.is_live() && !task.record.data.is_none());
+    // A service that this version cannot read exists all the same.
+    let orphans = writers.filter(|task| {
+        !known.contains(&task.service_id) && !tables.services.exists(&task.service_id, &task.service_name)
+    });
+    let departed = ending.iter().map(|one| &one.service).filter(|id| !known.contains(id));
+    let removed = orphans.map(|task| &task.service_id).chain(departed).cloned().collect();
+    Storage { machines: tables.volumes.machines.clone(), ending, removed, informed_since_ms: 0 }
+}
+
+/// What a [`View`] without times refers to.
+#[derive(Debug)]
+pub(crate) struct ViewData {
+    nodes: BTreeMap<NodeId, Node>,
+    tasks: Vec<Task>,
+    rules: Rules,
+    pub(crate) storage: Storage,
+}
+
+impl ViewData {
+    pub(crate) fn of(tables: &Tables) -> Self {
+        let nodes = nodes(tables, &tables.workers(), 0);
+        let records = tables.tasks().iter().cloned().map(|task| (task.node, task.name, task.service_id, task.record));
+        let (tasks, storage) = (Arrivals::default().update(0, records), storage(tables, &nodes, Vec::new()));
+        Self { nodes, tasks, rules: tables.common_rules(), storage }
+    }
+
+    /// The view of no node in particular.
+    pub(crate) fn view(&self) -> View<'_> {
+        let Self { nodes, tasks, rules, storage } = self;
+        let me = NodeId::from_bytes([0; 16]);
+        View { me, now_ms: 0, nodes, membership_changed_ms: 0, is_complete: true, tasks, rules: *rules, storage }
+    }
+}

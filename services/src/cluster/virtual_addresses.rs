@@ -1,0 +1,139 @@
+//! Virtual addresses: a service keeps one while its tasks change. The node of a client leads each connection to a task.
+//!
+//! ```text
+//! vips/10.211.0.7   the id of the service
+//! ```
+//! A register has one value, so no address belongs to two services. If a partition has given one twice, the names of the service that has
+//! lost it lead to its tasks.
+//!
+//! Users may have registers of the same form, such as the id of the node that has an address. Those of the agents have the reason [`REASON`].
+//! gossipd 0.3.0 writes none: its registers are known by naming a service that has existed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use gossipd::api::RegisterRequest;
+use gossipd::client::{ClientError, Update};
+
+use super::daemon::Daemon;
+use crate::model::ids::fnv1a;
+use crate::model::net::Pool;
+use crate::model::registers::{each_entry, is_snapshot};
+
+const PREFIX: &str = "vips/";
+/// The reason of the agents' registers. Later versions know them by this text.
+const REASON: &str = "gossipd-services";
+
+/// The virtual addresses of all services, built from the updates of a subscription.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct VirtualAddresses {
+    services: BTreeMap<Ipv4Addr, String>,
+    /// Those whose registers have [`REASON`].
+    marked: BTreeSet<Ipv4Addr>,
+}
+
+impl VirtualAddresses {
+    pub(crate) fn apply(&mut self, update: &Update) {
+        if is_snapshot(update) {
+            self.services.clear();
+            self.marked.clear();
+        }
+        each_entry(update, |name, value, entry| {
+            let Some(address) = name.strip_prefix(PREFIX).and_then(|text| text.parse().ok()) else { return };
+            if value.is_some() && entry.reason.as_deref() == Some(REASON) {
+                self.marked.insert(address);
+            } else {
+                self.marked.remove(&address);
+            }
+            match value {
+                Some(service) => _ = self.services.insert(address, service.to_owned()),
+                None => _ = self.services.remove(&address),
+            }
+        });
+    }
+
+    /// All addresses, with the ids of their services.
+    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = (Ipv4Addr, &str)> {
+        self.services.iter().map(|(address, service)| (*address, service.as_str()))
+    }
+
+    pub(crate) fn of(&self, service: &str) -> Option<Ipv4Addr> {
+        self.all().find(|(_, other)| *other == service).map(|(address, _)| address)
+    }
+
+    /// The registers that agents have written for services that are gone, by service. `known`: ids that services have had.
+    pub(crate) fn orphans(
+        &self,
+        exists: impl Fn(&str) -> bool,
+        known: &BTreeSet<String>,
+    ) -> BTreeMap<String, Vec<String>> {
+        let mut orphans = BTreeMap::<_, Vec<_>>::new();
+        let own = self.all().filter(|(address, service)| self.marked.contains(address) || known.contains(*service));
+        for (address, service) in own.filter(|(_, service)| !exists(service)) {
+            orphans.entry(service.to_owned()).or_default().push(format!("{PREFIX}{address}"));
+        }
+        orphans
+    }
+
+    /// Addresses that no service has. Managers begin to search at different places, so that they seldom choose the same one.
+    pub(crate) fn free(&self, pool: Pool, service: &str) -> impl Iterator<Item = Ipv4Addr> {
+        pool.addresses(fnv1a(service.bytes())).filter(|address| !self.services.contains_key(address))
+    }
+}
+
+/// Gives a service the first of some addresses that no other manager has given away meanwhile.
+///
+/// # Errors
+/// This node is no manager, or does not reach gossipd.
+pub(crate) async fn assign(daemon: &dyn Daemon, service: &str, free: Vec<Ipv4Addr>) -> Result<(), ClientError> {
+    let mut done = Ok(());
+    for address in free {
+        let (value, reason) = (Some(service.to_owned()), Some(REASON.to_owned()));
+        let request = RegisterRequest { value, reason, if_version: Some(0), ..RegisterRequest::default() };
+        done = daemon.write_register(&format!("{PREFIX}{address}"), request).await;
+        if !matches!(&done, Err(ClientError::Problem(problem)) if problem.status == 409) {
+            break;
+        }
+    }
+    done
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use gossipd::record::NodeId;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn register_is_an_orphan_only_with_the_reason_of_the_agents_or_the_id_of_a_known_service() {
+        let node = NodeId::from_bytes([1; 16]).to_string();
+        let registers = [
+            ("10.211.0.1", "gone", Some(REASON)),
+            ("10.211.0.2", "runs", Some(REASON)),
+            ("10.211.0.3", "earlier", None),
+            ("10.130.0.100", "swarm2", None),
+            ("10.211.0.4", &node, Some("failover")),
+        ];
+        let entry = |(address, value, reason): (&str, &str, Option<&str>)| {
+            serde_json::from_value(
+                json!({ "node": null, "field": "register", "key": format!("{PREFIX}{address}"), "value": value,
+                "by": node, "at": "2026-03-12T15:00:00.000Z", "version": 1, "reason": reason, "deadline": null }),
+            )
+            .unwrap()
+        };
+        let mut addresses = VirtualAddresses::default();
+        addresses.apply(&Update::Snapshot {
+            revision: 1,
+            specs: registers.map(entry).into(),
+            members: Vec::new(),
+            networks: Vec::new(),
+            endpoints: Vec::new(),
+            conflicts: Vec::new(),
+        });
+        let orphans = addresses.orphans(|service| service == "runs", &["earlier".to_owned()].into());
+        assert_eq!(orphans.into_values().flatten().collect::<Vec<_>>(), ["vips/10.211.0.3", "vips/10.211.0.1"]);
+    }
+}

@@ -1,0 +1,170 @@
+//! What the runner needs of an engine. [`Docker`] is the real one.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+
+use super::containers::{Container, Listed};
+use super::request::NewContainer;
+use super::watcher::Happened;
+use super::{CHANGE_TIMEOUT, Docker, escape, processes};
+use crate::host::Pending;
+use crate::model::json::{field, list, text};
+use crate::model::net::Subnet;
+
+/// An image, and who needs it.
+#[derive(Debug)]
+pub(crate) struct Image<'a> {
+    pub(crate) name: &'a str,
+    /// The id of a service, and its version.
+    pub(crate) service: (&'a str, u64),
+    /// The header for the registry that came with the service; otherwise the login of this machine counts.
+    pub(crate) login: Option<String>,
+}
+
+/// Each request fails if the engine does not answer, or refuses. Containers are named by name or id.
+pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
+    fn socket(&self) -> &Path;
+
+    fn happened(&self) -> &Happened;
+
+    fn version(&self) -> Pending<'_, Result<String>>;
+
+    /// The containers that run, or all, with this label: `KEY` or `KEY=VALUE`.
+    fn list<'a>(&'a self, label: &'a str, all: bool) -> Pending<'a, Result<Vec<Listed>>>;
+
+    fn inspect<'a>(&'a self, container: &'a str) -> Pending<'a, Result<Container>>;
+
+    /// Whether a container has ended while the engine ran. The engine remembers its last 256 events, until it ends.
+    fn has_seen_end<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>>;
+
+    /// The names of all volumes.
+    fn volumes(&self) -> Pending<'_, Result<Vec<String>>>;
+
+    /// Fetches an image, unless the right one is here.
+    fn ensure_image<'a>(&'a self, image: Image<'a>) -> Pending<'a, Result<()>>;
+
+    /// Creates the network of all tasks, unless it has this subnet. Returns the addresses of its containers.
+    fn ensure_network(&self, subnet: Subnet) -> Pending<'_, Result<BTreeSet<IpAddr>>>;
+
+    /// Returns the id of the container.
+    fn create<'a>(&'a self, container: NewContainer<'a>) -> Pending<'a, Result<String>>;
+
+    /// Writes the files of a tar archive into a container.
+    fn copy_files<'a>(&'a self, container: &'a str, archive: &'a [u8]) -> Pending<'a, Result<()>>;
+
+    fn start<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>>;
+
+    /// Stops a container. It is killed after its own time limit. Returns whether it had ended before.
+    fn stop<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>>;
+
+    /// Removes a container, whatever its state is, with its anonymous volumes.
+    fn remove<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>>;
+
+    /// Whether the container with this id is known to have no process. The kernel tells, also while the engine does not answer.
+    fn has_no_process(&self, id: &str) -> bool;
+
+    /// Stops the container with this id as the engine would, but without it. Returns when the container has no process.
+    fn stop_processes<'a>(&'a self, id: &'a str, signal: Option<&'a str>, grace: Duration) -> Pending<'a, Result<()>>;
+}
+
+impl Engine for Docker {
+    fn socket(&self) -> &Path {
+        &self.socket
+    }
+
+    fn happened(&self) -> &Happened {
+        &self.happened
+    }
+
+    fn version(&self) -> Pending<'_, Result<String>> {
+        Box::pin(async {
+            Ok(field(&self.get("/version").await?, "Version").as_str().context("no version")?.to_owned())
+        })
+    }
+
+    fn list<'a>(&'a self, label: &'a str, all: bool) -> Pending<'a, Result<Vec<Listed>>> {
+        Box::pin(self.containers("label", label, all))
+    }
+
+    fn inspect<'a>(&'a self, container: &'a str) -> Pending<'a, Result<Container>> {
+        Box::pin(self.container(container))
+    }
+
+    fn has_seen_end<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>> {
+        Box::pin(async move {
+            let filters = escape(&format!(r#"{{"container":["{container}"],"event":["die"]}}"#));
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+            let path = format!("/events?since=0&until={}.{:09}&filters={filters}", now.as_secs(), now.subsec_nanos());
+            let answer = self.send("GET", &path, None).await?;
+            if answer.status >= 400 {
+                return answer.json().map(|_| false);
+            }
+            Ok(!answer.body.iter().all(u8::is_ascii_whitespace))
+        })
+    }
+
+    fn volumes(&self) -> Pending<'_, Result<Vec<String>>> {
+        Box::pin(async {
+            let listed = self.get("/volumes").await?;
+            Ok(list(field(&listed, "Volumes")).iter().map(|volume| text(field(volume, "Name")).to_owned()).collect())
+        })
+    }
+
+    fn ensure_image<'a>(&'a self, Image { name, service, login }: Image<'a>) -> Pending<'a, Result<()>> {
+        Box::pin(self.fetch_image(name, service, login))
+    }
+
+    fn ensure_network(&self, subnet: Subnet) -> Pending<'_, Result<BTreeSet<IpAddr>>> {
+        Box::pin(async move { Ok(self.own_network(subnet).await?.addresses().map(|(_, address)| address).collect()) })
+    }
+
+    fn create<'a>(&'a self, container: NewContainer<'a>) -> Pending<'a, Result<String>> {
+        Box::pin(async move {
+            let path = format!("/containers/create?name={}", container.name);
+            let created = self.post(&path, &container.request(self.task_socket.as_deref())).await?;
+            Ok(field(&created, "Id").as_str().context("Docker names no container")?.to_owned())
+        })
+    }
+
+    fn copy_files<'a>(&'a self, container: &'a str, archive: &'a [u8]) -> Pending<'a, Result<()>> {
+        Box::pin(async move {
+            let (path, headers) =
+                (format!("/containers/{container}/archive?path=/"), "Content-Type: application/x-tar\r\n");
+            self.send_within(CHANGE_TIMEOUT, "PUT", &path, headers, archive).await?.json().map(drop)
+        })
+    }
+
+    fn start<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>> {
+        Box::pin(async move { self.post(&format!("/containers/{container}/start"), &Value::Null).await.map(drop) })
+    }
+
+    fn stop<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>> {
+        Box::pin(async move {
+            let answer =
+                self.send_within(CHANGE_TIMEOUT, "POST", &format!("/containers/{container}/stop"), "", &[]).await?;
+            // 304: it does not run. 404: it is gone.
+            if matches!(answer.status, 304 | 404) { Ok(true) } else { answer.json().map(|_| false) }
+        })
+    }
+
+    fn remove<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>> {
+        Box::pin(async move {
+            let answer = self.send("DELETE", &format!("/containers/{container}?force=1&v=1"), None).await?;
+            // 404: it is gone.
+            if answer.status == 404 { Ok(()) } else { answer.json().map(drop) }
+        })
+    }
+
+    fn has_no_process(&self, id: &str) -> bool {
+        processes::have_ended(id)
+    }
+
+    fn stop_processes<'a>(&'a self, id: &'a str, signal: Option<&'a str>, grace: Duration) -> Pending<'a, Result<()>> {
+        Box::pin(processes::stop(id, signal, grace))
+    }
+}

@@ -1,0 +1,210 @@
+//! What the engine says of containers, as far as the agent needs it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Docker, escape, typed};
+use crate::model::attached::{OPTION, Overlays};
+use crate::model::network::DOCKER_NETWORK;
+
+/// The state of a container, in the words of the engine.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Phase {
+    #[default]
+    Created,
+    Exited,
+    Dead,
+    /// The engine ends it before it removes it.
+    Removing,
+    /// A user has given it a restart policy.
+    Restarting,
+    /// Also paused, as `docker commit` and backups do. A later engine may know more states: a second task beside a living one could cost data.
+    #[serde(other)]
+    Running,
+}
+
+impl Phase {
+    /// Whether the program can go on, by itself or when it is told to.
+    pub(crate) const fn lives(self) -> bool {
+        matches!(self, Self::Running | Self::Restarting)
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Health {
+    Starting,
+    Unhealthy,
+    /// Or without a check.
+    #[default]
+    #[serde(other)]
+    Healthy,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Check {
+    pub(crate) status: Health,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Progress {
+    pub(crate) status: Phase,
+    pub(crate) running: bool,
+    pub(crate) exit_code: Option<i64>,
+    pub(crate) error: String,
+    pub(crate) health: Check,
+    pub(crate) pid: u32,
+    pub(crate) started_at: String,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Config {
+    pub(crate) stop_signal: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct HostConfig {
+    pub(crate) dns: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct WantedAddress {
+    #[serde(rename = "IPv4Address")]
+    address: String,
+}
+
+/// The connection of a container to a network of the engine.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Connection {
+    #[serde(rename = "EndpointID")]
+    pub(crate) id: String,
+    #[serde(rename = "NetworkID")]
+    pub(crate) network: String,
+    /// Empty while the container does not run.
+    #[serde(rename = "IPAddress")]
+    pub(crate) address: String,
+    #[serde(rename = "IPAMConfig")]
+    pub(crate) wanted: WantedAddress,
+    pub(crate) driver_opts: BTreeMap<String, String>,
+    pub(crate) links: Vec<String>,
+    pub(crate) aliases: Vec<String>,
+    #[serde(rename = "DNSNames")]
+    pub(crate) dns_names: Vec<String>,
+}
+
+impl Connection {
+    pub(crate) fn address(&self) -> Option<IpAddr> {
+        self.address.parse().ok()
+    }
+
+    /// The address that it has at each start.
+    pub(crate) fn wanted_address(&self) -> Option<IpAddr> {
+        self.wanted.address.parse().ok()
+    }
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct NetworkSettings {
+    /// Where the network namespace is mounted.
+    pub(crate) sandbox_key: PathBuf,
+    /// By the names of the networks.
+    pub(crate) networks: BTreeMap<String, Connection>,
+}
+
+impl NetworkSettings {
+    /// The connection to the network of all tasks.
+    pub(crate) fn own(&self) -> Option<&Connection> {
+        self.networks.get(DOCKER_NETWORK)
+    }
+}
+
+/// A container in a list.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Listed {
+    pub(crate) id: String,
+    /// Each begins with a slash.
+    pub(crate) names: Vec<String>,
+    pub(crate) state: Phase,
+    /// For people. Only it tells the health.
+    pub(crate) status: String,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) network_settings: NetworkSettings,
+}
+
+impl Listed {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().filter_map(|name| name.strip_prefix('/'))
+    }
+
+    pub(crate) fn is_unhealthy(&self) -> bool {
+        self.status.contains("(unhealthy)")
+    }
+}
+
+/// One container.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Container {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) state: Progress,
+    pub(crate) config: Config,
+    pub(crate) host_config: HostConfig,
+    pub(crate) network_settings: NetworkSettings,
+}
+
+impl Container {
+    /// # Errors
+    /// The answer is of another kind.
+    pub(crate) fn parse(answer: &Value) -> Result<Self> {
+        typed(answer)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.name.trim_start_matches('/')
+    }
+
+    /// The overlay networks to which a user has attached it. None: it is in none.
+    pub(crate) fn overlays(&self) -> Option<Overlays> {
+        serde_json::from_str(self.network_settings.own()?.driver_opts.get(OPTION)?).ok().map(Overlays::new)
+    }
+}
+
+impl Docker {
+    /// A container, by name or id.
+    ///
+    /// # Errors
+    /// The engine does not answer, or has no such container.
+    pub(crate) async fn container(&self, reference: &str) -> Result<Container> {
+        self.read(&format!("/containers/{}/json", escape(reference))).await
+    }
+
+    /// Whether the engine says that it has no such container.
+    pub(crate) async fn is_gone(&self, reference: &str) -> bool {
+        let found = self.send("GET", &format!("/containers/{}/json", escape(reference)), None).await;
+        found.is_ok_and(|answer| answer.status == 404)
+    }
+
+    /// The containers that run, or all, with this value of a filter.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub(crate) async fn containers(&self, filter: &str, value: &str, all: bool) -> Result<Vec<Listed>> {
+        let filters = escape(&serde_json::json!({ filter: [value] }).to_string());
+        self.read(&format!("/containers/json?{}filters={filters}", if all { "all=1&" } else { "" })).await
+    }
+}

@@ -1,0 +1,217 @@
+//! Images of tasks.
+//!
+//! An image with a digest is fetched if it is missing. A tag may name another image tomorrow: it is fetched again by the first task of
+//! each version of a service on a node. If the registry does not answer, the present image does.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE, URL_SAFE_NO_PAD};
+use serde_json::{Value, json};
+use tokio::io::AsyncReadExt as _;
+use tokio::time::{Instant, timeout};
+
+use super::{ANSWER_BYTES_MAX, Answer, Docker, escape, read_status};
+use crate::model::json::{field, text};
+
+/// Time limit of fetching an image.
+const PULL_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// How long the registry may take to say something, if the node has an image with the tag.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
+/// When a tag is looked up again after a failure.
+const REFRESH_RETRY: Duration = Duration::from_secs(60);
+/// The registry of images without a host.
+const DEFAULT_REGISTRY: &str = "https://index.docker.io/v1/";
+
+/// The last version of a service whose tag was looked up, when, and whether the registry has answered.
+type LookUp = (u64, Instant, bool);
+
+/// The last look-up for each service.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Fetched(Arc<Mutex<BTreeMap<String, LookUp>>>);
+
+impl Fetched {
+    /// Whether the tag has to be looked up for this version of a service.
+    fn is_due(&self, (service, version): (&str, u64)) -> bool {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(service).copied();
+        known.is_none_or(|(last, at, is_done)| last != version || !is_done && at.elapsed() >= REFRESH_RETRY)
+    }
+
+    fn record(&self, (service, version): (&str, u64), is_done: bool) {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.insert(service.to_owned(), (version, Instant::now(), is_done));
+    }
+}
+
+impl Docker {
+    /// Fetches an image for this version of a service, unless the right one is here. `login`: the header for the registry that came with the
+    /// service; otherwise that of this machine counts.
+    ///
+    /// # Errors
+    /// The registry's message, if there is no such image here.
+    pub(super) async fn fetch_image(&self, image: &str, version: (&str, u64), login: Option<String>) -> Result<()> {
+        let is_here = self.send("GET", &format!("/images/{image}/json"), None).await?.status == 200;
+        if is_here && (image.contains('@') || !self.fetched.is_due(version)) {
+            return Ok(());
+        }
+        // Earlier versions have stored what clients without a login send.
+        let login = login
+            .filter(|login| is_login(login))
+            .or_else(|| own_login(image))
+            .map(|login| format!("X-Registry-Auth: {login}\r\n"));
+        let first = if is_here { REFRESH_TIMEOUT } else { PULL_TIMEOUT };
+        let pulled = self.pull(image, &login.unwrap_or_default(), first).await;
+        self.fetched.record(version, pulled.is_ok());
+        match pulled {
+            Err(error) if is_here => {
+                tracing::warn!("image {image}: the present one is used, as the registry names no other: {error:#}");
+                Ok(())
+            }
+            pulled => pulled,
+        }
+    }
+
+    /// `first`: time limit of the first word from the registry.
+    async fn pull(&self, image: &str, login: &str, first: Duration) -> Result<()> {
+        // Without a tag, the engine fetches all.
+        let has_tag = image.contains('@') || image.rsplit('/').next().is_some_and(|name| name.contains(':'));
+        let tag = if has_tag { "" } else { "&tag=latest" };
+        let path = format!("/images/create?fromImage={}{tag}", escape(image));
+        let head = async {
+            let mut stream = self.open("POST", &path, login, &[]).await?;
+            Ok::<_, anyhow::Error>((read_status(&mut stream).await?, stream))
+        };
+        let (status, mut stream) = timeout(first, head).await.context("the registry does not answer")??;
+        let mut body = Vec::new();
+        let mut stream = (&mut stream).take(ANSWER_BYTES_MAX);
+        let read = timeout(PULL_TIMEOUT, stream.read_to_end(&mut body));
+        read.await.context("the registry has not sent the image in time")??;
+        if status >= 400 {
+            return Answer { status, body }.json().map(drop);
+        }
+        // The answer is a line for each step. A failure is the last one.
+        let text = String::from_utf8_lossy(&body);
+        let steps = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let error = steps.filter_map(|step| Some(error_of(&step)?.to_owned())).next_back();
+        error.map_or(Ok(()), |error| bail!("{error}"))
+    }
+}
+
+/// The error in a step of a pull. Later engines leave `error` out.
+fn error_of(step: &Value) -> Option<&str> {
+    let detail = step.get("errorDetail").and_then(|detail| detail.get("message"));
+    detail.or_else(|| step.get("error"))?.as_str()
+}
+
+/// Whether a value of `X-Registry-Auth` has a login. Clients without one send an object without names, such as `{}`.
+pub(crate) fn is_login(header: &str) -> bool {
+    let decoded = URL_SAFE.decode(header).or_else(|_| STANDARD.decode(header));
+    let decoded = decoded.or_else(|_| URL_SAFE_NO_PAD.decode(header)).unwrap_or_default();
+    let fields = ["username", "auth", "identitytoken", "registrytoken"];
+    match serde_json::from_slice::<Value>(&decoded) {
+        Ok(login) => fields.iter().any(|name| !text(field(&login, name)).is_empty()),
+        // The engine says what is wrong with it.
+        Err(_) => !header.is_empty(),
+    }
+}
+
+/// The host of a registry, whose key in the file can be a URL.
+fn host_of(key: &str) -> &str {
+    let key = key.split_once("://").map_or(key, |(_, rest)| rest);
+    key.split('/').next().unwrap_or(key)
+}
+
+/// This machine's login at the registry of an image, as `docker login` has stored it; none: there is no login.
+fn own_login(image: &str) -> Option<String> {
+    let home = std::env::var_os("HOME").map_or_else(|| PathBuf::from("/root"), PathBuf::from);
+    let config = std::env::var_os("DOCKER_CONFIG").map_or_else(|| home.join(".docker"), PathBuf::from);
+    let config: Value = serde_json::from_slice(&std::fs::read(config.join("config.json")).ok()?).ok()?;
+    registry_auth(&config, image)
+}
+
+fn registry_auth(config: &Value, image: &str) -> Option<String> {
+    let host = image.split_once('/').map(|(host, _)| host);
+    let host = host.filter(|host| host.contains(['.', ':']) || *host == "localhost");
+    let registry = host.filter(|host| !["docker.io", "index.docker.io"].contains(host)).unwrap_or(DEFAULT_REGISTRY);
+    let stored = config.get("auths")?.as_object()?;
+    let same_host = || stored.iter().find(|(key, _)| host_of(key) == host_of(registry)).map(|(_, login)| login);
+    let stored = stored.get(registry).or_else(same_host)?;
+    let text = String::from_utf8(STANDARD.decode(stored.get("auth")?.as_str()?).ok()?).ok()?;
+    let (name, password) = text.split_once(':')?;
+    let mut login = json!({ "username": name, "password": password, "serveraddress": registry });
+    // Some registries give the client a token instead of keeping the password.
+    if let (Some(token), Some(fields)) = (stored.get("identitytoken"), login.as_object_mut()) {
+        fields.insert("identitytoken".to_owned(), token.clone());
+    }
+    Some(URL_SAFE.encode(login.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+
+    #[test]
+    fn login_belongs_to_the_registry_of_the_image() {
+        let (auth, of_token) = (STANDARD.encode("ann:se:cret"), STANDARD.encode("bob:"));
+        let config = json!({ "auths": { "r.example:5000": { "auth": auth },
+            "https://index.docker.io/v1/": { "auth": of_token, "identitytoken": "t1" } } });
+        let login = |image| {
+            let header = registry_auth(&config, image)?;
+            Some(serde_json::from_slice::<Value>(&URL_SAFE.decode(header).unwrap()).unwrap())
+        };
+        let of_example = json!({ "username": "ann", "password": "se:cret", "serveraddress": "r.example:5000" });
+        assert_eq!(login("r.example:5000/shop/web:1"), Some(of_example));
+        assert_eq!(login("other.example/web"), None);
+        let of_url = json!({ "auths": { "https://r.example/v2/": { "auth": STANDARD.encode("ann:x") } } });
+        assert!(registry_auth(&of_url, "r.example/web").is_some() && registry_auth(&of_url, "example/web").is_none());
+        let of_default =
+            json!({ "username": "bob", "password": "", "identitytoken": "t1", "serveraddress": DEFAULT_REGISTRY });
+        for image in ["redis:3.0.6", "shop/web", "docker.io/shop/web:1", "docker.io/library/redis"] {
+            assert_eq!(login(image), Some(of_default.clone()), "{image}");
+        }
+    }
+
+    #[test]
+    fn login_of_a_client_without_one_is_none() {
+        for (login, expected) in [
+            (json!({}), false),
+            (json!({ "serveraddress": "docker.io" }), false),
+            (json!({ "username": "", "password": "", "serveraddress": "", "email": "" }), false),
+            (json!({ "username": "ann", "password": "x" }), true),
+            (json!({ "identitytoken": "t1" }), true),
+        ] {
+            for coding in [&URL_SAFE, &STANDARD, &URL_SAFE_NO_PAD] {
+                assert_eq!(is_login(&coding.encode(login.to_string())), expected, "{login}");
+            }
+        }
+        assert!(!is_login("") && is_login("no base64!"));
+    }
+
+    #[test]
+    fn failed_pull_is_found_in_the_words_of_each_engine() {
+        for (step, expected) in [
+            (json!({ "error": "denied", "errorDetail": { "message": "denied" } }), Some("denied")),
+            (json!({ "errorDetail": { "message": "denied" } }), Some("denied")),
+            (json!({ "error": "denied" }), Some("denied")),
+            (json!({ "status": "Pulling" }), None),
+        ] {
+            assert_eq!(error_of(&step), expected, "{step}");
+        }
+    }
+
+    #[test]
+    fn tag_is_looked_up_once_for_each_version_of_a_service() {
+        let fetched = Fetched::default();
+        assert!(fetched.is_due(("web", 1)));
+        fetched.record(("web", 1), true);
+        assert!(!fetched.is_due(("web", 1)) && fetched.is_due(("web", 2)) && fetched.is_due(("db", 1)));
+        fetched.record(("web", 2), false);
+        assert!(!fetched.is_due(("web", 2)), "not again at once");
+    }
+}

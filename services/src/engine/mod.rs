@@ -1,0 +1,208 @@
+//! The local Docker Engine: HTTP over its Unix socket. Its JSON ends here, but for what the Docker API passes on.
+//!
+//! | module | part |
+//! |---|---|
+//! | [`api`] | what the runner needs of an engine: a trait, so that a simulation can stand in |
+//! | [`containers`] | the answers, typed |
+//! | [`request`], [`name_servers`] | the request for the container of a task |
+//! | [`images`], [`network`] | fetching images; the one network of all containers |
+//! | [`watcher`] | the one reader of the engine's events |
+//! | [`process`], [`settings`] | the settings that the API does not tell |
+//! | [`processes`] | the processes of a container, while the engine does not answer |
+//! | [`activation`], [`unix_sockets`] | keeps the agent from starting an engine that was stopped |
+//!
+//! Requests use HTTP/1.0, so each answer ends with its connection, and paths without a version, which every engine accepts.
+
+mod activation;
+pub(crate) mod api;
+pub(crate) mod containers;
+pub(crate) mod images;
+pub(crate) mod name_servers;
+pub(crate) mod network;
+pub(crate) mod process;
+mod processes;
+pub(crate) mod request;
+pub(crate) mod settings;
+pub(crate) mod unix_sockets;
+pub(crate) mod watcher;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::io::{AsyncBufRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use self::activation::Activation;
+use self::images::Fetched;
+use self::watcher::Happened;
+use crate::host::http::read_answer;
+use crate::model::json::without_nulls;
+
+/// Largest answer, in bytes.
+const ANSWER_BYTES_MAX: u64 = 64 << 20;
+/// Time limit of questions.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Time limit of changes. A busy disk can hold up the engine for minutes, and the engine completes a change also if the agent has stopped
+/// waiting. Whether the engine still answers is known from questions.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// The header line of a JSON body.
+const JSON: &str = "Content-Type: application/json\r\n";
+
+/// The engine's socket.
+#[derive(Debug, Clone)]
+pub(crate) struct Docker {
+    pub(crate) socket: PathBuf,
+    /// The agent's socket for tasks that mount the engine's.
+    pub(crate) task_socket: Option<PathBuf>,
+    /// Held while the network of the tasks is created.
+    network_lock: Arc<Mutex<()>>,
+    happened: Arc<Happened>,
+    fetched: Fetched,
+    activation: Arc<std::sync::Mutex<Activation>>,
+}
+
+impl Docker {
+    pub(crate) fn new(socket: PathBuf) -> Self {
+        Self {
+            socket,
+            task_socket: None,
+            network_lock: Arc::default(),
+            happened: Arc::default(),
+            fetched: Fetched::default(),
+            activation: Arc::default(),
+        }
+    }
+
+    /// Connects to the engine.
+    ///
+    /// # Errors
+    /// It does not run.
+    pub(crate) async fn connect(&self) -> io::Result<UnixStream> {
+        if self.activation.lock().unwrap_or_else(PoisonError::into_inner).is_stopped(&self.socket) {
+            return Err(io::Error::new(io::ErrorKind::ConnectionRefused, "it was stopped"));
+        }
+        UnixStream::connect(&self.socket).await
+    }
+}
+
+/// An answer of the engine.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) status: u16,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Answer {
+    /// The body of a successful answer.
+    ///
+    /// # Errors
+    /// The engine's message.
+    pub(crate) fn json(self) -> Result<Value> {
+        if self.status >= 400 {
+            let parsed: Option<Value> = serde_json::from_slice(&self.body).ok();
+            let message = parsed.as_ref().and_then(|body| body.get("message")?.as_str());
+            bail!("{}", message.map_or_else(|| format!("Docker answers {}", self.status), str::to_owned));
+        }
+        if self.body.iter().all(u8::is_ascii_whitespace) {
+            return Ok(Value::Null);
+        }
+        serde_json::from_slice(&self.body).context("invalid answer of Docker")
+    }
+}
+
+impl Docker {
+    /// Sends a request. Its answer follows.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub(crate) async fn open(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &str,
+        body: &[u8],
+    ) -> Result<BufReader<UnixStream>> {
+        let refused = || format!("the Docker Engine does not answer on {}", self.socket.display());
+        let mut stream = self.connect().await.with_context(refused)?;
+        let head =
+            format!("{method} {path} HTTP/1.0\r\nHost: docker\r\n{headers}Content-Length: {}\r\n\r\n", body.len());
+        stream.write_all(&[head.as_bytes(), body].concat()).await.with_context(refused)?;
+        Ok(BufReader::new(stream))
+    }
+
+    async fn send_within(
+        &self,
+        limit: Duration,
+        method: &str,
+        path: &str,
+        headers: &str,
+        body: &[u8],
+    ) -> Result<Answer> {
+        let answered = timeout(limit, async {
+            let mut stream = self.open(method, path, headers, body).await?;
+            let status = read_status(&mut stream).await?;
+            let mut body = Vec::new();
+            stream.take(ANSWER_BYTES_MAX).read_to_end(&mut body).await?;
+            Ok(Answer { status, body })
+        });
+        answered.await.with_context(|| format!("Docker has not answered within {} s", limit.as_secs()))?
+    }
+
+    /// Sends a request.
+    ///
+    /// # Errors
+    /// The engine does not answer. Its refusals are answers.
+    pub(crate) async fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Answer> {
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let limit = if method == "GET" { TIMEOUT } else { CHANGE_TIMEOUT };
+        self.send_within(limit, method, path, JSON, body.as_bytes()).await
+    }
+
+    /// # Errors
+    /// The engine does not answer, or refuses.
+    pub(crate) async fn get(&self, path: &str) -> Result<Value> {
+        self.send("GET", path, None).await?.json()
+    }
+
+    /// The same, typed.
+    ///
+    /// # Errors
+    /// As [`Docker::get`].
+    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        typed(&self.get(path).await?)
+    }
+
+    /// # Errors
+    /// As [`Docker::get`].
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<Value> {
+        self.send("POST", path, Some(body)).await?.json()
+    }
+}
+
+/// Reads the head of an answer. Returns its status.
+///
+/// # Errors
+/// The connection breaks, or the answer is invalid.
+pub(crate) async fn read_status(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<u16> {
+    Ok(read_answer(stream).await.context("invalid answer of Docker")?.0)
+}
+
+/// An answer as a type whose fields have defaults: the engine says `null` for empty lists.
+fn typed<T: DeserializeOwned>(answer: &Value) -> Result<T> {
+    serde_json::from_value(without_nulls(answer)).context("invalid answer of Docker")
+}
+
+/// Escapes text for a URL.
+pub(crate) fn escape(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    text.bytes()
+        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
+}

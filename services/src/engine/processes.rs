@@ -1,0 +1,88 @@
+//! The processes of a container, as the kernel lists them. While the Docker Engine does not answer, they tell whether a task may still write.
+//!
+//! Each runtime has the id of a container in the path of its control groups.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::time::{Instant, sleep};
+
+/// Interval of looking whether processes have ended.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Process {
+    pid: Pid,
+    /// It is the program of the container, which gets the stop signal.
+    is_first: bool,
+}
+
+/// The processes of a container, by its whole id.
+fn of(container: &str) -> Result<Vec<Process>> {
+    let process = |entry: fs::DirEntry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
+        let read =
+            |name: &str| fs::read(entry.path().join(name)).ok().map(|text| String::from_utf8_lossy(&text).into_owned());
+        let status = read("cgroup").filter(|groups| groups.contains(container)).and_then(|_| read("status"))?;
+        let words =
+            |key: &str| status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default().split_whitespace();
+        // A process whose first thread has ended is shown as a zombie, too.
+        let has_ended = words("State:").next() == Some("Z") && words("Threads:").next() == Some("1");
+        (!has_ended).then(|| Process { pid, is_first: words("NSpid:").nth(1) == Some("1") })
+    };
+    // Each process has a path that contains a short text.
+    anyhow::ensure!(container.len() == 64, "{container:?} is no id of a container");
+    Ok(fs::read_dir("/proc").context("cannot list the processes")?.flatten().filter_map(process).collect())
+}
+
+/// Whether a container is known to have no process.
+pub(crate) fn have_ended(container: &str) -> bool {
+    of(container).is_ok_and(|processes| processes.is_empty())
+}
+
+/// A signal as Docker names it: `SIGINT`, `INT` or `2`.
+fn signal(name: &str) -> Option<Signal> {
+    let name = name.to_ascii_uppercase();
+    let numbered = name.parse::<i32>().ok().and_then(|number| Signal::try_from(number).ok());
+    numbered.or_else(|| format!("SIG{}", name.strip_prefix("SIG").unwrap_or(&name)).parse().ok())
+}
+
+/// Stops a container as the engine would. Returns when it has no process.
+///
+/// # Errors
+/// The processes cannot be listed.
+pub(crate) async fn stop(container: &str, stop_signal: Option<&str>, grace: Duration) -> Result<()> {
+    let (begun, stop_signal) = (Instant::now(), stop_signal.and_then(signal).unwrap_or(Signal::SIGTERM));
+    // An error means that the process has ended meanwhile.
+    of(container)?.iter().filter(|process| process.is_first).for_each(|process| _ = kill(process.pid, stop_signal));
+    loop {
+        let left = of(container)?;
+        if left.is_empty() {
+            return Ok(());
+        }
+        if begun.elapsed() >= grace {
+            left.iter().for_each(|process| _ = kill(process.pid, Signal::SIGKILL));
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signal_has_the_names_that_docker_takes() {
+        assert_eq!(["SIGINT", "int", "2"].map(signal), [Some(Signal::SIGINT); 3]);
+        assert_eq!(["", "SIG", "0", "RTMIN+3"].map(signal), [None; 4]);
+    }
+
+    #[test]
+    fn only_a_whole_id_can_be_known_to_have_no_process() {
+        assert!(have_ended(&"5a".repeat(32)));
+        assert!(!have_ended("") && !have_ended("/"));
+    }
+}

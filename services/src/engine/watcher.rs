@@ -1,0 +1,85 @@
+//! The one reader of the engine's events. It only tells that something has happened: each part then asks the engine for the present state.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::Result;
+use serde::Deserialize;
+use tokio::io::AsyncBufReadExt as _;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::escape;
+use super::{Docker, read_status};
+use crate::model::record::LABEL;
+
+const FILTERS: &str = r#"{"type":["container","network","volume"]}"#;
+/// Time limit of opening the stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause before it is opened again.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Each of these has one listener.
+#[derive(Debug, Default)]
+pub(crate) struct Happened {
+    /// To the container of a task.
+    pub(crate) tasks: Notify,
+    /// A volume was created or removed.
+    pub(crate) volumes: Notify,
+    /// To the state, the name or the networks of any container.
+    pub(crate) attached: Notify,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Actor {
+    /// Those of a container include its labels.
+    attributes: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Event {
+    r#type: String,
+    action: String,
+    actor: Actor,
+}
+
+impl Happened {
+    /// Events may be missing.
+    pub(crate) fn anything(&self) {
+        [&self.tasks, &self.volumes, &self.attached].into_iter().for_each(Notify::notify_one);
+    }
+
+    fn tell(&self, Event { r#type, action, actor }: &Event) {
+        match (r#type.as_str(), action.as_str()) {
+            ("volume", "create" | "destroy") => self.volumes.notify_one(),
+            (_, "start" | "die" | "rename" | "connect" | "disconnect") => self.attached.notify_one(),
+            _ => {}
+        }
+        if r#type == "container" && actor.attributes.as_ref().is_some_and(|labels| labels.contains_key(LABEL)) {
+            self.tasks.notify_one();
+        }
+    }
+}
+
+/// Reads the events until the program ends.
+pub(crate) async fn follow(docker: &Docker) -> Infallible {
+    let open = async || -> Result<_> {
+        let mut stream = docker.open("GET", &format!("/events?filters={}", escape(FILTERS)), "", &[]).await?;
+        read_status(&mut stream).await?;
+        Ok(stream.lines())
+    };
+    loop {
+        if let Ok(Ok(mut lines)) = timeout(OPEN_TIMEOUT, open()).await {
+            docker.happened.anything();
+            while let Ok(Some(line)) = lines.next_line().await {
+                serde_json::from_str(&line)
+                    .map_or_else(|_| docker.happened.anything(), |event| docker.happened.tell(&event));
+            }
+            docker.happened.anything();
+        }
+        sleep(RETRY).await;
+    }
+}

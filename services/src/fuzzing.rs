@@ -1,0 +1,59 @@
+//! The body of the fuzz target: all parsers of the agent.
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use crate::dns::message::{self, Code, Outcome, Query, Record};
+use crate::engine::settings::Settings;
+use crate::engine::unix_sockets;
+use crate::host::http::Head;
+use crate::host::listeners::Listening;
+use crate::host::resolv_conf::{NameServer, ResolvConf};
+use crate::mesh::flow::Flow;
+use crate::model::document::Spec as _;
+use crate::model::service::ServiceSpec;
+use crate::model::stored;
+use crate::model::template::Names;
+
+/// Reads from bytes, which never makes a reader wait.
+fn at_once<T>(reader: impl Future<Output = T>) -> Option<T> {
+    if let Poll::Ready(read) = pin!(reader).poll(&mut Context::from_waker(Waker::noop())) { Some(read) } else { None }
+}
+
+/// Gives the bytes to each parser.
+///
+/// # Panics
+/// A parser has broken one of its rules.
+pub fn parse_any(data: &[u8]) {
+    if let Some(query) = Query::parse(data) {
+        let records = [Record::Name("web.1.x.back".to_owned()), Record::Address([10, 0, 0, 1].into())];
+        let answer = query.answer(Code::Done, &records, query.limit(true));
+        assert!(answer.len() <= query.limit(true) && message::outcome(data, &answer) == Outcome::Answer);
+    }
+    let mut rest = data;
+    if let Some(Ok(head)) = at_once(Head::read(&mut rest)) {
+        assert!(at_once(head.read_body(&mut rest, 100)).is_some_and(|body| body.unwrap_or_default().len() <= 100));
+    }
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    let spec = serde_json::from_str(text).unwrap_or_default();
+    let (present, findings) = stored::service(&spec);
+    assert!(findings.check().is_err() || stored::stored(&present) == present);
+    let _ = Flow::parse(text);
+    Listening::parse(text);
+    assert!(ResolvConf::parse(text).servers.iter().filter_map(NameServer::socket).count() <= 3);
+    assert!(Settings::parse(text, |_| data.to_vec()).servers.len() <= data.len());
+    assert!(unix_sockets::listening(text).all(|(_, path)| path.starts_with('/')));
+    let expanded = Names::samples(&ServiceSpec::parse(&spec).labels).expand(text);
+    assert!(text.contains("{{") || expanded.as_deref() == Ok(text));
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn fuzz_target_takes_specs_and_requests() {
+        let specs = include_str!("../tests/golden/specs.ndjson").lines();
+        specs
+            .chain(["POST / HTTP/1.1\r\nContent-Length: 1\r\n\r\nx"])
+            .for_each(|text| super::parse_any(text.as_bytes()));
+    }
+}

@@ -1,0 +1,110 @@
+//! Sockets on which processes of this machine listen. The agent leaves them alone: a published port never takes the traffic of another
+//! program.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::process::Command;
+
+use gossipd::record::network::Protocol;
+
+use crate::model::net::PublishedPort;
+
+/// The sockets of processes that take IPv4.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Listening {
+    /// Ports with a socket for all addresses.
+    pub(crate) ports: BTreeSet<PublishedPort>,
+    /// Sockets for one address. Loopback addresses count: packets from outside do not reach them, but those of this machine do.
+    pub(crate) addresses: BTreeSet<(Ipv4Addr, PublishedPort)>,
+}
+
+/// The present sockets. None: `ss` fails. The tables in `/proc` do not tell whether a socket for IPv6 takes IPv4, too.
+pub(crate) fn read() -> Option<Listening> {
+    let listed = Command::new("ss").arg("-Hlntu").output().ok().filter(|output| output.status.success())?;
+    Some(Listening::parse(&String::from_utf8_lossy(&listed.stdout)))
+}
+
+/// The address and the port of a line of `ss`.
+fn socket(line: &str) -> Option<(Ipv4Addr, PublishedPort)> {
+    let mut words = line.split_whitespace();
+    let protocol = match (words.next()?, words.next()?) {
+        ("tcp", "LISTEN") => Protocol::Tcp,
+        ("udp", "UNCONN") => Protocol::Udp,
+        _ => return None,
+    };
+    let (address, port) = words.nth(2)?.rsplit_once(':')?;
+    // The name of an interface may follow. `*` stands for all addresses of both families, and `[::]` for those of IPv6.
+    let address = match address.split('%').next()?.trim_matches(['[', ']']) {
+        "*" => Ipv4Addr::UNSPECIFIED,
+        address => match address.parse().ok()? {
+            IpAddr::V4(v4) => v4,
+            IpAddr::V6(v6) => v6.to_ipv4_mapped()?,
+        },
+    };
+    Some((address, (protocol, port.parse().ok()?)))
+}
+
+impl Listening {
+    /// Reads what `ss -Hlntu` prints.
+    pub(crate) fn parse(listed: &str) -> Self {
+        let (all, addresses): (BTreeSet<_>, _) =
+            listed.lines().filter_map(socket).partition(|(address, _)| address.is_unspecified());
+        Self { ports: all.into_iter().map(|(_, port)| port).collect(), addresses }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+    use crate::random::numbers;
+
+    #[test]
+    fn only_a_socket_for_all_addresses_of_ipv4_takes_the_port_of_all() {
+        let found = Listening::parse(
+            "udp UNCONN 0      0           127.0.0.53%lo:53   0.0.0.0:*
+             udp UNCONN 0      0            0.0.0.0%eth0:68   0.0.0.0:*
+             udp UNCONN 0      0          [fe80::1]%eth0:546     [::]:*
+             tcp LISTEN 0      128               0.0.0.0:8080 0.0.0.0:*
+             tcp LISTEN 0      4096                    *:8081       *:*
+             tcp LISTEN 0      4096   [::ffff:127.0.0.1]:8082       *:*
+             tcp LISTEN 0      4096                [::1]:8083    [::]:*
+             tcp LISTEN 0      4096                 [::]:8084    [::]:*",
+        );
+        assert_eq!(found.ports, [(Protocol::Udp, 68), (Protocol::Tcp, 8080), (Protocol::Tcp, 8081)].into());
+        assert_eq!(
+            found.addresses,
+            [([127, 0, 0, 53].into(), (Protocol::Udp, 53)), ([127, 0, 0, 1].into(), (Protocol::Tcp, 8082))].into()
+        );
+    }
+
+    #[test]
+    fn any_list_of_sockets_is_read_and_any_text_is_survived() {
+        let mut random = numbers(1);
+        for _ in 0..200 {
+            let (mut lines, mut expected) = (Vec::new(), Listening::default());
+            for _ in 0..random(20) {
+                let address = Ipv4Addr::from_bits(random(u32::MAX) | 1);
+                let port = (Protocol::Tcp, u16::try_from(random(65_536)).unwrap());
+                let kind = random(5);
+                let shown = match kind {
+                    0 => "*".to_owned(),
+                    1 => "0.0.0.0".to_owned(),
+                    2 => address.to_string(),
+                    3 => format!("[::ffff:{address}]"),
+                    _ => "[::]".to_owned(),
+                };
+                expected.ports.extend((kind < 2).then_some(port));
+                expected.addresses.extend(matches!(kind, 2 | 3).then_some((address, port)));
+                let interface = if random(2) == 0 { "%eth0" } else { "" };
+                lines.push(format!("tcp LISTEN 0   128  {shown}{interface}:{} *:*", port.1));
+            }
+            let listed = lines.join("\n");
+            assert_eq!(Listening::parse(&listed), expected, "{listed}");
+            let damaged =
+                listed.chars().map(|c| [' ', ':', '\n', 'é'].into_iter().find(|_| random(40) == 0).unwrap_or(c));
+            Listening::parse(&damaged.collect::<String>());
+        }
+    }
+}

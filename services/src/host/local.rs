@@ -1,0 +1,40 @@
+//! What one part of the agent knows of this machine, and another part needs. gossipd knows none of it.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::addresses::OwnAddresses;
+
+/// Its clones share their state.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Local {
+    pub(crate) addresses: OwnAddresses,
+    /// The virtual addresses to which containers can connect. None: those of the last process.
+    in_force: watch::Sender<Option<BTreeSet<Ipv4Addr>>>,
+    leaves_until: watch::Sender<Option<Instant>>,
+}
+
+impl Local {
+    /// The mesh has rules for these virtual addresses.
+    pub(crate) fn set_in_force(&self, addresses: BTreeSet<Ipv4Addr>) {
+        self.in_force.send_replace(Some(addresses));
+    }
+
+    /// Whether containers can connect to a virtual address.
+    pub(crate) fn is_in_force(&self, address: Ipv4Addr) -> bool {
+        self.in_force.borrow().as_ref().is_none_or(|known| known.contains(&address))
+    }
+
+    /// Until this time, the node counts as one that is about to leave its cluster.
+    pub(crate) fn set_leaving(&self, until: Instant) {
+        self.leaves_until.send_replace(Some(until));
+    }
+
+    /// Whether this node is about to leave its cluster: its tasks end first.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaves_until.borrow().is_some_and(|until| until > Instant::now())
+    }
+}

@@ -1,0 +1,27 @@
+//! This machine.
+//!
+//! | module | part |
+//! |---|---|
+//! | [`local`], [`addresses`] | what only this agent knows, and several of its parts need |
+//! | [`tools`], [`netns`] | the network tools of the system; work in another network namespace |
+//! | [`listeners`], [`resolv_conf`] | the ports of other processes; the name servers |
+//! | [`names_link`] | the namespace of the name server of containers |
+//! | [`clock`], [`files`] | the time and new ids; files that are whole or absent |
+//! | [`http`] | heads and bodies of HTTP/1 |
+//! | [`logging`], [`metrics`] | what the agent tells about itself |
+
+pub(crate) mod addresses;
+pub(crate) mod clock;
+pub(crate) mod files;
+pub(crate) mod http;
+pub(crate) mod listeners;
+pub(crate) mod local;
+pub(crate) mod logging;
+pub(crate) mod metrics;
+pub(crate) mod names_link;
+pub(crate) mod netns;
+pub(crate) mod resolv_conf;
+pub(crate) mod tools;
+
+/// The answer of another program, from a method of a trait.
+pub(crate) type Pending<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

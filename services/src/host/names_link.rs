@@ -1,0 +1,56 @@
+//! The way from containers to the agent's [name server](crate::dns).
+//!
+//! Containers ask port 53 of the bridge's address. The server has a network namespace of its own, and a rule leads the queries there. So another
+//! program may have port 53 of this machine, and no chain for incoming packets sees the queries.
+//!
+//! The namespace stays when the agent ends, and its kernel refuses queries at once: Docker asks the next server of the container then. The rule is
+//! in the table that the agent of gossipd 0.3.0 replaces, as that agent listens on the bridge itself.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+
+use super::tools::run_line;
+use super::tools::{batch, run};
+
+/// The address of the name server. No container sees it.
+pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 210, 53);
+/// This machine's end of the link to the namespace.
+pub(crate) const LINK: &str = "gossipddns0";
+const NAMESPACE: &str = "gossipd-names";
+/// Both ends have this hardware address. So they need no ARP, and this machine's end needs no IP address.
+const HARDWARE: &str = "02:67:64:00:00:35";
+
+/// Where the namespace is mounted.
+pub(crate) fn namespace() -> PathBuf {
+    Path::new("/run/netns").join(NAMESPACE)
+}
+
+/// Whether this machine has its route to the namespace. The route is the last step of [`create`], and goes with the link.
+pub(crate) fn exists() -> bool {
+    let route = format!("\n{LINK}\t{:08X}\t", u32::from_ne_bytes(ADDRESS.octets()));
+    fs::read_to_string("/proc/net/route").is_ok_and(|routes| routes.contains(&route))
+}
+
+/// Creates the namespace and its link, in the place of what is left of them.
+///
+/// # Errors
+/// `ip` fails.
+pub(crate) fn create() -> Result<()> {
+    remove();
+    run_line(&format!("ip netns add {NAMESPACE}"))?;
+    let peer = format!("peer name eth0 address {HARDWARE} netns {NAMESPACE}");
+    run_line(&format!("ip link add {LINK} address {HARDWARE} type veth {peer}"))?;
+    let inner = format!("link set eth0 arp off up\naddress add {ADDRESS}/32 dev eth0\nroute add default dev eth0\n");
+    run("nsenter", &[&format!("--net={}", namespace().display()), "ip", "-batch", "-"], &inner)?;
+    batch("ip", &[format!("link set {LINK} arp off up"), format!("route replace {ADDRESS} dev {LINK}")])
+}
+
+/// Removes the link and the namespace. Returns what was there.
+pub(crate) fn remove() -> Vec<String> {
+    let parts = [("link", LINK), ("netns", NAMESPACE)].into_iter();
+    let removed = parts.filter(|(kind, name)| run_line(&format!("ip {kind} del {name}")).is_ok());
+    removed.map(|(kind, name)| format!("{kind} {name}")).collect()
+}

@@ -1,0 +1,213 @@
+//! Finds a firewall of another program that drops packets of the mesh: a chain whose policy is `drop`, or firewalld. No rule of the agent's
+//! own table can accept them there.
+//!
+//! The table counts the packets of each [`Way`] before all chains of other programs, and after them. If none of them passes, the firewall
+//! becomes a finding.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNEL, TUNNELS};
+use super::table::Table;
+use crate::host::tools::{field, run_line};
+
+/// The counters of all ways.
+pub(super) const COUNTERS: [&str; 6] = ["entered", "passed", "arrived", "admitted", "wrapped", "unwrapped"];
+/// Packets that have to be dropped, and none of them passed.
+const DROPPED_MIN: u64 = 3;
+/// How long packets are counted after a change of the firewall.
+const COUNTING: Duration = Duration::from_secs(5);
+
+/// What a list of nftables has of one kind.
+fn objects<'a>(listed: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
+    listed.get("nftables").and_then(Value::as_array).into_iter().flatten().filter_map(move |one| one.get(kind))
+}
+
+fn list(what: &str) -> Value {
+    let listed = run_line(&format!("nft -j list {what}")).unwrap_or_default();
+    serde_json::from_str(&listed).unwrap_or_default()
+}
+
+/// Packets that a firewall has to admit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Way {
+    ToTasks,
+    /// The first packets of connections from other nodes. firewalld admits other packets to tasks.
+    FromNodes,
+    /// Those for the device inside the tunnel.
+    Inside,
+}
+
+/// What drops the packets of a way.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Firewall {
+    /// Its family, table and name.
+    Chain(String),
+    Firewalld,
+}
+
+impl Way {
+    const ALL: [Self; 3] = [Self::ToTasks, Self::FromNodes, Self::Inside];
+
+    /// Before the chains of other programs, and after them.
+    const fn counters(self) -> [&'static str; 2] {
+        let [entered, passed, arrived, admitted, wrapped, unwrapped] = COUNTERS;
+        match self {
+            Self::ToTasks => [entered, passed],
+            Self::FromNodes => [arrived, admitted],
+            Self::Inside => [wrapped, unwrapped],
+        }
+    }
+
+    /// The firewall among the listed chains. The chains of `iptables` have rules of the agent, and those for IPv6 see no such packet.
+    fn firewall(self, listed: &Value) -> Option<Firewall> {
+        let text = |chain, key| field(chain, key).unwrap_or_default();
+        let hook = if self == Self::Inside { "input" } else { "forward" };
+        let is_passed = |chain| text(chain, "hook") == hook && ["ip", "inet"].contains(&text(chain, "family"));
+        let mut chains = objects(listed, "chain").filter(|chain| is_passed(*chain) && text(chain, "table") != TABLE);
+        chains.find_map(|chain| {
+            let name = ["family", "table", "name"].map(|key| text(chain, key)).join(" ");
+            if text(chain, "table") == "firewalld" {
+                // The operator may drop the packets of clients on purpose.
+                return (self != Self::ToTasks).then_some(Firewall::Firewalld);
+            }
+            let is_of_iptables = ["ip filter FORWARD", "ip filter INPUT"].contains(&name.as_str());
+            (text(chain, "policy") == "drop" && !is_of_iptables).then_some(Firewall::Chain(name))
+        })
+    }
+}
+
+/// Adds the chains that count.
+pub(super) fn add_counters(config: &NetworkConfig, table: &mut Table) {
+    let [to_tasks, from_nodes, inside] = Way::ALL.map(Way::counters);
+    let places = [("entering", "receiving", -149), ("forwarded", "received", 300)];
+    let counters = to_tasks.into_iter().zip(from_nodes).zip(inside);
+    for ((forward, input, priority), ((to_tasks, from_nodes), inside)) in places.into_iter().zip(counters) {
+        let rules = format!(
+            "oifname {OWN_LINKS} counter name \"{to_tasks}\"
+            ct state new iifname {TUNNELS} counter name \"{from_nodes}\""
+        );
+        table.hook(forward, &format!("filter hook forward priority {priority}"), &rules);
+        if let Some(port) = config.inner_port() {
+            let rule = format!("iifname \"{TUNNEL}\" udp dport {port} counter name \"{inside}\"");
+            table.hook(input, &format!("filter hook input priority {priority}"), &rule);
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct OtherFirewalls {
+    /// Packets before and after the chains of other programs, at the last look.
+    counted: BTreeMap<Way, [u64; 2]>,
+    found: BTreeMap<Way, Firewall>,
+    /// When to look after a change of the firewall.
+    due: Option<Instant>,
+}
+
+impl OtherFirewalls {
+    /// Compares the counters with those of the last look. `is_changed`: the firewall has changed since then, perhaps for the better.
+    pub(super) fn look(&mut self, is_changed: bool) {
+        let counters = list(&format!("counters table inet {TABLE}"));
+        for way in Way::ALL {
+            self.count(way, &counters, is_changed, || list("chains"));
+        }
+        self.due = is_changed.then(|| Instant::now() + COUNTING);
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.due.is_some_and(|due| due <= Instant::now())
+    }
+
+    fn count(&mut self, way: Way, counters: &Value, is_changed: bool, chains: impl Fn() -> Value) {
+        let packets = |name| {
+            let mut counter = objects(counters, "counter").filter(|counter| field(counter, "name") == Some(name));
+            counter.next().and_then(|counter| counter.get("packets")?.as_u64()).unwrap_or_default()
+        };
+        let now @ [entered, passed] = way.counters().map(packets);
+        // A new table counts from zero.
+        let [had_entered, had_passed] = self.counted.insert(way, now).filter(|old| *old <= now).unwrap_or_default();
+        if is_changed || passed > had_passed {
+            self.found.remove(&way);
+        } else if entered.saturating_sub(had_entered) >= DROPPED_MIN {
+            self.found.remove(&way);
+            self.found.extend(way.firewall(&chains()).map(|firewall| (way, firewall)));
+        }
+    }
+
+    /// What is wrong, and how to fix it.
+    pub(super) fn finding(&self, config: &NetworkConfig) -> Option<[String; 2]> {
+        let (way, Firewall::Chain(chain)) = self.found.first_key_value()? else {
+            let what = "firewalld refuses the packets of other nodes for the tasks of this node";
+            let remedy =
+                "run firewall-cmd --permanent --zone=trusted --add-interface=gossipd+ && firewall-cmd --reload";
+            return Some([what, remedy].map(str::to_owned));
+        };
+        let rule = |condition: &str| format!("insert rule {chain} {condition} accept");
+        let (packets, rules, they) = if *way == Way::Inside {
+            let condition = format!("iifname {TUNNEL} udp dport {}", config.inner_port()?);
+            ("the packets inside the tunnel", rule(&condition), "the rule")
+        } else {
+            (
+                "all packets to tasks",
+                format!("{}; {}", rule("iifname gossipd*"), rule("oifname gossipd*")),
+                "both rules",
+            )
+        };
+        Some([
+            format!("the firewall of this node drops {packets}: the policy of the nftables chain '{chain}' is 'drop'"),
+            format!("run nft '{rules}', and add {they} to the file from which the firewall is loaded"),
+        ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Chains that are never to blame, and this chain.
+    fn chains(table: &str, hook: &str, policy: &str) -> Value {
+        let chain = |family: &str, table: &str, name: &str, hook: &str, policy: &str| json!({ "chain": { "family": family, "table": table, "name": name, "hook": hook, "policy": policy } });
+        json!({ "nftables": [
+            { "metainfo": {} },
+            chain("ip", "filter", "FORWARD", "forward", "drop"),
+            chain("ip", "filter", "INPUT", "input", "drop"),
+            chain("ip6", "filter", "FORWARD", "forward", "drop"),
+            chain("inet", TABLE, "forward", "forward", "drop"),
+            chain("inet", table, hook, hook, policy),
+        ] })
+    }
+
+    #[test]
+    fn chain_is_a_finding_while_no_packet_passes_it() {
+        let (open, closed) = (chains("filter", "forward", "accept"), chains("filter", "forward", "drop"));
+        let mut obstacle = OtherFirewalls::default();
+        let mut look = |entered: u64, passed: u64, is_changed: bool, chains: &Value| {
+            let counter = |name: &str, packets: u64| json!({ "counter": { "name": name, "packets": packets } });
+            let counters = json!({ "nftables": [counter("entered", entered), counter("passed", passed)] });
+            obstacle.count(Way::ToTasks, &counters, is_changed, || chains.clone());
+            obstacle.finding(&NetworkConfig::default()).map(|[what, _]| what.contains("'inet filter forward'"))
+        };
+        assert_eq!(look(9, 9, false, &closed), None, "packets pass");
+        assert_eq!(look(10, 9, false, &closed), None, "one packet");
+        assert_eq!(look(20, 9, false, &open), None, "a rule drops them, on purpose");
+        assert_eq!(look(30, 9, false, &closed), Some(true));
+        assert_eq!(look(30, 9, false, &closed), Some(true), "no request since then");
+        assert_eq!(look(30, 9, true, &closed), None, "the firewall has changed");
+        assert_eq!(look(5, 0, false, &closed), Some(true), "the counters are new");
+        assert_eq!(look(6, 1, false, &closed), None);
+    }
+
+    #[test]
+    fn only_a_firewall_on_the_way_of_the_packets_is_named() {
+        let named = |chains: Value| Way::ALL.map(|way| way.firewall(&chains));
+        let input = Firewall::Chain("inet filter input".to_owned());
+        assert_eq!(named(chains("filter", "input", "drop")), [None, None, Some(input)]);
+        assert_eq!(named(chains("firewalld", "forward", "accept")), [None, Some(Firewall::Firewalld), None]);
+        assert_eq!(named(chains("firewalld", "input", "accept")), [None, None, Some(Firewall::Firewalld)]);
+    }
+}

@@ -1,0 +1,128 @@
+//! Which interface on the bridge belongs to which container. The engine gives them names by chance, so the agent looks inside the container.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::Result;
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::config::BRIDGE;
+use crate::cluster::SharedTables;
+use crate::engine::Docker;
+use crate::host::tools::rows;
+use crate::model::json::field;
+use crate::model::net::only_v4;
+use crate::model::network::DOCKER_NETWORK;
+
+/// Interfaces on the bridge, each with the address of its container.
+pub(super) type Veths = BTreeMap<String, Ipv4Addr>;
+
+/// Interval of looking whether there are other interfaces, unless something changes in the cluster: the start of a task does.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long the agent looks for the containers of new interfaces. They may be those of another program.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The names of all interfaces.
+fn interfaces() -> BTreeSet<String> {
+    let listed = fs::read_to_string("/proc/net/dev").unwrap_or_default();
+    listed.lines().filter_map(|line| Some(line.split_once(':')?.0.trim().to_owned())).collect()
+}
+
+fn number(row: &Value, key: &str) -> Option<u64> {
+    row.get(key)?.as_u64()
+}
+
+/// Finds the containers of new interfaces. Returns whether each one has a container now.
+async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
+    let links = rows(&format!("ip -j link show master {BRIDGE}"))?;
+    let ends = links.iter().filter_map(|link| {
+        Some((field(link, "ifname").as_str()?.to_owned(), [number(link, "ifindex")?, number(link, "link_index")?]))
+    });
+    let ends: BTreeMap<_, _> = ends.collect();
+    known.retain(|name, _| ends.contains_key(name));
+    if known.len() == ends.len() {
+        return Ok(true);
+    }
+    for (id, address) in docker.network(DOCKER_NETWORK).await?.addresses() {
+        let Some(address) = only_v4(address).filter(|address| !known.values().any(|other| other == address)) else {
+            continue;
+        };
+        let pid @ 1.. = docker.container(id).await?.state.pid else { continue };
+        // It may have ended.
+        let inside = rows(&format!("nsenter --target {pid} --net ip -j link show")).unwrap_or_default();
+        let is_inside = |[outer, inner]: [u64; 2]| {
+            inside
+                .iter()
+                .any(|link| number(link, "ifindex") == Some(inner) && number(link, "link_index") == Some(outer))
+        };
+        known.extend(ends.iter().find(|(_, ends)| is_inside(**ends)).map(|(name, _)| (name.clone(), address)));
+    }
+    Ok(known.len() == ends.len())
+}
+
+/// Whether the agent looks for containers. Time counts, not the number of looks: each change in the cluster leads to one.
+#[derive(Default)]
+struct Search {
+    /// The interfaces at the last look.
+    seen: BTreeSet<String>,
+    /// None: all of them have their container.
+    until: Option<Instant>,
+}
+
+impl Search {
+    fn is_due(&mut self, present: BTreeSet<String>, now: Instant) -> bool {
+        if present != self.seen {
+            *self = Self { seen: present, until: Some(now + PATIENCE) };
+        }
+        self.until.is_some_and(|until| now < until)
+    }
+}
+
+/// Tells the interfaces of containers until the program ends.
+pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::Sender<Veths>) {
+    let mut changes = tables.changes();
+    let (mut search, mut known) = (Search::default(), Veths::new());
+    loop {
+        if search.is_due(interfaces(), Instant::now()) {
+            // The engine may not answer.
+            if find(&docker, &mut known).await.unwrap_or_default() {
+                search.until = None;
+            }
+            found.send_if_modified(|told| {
+                let is_new = *told != known;
+                told.clone_from(&known);
+                is_new
+            });
+        }
+        tokio::select! {
+            _ = changes.changed() => {}
+            () = sleep(INTERVAL) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_changes_in_the_cluster_do_not_end_the_search() {
+        let (mut search, begin) = (Search::default(), Instant::now());
+        let mut is_due = |ms| search.is_due(["veth1".to_owned()].into(), begin + Duration::from_millis(ms));
+        assert!((0..10_000).all(&mut is_due), "a look in each millisecond");
+        assert!(!is_due(10_000), "the interface of another program");
+    }
+
+    #[test]
+    fn new_interface_begins_another_search() {
+        let (mut search, now) = (Search::default(), Instant::now());
+        assert!(search.is_due(["veth1".to_owned()].into(), now));
+        search.until = None;
+        assert!(!search.is_due(["veth1".to_owned()].into(), now));
+        assert!(search.is_due(["veth2".to_owned()].into(), now));
+    }
+}

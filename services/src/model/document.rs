@@ -1,0 +1,73 @@
+//! What a manager has stored: the JSON text of a service, network, config or secret, and its typed view.
+//!
+//! The text is never written back from the view: the fields of later versions would be lost.
+
+use serde_json::Value;
+
+use super::json::{field, is_blank, text};
+use super::service::ServiceSpec;
+use super::task::ServiceRef;
+
+/// The typed view of a stored text. It takes any text, as earlier versions have stored requests as they came.
+pub(crate) trait Spec {
+    fn parse(content: &Value) -> Self;
+}
+
+/// A text that only the Docker API reads.
+impl Spec for () {
+    fn parse(_: &Value) {}
+}
+
+/// A document, by default that of a service.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Document<T = ServiceSpec> {
+    pub(crate) name: String,
+    pub(crate) id: String,
+    /// Increases with each write: Docker's `Version.Index`.
+    pub(crate) index: u64,
+    /// Increases when tasks have to be replaced.
+    pub(crate) revision: u64,
+    pub(crate) created_ms: u64,
+    /// When it was written, RFC 3339.
+    pub(crate) updated_at: String,
+    pub(crate) content: Value,
+    pub(crate) spec: T,
+    /// The content before the last change.
+    pub(crate) previous: Option<Value>,
+    /// The content is that before a failed update.
+    pub(crate) is_rollback: bool,
+    /// The number of the agent that has written it. A later version changes no service that exists already.
+    pub(crate) rules: u16,
+}
+
+impl Document {
+    pub(crate) fn service(&self) -> ServiceRef {
+        ServiceRef { id: self.id.clone(), name: self.name.clone() }
+    }
+}
+
+/// A config or a secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FileSpec {
+    /// Base64, or the reference to a blob.
+    pub(crate) data: String,
+    pub(crate) is_template: bool,
+}
+
+impl Spec for FileSpec {
+    fn parse(content: &Value) -> Self {
+        Self { data: text(field(content, "Data")).to_owned(), is_template: !is_blank(field(content, "Templating")) }
+    }
+}
+
+/// What the names of secrets begin with that are logins at registries.
+const LOGIN: &str = "registry-login.";
+
+/// The name of the secret with the login that the tasks of a service use.
+pub(crate) fn login_name(service_id: &str) -> String {
+    format!("{LOGIN}{service_id}")
+}
+
+pub(crate) fn is_login_name(name: &str) -> bool {
+    name.starts_with(LOGIN)
+}

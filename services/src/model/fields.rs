@@ -1,0 +1,163 @@
+//! Whether the fields of a request have an effect, by the [`schema`](crate::model::schema). Each other one is refused with a sentence that says what
+//! to do instead: operators would believe that an ignored setting is in force.
+//!
+//! An earlier version ignored some fields. A service that has one keeps it: only what a request adds is refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gossipd::api::{PREFER_LABEL, PREFER_MIN_LABEL, TAGS_LABEL, WEIGHT_LABEL, check_traffic_labels};
+use serde_json::Value;
+
+use super::json::{field, is_blank, list, path, text};
+use super::schema::{CHOSEN_PORTS, CLUSTER, EMPTY, Field, Fill, INIT, SERVICE, Shape};
+
+/// Label of a service: [`CACHE`] if its tasks can start with empty volumes on any node.
+pub(super) const VOLUMES_LABEL: &str = "gossipd.volumes";
+pub(super) const CACHE: &str = "cache";
+/// What stands for a field that is no field: the value `sctp` of a port.
+const SCTP: &str = "protocol sctp";
+
+/// Checks the name of a service, network or config. `what` is its description for the error, `max` the number of characters.
+///
+/// # Errors
+/// What is expected.
+pub(crate) fn check_name(what: &str, name: &str, max: usize) -> Result<(), String> {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_end = |letter: char| letter.is_ascii_alphanumeric();
+    if name.len() <= max && name.starts_with(is_end) && name.ends_with(is_end) && name.bytes().all(is_valid) {
+        return Ok(());
+    }
+    Err(format!("{what} {name:?} is refused: expected up to {max} characters of a-z, A-Z, 0-9, '-', '_' and '.'"))
+}
+
+/// Calls a function with each field that a value has, outside of lists.
+fn each_field(value: &Value, shape: &Shape, call: &mut impl FnMut(&Field, &Value)) {
+    for known in shape.fields() {
+        let value = field(value, known.name);
+        if !value.is_null() {
+            call(known, value);
+            each_field(value, &known.shape, call);
+        }
+    }
+}
+
+/// Checks that a spec has no field that this version cannot carry out.
+///
+/// # Errors
+/// What is not supported.
+pub(super) fn check_supported(spec: &Value) -> Result<(), String> {
+    let mut first = None;
+    each_field(spec, &SERVICE, &mut |known, value| first = first.or(known.unsupported.filter(|_| !is_blank(value))));
+    first.map_or(Ok(()), |message| Err(message.to_owned()))
+}
+
+/// The number of the first agent that runs such a spec.
+pub(super) fn agent_min(spec: &Value) -> u16 {
+    let mut latest = 0;
+    each_field(spec, &SERVICE, &mut |known, _| latest = latest.max(known.since));
+    latest
+}
+
+/// Whether a value asks for what is so anyway.
+fn is_default(known: &Field, value: &Value) -> bool {
+    // A default that `inspect` shows is no reason to accept its field.
+    let default = known.default.filter(|(_, fill)| known.way_out.is_some() || matches!(fill, Fill::Nowhere));
+    default.is_some_and(|(default, _)| match (Value::from(default), value) {
+        (Value::String(default), Value::String(word)) => default.eq_ignore_ascii_case(word),
+        (default, value) => default == *value,
+    })
+}
+
+/// Adds the paths of the fields that say something, and have no effect.
+fn find_unused(value: &Value, shape: &Shape, name: &str, found: &mut BTreeSet<String>) {
+    match value {
+        _ if is_blank(value) => {}
+        Value::Object(fields) => {
+            let shape = if let Shape::List(element) = shape { element } else { shape };
+            for (key, value) in fields {
+                let known = shape.field(key);
+                if !known.is_some_and(|known| known.is_used || is_default(known, value)) {
+                    let name = if name.is_empty() { key.clone() } else { format!("{name}.{key}") };
+                    find_unused(value, known.map_or(&EMPTY, |known| &known.shape), &name, found);
+                }
+            }
+        }
+        Value::Array(values) => values.iter().for_each(|value| find_unused(value, shape, name, found)),
+        _ => _ = found.insert(name.to_owned()),
+    }
+}
+
+/// What to do instead of the field with this path: the innermost advice on the way to it.
+fn way_out(mut shape: &Shape, name: &str) -> &'static str {
+    let mut way_out = "leave it out";
+    for part in name.split('.') {
+        let Some(known) = shape.field(part).or_else(|| shape.element().field(part)) else { break };
+        (shape, way_out) = (&known.shape, known.way_out.unwrap_or(way_out));
+    }
+    way_out
+}
+
+fn refuse(shape: &Shape, name: &str) -> String {
+    format!(
+        "{name} is not supported: {}",
+        if name == SCTP { "publish a TCP or UDP port" } else { way_out(shape, name) }
+    )
+}
+
+/// Why this field of the cluster's spec cannot get another value.
+pub(crate) fn refuse_change(name: &str) -> String {
+    format!("{name} cannot be changed: {}", way_out(&CLUSTER, name))
+}
+
+fn unused_of_service(spec: &Value) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    find_unused(spec, &SERVICE, "", &mut found);
+    found.remove(CHOSEN_PORTS);
+    // It has no fields, so it seems to say nothing.
+    let configs = list(path(spec, "TaskTemplate.ContainerSpec.Configs")).iter();
+    let runtime = configs.filter(|config| !field(config, "Runtime").is_null());
+    found.extend(runtime.map(|_| "TaskTemplate.ContainerSpec.Configs.Runtime".to_owned()));
+    let ports = list(path(spec, "EndpointSpec.Ports")).iter();
+    found.extend(ports.filter(|port| text(field(port, "Protocol")) == "sctp").map(|_| SCTP.to_owned()));
+    found
+}
+
+/// Checks that every field of a service's new spec has an effect. `before`: the spec that it replaces.
+///
+/// # Errors
+/// The first field without one, and the way out.
+pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> {
+    let [labels, known] = [spec, before].map(super::json::labels);
+    if traffic_labels(&labels) != traffic_labels(&known) {
+        check_traffic_labels(&traffic_labels(&labels))?;
+    }
+    let volumes = labels.get(VOLUMES_LABEL);
+    if let Some(value) = volumes.filter(|value| *value != CACHE && volumes != known.get(VOLUMES_LABEL)) {
+        return Err(format!("label {VOLUMES_LABEL}={value}: expected {CACHE}, or leave the label out"));
+    }
+    let known = unused_of_service(before);
+    let new = unused_of_service(spec).into_iter().find(|name| !known.contains(name));
+    new.map_or(Ok(()), |name| Err(refuse(&SERVICE, &name)))
+}
+
+/// Those labels of a service that say how traffic reaches its tasks.
+pub(super) fn traffic_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let of_traffic = [PREFER_LABEL, PREFER_MIN_LABEL, WEIGHT_LABEL, TAGS_LABEL];
+    let found =
+        labels.iter().filter(|(key, _)| key.starts_with("gossipd.publish.") || of_traffic.contains(&key.as_str()));
+    found.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+/// Checks that every field of a `SwarmInitRequest` has an effect, or asks for what is so anyway.
+///
+/// # Errors
+/// As [`check_service`].
+pub(crate) fn check_init(request: &Value) -> Result<(), String> {
+    let mut found = BTreeSet::new();
+    find_unused(request, &INIT, "", &mut found);
+    found.first().map_or(Ok(()), |name| Err(refuse(&INIT, name)))
+}
+
+#[cfg(test)]
+#[path = "fields_tests.rs"]
+mod tests;

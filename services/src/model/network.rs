@@ -1,0 +1,85 @@
+//! Overlay networks, and the place of a container in them.
+
+use std::net::IpAddr;
+
+use serde_json::Value;
+
+use super::document::Spec;
+use super::json::{field, list, path, text};
+
+/// The network of the machine itself.
+pub(crate) const HOST_NETWORK: &str = "host";
+/// The one network of the local Docker Engine that all tasks and attached containers are in.
+pub(crate) const DOCKER_NETWORK: &str = "gossipd";
+
+/// An overlay network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NetworkSpec {
+    /// Its containers reach nothing else.
+    pub(crate) is_internal: bool,
+    /// Users may start containers in it.
+    pub(crate) is_attachable: bool,
+    pub(crate) is_encrypted: bool,
+}
+
+impl Spec for NetworkSpec {
+    fn parse(content: &Value) -> Self {
+        Self {
+            is_internal: *field(content, "Internal") == true,
+            is_attachable: *field(content, "Attachable") == true,
+            is_encrypted: !path(content, "Options.encrypted").is_null(),
+        }
+    }
+}
+
+/// What decides whom a container reaches, and which names it finds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Membership {
+    /// The name of its service. None: a user has started it.
+    pub(crate) service: Option<String>,
+    /// Services of one stack find each other first.
+    pub(crate) stack: Option<String>,
+    /// By name or id, each with the aliases there.
+    networks: Vec<(String, Vec<String>)>,
+    /// Those that it wants instead of the servers of the host (`--dns`).
+    pub(crate) name_servers: Vec<IpAddr>,
+}
+
+impl Spec for Membership {
+    /// From the spec of a service, or from the text about an attached container.
+    fn parse(content: &Value) -> Self {
+        // Older clients have the networks in another place.
+        let networks = list(path(content, "TaskTemplate.Networks")).iter().chain(list(field(content, "Networks")));
+        let network = |one| {
+            let aliases = list(field(one, "Aliases")).iter().map(|alias| text(alias).to_owned());
+            (text(field(one, "Target")).to_owned(), aliases.collect())
+        };
+        let servers = list(path(content, "TaskTemplate.ContainerSpec.DNSConfig.Nameservers")).iter();
+        let stack = field(content, "Labels").get("com.docker.stack.namespace");
+        Self {
+            service: field(content, "Name").as_str().map(str::to_owned),
+            stack: stack.and_then(Value::as_str).map(str::to_owned),
+            networks: networks.map(network).collect(),
+            name_servers: servers.filter_map(|one| text(one).parse().ok()).collect(),
+        }
+    }
+}
+
+impl Membership {
+    /// The overlay networks, by name or id.
+    pub(crate) fn networks(&self) -> impl Iterator<Item = &str> {
+        self.networks.iter().map(|(network, _)| network.as_str()).filter(|network| *network != HOST_NETWORK)
+    }
+
+    /// Whether the container has the addresses of its node.
+    pub(crate) fn uses_host_network(&self) -> bool {
+        self.networks.iter().any(|(network, _)| network == HOST_NETWORK)
+    }
+
+    /// Further names, each after the network in which it counts.
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.networks
+            .iter()
+            .flat_map(|(network, aliases)| aliases.iter().map(|alias| (network.as_str(), alias.as_str())))
+    }
+}

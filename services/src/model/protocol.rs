@@ -1,0 +1,97 @@
+//! What the agents of all nodes agree on: the endpoints with which they describe their nodes, and where they answer each other.
+
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use super::ids::fnv1a;
+
+/// The rules by which tasks are placed. Nodes that disagree over one leave slots empty, or fill them twice. So a changed rule applies when
+/// the agents of all nodes know it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rules {
+    /// Those of gossipd 0.1.0. Its services keep them until they are updated.
+    V1 = 1,
+    /// Those of gossipd 0.2.0, the first version whose agents are served.
+    V2,
+    V3,
+    V4,
+}
+
+impl Rules {
+    /// The rules with this number. Those of a later version are not known here.
+    pub(crate) const fn of(number: u16) -> Self {
+        match number {
+            ..2 => Self::V1,
+            2 => Self::V2,
+            3 => Self::V3,
+            _ => Self::V4,
+        }
+    }
+
+    /// Whether a node can give itself any label of a constraint.
+    pub(crate) fn trust_node_labels(self) -> bool {
+        self == Self::V1
+    }
+
+    /// Whether the data of each volume is on its node, also if a file server has it.
+    pub(crate) fn pin_remote_volumes(self) -> bool {
+        self == Self::V1
+    }
+
+    /// Whether tasks of a slot that share a folder of their hosts never run on two nodes. The old one stops first.
+    pub(crate) fn keep_folders_apart(self) -> bool {
+        self >= Self::V3
+    }
+
+    /// Whether the task of an exclusive service stops only when another node is ready for the next one.
+    pub(crate) fn claim_before_stop(self) -> bool {
+        self >= Self::V3
+    }
+
+    /// Whether tasks start where their volumes are ([`homes`](crate::planner::homes)).
+    pub(crate) fn keep_homes(self) -> bool {
+        self >= Self::V4
+    }
+
+    /// Whether tasks that mount the engine's socket get that of the agent.
+    pub(crate) fn replace_engine_socket(self) -> bool {
+        self > Self::V1
+    }
+}
+
+/// The number of the latest rules that this agent knows. All nodes list it.
+pub(crate) const AGENT_NUMBER: u16 = Rules::V4 as u16;
+
+/// The network for overlay subnets, and the task that claims one.
+pub(crate) const NETWORK: &str = "ingress";
+pub(crate) const GATEWAY: &str = "gateway";
+
+/// Label of [`GATEWAY`]: the public key of the node's WireGuard device.
+pub(crate) const KEY_LABEL: &str = "gossipd.wireguard.key";
+
+/// Labels of [`GATEWAY`], of nodes without `--encrypted`: that they could encrypt traffic between containers; the public key of the device with
+/// which they do so, inside their tunnels; and that all tunnels have it.
+pub(crate) const CAN_ENCRYPT_LABEL: &str = "gossipd.wireguard.possible";
+pub(crate) const INNER_KEY_LABEL: &str = "gossipd.wireguard.inner-key";
+pub(crate) const ENCRYPTS_LABEL: &str = "gossipd.wireguard.encrypts";
+
+/// Label of [`GATEWAY`]: all IPv4 addresses of the node, with commas between them.
+pub(crate) const ADDRESSES_LABEL: &str = "gossipd.node.addresses";
+
+/// The endpoint with which a node says whether it can run tasks: it has an agent, and its Docker Engine answers.
+pub(crate) const WORKER: &str = "worker";
+
+/// Label of [`WORKER`]: the version of the node's Docker Engine.
+pub(crate) const ENGINE_LABEL: &str = "gossipd.docker.version";
+
+/// What gossipd sends to the agent of its node before it leaves the cluster.
+pub(crate) const LEAVE_REQUEST: &str = r#"{"leave":true}"#;
+
+/// The directory of the sockets on which agents answer each other.
+pub(crate) const SOCKETS_DIR: &str = "/run/gossipd-services";
+
+/// The socket of the agent of this gossipd.
+pub(crate) fn socket_path(gossipd: &Path) -> PathBuf {
+    let name = fnv1a(gossipd.as_os_str().as_bytes().iter().copied());
+    Path::new(SOCKETS_DIR).join(format!("{name:016x}.sock"))
+}

@@ -1,0 +1,221 @@
+//! Tasks as endpoints. Each node writes those of its own tasks, and reads those of all.
+//!
+//! The endpoint's task is `SERVICE.SLOT.ID`, which is also the name of the container. What the scheduler needs beyond that is JSON
+//! in the label [`LABEL`].
+//!
+//! # Other versions
+//! Nodes of the version before read what this one writes, during an upgrade and after the way back. So a new field has a default,
+//! and `state` keeps its six words: 0.1.0 removes the container of a task with another one. For a new state, write the nearest of the
+//! six, and the new one into a field of its own.
+//!
+//! A record that this version cannot read, or only in part, belongs to a task all the same ([`TaskRecord::is_unreadable`]): its slot
+//! is taken, and its container runs until it ends by itself.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::data::Data;
+use super::task::{Resources, State, TaskName};
+
+/// How long a task has to run until its earlier failures are forgotten, in milliseconds, unless its service says something else.
+pub(crate) const STABLE_RUN_MS: u64 = 60_000;
+
+/// Ended tasks that a node keeps in one slot, as Docker keeps them.
+const HISTORY_MAX: usize = 5;
+/// Ended tasks of one service that a node keeps. It keeps the last one of each slot in any case: the next one waits as long as failures
+/// ask for.
+const SERVICE_HISTORY_MAX: usize = 10;
+
+/// The label of an endpoint that is a task.
+pub(crate) const LABEL: &str = "gossipd.task";
+
+/// What the error of a task begins with whose program has ended with another code than 0. The code and `)` follow.
+pub(crate) const EXIT_ERROR: &str = "task: non-zero exit (";
+
+/// What people see of a task whose record this version cannot read.
+const UNREADABLE: &str =
+    "left as it is: its record is damaged, or of a later version of gossipd-services, which has to be installed here";
+
+/// The value of [`LABEL`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TaskRecord {
+    pub(crate) slot: u32,
+    /// The service's version that it runs.
+    pub(crate) version: u64,
+    pub(crate) state: State,
+    #[serde(default)]
+    pub(crate) rank: i32,
+    /// When the state began, by the owner's clock, in milliseconds since the Unix epoch. For people.
+    #[serde(default)]
+    pub(crate) at_ms: u64,
+    #[serde(default)]
+    pub(crate) created_ms: u64,
+    /// See [`Task::failures`].
+    #[serde(default)]
+    pub(crate) failures: u32,
+    /// See [`Task::is_move`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_move: bool,
+    /// See [`Task::is_ready`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_ready: bool,
+    /// See [`Task::runs`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) runs: Option<u64>,
+    #[serde(default, skip_serializing_if = "Resources::is_none")]
+    pub(crate) reserved: Resources,
+    /// Agents of 0.3.0 do not write it.
+    #[serde(default, skip_serializing_if = "Data::is_none")]
+    pub(crate) data: Data,
+    #[serde(default)]
+    pub(crate) image: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) container: Option<String>,
+    /// Why it has ended, or what it waits for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<String>,
+    /// That of its program, once it has ended. See [`TaskRecord::exit_code`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) exit_code: Option<i64>,
+    /// This version has not understood all of it, and leaves the task as it is.
+    #[serde(skip)]
+    pub(crate) is_unreadable: bool,
+}
+
+impl TaskRecord {
+    pub(crate) fn new(slot: u32, (version, rank): (u64, i32), state: State) -> Self {
+        let (at_ms, created_ms, failures, image, container, error) = (0, 0, 0, String::new(), None, None);
+        let (is_move, is_unreadable) = (false, false);
+        Self {
+            slot,
+            version,
+            state,
+            rank,
+            at_ms,
+            created_ms,
+            failures,
+            is_move,
+            is_ready: false,
+            runs: None,
+            reserved: Resources::default(),
+            data: Data::default(),
+            image,
+            container,
+            error,
+            exit_code: None,
+            is_unreadable,
+        }
+    }
+
+    /// The same task in another state, at this time. `stable_run_ms`: how long it has to run until its earlier failures are forgotten.
+    pub(crate) fn with_state(self, state: State, error: Option<String>, at_ms: u64, stable_run_ms: u64) -> Self {
+        let has_run = self.state == State::Running && at_ms.saturating_sub(self.at_ms) > stable_run_ms;
+        let failures = if has_run { 0 } else { self.failures } + u32::from(state == State::Failed);
+        Self { state, error, at_ms, failures, is_move: self.is_move && state != State::Running, ..self }
+    }
+
+    /// The exit code of its program, 0 while it runs; none: it is unknown. gossipd 0.2.0 writes it into the error only.
+    pub(crate) fn exit_code(&self) -> Option<i64> {
+        let of_error = || self.error.as_deref()?.strip_prefix(EXIT_ERROR)?.strip_suffix(')')?.parse().ok();
+        match self.state {
+            State::Claimed | State::Starting | State::Running | State::Complete => Some(0),
+            State::Shutdown | State::Failed => self.exit_code.or_else(of_error),
+        }
+    }
+
+    /// Counts the failures in a row before this new task. `earlier`: the tasks of its service, and whether they are of its node.
+    pub(crate) fn count_failures<'a>(&mut self, earlier: impl Iterator<Item = (bool, &'a Self)>) {
+        let precedes = |(is_here, record): &(bool, &Self)| {
+            let is_same_place = if self.is_move {
+                *is_here
+            } else {
+                record.slot == self.slot && !record.is_move && (*is_here || self.slot > 0)
+            };
+            is_same_place && record.version == self.version && !record.state.is_live()
+        };
+        let last = earlier.filter(precedes).map(|(_, record)| record).max_by_key(|record| record.at_ms);
+        self.failures = last.filter(|record| record.state == State::Failed).map_or(0, |record| record.failures);
+    }
+
+    /// The record of an endpoint with these labels and this task; none: it is no task of the scheduler. `is_enabled`: it takes traffic.
+    pub(crate) fn read(labels: &BTreeMap<String, String>, task: &str, is_enabled: bool) -> Option<Self> {
+        let text = labels.get(LABEL)?;
+        Some(serde_json::from_str(text).unwrap_or_else(|_| Self::read_in_part(text, task, is_enabled)))
+    }
+
+    /// The fields that this version can read. The others follow from the endpoint.
+    fn read_in_part(text: &str, task: &str, is_enabled: bool) -> Self {
+        let slot = TaskName::parse(task).slot.parse().unwrap_or(0);
+        let mut record = Self::new(slot, (0, 0), if is_enabled { State::Running } else { State::Starting });
+        let found: BTreeMap<String, Value> = serde_json::from_str(text).unwrap_or_default();
+        for (name, value) in found {
+            let Ok(Value::Object(mut fields)) = serde_json::to_value(&record) else { continue };
+            fields.insert(name, value);
+            record = serde_json::from_value(Value::Object(fields)).unwrap_or(record);
+        }
+        Self { is_unreadable: true, error: Some(UNREADABLE.to_owned()), ..record }
+    }
+
+    /// The label for an endpoint.
+    pub(crate) fn label(&self) -> (String, String) {
+        (LABEL.to_owned(), serde_json::to_string(self).unwrap_or_default())
+    }
+}
+
+/// The ended tasks of a node that it no longer keeps: of each one the service, the record and the id. `exists`: whether there still is a
+/// service with this id.
+pub(crate) fn outdated<'a>(
+    tasks: impl Iterator<Item = (&'a str, &'a TaskRecord, &'a str)>,
+    exists: impl Fn(&str) -> bool,
+) -> Vec<String> {
+    let mut ended = BTreeMap::<_, Vec<_>>::new();
+    for (service, record, id) in tasks.filter(|(_, record, _)| !record.state.is_live()) {
+        ended.entry((service, record.slot)).or_default().push((Reverse(record.at_ms), id));
+    }
+    let mut services = BTreeMap::<_, Vec<_>>::new();
+    for ((service, _), mut tasks) in ended {
+        tasks.sort_unstable();
+        let aged = tasks.into_iter().enumerate().map(|(age, (at, id))| (age, at, id));
+        services.entry(service).or_default().extend(aged);
+    }
+    let mut outdated = Vec::new();
+    for (service, mut tasks) in services {
+        tasks.sort_unstable();
+        let is_kept = |(n, (age, ..)): &(usize, (usize, Reverse<u64>, &str))| {
+            exists(service) && (*age == 0 || *age < HISTORY_MAX && *n < SERVICE_HISTORY_MAX)
+        };
+        outdated.extend(tasks.into_iter().enumerate().filter(|one| !is_kept(one)).map(|(_, (.., id))| id.to_owned()));
+    }
+    outdated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_record_still_takes_the_slot_of_its_name() {
+        let record = TaskRecord { image: "nginx".to_owned(), ..TaskRecord::new(2, (5, 0), State::Running) };
+        let (_, text) = record.label();
+        let cut = (0..text.len()).filter_map(|end| text.get(..end).map(str::to_owned));
+        let changed = (0..text.len()).flat_map(|at| {
+            let letters = ['"', '9', '}', 'x'].into_iter();
+            letters
+                .map(|letter| text.chars().enumerate().map(|(n, old)| if n == at { letter } else { old }).collect())
+                .collect::<Vec<_>>()
+        });
+        let mut unreadable = 0;
+        for text in cut.chain(changed) {
+            let labels = [(LABEL.to_owned(), text.clone())].into();
+            let found = TaskRecord::read(&labels, "my.web.2.k94o", true);
+            let is_kept = |one: &TaskRecord| !one.is_unreadable || one.slot == 2 && one.state == State::Running;
+            assert!(found.as_ref().is_some_and(is_kept), "{text}: {found:?}");
+            unreadable += usize::from(found.is_some_and(|one| one.is_unreadable));
+        }
+        assert!(unreadable > text.len(), "{unreadable}");
+        assert_eq!(TaskRecord::read(&BTreeMap::new(), "my.web.2.k94o", true), None);
+    }
+}

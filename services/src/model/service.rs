@@ -1,0 +1,397 @@
+//! Docker's `ServiceSpec`, typed: what the planner, the runner and the name server need of it. It is parsed once, when its text arrives.
+//!
+//! Fields that only the engine needs are not here: [`engine::request`](crate::engine::request) passes them on from the text.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gossipd::api::Port;
+use gossipd::record::network::{Protocol, PublishMode};
+use serde_json::Value;
+
+use super::document::Spec;
+use super::json::{count, field, labels, list, path, text};
+use super::network::Membership;
+use super::placement::Placement;
+use super::schema::defaults;
+use super::tar::{File, PATH_BYTES_MAX};
+use super::task::{Resources, State};
+use super::{fields, template};
+
+/// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that.
+const SOCKET_LABEL: &str = "gossipd.docker-socket";
+/// Label of a service: `false` if its tasks stay where they are when another node has fewer.
+const REBALANCE_LABEL: &str = "gossipd.rebalance";
+/// Where programs find the Docker Engine.
+pub(crate) const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
+/// Tasks of one service, at most.
+const REPLICAS_MAX: u32 = 10_000;
+
+/// How many tasks a service has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// So many, in the slots from 1 on.
+    Replicated(u32),
+    /// One on each node, in slot 0.
+    Global,
+}
+
+/// What happens when tasks of a new version fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnFailure {
+    /// The update stops.
+    Pause,
+    /// It goes on.
+    Continue,
+    /// It stops, and a manager brings the earlier spec back.
+    Rollback,
+}
+
+/// When a task that has ended starts again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Restart {
+    pub(crate) after_failure: bool,
+    pub(crate) after_success: bool,
+    /// Delay of the first restart, in milliseconds.
+    pub(crate) delay_ms: u64,
+    /// Restarts of one slot, at most.
+    pub(crate) attempts_max: Option<u32>,
+}
+
+impl Restart {
+    /// Whether another task follows one that has ended in this state, with so many failures in a row.
+    pub(crate) fn follows(&self, state: State, failures: u32) -> bool {
+        let is_wanted = if state == State::Failed { self.after_failure } else { self.after_success };
+        is_wanted && self.attempts_max.is_none_or(|max| failures <= max)
+    }
+}
+
+/// Which task of an update comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    StartFirst,
+    StopFirst,
+}
+
+/// How tasks are replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct UpdateConfig {
+    /// Slots that are updated at once. 0: all.
+    pub(crate) parallelism: u32,
+    pub(crate) delay_ms: u64,
+    /// How long a new task is watched.
+    pub(crate) monitor_ms: u64,
+    pub(crate) on_failure: OnFailure,
+    /// Failed slots that an update tolerates, in percent.
+    pub(crate) failures_percent_max: u32,
+    /// None: the agents choose.
+    pub(crate) order: Option<Order>,
+}
+
+/// What a mount is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MountKind {
+    /// A path of the host.
+    Bind,
+    /// A named volume of the node.
+    Volume,
+    /// A named volume that any node reaches: that of another driver, or of a file server.
+    RemoteVolume,
+}
+
+/// A mount that outlasts its container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Mount {
+    pub(crate) kind: MountKind,
+    /// With templates.
+    pub(crate) source: String,
+    pub(crate) is_written: bool,
+}
+
+/// A config or secret of a service, and its file in the containers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FileReference {
+    pub(crate) id: String,
+    /// A name, or an absolute path.
+    pub(crate) target: String,
+    mode: u32,
+    owner: (u32, u32),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ServiceSpec {
+    pub(crate) name: String,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) mode: Mode,
+    /// For a job, whose tasks end when their work is done: slots with a task at the same time, at most.
+    pub(crate) job_concurrency: Option<u32>,
+    /// By digest, if the client has found one.
+    pub(crate) image: String,
+    pub(crate) hostname: String,
+    /// `NAME=VALUE`
+    pub(crate) env: Vec<String>,
+    pub(crate) has_terminal: bool,
+    /// Of the root file system.
+    pub(crate) is_read_only: bool,
+    pub(crate) stop_signal: Option<String>,
+    /// How long a task may take to stop.
+    pub(crate) stop_grace_s: u64,
+    pub(crate) mounts: Vec<Mount>,
+    pub(crate) configs: Vec<FileReference>,
+    pub(crate) secrets: Vec<FileReference>,
+    pub(crate) membership: Arc<Membership>,
+    pub(crate) ports: Vec<Port>,
+    /// Its name leads to its tasks, not to a virtual address.
+    is_round_robin: bool,
+    update: UpdateConfig,
+    rollback: UpdateConfig,
+    pub(crate) restart: Restart,
+    /// How long a task has to run until its earlier failures are forgotten (`--restart-window`).
+    pub(crate) stable_run_ms: Option<u64>,
+    pub(crate) placement: Placement,
+    /// What each task reserves.
+    pub(crate) reserved: Resources,
+    /// The number of the first agent that runs such a spec.
+    pub(crate) agent_min: u16,
+    /// Why this version cannot run it.
+    pub(crate) problem: Option<String>,
+}
+
+/// A duration in nanoseconds as milliseconds.
+fn milliseconds(value: &Value, default_ns: u64) -> u64 {
+    value.as_u64().unwrap_or(default_ns) / 1_000_000
+}
+
+/// The mode, and the concurrency of a job.
+fn parse_mode(modes: &Value) -> (Mode, Option<u32>) {
+    let has = |name| !field(modes, name).is_null();
+    let number = |name| count(path(modes, name)).unwrap_or(defaults::REPLICAS);
+    let concurrency = Some(number("ReplicatedJob.MaxConcurrent"));
+    if has("Global") {
+        (Mode::Global, None)
+    } else if has("GlobalJob") {
+        (Mode::Global, concurrency)
+    } else if has("ReplicatedJob") {
+        (Mode::Replicated(number("ReplicatedJob.TotalCompletions")), concurrency)
+    } else {
+        (Mode::Replicated(number("Replicated.Replicas")), None)
+    }
+}
+
+fn parse_port(port: &Value) -> Option<Port> {
+    let number = |name: &str| field(port, name).as_u64().and_then(|number| u16::try_from(number).ok());
+    Some(Port {
+        protocol: if text(field(port, "Protocol")) == "udp" { Protocol::Udp } else { Protocol::Tcp },
+        published: number("PublishedPort")?,
+        target: number("TargetPort")?,
+        mode: if text(field(port, "PublishMode")) == "host" { PublishMode::Host } else { PublishMode::Ingress },
+    })
+}
+
+impl Restart {
+    fn parse(policy: &Value, is_job: bool) -> Self {
+        let condition = Some(text(field(policy, "Condition"))).filter(|condition| !condition.is_empty());
+        let condition = condition.unwrap_or(defaults::RESTART_CONDITION);
+        Self {
+            after_failure: condition != "none",
+            after_success: !is_job && condition == "any",
+            delay_ms: milliseconds(field(policy, "Delay"), defaults::RESTART_DELAY_NS),
+            attempts_max: count(field(policy, "MaxAttempts")).filter(|attempts| *attempts > 0),
+        }
+    }
+}
+
+impl UpdateConfig {
+    fn parse(config: &Value) -> Self {
+        let ratio = field(config, "MaxFailureRatio").as_f64().unwrap_or(0.0).clamp(0.0, 1.0);
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 100")]
+        let failures_percent_max = (ratio * 100.0) as u32;
+        Self {
+            parallelism: count(field(config, "Parallelism")).unwrap_or(defaults::PARALLELISM),
+            delay_ms: milliseconds(field(config, "Delay"), 0),
+            monitor_ms: milliseconds(field(config, "Monitor"), defaults::MONITOR_NS),
+            on_failure: match text(field(config, "FailureAction")) {
+                "continue" => OnFailure::Continue,
+                "rollback" => OnFailure::Rollback,
+                _ => OnFailure::Pause,
+            },
+            failures_percent_max,
+            order: match text(field(config, "Order")) {
+                "start-first" => Some(Order::StartFirst),
+                "stop-first" => Some(Order::StopFirst),
+                _ => None,
+            },
+        }
+    }
+}
+
+impl Mount {
+    fn parse(mount: &Value) -> Option<Self> {
+        let (source, driver) = (text(field(mount, "Source")), path(mount, "VolumeOptions.DriverConfig"));
+        let is_remote = !matches!(text(field(driver, "Name")), "" | "local")
+            || ["nfs", "nfs4", "cifs"].contains(&text(path(driver, "Options.type")));
+        let kind = match text(field(mount, "Type")) {
+            "bind" => MountKind::Bind,
+            "volume" if source.is_empty() => return None,
+            "volume" if is_remote => MountKind::RemoteVolume,
+            "volume" => MountKind::Volume,
+            _ => return None,
+        };
+        Some(Self { kind, source: source.to_owned(), is_written: *field(mount, "ReadOnly") != true })
+    }
+}
+
+impl FileReference {
+    /// `id`: the name of the field with the id.
+    fn parse(reference: &Value, id: &str) -> Self {
+        let file = field(reference, "File");
+        let number = |key: &str| text(field(file, key)).parse().unwrap_or(0);
+        let mode = field(file, "Mode").as_u64().and_then(|mode| u32::try_from(mode).ok());
+        Self {
+            id: text(field(reference, id)).to_owned(),
+            target: text(field(file, "Name")).to_owned(),
+            mode: mode.unwrap_or(defaults::FILE_MODE) & 0o7777,
+            owner: (number("UID"), number("GID")),
+        }
+    }
+
+    /// The file without its data. `dir`: where it is, unless its path is absolute.
+    ///
+    /// # Errors
+    /// Its path is too long.
+    pub(crate) fn file(&self, dir: &str) -> Result<File, String> {
+        let Self { target, mode, owner, .. } = self;
+        let name =
+            if target.starts_with('/') || target.is_empty() { target.clone() } else { format!("{dir}/{target}") };
+        let name = name.trim_start_matches('/');
+        if name.is_empty() || name.len() > PATH_BYTES_MAX {
+            return Err(format!("the path of a config or secret has 1 to {PATH_BYTES_MAX} bytes, not {}", name.len()));
+        }
+        Ok(File { path: name.to_owned(), mode: *mode, owner: *owner, data: Vec::new() })
+    }
+}
+
+impl Spec for ServiceSpec {
+    fn parse(content: &Value) -> Self {
+        let template = field(content, "TaskTemplate");
+        let container = |name| field(field(template, "ContainerSpec"), name);
+        let word = |name| text(container(name)).to_owned();
+        let files = |name, id| list(container(name)).iter().map(|one| FileReference::parse(one, id)).collect();
+        let reserved = |name| field(path(template, "Resources.Reservations"), name).as_u64().unwrap_or(0);
+        let (mode, job_concurrency) = parse_mode(field(content, "Mode"));
+        let spec = Self {
+            name: text(field(content, "Name")).to_owned(),
+            labels: labels(content),
+            mode,
+            job_concurrency,
+            image: word("Image"),
+            hostname: word("Hostname"),
+            env: list(container("Env")).iter().map(|variable| text(variable).to_owned()).collect(),
+            has_terminal: *container("TTY") == true,
+            is_read_only: *container("ReadOnly") == true,
+            stop_signal: Some(word("StopSignal")).filter(|signal| !signal.is_empty()),
+            stop_grace_s: milliseconds(container("StopGracePeriod"), defaults::STOP_GRACE_NS).div_ceil(1_000),
+            mounts: list(container("Mounts")).iter().filter_map(Mount::parse).collect(),
+            configs: files("Configs", "ConfigID"),
+            secrets: files("Secrets", "SecretID"),
+            membership: Arc::new(Membership::parse(content)),
+            ports: list(path(content, "EndpointSpec.Ports")).iter().filter_map(parse_port).collect(),
+            is_round_robin: text(path(content, "EndpointSpec.Mode")) == "dnsrr",
+            update: UpdateConfig::parse(field(content, "UpdateConfig")),
+            rollback: UpdateConfig::parse(field(content, "RollbackConfig")),
+            restart: Restart::parse(field(template, "RestartPolicy"), job_concurrency.is_some()),
+            stable_run_ms: Some(milliseconds(path(template, "RestartPolicy.Window"), 0)).filter(|window| *window > 0),
+            placement: Placement::parse(field(template, "Placement")),
+            reserved: Resources { nano_cpus: reserved("NanoCPUs"), memory_bytes: reserved("MemoryBytes") },
+            agent_min: fields::agent_min(content),
+            problem: None,
+        };
+        Self { problem: spec.check(content).err(), ..spec }
+    }
+}
+
+impl ServiceSpec {
+    /// What is invalid, or not supported. `content`: the text of this spec.
+    fn check(&self, content: &Value) -> Result<(), String> {
+        fields::check_supported(content)?;
+        let modes = field(content, "Mode").as_object().into_iter().flatten().filter(|(_, mode)| !mode.is_null());
+        if modes.count() > 1 {
+            return Err("the spec has several modes: name one".to_owned());
+        }
+        if self.is_job() && !field(content, "UpdateConfig").is_null() {
+            return Err("rpc error: code = InvalidArgument desc = Jobs may not have an update config".to_owned());
+        }
+        fields::check_name("name", &self.name, 63)?;
+        if self.image.is_empty() {
+            return Err("the spec names no image".to_owned());
+        }
+        self.placement.check()?;
+        template::check(content, &self.labels)?;
+        if matches!(self.mode, Mode::Replicated(replicas) if replicas > REPLICAS_MAX) {
+            return Err(format!("up to {REPLICAS_MAX} replicas are possible"));
+        }
+        let ports = list(path(content, "EndpointSpec.Ports"));
+        if let Some(port) = ports.iter().find(|port| field(port, "PublishedPort").as_u64().unwrap_or(0) == 0) {
+            let target = field(port, "TargetPort");
+            return Err(format!("port {target} needs a published port: --publish published=8080,target={target}"));
+        }
+        Ok(())
+    }
+
+    pub(crate) const fn is_job(&self) -> bool {
+        self.job_concurrency.is_some()
+    }
+
+    /// The mode in the words of Docker's client.
+    pub(crate) const fn mode_name(&self) -> &'static str {
+        match (self.mode, self.is_job()) {
+            (Mode::Global, false) => "global",
+            (Mode::Global, true) => "global-job",
+            (Mode::Replicated(_), false) => "replicated",
+            (Mode::Replicated(_), true) => "replicated-job",
+        }
+    }
+
+    /// A rollback has settings of its own.
+    pub(crate) const fn update_config(&self, is_rollback: bool) -> &UpdateConfig {
+        if is_rollback { &self.rollback } else { &self.update }
+    }
+
+    pub(super) fn has_label(&self, key: &str, value: &str) -> bool {
+        self.labels.get(key).is_some_and(|own| own == value)
+    }
+
+    /// Whether tasks move when nodes differ by more than one.
+    pub(crate) fn may_move(&self) -> bool {
+        !self.has_label(REBALANCE_LABEL, "false")
+    }
+
+    pub(crate) fn mounts_engine_socket(&self) -> bool {
+        self.mounts.iter().any(|mount| mount.kind == MountKind::Bind && ENGINE_SOCKETS.contains(&mount.source.as_str()))
+    }
+
+    /// Whether tasks that mount the engine's socket get it, and not the agent's.
+    pub(crate) fn wants_engine_socket(&self) -> bool {
+        self.has_label(SOCKET_LABEL, "engine")
+    }
+
+    /// Whether the service has an address that stays while its tasks change.
+    pub(crate) fn wants_virtual_address(&self) -> bool {
+        !self.is_round_robin && !self.is_job() && !self.membership.uses_host_network()
+    }
+
+    /// The labels that say how traffic reaches the tasks. The endpoints have them, too.
+    pub(crate) fn traffic_labels(&self) -> BTreeMap<String, String> {
+        fields::traffic_labels(&self.labels)
+    }
+
+    /// The published ports with this mode.
+    pub(crate) fn published(&self, mode: PublishMode) -> impl Iterator<Item = (Protocol, u16)> {
+        self.ports.iter().filter(move |port| port.mode == mode).map(|port| (port.protocol, port.published))
+    }
+
+    /// Whether a task publishes a port of its own node only. That allows one task of the service on each node.
+    pub(crate) fn has_host_port(&self) -> bool {
+        self.published(PublishMode::Host).next().is_some()
+    }
+}

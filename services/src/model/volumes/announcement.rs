@@ -1,0 +1,127 @@
+//! What an agent tells the others about data. It is JSON, cut into pages that fit the labels of endpoints.
+//!
+//! ```text
+//! task volumes.0    gossipd.volumes = the first page,  gossipd.volumes.sum = FNV-1a of the whole text
+//! task volumes.1    gossipd.volumes = the next page, if there is one
+//! ```
+//! Agents of 0.3.0 ignore these endpoints. A new field needs a default.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use gossipd::api::{Endpoint, EndpointSpec};
+use gossipd::record::NodeId;
+use gossipd::record::network::EndpointState;
+use serde::{Deserialize, Serialize};
+
+use super::machine::Machine;
+use crate::model::ids::fnv1a;
+
+const TASK_PREFIX: &str = "volumes.";
+const PAGE_LABEL: &str = "gossipd.volumes";
+const SUM_LABEL: &str = "gossipd.volumes.sum";
+/// Bytes of a page. All labels of an endpoint have 32 KB.
+const PAGE_BYTES: usize = 16 * 1024;
+/// Pages of one node, at most: some 10,000 volumes.
+const PAGES_MAX: usize = 48;
+
+/// A task of a node that has left or was removed. Its container may still write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ending {
+    pub(crate) node: NodeId,
+    /// By id.
+    pub(crate) service: String,
+    pub(crate) slot: u32,
+    /// See [`Data::folders`](crate::model::data::Data::folders).
+    pub(crate) folders: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Announcement {
+    /// That of the agent.
+    pub(crate) machine: Machine,
+    /// What it remembers of machines that are down, or no members.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) absent: BTreeMap<NodeId, Machine>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ending: Vec<Ending>,
+}
+
+/// The number of the page that an endpoint has; none: it has another purpose.
+pub(crate) fn page_number(endpoint: &Endpoint) -> Option<usize> {
+    endpoint.task.as_deref()?.strip_prefix(TASK_PREFIX)?.parse().ok().filter(|_| endpoint.service.is_none())
+}
+
+impl Announcement {
+    /// Its endpoints, in the order of their pages.
+    ///
+    /// # Errors
+    /// It is too long.
+    pub(crate) fn endpoints(&self) -> Result<Vec<EndpointSpec>> {
+        let text = serde_json::to_string(self)?;
+        ensure!(
+            text.len() <= PAGES_MAX * PAGE_BYTES,
+            "this machine has {} named volumes, which are too many",
+            self.machine.volumes.len()
+        );
+        let mut labels: Vec<BTreeMap<_, _>> = Vec::new();
+        let mut letters = text.chars().peekable();
+        while letters.peek().is_some() {
+            let mut page = String::new();
+            while let Some(letter) = letters.next_if(|_| page.len() < PAGE_BYTES) {
+                page.push(letter);
+            }
+            let sum = labels.is_empty().then(|| (SUM_LABEL.to_owned(), fnv1a(text.bytes()).to_string()));
+            labels.push(sum.into_iter().chain([(PAGE_LABEL.to_owned(), page)]).collect());
+        }
+        let endpoint = |(number, labels)| EndpointSpec {
+            task: Some(format!("{TASK_PREFIX}{number}")),
+            state: EndpointState::Disabled,
+            labels,
+            ..EndpointSpec::default()
+        };
+        Ok(labels.into_iter().enumerate().map(endpoint).collect())
+    }
+
+    /// Reads the labels of a node's pages, in their order. None: some have not arrived yet.
+    pub(crate) fn read<'a>(pages: impl Iterator<Item = &'a BTreeMap<String, String>>) -> Option<Self> {
+        let mut pages = pages.peekable();
+        let sum: u64 = pages.peek()?.get(SUM_LABEL)?.parse().ok()?;
+        let text: String = pages.filter_map(|labels| labels.get(PAGE_LABEL)).map(String::as_str).collect();
+        if fnv1a(text.bytes()) == sum { serde_json::from_str(&text).ok() } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+    use super::*;
+
+    fn with_volumes(count: usize) -> Announcement {
+        let mut machine = Machine { hostname: "büro".repeat(9), ..Machine::default() };
+        machine.set_listed(&(0..count).map(|n| format!("shop_uploads_{n}")).collect(), |_| false, 1_800_000_000_000);
+        Announcement { machine, ..Announcement::default() }
+    }
+
+    #[test]
+    fn announcement_is_read_only_with_all_of_its_pages() {
+        for (count, is_paged) in [(0, false), (10, false), (1_000, true), (10_000, true)] {
+            let announcement = with_volumes(count);
+            let pages: Vec<_> = announcement.endpoints().unwrap().into_iter().map(|one| one.labels).collect();
+            assert_eq!((Announcement::read(pages.iter()), pages.len() > 1), (Some(announcement), is_paged));
+            assert_eq!(Announcement::read(pages[1..].iter()), None);
+            assert_eq!(Announcement::read(pages[..pages.len() - 1].iter()), None);
+        }
+        assert!(with_volumes(30_000).endpoints().is_err());
+    }
+
+    /// Agents of later versions read this text.
+    #[test]
+    fn announcement_of_this_version_is_read_whole() {
+        let text = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","former":["0t060ijaofb8idw296qefrya6"],"volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5}]},"static":{"stamp":2,"is_blank":true}}},"absent":{"bj8muio9ov1wkkxg7ts1lqozc":{"version":3,"hostname":"swarm2","os":"linux","arch":"x86_64","volumes":{}}},"ending":[{"node":"bj8muio9ov1wkkxg7ts1lqozc","service":"s1","slot":1,"folders":["/srv"]}]}"#;
+        let announcement: Announcement = serde_json::from_str(text).unwrap();
+        assert_eq!(announcement.endpoints().unwrap()[0].labels[PAGE_LABEL], text);
+    }
+}

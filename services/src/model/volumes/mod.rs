@@ -1,0 +1,15 @@
+//! Which machine has which named volume. The planner starts a task where its data is ([`homes`](crate::planner::homes)).
+//!
+//! | module | part |
+//! |---|---|
+//! | [`machine`] | the volumes of one machine, and which slots have used them |
+//! | [`announcement`] | what an agent tells the others, as endpoints |
+//! | [`known`] | all machines, from announcements and from memory; volumes that an operator has given up |
+//!
+//! No manager is needed: each agent announces the volumes of its own engine. gossipd forgets the endpoints of a node that has left, and does
+//! not store those of other nodes. So each agent keeps what it has heard, and repeats it for machines that are away.
+
+pub(crate) mod announcement;
+
+pub(crate) mod known;
+pub(crate) mod machine;

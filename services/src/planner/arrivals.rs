@@ -1,0 +1,81 @@
+//! When this node has learned of the states of nodes and tasks. The planner's times are those of this node's clock.
+
+use std::collections::BTreeMap;
+
+use gossipd::record::NodeId;
+
+use super::plan::{Node, Task};
+use crate::model::record::TaskRecord;
+use crate::model::task::State;
+
+/// Members that have not left, and when this node learned that they went down.
+#[derive(Debug, Default)]
+pub(crate) struct Nodes {
+    pub(crate) all: BTreeMap<NodeId, Node>,
+    /// When a node went down or came back last.
+    pub(crate) changed_ms: u64,
+}
+
+impl Nodes {
+    /// Applies the present members. Those that are down, or awaited, are so since now, unless this node knew before.
+    pub(crate) fn update(&mut self, now_ms: u64, members: impl IntoIterator<Item = (NodeId, Node)>) {
+        let node = |(id, node): (NodeId, Node)| {
+            let since =
+                |of: fn(&Node) -> Option<u64>| of(&node).map(|now| self.all.get(&id).and_then(of).unwrap_or(now));
+            let (down_since_ms, awaited_since_ms) = (since(|one| one.down_since_ms), since(|one| one.awaited_since_ms));
+            (id, Node { down_since_ms, awaited_since_ms, ..node })
+        };
+        let all: BTreeMap<_, _> = members.into_iter().map(node).collect();
+        let states = |nodes: &BTreeMap<NodeId, Node>| -> Vec<_> {
+            nodes.iter().map(|(id, node)| (*id, node.down_since_ms.is_some())).collect()
+        };
+        if states(&all) != states(&self.all) {
+            self.changed_ms = now_ms;
+        }
+        self.all = all;
+    }
+}
+
+/// When this node learned of the states of tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Arrivals {
+    seen: BTreeMap<(NodeId, String), (State, u64)>,
+}
+
+impl Arrivals {
+    /// The tasks of all nodes, from their records: owner, id, service and record.
+    pub(crate) fn update(
+        &mut self,
+        now_ms: u64,
+        records: impl IntoIterator<Item = (NodeId, String, String, TaskRecord)>,
+    ) -> Vec<Task> {
+        let mut seen = BTreeMap::new();
+        let mut tasks = Vec::new();
+        for (node, id, service, record) in records {
+            let TaskRecord { slot, version, state, rank, failures, is_move, is_ready, runs, reserved, data, .. } =
+                record;
+            let key = (node, id.clone());
+            let known = self.seen.get(&key).filter(|(known, _)| *known == state);
+            let since_ms = known.map_or(now_ms, |(_, since)| *since);
+            seen.insert(key, (state, since_ms));
+            tasks.push(Task {
+                id,
+                service,
+                node,
+                slot,
+                version,
+                state,
+                since_ms,
+                rank,
+                failures,
+                is_move,
+                is_ready,
+                runs,
+                reserved,
+                data,
+            });
+        }
+        self.seen = seen;
+        tasks
+    }
+}

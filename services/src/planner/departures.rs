@@ -1,0 +1,60 @@
+//! gossipd drops the records of a node at once when it leaves or is removed, but its containers still have to end. So each agent keeps the
+//! tasks that wrote to shared folders for a while, and tells the others: their agents may start meanwhile. Pure.
+
+use std::collections::BTreeMap;
+
+use gossipd::record::NodeId;
+
+use super::plan::{EXCLUSIVE_GRACE_MS, Node, Task};
+use crate::model::volumes::announcement::Ending;
+
+/// How long the rest of a node's endpoints may stay after the first one has gone, in milliseconds.
+const DROP_MS: u64 = 1_000;
+
+#[derive(Debug)]
+struct Writer {
+    ending: Ending,
+    grace_ms: u64,
+    /// Since when its record is gone.
+    gone_ms: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Departures {
+    /// By the ids of their tasks.
+    writers: BTreeMap<String, Writer>,
+}
+
+impl Departures {
+    /// Compares the present tasks with those of the last call.
+    pub(crate) fn update(&mut self, now_ms: u64, nodes: &BTreeMap<NodeId, Node>, tasks: &[Task]) {
+        for writer in self.writers.values_mut() {
+            writer.gone_ms.get_or_insert(now_ms);
+        }
+        for task in tasks.iter().filter(|task| !task.data.folders.is_empty()) {
+            let is_recent = |since: u64| now_ms.saturating_sub(since) <= EXCLUSIVE_GRACE_MS;
+            let node = nodes.get(&task.node);
+            let may_write = task.state.has_begun();
+            if !may_write || node.is_some_and(|node| !node.down_since_ms.is_none_or(is_recent)) {
+                self.writers.remove(&task.id);
+            } else if node.is_some() {
+                let (service, folders) = (task.service.clone(), task.data.folders.clone());
+                let ending = Ending { node: task.node, service, slot: task.slot, folders };
+                let grace_ms = task.data.grace_s.saturating_mul(1_000);
+                self.writers.insert(task.id.clone(), Writer { ending, grace_ms, gone_ms: None });
+            }
+        }
+        self.writers.retain(|_, writer| {
+            let gone_for_ms = writer.gone_ms.map_or(0, |since| now_ms.saturating_sub(since));
+            // Then the node itself has removed the record, after its task had ended.
+            let is_there =
+                nodes.get(&writer.ending.node).is_some_and(|one| one.down_since_ms.is_none() && one.has_announced);
+            gone_for_ms <= if is_there { DROP_MS } else { EXCLUSIVE_GRACE_MS.saturating_add(writer.grace_ms) }
+        });
+    }
+
+    /// The tasks that may still write without a record.
+    pub(crate) fn ending(&self) -> impl Iterator<Item = &Ending> {
+        self.writers.values().filter(|writer| writer.gone_ms.is_some()).map(|writer| &writer.ending)
+    }
+}

@@ -1,0 +1,19 @@
+//! What this node does for a service, and why a slot waits. Pure.
+//!
+//! | module | part |
+//! |---|---|
+//! | [`plan`] | the rules |
+//! | [`service`], [`arrivals`] | its inputs: a spec by the rules in force; when this node has learned what |
+//! | [`homes`], [`departures`] | where the data of a slot is; writers on nodes that have left |
+//! | [`advice`] | what people read about volumes |
+
+pub(crate) mod advice;
+pub(crate) mod arrivals;
+pub(crate) mod departures;
+#[cfg(test)]
+mod failing_services_tests;
+pub(crate) mod homes;
+pub(crate) mod plan;
+pub(crate) mod service;
+#[cfg(test)]
+mod simulation;

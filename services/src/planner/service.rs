@@ -1,0 +1,199 @@
+//! A service as the planner needs it: its spec, read by the rules that are in force.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, UNIX_EPOCH};
+
+use gossipd::api::Member;
+
+use super::homes::Volumes;
+use super::plan::{Job, Service};
+use crate::model::document::Document;
+use crate::model::protocol::Rules;
+use crate::model::service::{Mode, ServiceSpec};
+use crate::model::task::ServiceRef;
+
+/// Whether a running task stays on its node, as it has a volume there.
+pub(crate) fn is_pinned(spec: &ServiceSpec, Version { rules, common, .. }: Version) -> bool {
+    spec.has_volume_of_node(rules) && !(common.keep_homes() && spec.has_caches())
+}
+
+/// The volumes that decide where tasks start: those that they write, or else those that they read.
+pub(crate) fn volumes(id: &str, spec: &ServiceSpec, version: Version) -> Option<Volumes> {
+    if !version.common.keep_homes() || spec.has_caches() || spec.mode == Mode::Global {
+        return None;
+    }
+    [true, false].into_iter().find_map(|is_written| {
+        let sources: Vec<_> = spec.volumes_of_node(version.rules, is_written).map(str::to_owned).collect();
+        (!sources.is_empty()).then(|| Volumes {
+            service: ServiceRef { id: id.to_owned(), name: spec.name.clone() },
+            labels: spec.labels.clone(),
+            sources,
+            is_written,
+        })
+    })
+}
+
+/// Whether tasks of a slot on two nodes would reach the same data.
+fn shares_data(spec: &ServiceSpec, Version { rules, common, .. }: Version) -> bool {
+    spec.has_remote_volume(rules) || common.keep_folders_apart() && spec.shares_files_across_nodes()
+}
+
+/// Whether tasks of several nodes may not run in one slot at the same time, as they share data, or would do the same work twice.
+fn is_exclusive(spec: &ServiceSpec, version: Version) -> bool {
+    let may_move = version.common.keep_homes() || !is_pinned(spec, version);
+    may_move && (spec.is_job() || shares_data(spec, version))
+        || volumes("", spec, version).is_some_and(|one| one.is_written)
+}
+
+/// Whether a node has a part in a job that began at this time. As in a Swarm, a global job runs on the nodes that were there.
+fn has_joined_before(member: &Member, began_ms: u64) -> bool {
+    let joined = member.joined_at.as_deref().and_then(|at| humantime::parse_rfc3339_weak(at).ok());
+    joined.is_none_or(|joined| joined < UNIX_EPOCH + Duration::from_millis(began_ms))
+}
+
+/// Which version of a service a spec is, and which rules are in force for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Version {
+    /// Higher than that of an earlier spec with other tasks.
+    pub(crate) revision: u64,
+    /// The spec is an earlier one that has come back.
+    pub(crate) is_rollback: bool,
+    /// Those of the agent that has written the spec, if the agents of all nodes know them.
+    pub(crate) rules: Rules,
+    /// Those that the agents of all nodes know.
+    pub(crate) common: Rules,
+}
+
+impl Version {
+    /// `common`: the rules that the agents of all nodes know.
+    pub(crate) fn of(document: &Document, common: Rules) -> Self {
+        Self {
+            revision: document.revision,
+            is_rollback: document.is_rollback,
+            rules: Rules::of(document.rules).min(common),
+            common,
+        }
+    }
+}
+
+/// What the planner needs.
+pub(crate) fn planned_service<'a>(
+    id: &str,
+    version: Version,
+    spec: &ServiceSpec,
+    members: impl Iterator<Item = &'a Member>,
+) -> Service {
+    let Version { revision, is_rollback, rules, .. } = version;
+    let is_global_job = spec.is_job() && spec.mode == Mode::Global;
+    let members = members.filter(|member| !is_global_job || has_joined_before(member, revision));
+    let eligible: Vec<_> = members.filter(|member| spec.placement.allows(member, rules)).collect();
+    let update = spec.update_config(is_rollback);
+    Service {
+        id: id.to_owned(),
+        version: revision,
+        mode: spec.mode,
+        groups: spec.placement.groups(&eligible),
+        reserved: spec.reserved,
+        eligible: eligible.into_iter().map(|member| member.id).collect(),
+        per_node_max: if spec.has_host_port() { Some(1) } else { spec.placement.per_node_max },
+        parallelism: update.parallelism,
+        update_pause_ms: update.delay_ms.max(update.monitor_ms),
+        on_failure: update.on_failure,
+        failures_percent_max: update.failures_percent_max,
+        restart: spec.restart,
+        is_pinned: is_pinned(spec, version),
+        volumes: volumes(id, spec, version),
+        shares_data: spec.mode != Mode::Global && shares_data(spec, version),
+        is_exclusive: is_exclusive(spec, version),
+        runs: None,
+        agent_min: spec.agent_min,
+        may_move: spec.may_move(),
+        job: spec.job_concurrency.map(|concurrent_max| Job { concurrent_max, done: BTreeSet::new() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::model::document::Spec as _;
+    use crate::model::json::field;
+
+    #[test]
+    fn old_task_stops_first_wherever_two_could_meet() {
+        let bind = |source: &str| json!({ "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": source, "Target": "/x" }] } });
+        let read_only =
+            json!({ "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": "/srv", "ReadOnly": true }] } });
+        let volume = |driver: Value| json!({ "ContainerSpec": { "Mounts": [{ "Type": "volume", "Source": "data", "VolumeOptions": { "DriverConfig": driver } }] } });
+        let hostname = |name: &str| json!({ "ContainerSpec": { "Hostname": name } });
+        let (replicated, global) = (json!({ "Replicated": {} }), json!({ "Global": {} }));
+        // Whether two tasks of a slot may run on one node, and on two; and the same if the user asks for it.
+        for (template, mode, [on_node, across], asked) in [
+            (json!({}), &replicated, [true, true], [true, true]),
+            (read_only, &replicated, [true, true], [true, true]),
+            (bind("/run/docker.sock"), &replicated, [true, true], [true, true]),
+            (bind("/srv/data"), &replicated, [false, false], [true, true]),
+            (bind("/srv/{{.Node.Hostname}}"), &replicated, [false, true], [true, true]),
+            (bind("/srv/{{.Task.ID}}"), &replicated, [true, true], [true, true]),
+            (hostname("db"), &replicated, [false, true], [true, true]),
+            (hostname("db-{{.Task.Slot}}"), &replicated, [false, true], [true, true]),
+            (json!({ "Placement": { "MaxReplicas": 1 } }), &replicated, [false, true], [true, true]),
+            (json!({}), &global, [false, true], [true, true]),
+            (bind("/srv/data"), &global, [false, true], [true, true]),
+            // Those of the node never leave it.
+            (volume(json!({})), &replicated, [false, true], [false, true]),
+            (volume(json!({ "Options": { "type": "nfs" } })), &replicated, [false, false], [false, false]),
+        ] {
+            for (order, expected) in [("", [on_node, across]), ("start-first", asked)] {
+                let spec = json!({ "TaskTemplate": template, "Mode": mode, "UpdateConfig": { "Order": order } });
+                let version = Version { revision: 1, is_rollback: false, rules: Rules::V3, common: Rules::V3 };
+                let typed = ServiceSpec::parse(&spec);
+                assert_eq!([typed.starts_first(false), !is_exclusive(&typed, version)], expected, "{spec}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_writable_volumes_that_later_tasks_mount_again_have_homes() {
+        let volume =
+            |source: &str, is_read_only: bool| json!({ "Type": "volume", "Source": source, "ReadOnly": is_read_only });
+        let nfs = json!({ "Type": "volume", "Source": "data", "VolumeOptions": { "DriverConfig": { "Options": { "type": "nfs" } } } });
+        let (none, global) = (json!({}), json!({ "Mode": { "Global": {} } }));
+        let cache = json!({ "Labels": { "gossipd.volumes": "cache" } });
+        // Whether its tasks wait for a machine, and whether running ones stay on a drained node.
+        for (mounts, more, common, expected) in [
+            (json!([volume("data", false)]), &none, Rules::V4, [true, true]),
+            (
+                json!([volume("data-{{.Task.Slot}}", false), volume("static", true), nfs]),
+                &none,
+                Rules::V4,
+                [true, true],
+            ),
+            (json!([volume("data", false)]), &none, Rules::V3, [false, true]),
+            (json!([volume("data", false)]), &global, Rules::V4, [false, true]),
+            (json!([volume("data", false)]), &cache, Rules::V4, [false, false]),
+            (json!([volume("data", false)]), &cache, Rules::V3, [false, true]),
+            (json!([volume("data", true)]), &none, Rules::V4, [false, true]),
+            (json!([volume("data-{{.Task.ID}}", false)]), &none, Rules::V4, [false, true]),
+            (json!([volume("", false)]), &none, Rules::V4, [false, false]),
+            (json!([nfs]), &none, Rules::V4, [false, false]),
+        ] {
+            let template = json!({ "ContainerSpec": { "Mounts": mounts } });
+            let spec =
+                json!({ "TaskTemplate": template, "Mode": field(more, "Mode"), "Labels": field(more, "Labels") });
+            let version = Version { revision: 1, is_rollback: false, rules: Rules::V3, common };
+            let service = planned_service("s1", version, &ServiceSpec::parse(&spec), std::iter::empty());
+            assert_eq!([service.has_homes(), service.is_pinned], expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn folders_are_kept_apart_when_all_agents_do_so() {
+        let spec = json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": "/srv" }] } } });
+        for (stored, common, expected) in [(Rules::V2, Rules::V3, true), (Rules::V3, Rules::V2, false)] {
+            let version = Version { revision: 1, is_rollback: false, rules: stored.min(common), common };
+            assert_eq!(is_exclusive(&ServiceSpec::parse(&spec), version), expected, "{stored:?}, {common:?}");
+        }
+    }
+}

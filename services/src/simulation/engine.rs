@@ -1,0 +1,279 @@
+//! A stand-in for the Docker Engine of each machine. It can hang, die, and answer late. Its containers run on meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Shared, World};
+use crate::engine::api::{Engine, Image};
+use crate::engine::containers::{Connection, Container, Health, Listed, Phase};
+use crate::engine::request::NewContainer;
+use crate::engine::watcher::Happened;
+use crate::host::Pending;
+use crate::model::net::Subnet;
+use crate::model::network::DOCKER_NETWORK;
+use crate::model::service::{Mount, MountKind, ServiceSpec};
+
+/// How long a container with a mount writes on after its stop signal, as a database that flushes.
+const FLUSH: Duration = Duration::from_secs(2);
+/// That of the real client.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(20);
+const INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Condition {
+    #[default]
+    Works,
+    IsLate,
+    Hangs,
+    IsDead,
+}
+
+#[derive(Debug)]
+pub(super) struct Program {
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) spec: ServiceSpec,
+    labels: BTreeMap<String, String>,
+    address: Option<IpAddr>,
+    pub(super) phase: Phase,
+    pub(super) is_unhealthy: bool,
+    exit_code: i64,
+    /// It has got its stop signal.
+    ends_at: Option<Instant>,
+    /// The present process of the engine has seen its end.
+    is_end_seen: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Dockerd {
+    pub(super) condition: Condition,
+    pub(super) programs: Vec<Program>,
+    volumes: BTreeSet<String>,
+    /// That of the agent.
+    pub(super) happened: Arc<Happened>,
+}
+
+impl Dockerd {
+    fn find(&mut self, reference: &str) -> Result<&mut Program> {
+        self.programs.iter_mut().find(|one| one.name == reference || one.id == reference).context("no such container")
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = &Program> {
+        self.programs.iter().filter(|one| one.phase.lives())
+    }
+
+    /// Ends the containers for which a condition holds.
+    pub(super) fn end(&mut self, exit_code: i64, ends: impl Fn(&Program) -> bool) {
+        for one in self.programs.iter_mut().filter(|one| one.phase.lives() && ends(one)) {
+            (one.phase, one.exit_code, one.is_end_seen) = (Phase::Exited, exit_code, true);
+            self.happened.tasks.notify_one();
+        }
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.end(0, |one| one.ends_at.is_some_and(|at| at <= Instant::now()));
+    }
+
+    /// A new process kills the containers of the last one.
+    pub(super) fn restart(&mut self) {
+        self.end(255, |_| true);
+        self.programs.iter_mut().for_each(|one| one.is_end_seen = false);
+        self.condition = Condition::Works;
+        self.happened.anything();
+    }
+
+    /// Sends the stop signal. Returns whether the container had ended.
+    fn signal(&mut self, reference: &str) -> bool {
+        let Some(one) = self.find(reference).ok().filter(|one| one.phase.lives()) else { return true };
+        one.ends_at.get_or_insert(Instant::now() + if one.spec.mounts.is_empty() { INTERVAL } else { FLUSH });
+        false
+    }
+}
+
+/// The socket of one machine's engine.
+#[derive(Debug)]
+pub(super) struct Socket {
+    pub(super) world: Shared,
+    pub(super) machine: usize,
+    pub(super) happened: Arc<Happened>,
+}
+
+impl Socket {
+    fn with<T>(&self, work: impl FnOnce(&mut Dockerd) -> T) -> T {
+        work(&mut self.world.lock().machines[self.machine].dockerd)
+    }
+
+    /// The way of a request to the engine, or of its answer back.
+    async fn pass(&self) -> Result<()> {
+        let is_late = self.with(|engine| engine.condition == Condition::IsLate);
+        let delay_ms = self.world.lock().below(if is_late { 3_000 } else { 20 });
+        sleep(Duration::from_millis(delay_ms as u64 + 1)).await;
+        loop {
+            match self.with(|engine| engine.condition) {
+                Condition::Works | Condition::IsLate => return Ok(()),
+                Condition::IsDead => bail!("the Docker Engine does not answer"),
+                Condition::Hangs => sleep(INTERVAL).await,
+            }
+        }
+    }
+
+    async fn change<T>(&self, change: impl FnOnce(&mut World) -> Result<T>) -> Result<T> {
+        self.pass().await?;
+        let answer = change(&mut self.world.lock());
+        self.pass().await.and(answer)
+    }
+
+    fn ask<'a, T: Send + 'a>(
+        &'a self,
+        ask: impl FnOnce(&mut Dockerd) -> Result<T> + Send + 'a,
+    ) -> Pending<'a, Result<T>> {
+        Box::pin(async move {
+            timeout(QUESTION_TIMEOUT, self.change(|world| ask(&mut world.machines[self.machine].dockerd))).await?
+        })
+    }
+
+    async fn wait_for_end(&self, container: &str) {
+        while !self.has_no_process(container) {
+            sleep(INTERVAL).await;
+        }
+    }
+}
+
+impl Engine for Socket {
+    fn socket(&self) -> &Path {
+        Path::new("docker.sock")
+    }
+
+    fn happened(&self) -> &Happened {
+        &self.happened
+    }
+
+    fn version(&self) -> Pending<'_, Result<String>> {
+        self.ask(|_| Ok("28.0.0".to_owned()))
+    }
+
+    fn list<'a>(&'a self, label: &'a str, all: bool) -> Pending<'a, Result<Vec<Listed>>> {
+        let has_label = move |one: &&Program| {
+            one.labels.iter().any(|(key, value)| label == key || label == format!("{key}={value}"))
+        };
+        let listed = |one: &Program| {
+            let status = if one.is_unhealthy && one.phase.lives() { "Up (unhealthy)" } else { "" }.to_owned();
+            let mut listed = Listed {
+                id: one.id.clone(),
+                names: vec![format!("/{}", one.name)],
+                state: one.phase,
+                status,
+                ..Listed::default()
+            };
+            let address =
+                one.address.filter(|_| one.phase.lives()).map(|address| address.to_string()).unwrap_or_default();
+            listed
+                .network_settings
+                .networks
+                .insert(DOCKER_NETWORK.to_owned(), Connection { address, ..Connection::default() });
+            listed
+        };
+        self.ask(move |engine| {
+            Ok(engine.programs.iter().filter(has_label).filter(|one| all || one.phase.lives()).map(listed).collect())
+        })
+    }
+
+    fn inspect<'a>(&'a self, container: &'a str) -> Pending<'a, Result<Container>> {
+        self.ask(|engine| {
+            let (one, mut found) = (engine.find(container)?, Container::default());
+            (found.state.running, found.state.exit_code) = (one.phase.lives(), Some(one.exit_code));
+            found.state.health.status = if one.is_unhealthy { Health::Unhealthy } else { Health::Healthy };
+            Ok(found)
+        })
+    }
+
+    fn has_seen_end<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>> {
+        self.ask(|engine| Ok(engine.find(container)?.is_end_seen))
+    }
+
+    fn volumes(&self) -> Pending<'_, Result<Vec<String>>> {
+        self.ask(|engine| Ok(engine.volumes.iter().cloned().collect()))
+    }
+
+    fn ensure_image<'a>(&'a self, _: Image<'a>) -> Pending<'a, Result<()>> {
+        self.ask(|_| Ok(()))
+    }
+
+    fn ensure_network(&self, _: Subnet) -> Pending<'_, Result<BTreeSet<IpAddr>>> {
+        self.ask(|engine| Ok(engine.running().filter_map(|one| one.address).collect()))
+    }
+
+    fn create<'a>(
+        &'a self,
+        NewContainer { name, task, labels, address, .. }: NewContainer<'a>,
+    ) -> Pending<'a, Result<String>> {
+        Box::pin(self.change(move |world| {
+            let engine = &mut world.machines[self.machine].dockerd;
+            let is_volume = |mount: &&Mount| mount.kind == MountKind::Volume;
+            engine.volumes.extend(task.spec.mounts.iter().filter(is_volume).map(|mount| mount.source.clone()));
+            engine.programs.push(Program {
+                id: format!("id of {name}"),
+                name: name.to_owned(),
+                spec: task.spec.clone(),
+                labels,
+                address: address.map(|(address, _)| address),
+                phase: Phase::Created,
+                is_unhealthy: false,
+                exit_code: 0,
+                ends_at: None,
+                is_end_seen: false,
+            });
+            engine.happened.anything();
+            Ok(format!("id of {name}"))
+        }))
+    }
+
+    fn copy_files<'a>(&'a self, _: &'a str, _: &'a [u8]) -> Pending<'a, Result<()>> {
+        Box::pin(self.pass())
+    }
+
+    fn start<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>> {
+        Box::pin(self.change(|world| {
+            let one = world.machines[self.machine].dockerd.find(container)?;
+            let (name, mounts) = (one.name.clone(), one.spec.mounts.clone());
+            world.check_start(self.machine, &name, &mounts);
+            world.machines[self.machine].dockerd.find(container)?.phase = Phase::Running;
+            self.happened.tasks.notify_one();
+            Ok(())
+        }))
+    }
+
+    fn stop<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>> {
+        Box::pin(async move {
+            self.pass().await?;
+            let had_ended = self.with(|engine| engine.signal(container));
+            self.wait_for_end(container).await;
+            self.pass().await.map(|()| had_ended)
+        })
+    }
+
+    fn remove<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>> {
+        self.ask(move |engine| {
+            engine.programs.retain(|one| one.name != container);
+            Ok(())
+        })
+    }
+
+    fn has_no_process(&self, id: &str) -> bool {
+        self.with(|engine| !engine.find(id).is_ok_and(|one| one.phase.lives()))
+    }
+
+    fn stop_processes<'a>(&'a self, id: &'a str, _: Option<&'a str>, _: Duration) -> Pending<'a, Result<()>> {
+        Box::pin(async move {
+            self.with(|engine| engine.signal(id));
+            self.wait_for_end(id).await;
+            Ok(())
+        })
+    }
+}

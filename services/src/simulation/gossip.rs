@@ -1,0 +1,379 @@
+//! A stand-in for the gossipd of each machine. Tables and registers travel between daemons that reach each other, one hop in a [`TICK`].
+//! The simulation of the planner has the real protocol.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use gossipd::api::watch::{Cause, Change, Values};
+use gossipd::api::{
+    BOOT_LABEL, Degraded, Endpoint, EndpointSpec, EndpointsRequest, LeaseRequest, Member, ProblemKind, ProgramReport,
+    RegisterRequest, SelfInfo, SpecEntry,
+};
+use gossipd::client::{ClientError, ResyncReason, Update};
+use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
+use gossipd::record::{Availability, NodeId, Status};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::{MACHINES, Shared, TICK, World};
+use crate::cluster::SharedTables;
+use crate::cluster::daemon::{Answer, Daemon};
+use crate::host::Pending;
+use crate::host::clock::now_unix_ms;
+use crate::model::ids::fnv1a;
+use crate::model::protocol::{AGENT_NUMBER, GATEWAY, WORKER};
+
+/// How long a member is silent until it is down.
+const DETECTION: Duration = Duration::from_millis(300);
+const LEASE_GRACE: Duration = Duration::from_secs(5);
+
+pub(super) fn node_id(machine: usize) -> NodeId {
+    NodeId::from_bytes([u8::try_from(machine + 1).unwrap(); 16])
+}
+
+/// The endpoints of one node.
+#[derive(Debug, Clone, Default)]
+struct Table {
+    version: u64,
+    endpoints: BTreeMap<EndpointId, Endpoint>,
+}
+
+/// What daemons pass on.
+#[derive(Debug, Clone, Default)]
+struct Knowledge {
+    tables: [Table; MACHINES],
+    registers: BTreeMap<String, SpecEntry>,
+    /// By machine, with the time of the change.
+    availabilities: BTreeMap<usize, (u64, Availability)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Gossipd {
+    me: usize,
+    pub(super) is_running: bool,
+    starts: u64,
+    revision: u64,
+    known: Knowledge,
+    members: Vec<Member>,
+    /// When it has heard each machine last, and the revision that the machine had.
+    heard: [Option<(Instant, u64)>; MACHINES],
+    is_isolated: bool,
+    /// The number of the last lease of the endpoint `worker`, and when that endpoint goes.
+    lease: (u64, Option<Instant>),
+    /// The tables of the agent, while one runs.
+    reader: Option<SharedTables>,
+}
+
+impl Gossipd {
+    pub(super) fn new(me: usize) -> Self {
+        let member = |n: usize| {
+            let member = json!({ "id": node_id(n), "hostname": format!("node{n}"), "address": format!("10.130.0.{}:7946", n + 1),
+                "status": "ready", "since": "", "availability": "active", "role": "manager", "incarnation": 0, "self": n == me,
+                "generation": 1, "labels": {}, "degraded": [], "services_agent": AGENT_NUMBER });
+            serde_json::from_value(member).unwrap()
+        };
+        let (members, known) = ((0..MACHINES).map(member).collect(), Knowledge::default());
+        let (heard, lease, reader) = ([None; MACHINES], (0, None), None);
+        let mut daemon = Self {
+            me,
+            is_running: true,
+            starts: 0,
+            revision: 1,
+            known,
+            members,
+            heard,
+            is_isolated: false,
+            lease,
+            reader,
+        };
+        let (task, addresses) = (Some(GATEWAY.to_owned()), vec![format!("10.210.{me}.1/24")]);
+        daemon.write(vec![EndpointSpec { task, addresses, ..EndpointSpec::default() }], &[]);
+        daemon
+    }
+
+    fn tell(&mut self, values: Values) {
+        self.revision += 1;
+        let change = Change { revision: self.revision, time: String::new(), cause: Cause::Gossip, by: None, values };
+        self.reader.iter().for_each(|reader| reader.apply(&Update::Change(change.clone())));
+    }
+
+    /// An agent opens the event stream; none: it has ended.
+    pub(super) fn subscribe(&mut self, reader: Option<SharedTables>) {
+        self.reader = reader;
+        let Some(reader) = self.reader.as_ref().filter(|_| self.is_running) else { return };
+        reader.apply(&Update::Resync { reason: ResyncReason::Gone(String::new()) });
+        reader.apply(&Update::Snapshot {
+            revision: self.revision,
+            members: self.members.clone(),
+            specs: self.known.registers.values().cloned().collect(),
+            networks: Vec::new(),
+            endpoints: self.known.tables.iter().flat_map(|table| table.endpoints.values().cloned()).collect(),
+            conflicts: Vec::new(),
+        });
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.is_running = false;
+        self.reader.iter().for_each(SharedTables::interrupt);
+    }
+
+    /// It has stored its own table only. `has_booted`: with its machine.
+    pub(super) fn start(&mut self, has_booted: bool) {
+        let (reader, me) = (self.reader.take(), self.me);
+        (self.is_running, self.starts, self.heard) = (true, self.starts + 1, [None; MACHINES]);
+        self.lease = (self.lease.0 + 1, Some(Instant::now() + LEASE_GRACE));
+        for other in (0..MACHINES).filter(|other| *other != me) {
+            self.known.tables[other] = Table::default();
+            self.members[other].status = Status::Down;
+        }
+        let mut own = self.known.tables[me].clone();
+        let earlier = own.endpoints.values_mut().filter(|one| has_booted && one.labels.contains_key(BOOT_LABEL));
+        earlier.for_each(|one| one.state = EndpointState::Disabled);
+        self.set_table(me, &Table { version: own.version + 1, ..own });
+        self.revision += 1;
+        self.subscribe(reader);
+    }
+
+    fn set_table(&mut self, owner: usize, new: &Table) {
+        let old = std::mem::replace(&mut self.known.tables[owner], new.clone());
+        for id in old.endpoints.keys().chain(new.endpoints.keys()).collect::<BTreeSet<_>>() {
+            let (old, new) = (old.endpoints.get(id), new.endpoints.get(id));
+            if old != new {
+                self.tell(Values::Endpoints { old: old.cloned().map(Box::new), new: new.cloned().map(Box::new) });
+            }
+        }
+    }
+
+    /// Changes the own table. Returns its version.
+    fn write(&mut self, set: Vec<EndpointSpec>, remove: &[EndpointId]) -> u64 {
+        let mut own = self.known.tables[self.me].clone();
+        own.endpoints.retain(|id, _| !remove.contains(id));
+        for EndpointSpec { service, task, state, addresses, ports, labels, .. } in set {
+            let id = endpoint_id(task.as_deref().unwrap());
+            let (network, node, mac, owner_down_since) = (NetworkId::from_bytes([8; 16]), node_id(self.me), None, None);
+            let (aliases, task_aliases) = (Vec::new(), Vec::new());
+            let endpoint = Endpoint {
+                id,
+                network,
+                node,
+                service,
+                task,
+                state,
+                addresses,
+                mac,
+                ports,
+                aliases,
+                task_aliases,
+                labels,
+                owner_down_since,
+            };
+            own.endpoints.insert(id, endpoint);
+        }
+        own.version += 1;
+        self.set_table(self.me, &own);
+        own.version
+    }
+
+    fn set_register(&mut self, name: &str, entry: &SpecEntry) {
+        let old = self.known.registers.insert(name.to_owned(), entry.clone());
+        self.tell(Values::Specs { old: old.map(Box::new), new: Some(Box::new(entry.clone())) });
+    }
+
+    fn register_version(&self, name: &str) -> u64 {
+        self.known.registers.get(name).filter(|entry| entry.value.is_some()).map_or(0, |entry| entry.version)
+    }
+
+    fn change_member(&mut self, machine: usize, change: impl FnOnce(&mut Member)) {
+        let old = self.members[machine].clone();
+        change(&mut self.members[machine]);
+        if old != self.members[machine] {
+            self.tell(Values::Members { old: Some(Box::new(old)), new: Some(Box::new(self.members[machine].clone())) });
+        }
+    }
+
+    pub(super) fn set_availability(&mut self, machine: usize, (at_ms, availability): (u64, Availability)) {
+        if self.known.availabilities.get(&machine).is_none_or(|(known_ms, _)| *known_ms < at_ms) {
+            self.known.availabilities.insert(machine, (at_ms, availability));
+            self.change_member(machine, |member| member.availability = Some(availability));
+        }
+    }
+
+    /// Takes what another daemon knows. A member is ready before its news arrives.
+    pub(super) fn hear(&mut self, other: &Self) {
+        let was_ready = self.members[other.me].status == Status::Ready;
+        let seen = if was_ready { other.revision } else { 0 };
+        let before = self.heard[other.me].replace((Instant::now(), seen));
+        if !was_ready {
+            return self.change_member(other.me, |member| member.status = Status::Ready);
+        }
+        if before.is_some_and(|(_, revision)| revision == seen) {
+            return;
+        }
+        for (name, entry) in &other.known.registers {
+            if self.known.registers.get(name).is_none_or(|known| known.version < entry.version) {
+                self.set_register(name, entry);
+            }
+        }
+        other.known.availabilities.iter().for_each(|(machine, value)| self.set_availability(*machine, *value));
+        for (owner, table) in other.known.tables.iter().enumerate() {
+            if self.known.tables[owner].version < table.version {
+                self.set_table(owner, table);
+            }
+        }
+    }
+
+    /// Ends the lease, and lists silent members as down. A node that hears nobody keeps its list.
+    pub(super) fn tick(&mut self) {
+        if self.lease.1.take_if(|end| *end <= Instant::now()).is_some() {
+            self.write(Vec::new(), &[endpoint_id(WORKER)]);
+        }
+        let is_silent =
+            |other: &usize| *other != self.me && self.heard[*other].is_none_or(|(at, _)| at.elapsed() > DETECTION);
+        let silent: Vec<_> = (0..MACHINES).filter(is_silent).collect();
+        self.is_isolated = silent.len() == MACHINES - 1;
+        if !self.is_isolated {
+            for other in silent {
+                if self.heard[other].is_some() && self.members[other].status == Status::Ready {
+                    self.change_member(other, |member| member.status = Status::Down);
+                }
+            }
+        }
+    }
+
+    /// Whether no other daemon has a later register.
+    pub(super) fn has_registers_of(&self, world: &World) -> bool {
+        let mut all = world.machines.iter().flat_map(|other| &other.gossipd.known.registers);
+        all.all(|(name, entry)| self.known.registers.get(name).is_some_and(|known| known.version >= entry.version))
+    }
+
+    /// Whether it has made a full-state sync since its start.
+    fn has_joined(&self) -> bool {
+        (0..MACHINES).any(|other| other != self.me && self.known.tables[other].version > 0)
+    }
+}
+
+fn endpoint_id(task: &str) -> EndpointId {
+    EndpointId::from_bytes(u128::from(fnv1a(task.bytes())).to_be_bytes())
+}
+
+/// The socket of one machine's gossipd.
+#[derive(Debug)]
+pub(super) struct Socket {
+    pub(super) world: Shared,
+    pub(super) machine: usize,
+}
+
+impl Socket {
+    /// A request. The agent may end before it is carried out, and before it is answered.
+    async fn ask<T>(&self, request: impl FnOnce(&mut Gossipd) -> Result<T, ClientError>) -> Result<T, ClientError> {
+        sleep(Duration::from_millis(1)).await;
+        let answer = match &mut self.world.lock().machines[self.machine].gossipd {
+            daemon if daemon.is_running => request(daemon),
+            _ => Err(ClientError::Protocol("gossipd does not run".to_owned())),
+        };
+        sleep(Duration::from_millis(1)).await;
+        answer
+    }
+
+    /// Waits until all members that are ready have a change.
+    async fn confirm(&self, limit: Duration, has_it: impl Fn(&Gossipd) -> bool) {
+        let end = Instant::now() + limit;
+        let is_confirmed = |world: &World| {
+            let members = world.machines[self.machine].gossipd.members.iter().zip(&world.machines);
+            members.filter(|(member, _)| member.status == Status::Ready).all(|(_, machine)| has_it(&machine.gossipd))
+        };
+        while !is_confirmed(&self.world.lock()) && Instant::now() < end {
+            sleep(TICK).await;
+        }
+    }
+}
+
+/// Ends a lease when it is dropped.
+struct Lease<'a>(&'a Socket, u64);
+
+impl Drop for Lease<'_> {
+    fn drop(&mut self) {
+        let lease = &mut self.0.world.lock().machines[self.0.machine].gossipd.lease;
+        if lease.0 == self.1 {
+            lease.1 = Some(Instant::now() + LEASE_GRACE);
+        }
+    }
+}
+
+impl Daemon for Socket {
+    fn socket(&self) -> &Path {
+        Path::new("gossipd.sock")
+    }
+
+    fn self_info(&self) -> Answer<'_, SelfInfo> {
+        Box::pin(self.ask(|daemon| {
+            let cluster = json!({ "id": node_id(99), "ca_digest": "", "role": "manager", "generation": 1, "listen_addr": "10.130.0.1:7946",
+                "advertise_addr": "10.130.0.1:7946", "data_path_addr": "10.130.0.1", "certificate_expires_at": "",
+                "joined": daemon.has_joined(), "managers": MACHINES, "nodes": MACHINES, "revision": daemon.revision,
+                "degraded": Vec::from_iter(daemon.is_isolated.then_some(Degraded::Isolated)) });
+            let info = json!({ "id": node_id(daemon.me), "hostname": "", "version": "", "state": "active", "cluster": cluster });
+            Ok(serde_json::from_value(info).unwrap())
+        }))
+    }
+
+    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let version = self.ask(|daemon| Ok(daemon.write(request.set, &request.remove))).await?;
+            self.confirm(wait.unwrap_or_default(), |other| other.known.tables[self.machine].version >= version).await;
+            Ok(())
+        })
+    }
+
+    fn hold(&self, request: LeaseRequest) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let mut lease = None;
+            let begin = |daemon: &mut Gossipd| {
+                daemon.write(request.endpoints, &[]);
+                daemon.lease = (daemon.lease.0 + 1, None);
+                lease = Some(Lease(self, daemon.lease.0));
+                Ok(daemon.starts)
+            };
+            let starts = self.ask(begin).await?;
+            while self.ask(|daemon| Ok(daemon.starts)).await? == starts {
+                sleep(Duration::from_secs(1)).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn report<'a>(&'a self, _: &'a str, _: ProgramReport) -> Answer<'a, ()> {
+        Box::pin(self.ask(|_| Ok(())))
+    }
+
+    fn register_version<'a>(&'a self, name: &'a str) -> Answer<'a, u64> {
+        Box::pin(self.ask(|daemon| Ok(daemon.register_version(name))))
+    }
+
+    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, ()> {
+        Box::pin(async move {
+            let RegisterRequest { value, if_version, reason, wait } = request;
+            let write = |daemon: &mut Gossipd| {
+                if if_version.is_some_and(|wanted| wanted != daemon.register_version(name)) {
+                    return Err(ProblemKind::Conflict.problem("another version").into());
+                }
+                let (version, by) = (now_unix_ms() * 8 + daemon.me as u64, node_id(daemon.me));
+                let (field, key, at) = ("register".to_owned(), Some(name.to_owned()), String::new());
+                daemon.set_register(
+                    name,
+                    &SpecEntry { node: None, field, key, value, by, at, version, reason, deadline: None },
+                );
+                Ok(version)
+            };
+            let (version, limit) = (self.ask(write).await?, Duration::from_secs(if wait.is_some() { 5 } else { 0 }));
+            self.confirm(limit, |other| other.known.registers.get(name).is_some_and(|one| one.version >= version))
+                .await;
+            Ok(())
+        })
+    }
+
+    fn lock_documents(&self) -> Pending<'_, anyhow::Result<Box<dyn Send + '_>>> {
+        // A life makes one write at a time.
+        Box::pin(async { Ok(Box::new(()) as Box<dyn Send>) })
+    }
+}

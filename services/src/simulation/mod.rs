@@ -1,0 +1,208 @@
+//! The real runner and the real Docker API on three simulated machines, with paused time. The same seed gives the same life.
+//!
+//! | module | part |
+//! |---|---|
+//! | [`life`] | writes and faults |
+//! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
+//!
+//! # Rules
+//! 1. No task starts while another one writes to its volume or folder. As the manual says, a node that the others have not heard for some time
+//!    may write to a folder beside the task that has replaced its own.
+//! 2. No task starts on an empty volume while another machine has its data.
+//! 3. When all faults have ended, each service gets its tasks with its present spec, and no other container runs.
+//!
+//! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep` runs other seeds, with 100 steps each.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "tests")]
+
+mod engine;
+mod gossip;
+mod life;
+
+use std::collections::BTreeMap;
+use std::os::unix::net::UnixListener;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gossipd::client::Client;
+use tempfile::TempDir;
+use tokio::runtime::Builder;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
+
+use self::engine::Dockerd;
+use self::gossip::Gossipd;
+use crate::cluster::SharedTables;
+use crate::host::clock::SIMULATED;
+use crate::model::service::{Mount, MountKind};
+use crate::planner::plan::BROKEN_RULE;
+use crate::random::numbers;
+
+const MACHINES: usize = 3;
+/// Time between two exchanges of the daemons.
+const TICK: Duration = Duration::from_millis(40);
+
+struct Machine {
+    gossipd: Gossipd,
+    dockerd: Dockerd,
+    /// While it runs: its runner and its tables.
+    agent: Option<(AbortHandle, SharedTables)>,
+    is_cut_off: bool,
+    /// It has a fault.
+    is_busy: bool,
+    /// Until when it may write without the others knowing.
+    hidden_until: Option<Instant>,
+}
+
+struct World {
+    machines: Vec<Machine>,
+    random: Box<dyn FnMut(u32) -> u32 + Send>,
+    disk: TempDir,
+    begun: Instant,
+    /// The machine with the data of each volume.
+    homes: BTreeMap<String, usize>,
+    trace: Vec<String>,
+    /// The first rule that was broken.
+    broken: Option<String>,
+}
+
+#[derive(Clone)]
+struct Shared(Arc<Mutex<World>>);
+
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the world")
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, World> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl World {
+    fn new(seed: u64, disk: TempDir) -> Self {
+        let machine = |n| Machine {
+            gossipd: Gossipd::new(n),
+            dockerd: Dockerd::default(),
+            agent: None,
+            is_cut_off: false,
+            is_busy: false,
+            hidden_until: None,
+        };
+        let (machines, random) = ((0..MACHINES).map(machine).collect(), Box::new(numbers(seed)));
+        Self { machines, random, disk, begun: Instant::now(), homes: BTreeMap::new(), trace: Vec::new(), broken: None }
+    }
+
+    fn below(&mut self, limit: usize) -> usize {
+        (self.random)(u32::try_from(limit).unwrap()) as usize
+    }
+
+    fn note(&mut self, what: &str) {
+        self.trace.push(format!("{:8.3} {what}", self.begun.elapsed().as_secs_f64()));
+    }
+
+    fn report(&mut self, rule: String) {
+        self.note(&format!("BROKEN {rule}"));
+        self.broken.get_or_insert(rule);
+    }
+
+    fn tick(&mut self) {
+        for (from, to) in (0..MACHINES).flat_map(|from| (0..MACHINES).map(move |to| (from, to))) {
+            if let Ok([from, to]) = self.machines.get_disjoint_mut([from, to])
+                && [&from, &to].iter().all(|machine| machine.gossipd.is_running && !machine.is_cut_off)
+            {
+                to.gossipd.hear(&from.gossipd);
+            }
+        }
+        for machine in &mut self.machines {
+            machine.dockerd.tick();
+            if machine.gossipd.is_running {
+                machine.gossipd.tick();
+            }
+        }
+    }
+
+    /// Rules 1 and 2, for a container that starts.
+    fn check_start(&mut self, machine: usize, task: &str, mounts: &[Mount]) {
+        self.note(&format!("node{machine} starts {task}"));
+        for mount in mounts {
+            let is_volume = mount.kind == MountKind::Volume;
+            let is_hidden =
+                |other: usize| self.machines[other].hidden_until.is_some_and(|until| Instant::now() < until);
+            let counts = |other: &usize| *other == machine || !is_volume && !is_hidden(*other) && !is_hidden(machine);
+            let running = (0..MACHINES).filter(counts).flat_map(|other| self.machines[other].dockerd.running());
+            let writers: Vec<_> =
+                running.filter(|one| one.spec.mounts.contains(mount)).map(|one| one.name.clone()).collect();
+            if let Some(other) = writers.first() {
+                self.report(format!("two writers: {task} starts beside {other}"));
+            }
+            if is_volume && *self.homes.entry(mount.source.clone()).or_insert(machine) != machine {
+                self.report(format!("empty volume: {task} starts on node{machine}"));
+            }
+        }
+    }
+}
+
+/// Runs one life. Returns its trace, and the rule that it has broken.
+fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
+    // The agents sync their files, which takes no time in memory.
+    let disk = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    // The Docker API has a client for the requests about nodes, which no life makes.
+    let (path, unused) = (disk.path().join("unused"), Builder::new_current_thread().enable_all().build().unwrap());
+    let _listener = UnixListener::bind(&path).unwrap();
+    let client = unused.block_on(Client::connect(&path)).unwrap();
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let world = runtime.block_on(async {
+        SIMULATED.set(Some((Instant::now(), seed.into())));
+        let world = Shared(Arc::new(Mutex::new(World::new(seed, disk))));
+        let network = world.clone();
+        tokio::spawn(async move {
+            loop {
+                network.lock().tick();
+                sleep(TICK).await;
+            }
+        });
+        world.live(steps, &client).await;
+        world
+    });
+    drop(runtime);
+    SIMULATED.set(None);
+    let mut world = world.lock();
+    (std::mem::take(&mut world.trace), world.broken.take())
+}
+
+#[test]
+fn lives_keep_the_rules_about_data() {
+    let asked = std::env::var("GOSSIPD_LIVES").ok().map(|range| {
+        let (first, end) = range.split_once("..").unwrap();
+        (first.parse().unwrap()..end.parse().unwrap(), 100)
+    });
+    let (seeds, steps) = asked.unwrap_or((1..4, 30));
+    let broken = seeds.filter_map(|seed| {
+        let (trace, broken) = live(seed, steps);
+        let end = trace.iter().rposition(|line| line.contains("BROKEN"))?;
+        Some(format!("seed {seed}: {}\n{}\n", broken?, trace[end.saturating_sub(20)..=end].join("\n")))
+    });
+    let broken: Vec<_> = broken.collect();
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn same_seed_gives_the_same_life() {
+    let (trace, _) = live(1, 10);
+    assert!(trace.iter().filter(|line| line.contains(" starts ")).count() > 1, "{trace:#?}");
+    assert_eq!(live(1, 10).0, trace);
+    assert_ne!(live(2, 10).0, trace);
+}
+
+/// Each of these faults was in gossipd 0.3.0.
+#[test]
+fn lives_find_the_former_faults_about_data() {
+    for (mutant, rule) in [("homes", "empty volume"), ("engine", "two writers"), ("removed", "two writers")] {
+        BROKEN_RULE.set(mutant);
+        let found = (1..60).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));
+        println!("{mutant}: seed {found:?}");
+        assert!(found.is_some(), "no life finds the mutant {mutant}");
+    }
+}

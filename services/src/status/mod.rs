@@ -1,0 +1,243 @@
+//! Services and tasks as people see them: how many run, and why the others wait. The Docker API and the command line show the same.
+//!
+//! [`waiting`] has the slots without a task, [`update`] the progress of an update.
+
+pub(crate) mod update;
+mod waiting;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use gossipd::record::{Availability, NodeId};
+
+use self::update::{Progress, UpdateStatus};
+use crate::cluster::view::ViewData;
+use crate::cluster::{ListedTask, Tables};
+use crate::host::clock::now_unix_ms;
+use crate::model::document::Document;
+use crate::model::record::TaskRecord;
+use crate::model::service::Mode;
+use crate::model::task::{State, TaskName};
+use crate::planner::advice;
+use crate::planner::plan::{Obstacle, Service, obstacles};
+use crate::planner::service::{Version, is_pinned};
+
+/// A time as Docker's clients parse it.
+pub(crate) fn time(unix_ms: u64) -> String {
+    humantime::format_rfc3339_nanos(UNIX_EPOCH + Duration::from_millis(unix_ms)).to_string()
+}
+
+#[derive(Debug)]
+pub(crate) struct ServiceStatus {
+    pub(crate) running: usize,
+    /// Of a replicated job: at once.
+    pub(crate) desired: usize,
+    /// Of the present iteration of a job, which begins with each update.
+    pub(crate) completed: usize,
+    pub(crate) update: Option<UpdateStatus>,
+}
+
+/// A task, or a slot that has none. States are in Docker's words.
+#[derive(Debug)]
+pub(crate) struct TaskStatus<'a> {
+    pub(crate) id: String,
+    pub(crate) slot: u32,
+    pub(crate) node: Option<NodeId>,
+    pub(crate) state: &'static str,
+    pub(crate) desired: &'static str,
+    /// When the state began.
+    pub(crate) since: String,
+    /// Why it waits or has ended.
+    pub(crate) reason: String,
+    pub(crate) task: Option<&'a ListedTask>,
+}
+
+/// The state that a task should reach.
+const fn desired(document: &Document, is_wanted: bool) -> &'static str {
+    match (is_wanted, document.spec.is_job()) {
+        (false, _) => "shutdown",
+        (true, false) => "running",
+        (true, true) => "complete",
+    }
+}
+
+/// The tables at one time, for one answer.
+pub(crate) struct Listing {
+    pub(crate) tables: Arc<Tables>,
+    workers: BTreeSet<NodeId>,
+    planner: ViewData,
+    /// See [`Listing::data_obstacle`]: by service and slot.
+    obstacles: RefCell<BTreeMap<String, BTreeMap<u32, Obstacle>>>,
+}
+
+impl Listing {
+    pub(crate) fn new(tables: Arc<Tables>) -> Self {
+        Self { workers: tables.workers(), planner: ViewData::of(&tables), obstacles: RefCell::default(), tables }
+    }
+
+    fn planned(&self, document: &Document) -> Service {
+        let present = self.tables.members.iter().filter(|member| self.planner.view().nodes.contains_key(&member.id));
+        self.tables.planned(document, present.filter(|member| self.workers.contains(&member.id)))
+    }
+
+    fn version(&self, document: &Document) -> Version {
+        Version::of(document, self.planner.view().rules)
+    }
+
+    /// The tasks of a service that have records.
+    pub(crate) fn recorded<'a>(&'a self, document: &Document) -> impl Iterator<Item = &'a ListedTask> {
+        self.tables.tasks().iter().filter(|task| task.service_id == document.id)
+    }
+
+    /// Why the next task of a slot waits because of its data.
+    fn data_obstacle(&self, document: &Document, slot: u32) -> Option<String> {
+        let mut known = self.obstacles.borrow_mut();
+        let of_service =
+            known.entry(document.id.clone()).or_insert_with(|| obstacles(self.planner.view(), &self.planned(document)));
+        Some(advice::of_obstacle(&self.planner.storage.machines, of_service.get(&slot)?))
+    }
+
+    /// What people have to know of a live task.
+    fn remark(&self, task: &ListedTask, document: &Document) -> Option<String> {
+        let (record, is_pinned) = (&task.record, is_pinned(&document.spec, self.version(document)));
+        if !self.is_up(task.node) {
+            let stays =
+                if self.planner.view().rules.keep_homes() { self.planned(document).has_homes() } else { is_pinned };
+            let is_bound = stays
+                && !record.data.volumes.iter().any(|name| self.planner.storage.machines.is_given_up(task.node, name));
+            return Some(
+                if is_bound {
+                    "the node is down; the task stays there, as its volume does"
+                } else {
+                    "the node is down"
+                }
+                .to_owned(),
+            );
+        }
+        if record.state != State::Claimed && !record.data.is_none() && !self.workers.contains(&task.node) {
+            return Some("state unknown: the Docker Engine does not answer, or the agent; the task keeps its slot, as it may still write".to_owned());
+        }
+        if let Some(obstacle) = self.data_obstacle(document, record.slot) {
+            return Some(if record.state == State::Claimed { obstacle } else { format!("its update {obstacle}") });
+        }
+        let is_drained =
+            self.tables.members.get(task.node).is_some_and(|member| member.availability == Some(Availability::Drain));
+        if is_pinned && is_drained {
+            return Some("not moved off the drained node, as its volume is there".to_owned());
+        }
+        let is_excluded = || self.workers.contains(&task.node) && !self.planned(document).eligible.contains(&task.node);
+        (is_pinned && is_excluded())
+            .then(|| "stays although its node does not meet the constraints, as its volume is there".to_owned())
+    }
+
+    /// Whether the container of a task whose service is gone may still run.
+    pub(crate) fn is_ending(&self, task: &ListedTask) -> bool {
+        task.record.state.has_begun() && self.is_up(task.node)
+    }
+
+    fn is_up(&self, node: NodeId) -> bool {
+        self.tables.members.get(node).is_some_and(|member| member.status.is_up())
+    }
+
+    fn running<'a>(&'a self, document: &'a Document) -> impl Iterator<Item = &'a ListedTask> {
+        let own = self.tables.tasks().iter().filter(|task| task.service_id == document.id);
+        own.filter(|task| task.record.state == State::Running && self.is_up(task.node))
+    }
+
+    /// The last tasks of slots that get no other one: they have done their work, or may not be tried again.
+    fn finished<'a>(&'a self, document: &'a Document) -> Vec<&'a ListedTask> {
+        let restart = document.spec.restart;
+        let is_global = document.spec.mode == Mode::Global;
+        let mut last = BTreeMap::<_, &ListedTask>::new();
+        let own = self.tables.tasks().iter().filter(|task| task.service_id == document.id && !task.record.is_move);
+        for task in own.filter(|task| !task.record.state.is_live() || self.is_up(task.node)) {
+            let known = last.entry((task.record.slot, is_global.then_some(task.node))).or_insert(task);
+            let order = |task: &ListedTask| (task.record.state.is_live(), task.record.at_ms);
+            if order(task) > order(known) {
+                *known = task;
+            }
+        }
+        let is_finished = |task: &&ListedTask| {
+            let TaskRecord { state, version, failures, .. } = task.record;
+            let has_ended = matches!(state, State::Complete | State::Failed);
+            has_ended && version == document.revision && !restart.follows(state, failures)
+        };
+        last.into_values().filter(is_finished).collect()
+    }
+
+    /// The slots that a service wants. A global one has a slot for each node.
+    fn wanted(&self, document: &Document) -> usize {
+        match document.spec.mode {
+            Mode::Replicated(replicas) => replicas as usize,
+            Mode::Global => self.global_places(&self.planned(document)).count(),
+        }
+    }
+
+    /// The nodes that should have a task of a global service.
+    fn global_places(&self, service: &Service) -> impl Iterator<Item = NodeId> {
+        let runs = |id: &NodeId| {
+            let member = self.tables.members.get(*id);
+            self.is_up(*id) && member.is_some_and(|member| member.availability != Some(Availability::Drain))
+        };
+        service.eligible.iter().copied().filter(runs)
+    }
+
+    pub(crate) fn service(&self, document: &Document) -> ServiceStatus {
+        let (service, running) = (self.planned(document), self.running(document).collect::<Vec<_>>());
+        let is_new = |task: &&ListedTask| task.record.version == document.revision;
+        let Some(job) = &service.job else {
+            let progress = Progress {
+                service: &service,
+                wanted: self.wanted(document),
+                all: self.recorded(document).collect(),
+                running,
+                finished: self.finished(document),
+                // Earlier, the client would not watch the tasks for a while.
+                monitor_ms: document.spec.update_config(document.is_rollback).monitor_ms,
+                now_ms: now_unix_ms(),
+            };
+            let (running, desired) = (progress.running.len(), progress.wanted);
+            return ServiceStatus { running, desired, completed: 0, update: progress.status(document) };
+        };
+        let complete = self.recorded(document).filter(is_new).filter(|task| task.record.state == State::Complete);
+        let (desired, completed) = if service.mode == Mode::Global {
+            let nodes: BTreeSet<_> = complete.map(|task| task.node).collect();
+            let finished: BTreeSet<_> = self.finished(document).into_iter().map(|task| task.node).collect();
+            (self.global_places(&service).filter(|node| !finished.contains(node)).count(), nodes.len())
+        } else {
+            let slots: BTreeSet<_> = complete.map(|task| task.record.slot).chain(job.done.iter().copied()).collect();
+            (job.concurrent_max as usize, slots.len())
+        };
+        ServiceStatus { running: running.into_iter().filter(is_new).count(), desired, completed, update: None }
+    }
+
+    pub(crate) fn task<'a>(&self, task: &'a ListedTask, document: &Document) -> TaskStatus<'a> {
+        let record = &task.record;
+        let is_orphaned = record.state.is_live() && !self.is_up(task.node);
+        let remark = record.state.is_live().then(|| self.remark(task, document)).flatten();
+        // It has left the mesh, and its container has not ended yet.
+        let is_stopping = record.state == State::Running && task.addresses.is_empty();
+        let is_done = document.spec.is_job() && record.state == State::Complete;
+        TaskStatus {
+            id: TaskName::parse(&task.name).id.to_owned(),
+            slot: record.slot,
+            node: Some(task.node),
+            state: match record.state {
+                _ if is_orphaned => "orphaned",
+                State::Claimed => "assigned",
+                state => state.word(),
+            },
+            desired: desired(document, record.state.is_live() && !is_orphaned && !is_stopping || is_done),
+            since: time(record.at_ms),
+            reason: remark.or_else(|| record.error.clone()).unwrap_or_default(),
+            task: Some(task),
+        }
+    }
+
+    /// The tasks of a service, and its slots that have none.
+    pub(crate) fn tasks(&self, document: &Document) -> Vec<TaskStatus<'_>> {
+        self.recorded(document).map(|task| self.task(task, document)).chain(self.unrecorded(document)).collect()
+    }
+}

@@ -1,0 +1,156 @@
+//! Slots without a task, and why they wait. The planner knows the reason; this module has the words.
+
+use std::collections::BTreeSet;
+
+use gossipd::record::NodeId;
+
+use super::{Listing, TaskStatus, desired};
+use crate::cluster::ListedTask;
+use crate::model::document::Document;
+use crate::model::service::Mode;
+use crate::model::task::State;
+use crate::planner::plan::{Refusal, Service, Unplaced, refusal_of, unplaced};
+
+/// Why a task waits whose spec earlier agents refuse.
+fn needs_upgrade(service: &Service) -> String {
+    format!("no suitable node: the spec needs one with gossipd and gossipd-services 0.{}.0", service.agent_min)
+}
+
+/// The slots that should have a task. `finished`: those that get no other one.
+fn open_slots(service: &Service, replicas: u32, finished: &BTreeSet<u32>) -> Vec<u32> {
+    let Some(job) = &service.job else { return (1..=replicas).filter(|slot| !finished.contains(slot)).collect() };
+    job.open_slots(replicas, &(&job.done | finished)).collect()
+}
+
+fn without_record(
+    document: &Document,
+    (slot, node): (u32, Option<NodeId>),
+    state: &'static str,
+    reason: String,
+) -> TaskStatus<'static> {
+    let place = node.map_or_else(|| format!("{slot:05}"), |node| node.to_string().chars().take(5).collect());
+    let id = place.chars().chain(document.id.chars().rev().take(20)).collect();
+    TaskStatus {
+        id,
+        slot,
+        node,
+        state,
+        desired: desired(document, true),
+        since: document.updated_at.clone(),
+        reason,
+        task: None,
+    }
+}
+
+impl Listing {
+    /// Why no node starts a task of a replicated service. None: a node will.
+    fn why_unplaced(&self, document: &Document, service: &Service) -> Option<String> {
+        let view = self.planner.view();
+        let up = view.nodes.keys().filter(|id| self.is_up(**id)).count();
+        Some(match unplaced(view, service)? {
+            Unplaced::Minority => format!("waits: {up} of {} nodes are reachable", view.nodes.len()),
+            Unplaced::Refused(Refusal::Excluded, _) => {
+                let nodes =
+                    self.tables.members.iter().filter(|one| one.status.is_up() && self.workers.contains(&one.id));
+                let nodes: Vec<_> = nodes.collect();
+                let unmet = document.spec.placement.unmet_constraints(self.version(document).rules, &nodes);
+                if unmet.is_empty() || nodes.is_empty() {
+                    format!("no suitable node (constraints, availability, or no agent exclude all {up})")
+                } else {
+                    format!("no suitable node: none of {} meets {}", nodes.len(), unmet.join(" and "))
+                }
+            }
+            Unplaced::Refused(Refusal::EarlierAgent, _) => needs_upgrade(service),
+            Unplaced::Refused(Refusal::Full, nodes) if document.spec.has_host_port() => {
+                format!("no suitable node (host-mode port already in use on all {nodes})")
+            }
+            Unplaced::Refused(Refusal::Full, nodes) => {
+                format!("no suitable node (max replicas per node reached on all {nodes})")
+            }
+            Unplaced::Refused(Refusal::NoRoom, nodes) => {
+                format!("no suitable node (what the task reserves is free on none of {nodes})")
+            }
+        })
+    }
+
+    /// Why a slot has no task. `unplaced`: see [`Listing::why_unplaced`].
+    fn why_empty(&self, document: &Document, service: &Service, slot: u32, unplaced: Option<&String>) -> String {
+        if let Some(reason) = self.data_obstacle(document, slot).or_else(|| unplaced.cloned()) {
+            return reason;
+        }
+        let own = || self.recorded(document).filter(|task| task.record.slot == slot);
+        if service.is_exclusive && !service.has_homes() && own().any(|task| task.record.state.is_live()) {
+            let what = if service.job.is_some() { "run" } else { "write to the same folder" };
+            return format!("waits 15 s for its node, which may still {what}");
+        }
+        let last = own().filter(|task| !task.record.is_move).max_by_key(|task| task.record.at_ms);
+        // Clients show the first 75 characters.
+        match last.map(|task| (task.record.state, &task.record.error)) {
+            Some((State::Failed, Some(error))) => format!("{error}; waits for its restart"),
+            Some((State::Complete, _)) if service.job.is_none() => {
+                "the program has ended; waits for its restart".to_owned()
+            }
+            _ => String::new(),
+        }
+    }
+
+    /// Slots without a task, or nodes without one of a global service. Slots of a job that are done, and whose node is gone.
+    pub(super) fn unrecorded(&self, document: &Document) -> Vec<TaskStatus<'static>> {
+        let (service, finished) = (self.planned(document), self.finished(document));
+        let live = || self.recorded(document).filter(|task| task.record.state.is_live() && self.is_up(task.node));
+        let Mode::Replicated(replicas) = service.mode else {
+            let has_task = |node| live().chain(finished.iter().copied()).any(|task: &ListedTask| task.node == node);
+            let reason = |node| match refusal_of(self.planner.view(), &service, node) {
+                Some(Refusal::Excluded | Refusal::Full) => None,
+                Some(Refusal::EarlierAgent) => Some(needs_upgrade(&service)),
+                Some(Refusal::NoRoom) => Some("what the task reserves is not free there".to_owned()),
+                // Clients count the nodes of a job once.
+                None => service.job.is_some().then(String::new),
+            };
+            let free = service.eligible.iter().copied().filter(|node| !has_task(*node));
+            return free
+                .filter_map(|node| Some(without_record(document, (0, Some(node)), "pending", reason(node)?)))
+                .collect();
+        };
+        let unplaced = self.why_unplaced(document, &service);
+        let finished: BTreeSet<_> = finished.into_iter().map(|task| task.record.slot).collect();
+        let empty = open_slots(&service, replicas, &finished).into_iter();
+        let waiting = empty.filter(|slot| !live().any(|task| task.record.slot == *slot)).map(|slot| {
+            without_record(
+                document,
+                (slot, None),
+                "pending",
+                self.why_empty(document, &service, slot, unplaced.as_ref()),
+            )
+        });
+        let done =
+            service.job.iter().flat_map(|job| job.done.range(..replicas)).filter(|slot| !finished.contains(slot));
+        waiting.chain(done.map(|slot| without_record(document, (*slot, None), "complete", String::new()))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::model::document::Spec as _;
+    use crate::model::protocol::Rules;
+    use crate::model::service::ServiceSpec;
+    use crate::planner::service::{Version, planned_service};
+
+    #[test]
+    fn job_has_as_many_open_slots_as_may_run_at_once() {
+        let spec = |mode: Value| json!({ "Mode": mode });
+        let open = |mode: Value, finished: &[u32]| {
+            let version = Version { revision: 1, is_rollback: false, rules: Rules::V3, common: Rules::V3 };
+            let service = planned_service("s1", version, &ServiceSpec::parse(&spec(mode)), std::iter::empty());
+            open_slots(&service, 5, &finished.iter().copied().collect())
+        };
+        let job = json!({ "ReplicatedJob": { "MaxConcurrent": 2, "TotalCompletions": 5 } });
+        assert_eq!(open(job.clone(), &[]), [0, 1]);
+        assert_eq!(open(job.clone(), &[0, 2]), [1, 3]);
+        assert_eq!(open(job, &[0, 1, 2, 3]), [4]);
+        assert_eq!(open(json!({ "Replicated": { "Replicas": 5 } }), &[2]), [1, 3, 4, 5]);
+    }
+}

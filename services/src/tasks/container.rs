@@ -1,0 +1,458 @@
+//! What takes time with the container of one task: pulling its image, starting it, waiting until it is healthy, stopping it.
+//!
+//! The [`runner`](crate::tasks::runner) starts a step for each of these, and gets the result when it is done. Order, so that no connection fails:
+//! * A task is ready when its container is healthy, and its published TCP ports accept connections. Then it enters the mesh. It
+//!   counts as running when the agents of all nodes have that.
+//! * A task that stops leaves the mesh first. Its container stops when the agents of all nodes have that.
+//! * A task with data counts as ended only when its container is known to have ended. Without the engine, its processes tell.
+//!
+//! # Endpoint of a task that starts
+//! Each write travels to all nodes, so each one has a purpose there:
+//!
+//! | state | why other nodes need it |
+//! |---|---|
+//! | claimed | the claims of a slot are compared |
+//! | starting | later claims give way |
+//! | starting, with its address | `tasks.NAME` leads to it, and the containers of its networks reach it |
+//! | starting, enabled | published ports lead to it |
+//! | running | all nodes have the address and the ports, so other tasks may give way to it |
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use gossipd::api::{BOOT_LABEL, EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName, boot_id};
+
+use gossipd::record::network::{EndpointState, Protocol};
+use gossipd::record::{NodeId, Status};
+
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::access::Access;
+use super::files::ReadyFiles;
+use super::mounted_files;
+use crate::blobs::{Reference, SALT_BYTES};
+use crate::engine::api::{Engine, Image};
+use crate::engine::containers::{Container, Health};
+use crate::engine::request::NewContainer;
+use crate::host::addresses::Held;
+use crate::model::net::Subnet;
+use crate::model::record::LABEL;
+use crate::model::record::{EXIT_ERROR, TaskRecord};
+use crate::model::tar::archive;
+use crate::model::task::{ServiceRef, State, TaskName};
+use crate::model::template::{Expanded, Names};
+
+/// How long a step waits for the agents of all nodes.
+const MESH_WAIT: Duration = Duration::from_secs(5);
+/// How long a task may take until its published ports accept connections.
+const PORT_WAIT: Duration = Duration::from_secs(10);
+/// How long a task waits for its login at the registry.
+const LOGIN_WAIT: Duration = Duration::from_secs(10);
+/// Interval of looking whether a container is ready.
+const READY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// When the Docker Engine is told again to stop a container that it has not stopped.
+pub(crate) const STOP_RETRY: Duration = Duration::from_secs(5);
+
+/// Label of a container: the id of its service.
+const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
+
+/// How long the engine may take to say how a container has ended.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A container that has been started.
+#[derive(Debug)]
+pub(crate) struct Started {
+    pub(crate) container: String,
+    /// Its stop signal, which may be that of its image.
+    pub(crate) signal: Option<String>,
+    /// None: it has that of the node.
+    pub(crate) address: Option<Held>,
+    pub(crate) now: Outcome,
+}
+
+/// What has become of a container that has been started.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// It takes traffic there.
+    Serves(IpAddr),
+    Ended(Exit),
+}
+
+/// How a task has ended.
+#[derive(Debug)]
+pub(crate) struct Exit {
+    /// [`State::Running`]: it has not.
+    pub(crate) state: State,
+    pub(crate) error: Option<String>,
+    pub(crate) code: Option<i64>,
+}
+
+/// How a container has been stopped.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Stopped {
+    /// Its exit code, if it is known.
+    pub(crate) code: Option<i64>,
+    /// It had ended by itself before.
+    pub(crate) had_ended: bool,
+}
+
+/// What the container of a task needs to know of its node.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(crate) node: NodeId,
+    pub(crate) subnet: Subnet,
+    /// The address of the node.
+    pub(crate) host: Option<IpAddr>,
+    pub(crate) names: Names,
+    /// A task that mounts the engine's socket gets the agent's, which also answers for the cluster.
+    pub(crate) has_agent_socket: bool,
+}
+
+/// A task, and what is needed to start or stop it.
+pub(crate) struct TaskContainer {
+    pub(crate) access: Arc<Access>,
+    pub(crate) name: String,
+    pub(crate) service: ServiceRef,
+    pub(crate) record: TaskRecord,
+    /// It keeps data on this node.
+    pub(crate) is_pinned: bool,
+    /// It writes data that a second task could harm.
+    pub(crate) has_data: bool,
+    /// No second task of its slot may run on this node.
+    pub(crate) is_alone: bool,
+    /// The login at the registry that came with the service.
+    pub(crate) login: Option<Reference>,
+    /// Those of its service that say how traffic reaches it.
+    pub(crate) traffic_labels: BTreeMap<String, String>,
+    /// Tells that the task is no longer wanted, while it starts.
+    pub(crate) cancelled: Arc<Notify>,
+}
+
+impl TaskContainer {
+    /// Writes the task as an endpoint. `is_enabled`: it takes traffic.
+    pub(crate) async fn publish(
+        &self,
+        address: Option<IpAddr>,
+        is_enabled: bool,
+        ports: Vec<Port>,
+        wait: Option<Duration>,
+    ) -> Result<()> {
+        // As a task that stops.
+        let is_withdrawn = is_enabled && self.access.tables.snapshot().is_shutting_down();
+        let (address, is_enabled) = if is_withdrawn { (None, false) } else { (address, is_enabled) };
+        let ServiceRef { id, name } = self.service.clone();
+        let stays = self.is_pinned.then(|| (STAYS_LABEL.to_owned(), "its volume is on this node".to_owned()));
+        let boot = boot_id().filter(|_| is_enabled).map(|boot| (BOOT_LABEL.to_owned(), boot.to_owned()));
+        let labels = self.traffic_labels.clone().into_iter().chain([self.record.label()]).chain(stays).chain(boot);
+        let endpoint = EndpointSpec {
+            service: Some(ServiceName { id: Some(id), name, vip_v4: None, vip_v6: None }),
+            task: Some(self.name.clone()),
+            state: if is_enabled { EndpointState::Enabled } else { EndpointState::Disabled },
+            addresses: address.map(|address| format!("{address}/24")).into_iter().collect(),
+            ports: if address.is_some() { ports } else { Vec::new() },
+            labels: labels.collect(),
+            ..EndpointSpec::default()
+        };
+        let request = EndpointsRequest { set: vec![endpoint], ..EndpointsRequest::default() };
+        self.access.daemon.write_endpoints(request, wait).await?;
+        Ok(())
+    }
+
+    /// Tells all nodes the address of a container that is about to start, if only those of its networks reach it.
+    async fn announce(&self, address: IpAddr) {
+        let is_separated = self.access.tables.snapshot().virtual_addresses.of(&self.service.id).is_some();
+        if is_separated && let Err(error) = self.publish(Some(address), false, Vec::new(), Some(MESH_WAIT)).await {
+            tracing::warn!("task {}: {error:#}", self.name);
+        }
+    }
+
+    /// Takes the task out of the mesh of all nodes, then stops its container.
+    ///
+    /// # Errors
+    /// The engine has not stopped it.
+    pub(crate) async fn stop(&self) -> Result<Stopped> {
+        if let Err(error) = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await {
+            tracing::warn!("task {}: {error:#}", self.name);
+        }
+        self.stop_container().await
+    }
+
+    async fn stop_container(&self) -> Result<Stopped> {
+        let by_engine = async {
+            let had_ended = self.access.engine.stop(&self.name).await?;
+            Ok(Stopped { code: self.exit_code(&self.name).await, had_ended })
+        };
+        let Some(container) = self.record.container.as_ref().filter(|_| self.has_data) else { return by_engine.await };
+
+        tokio::select! {
+            biased;
+            () = self.access.wait_until_engine_is_away() => {}
+            stopped = by_engine => return stopped,
+        }
+        let data = &self.record.data;
+        self.access.engine.stop_processes(container, data.signal.as_deref(), Duration::from_secs(data.grace_s)).await?;
+        Ok(Stopped::default())
+    }
+
+    /// Stops the container of a task that has failed, or is no longer wanted. If it has data, this returns only when it has ended.
+    pub(crate) async fn end(&self) -> Result<Stopped> {
+        loop {
+            match self.stop().await {
+                Err(error) if self.has_data => tracing::warn!("task {}: {error:#}", self.name),
+                stopped => return stopped,
+            }
+            sleep(STOP_RETRY).await;
+        }
+    }
+
+    /// Whether this task may begin to write. The other nodes have to know of it: this node may just have been cut off, or back with old
+    /// news. Otherwise they start another task, perhaps with another volume.
+    pub(crate) async fn is_accepted(&self, me: NodeId) -> bool {
+        let is_told = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await.is_ok();
+        let tables = self.access.tables.snapshot();
+        let count =
+            |is_meant: fn(Status) -> bool| tables.members.iter().filter(|member| is_meant(member.status)).count();
+        let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
+        let mut others = tables.tasks().iter().filter(|task| task.node != me && task.service_id == self.service.id);
+        let has_rival = others
+            .any(|task| task.record.slot == self.record.slot && task.record.state.has_begun() && is_up(task.node));
+        is_told && !has_rival && 2 * count(|status| status == Status::Ready) >= count(|status| status != Status::Left)
+    }
+
+    /// The exit code of a container that has stopped.
+    async fn exit_code(&self, container: &str) -> Option<i64> {
+        let found = timeout(EXIT_TIMEOUT, self.access.engine.inspect(container)).await;
+        exit_of(&found.ok()?.ok()?).code
+    }
+
+    /// Stops what is left of earlier tasks of the slot: the engine or the agent may have been away when they had to stop.
+    async fn stop_earlier(&self) -> Result<()> {
+        let listed = self.access.engine.list(&format!("{SERVICE_LABEL}={}", self.service.id), false).await?;
+        let names = listed.iter().filter_map(|one| one.names().next());
+        for name in names.filter(|name| TaskName::parse(name).shares_slot(TaskName::parse(&self.name))) {
+            self.access.engine.stop(name).await.with_context(|| format!("the earlier task {name} does not stop"))?;
+        }
+        Ok(())
+    }
+
+    /// Fetches the image, unless it is here.
+    pub(crate) async fn ensure_image(&self, name: &str) -> Result<()> {
+        let login = match &self.login {
+            Some(reference) => {
+                let text = self.access.blobs.wait_for("the login at the registry", reference, LOGIN_WAIT).await?;
+                text.get(SALT_BYTES..).and_then(|text| std::str::from_utf8(text).ok()).map(str::to_owned)
+            }
+            None => None,
+        };
+        self.access.engine.ensure_image(Image { name, service: (&self.service.id, self.record.version), login }).await
+    }
+
+    /// Chooses the address of the container in the subnet of this node. None: it has that of the node.
+    async fn choose_address(&self, task: &Expanded, subnet: Subnet) -> Result<Option<Held>> {
+        if task.spec.membership.uses_host_network() {
+            return Ok(None);
+        }
+        let of_engine = self.access.engine.ensure_network(subnet).await?;
+        let tables = self.access.tables.snapshot();
+        let service = tables.services.find(&self.service.id).context("the service is gone")?;
+        self.access
+            .local
+            .addresses
+            .choose(subnet, &tables.used_addresses(of_engine), &service.spec.membership)
+            .map(Some)
+    }
+
+    /// Creates the container, with its files. Returns its id.
+    async fn create(&self, task: &Expanded, files: ReadyFiles, place: &Place, address: IpAddr) -> Result<String> {
+        let ReadyFiles { mut plain, mut secret } = files;
+        if !secret.is_empty() {
+            mounted_files::check_in_memory()?;
+        }
+        // The engine copies nothing into a read-only file system.
+        if task.spec.is_read_only {
+            secret.append(&mut plain);
+        }
+        let new = NewContainer {
+            name: &self.name,
+            task,
+            labels: self.labels(place.node),
+            address: (!task.spec.membership.uses_host_network()).then_some((address, place.subnet)),
+            has_agent_socket: place.has_agent_socket,
+            files: if secret.is_empty() { Vec::new() } else { mounted_files::write(&self.name, &secret)? },
+        };
+        let (created, ()) = tokio::join!(self.access.engine.create(new), self.announce(address));
+        let container = created?;
+        if !plain.is_empty() {
+            self.access.engine.copy_files(&container, &archive(&plain).context("files for a container")?).await?;
+        }
+        Ok(container)
+    }
+
+    /// Starts the container. Returns when it takes traffic on all nodes, or has ended.
+    pub(crate) async fn start(&mut self, task: &Expanded, files: ReadyFiles, place: &Place) -> Result<Started> {
+        let chosen = self.choose_address(task, place.subnet).await?;
+        let address = chosen.as_ref().map(|held| held.address).or(place.host);
+        let address = address.context("this node has no address for its tasks")?;
+        let container = self.create(task, files, place, address).await?;
+        if self.is_alone {
+            self.stop_earlier().await?;
+        }
+        if self.has_data {
+            self.record.data.signal = self.access.engine.inspect(&container).await?.config.stop_signal;
+            // The next process of the agent may have to find it without the engine.
+            self.record.container = Some(container.clone());
+            self.publish(Some(address), false, Vec::new(), None).await?;
+        }
+        let started = self.access.engine.start(&container).await;
+        self.follow(container, (address, chosen), task.spec.ports.clone(), started).await
+    }
+
+    /// Returns when a container takes traffic on all nodes, or has ended. `started`: what the engine has said to its start.
+    pub(crate) async fn follow(
+        &self,
+        container: String,
+        (address, held): (IpAddr, Option<Held>),
+        ports: Vec<Port>,
+        started: Result<()>,
+    ) -> Result<Started> {
+        let now = match started {
+            Ok(()) => self.wait_until_ready(&container, address, ports).await,
+            Err(error) => Err(error),
+        };
+        if now.is_err() && self.has_data {
+            self.end().await?;
+        }
+        Ok(Started { container, signal: self.record.data.signal.clone(), address: held, now: now? })
+    }
+
+    async fn wait_until_ready(&self, container: &str, address: IpAddr, ports: Vec<Port>) -> Result<Outcome> {
+        if let Some(exit) = self.wait_until_healthy(container, address).await? {
+            return Ok(Outcome::Ended(exit));
+        }
+        let tcp = ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+        let tcp: Vec<_> = tcp.map(|port| SocketAddr::new(address, port.target)).collect();
+        if !tcp.is_empty() {
+            // Until its ports accept connections, its peers already need its address.
+            self.publish_address(address).await;
+            tcp.into_iter().map(wait_for_port).collect::<JoinSet<_>>().join_all().await;
+        }
+        if let Err(error) = self.publish(Some(address), true, ports, Some(MESH_WAIT)).await {
+            // The runner publishes it again.
+            tracing::warn!("task {}: {error:#}", self.name);
+        }
+        Ok(Outcome::Serves(address))
+    }
+
+    /// Tells the address of a task that takes no traffic yet. Returns whether gossipd has it: the task goes on while gossipd restarts.
+    async fn publish_address(&self, address: IpAddr) -> bool {
+        self.publish(Some(address), false, Vec::new(), None).await.is_ok()
+    }
+
+    /// The labels of the container: the scheduler's, and those that Docker Swarm sets.
+    fn labels(&self, node: NodeId) -> BTreeMap<String, String> {
+        let ServiceRef { id, name } = &self.service;
+        let swarm = |name: &str, value: &str| (format!("com.docker.swarm.{name}"), value.to_owned());
+        [
+            (LABEL.to_owned(), self.name.clone()),
+            swarm("node.id", &node.to_string()),
+            (SERVICE_LABEL.to_owned(), id.clone()),
+            swarm("service.name", name),
+            swarm("task", ""),
+            swarm("task.id", TaskName::parse(&self.name).id),
+            swarm("task.name", &self.name),
+        ]
+        .into()
+    }
+
+    /// Returns when the container is healthy, or how it has ended.
+    async fn wait_until_healthy(&self, container: &str, address: IpAddr) -> Result<Option<Exit>> {
+        let mut is_published = false;
+        loop {
+            let found = tokio::select! {
+                biased;
+                () = self.cancelled.notified() => {
+                    return Ok(Some(Exit { state: State::Shutdown, error: None, code: self.end().await?.code }));
+                }
+                found = self.inspect(container) => found?,
+            };
+            if !found.state.running {
+                return Ok(Some(exit_of(&found)));
+            }
+            match found.state.health.status {
+                // Tasks that form a cluster find each other before they are healthy.
+                Health::Starting => is_published = is_published || self.publish_address(address).await,
+                Health::Unhealthy => return Ok(Some(Exit { code: self.end().await?.code, ..unhealthy() })),
+                Health::Healthy => return Ok(None),
+            }
+            sleep(READY_INTERVAL).await;
+        }
+    }
+
+    /// What the engine says of a container. A task with data may be recovering it: while it runs, this waits for the engine.
+    async fn inspect(&self, container: &str) -> Result<Container> {
+        loop {
+            match self.access.engine.inspect(container).await {
+                Err(_) if self.has_data && !self.access.engine.has_no_process(container) => sleep(EXIT_TIMEOUT).await,
+                found => return found,
+            }
+        }
+    }
+}
+
+/// How a container has ended, as the engine describes it.
+fn exit_of(container: &Container) -> Exit {
+    let (code, error) = (container.state.exit_code, Some(&container.state.error).filter(|text| !text.is_empty()));
+    let (state, error) = match (code, error) {
+        (Some(0), None) => (State::Complete, None),
+        (_, Some(error)) => (State::Failed, Some(error.clone())),
+        (code, None) => (State::Failed, Some(format!("{EXIT_ERROR}{})", code.unwrap_or(-1)))),
+    };
+    Exit { state, error, code }
+}
+
+fn unhealthy() -> Exit {
+    Exit { state: State::Failed, error: Some("task: unhealthy container".to_owned()), code: None }
+}
+
+/// Asks how a container has ended. `was_away`: the engine did not answer before, so the container may have ended with it, or with the
+/// machine. That is no result of the task, unless it is one of a job that has ended without an error.
+pub(crate) async fn read_exit(engine: &dyn Engine, name: &str, was_away: bool, is_job: bool) -> Exit {
+    let asked = timeout(EXIT_TIMEOUT, async {
+        let container = engine.inspect(name).await?;
+        if container.state.running {
+            let is_unhealthy = container.state.health.status == Health::Unhealthy;
+            // The next comparison stops it. Otherwise a user has restarted the container.
+            return Ok(if is_unhealthy {
+                unhealthy()
+            } else {
+                Exit { state: State::Running, error: None, code: None }
+            });
+        }
+        let exit = exit_of(&container);
+        let is_done = is_job && exit.state == State::Complete;
+        let has_ended_alone = !was_away || is_done || engine.has_seen_end(name).await?;
+        Ok(if has_ended_alone { exit } else { Exit { state: State::Shutdown, error: None, ..exit } })
+    });
+    let unknown =
+        |error| Exit { state: State::Failed, error: Some(format!("the container has ended; {error:#}")), code: None };
+    let asked = asked.await.unwrap_or_else(|_| bail!("the Docker Engine does not say how"));
+    asked.unwrap_or_else(unknown)
+}
+
+/// Waits until a port accepts connections, at most [`PORT_WAIT`].
+async fn wait_for_port(address: SocketAddr) {
+    let end = Instant::now() + PORT_WAIT;
+    while Instant::now() < end {
+        if let Ok(Ok(_)) = timeout(Duration::from_secs(1), TcpStream::connect(address)).await {
+            return;
+        }
+        sleep(READY_INTERVAL).await;
+    }
+}

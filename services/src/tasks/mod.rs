@@ -1,0 +1,18 @@
+//! The tasks of this node, as containers of the local Docker Engine.
+//!
+//! | module | part |
+//! |---|---|
+//! | [`runner`] | the loop that owns the tasks, and does what the planner says |
+//! | [`access`] | its ways to gossipd and to the engine |
+//! | [`container`] | starts and stops the container of one task |
+//! | [`files`], [`mounted_files`] | configs and secrets: their data, and how it gets into a container |
+//! | [`start_failures`] | what people learn of tasks that do not start here |
+//! | [`volumes_file`] | the known volumes on the agent's disk |
+
+pub(crate) mod access;
+pub(crate) mod container;
+pub(crate) mod files;
+pub(crate) mod mounted_files;
+pub(crate) mod runner;
+pub(crate) mod start_failures;
+pub(crate) mod volumes_file;

@@ -1,0 +1,246 @@
+//! The containers of this node's tasks, as the Docker Engine lists them. Compared with the tasks, some have ended, and some belong to no
+//! task.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use tokio::time::Instant;
+
+use super::own_tasks::OwnTasks;
+use super::steps::{ENGINE_GRACE, Steps};
+use super::worker_lease::WorkerLease;
+use crate::engine::containers::{Listed, Phase};
+use crate::model::network::HOST_NETWORK;
+use crate::planner::plan::is_broken;
+
+use crate::cluster::ListedTask;
+use crate::host::tools::LastError;
+use crate::model::problem::Problem;
+use crate::model::protocol::WORKER;
+use crate::model::task::State;
+
+/// When the Docker Engine is told again to stop or remove a container that is still there.
+const RETRY: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct Containers {
+    steps: Steps,
+    lease: WorkerLease,
+    /// Since when the Docker Engine does not list its containers.
+    failed_since: Option<Instant>,
+    /// The last list was read before something happened to a container.
+    is_old: bool,
+    /// The Docker Engine has been asked for a list, and has not answered yet.
+    pub(super) is_listing: bool,
+    /// It has not listed them since this process began.
+    is_first_list: bool,
+    /// Containers that belong to no task, and have not ended yet.
+    pub(super) has_strays: bool,
+    last_error: LastError,
+    /// Containers that the Docker Engine was told to stop or remove, and when.
+    told: BTreeMap<String, Instant>,
+}
+
+impl Containers {
+    pub(super) fn new(steps: Steps) -> Self {
+        Self {
+            steps,
+            lease: WorkerLease::default(),
+            failed_since: None,
+            is_old: true,
+            is_listing: false,
+            is_first_list: true,
+            has_strays: false,
+            last_error: LastError::default(),
+            told: BTreeMap::new(),
+        }
+    }
+
+    /// Something has happened to a container, perhaps.
+    pub(super) const fn set_old(&mut self) {
+        self.is_old = true;
+    }
+
+    /// Whether the Docker Engine has listed its containers, and still does.
+    pub(super) const fn are_known(&self) -> bool {
+        !self.is_first_list && self.failed_since.is_none()
+    }
+
+    /// Whether it has been silent for so long that this node takes no tasks.
+    pub(super) fn is_engine_away(&self) -> bool {
+        self.steps.access.is_engine_away()
+    }
+
+    /// The finding about that.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        let what = format!(
+            "the Docker Engine does not answer on {}: this node runs no tasks",
+            self.steps.access.engine.socket().display()
+        );
+        let remedy = "if the engine was stopped, run 'systemctl start docker'; otherwise its log says why";
+        self.is_engine_away().then(|| (what, remedy.to_owned()))
+    }
+
+    /// Asks for the containers if the last list is old.
+    pub(super) fn refresh(&mut self) {
+        if self.is_old {
+            self.list();
+        }
+    }
+
+    /// Asks for the containers of all tasks, unless the Docker Engine has not answered yet.
+    pub(super) fn list(&mut self) {
+        if !std::mem::replace(&mut self.is_listing, true) {
+            self.is_old = false;
+            self.steps.list();
+        }
+    }
+
+    /// Takes a list. `asked`: tasks that have changed since are newer than the list.
+    pub(super) async fn listed(&mut self, own: &mut OwnTasks, asked: Instant, containers: Result<Vec<Listed>>) {
+        self.is_listing = false;
+        let done = self.check(own, asked, containers).await;
+        self.last_error.record(&done);
+    }
+
+    /// Compares the containers with the tasks, and tells the other nodes whether this one can run tasks.
+    async fn check(&mut self, own: &mut OwnTasks, asked: Instant, listed: Result<Vec<Listed>>) -> Result<()> {
+        let is_ready = listed.is_ok();
+        // Containers may have ended with the Docker Engine.
+        let was_away = !self.are_known();
+        if is_ready {
+            (self.failed_since, self.is_first_list) = (None, false);
+            own.access.set_engine_away(false);
+        } else if self.failed_since.get_or_insert(asked).elapsed() < ENGINE_GRACE {
+            return listed.map(drop);
+        } else {
+            own.access.set_engine_away(true);
+            end_tasks_without_engine(own).await?;
+        }
+        if own.me().is_some() {
+            if is_ready && !own.access.local.is_leaving() {
+                self.lease.keep(&own.access);
+            } else {
+                self.withdraw(own).await?;
+            }
+        }
+        self.compare(own, &listed?, asked, was_away).await
+    }
+
+    /// Tells the other nodes that this one takes no tasks.
+    pub(super) async fn withdraw(&mut self, own: &mut OwnTasks) -> Result<()> {
+        if self.lease.end() { own.remove(WORKER).await } else { Ok(()) }
+    }
+
+    /// Finds tasks whose containers have ended, and containers without a task.
+    async fn compare(&mut self, own: &mut OwnTasks, listed: &[Listed], asked: Instant, was_away: bool) -> Result<()> {
+        let containers: BTreeMap<_, _> =
+            listed.iter().filter_map(|one| Some((one.names().next()?.to_owned(), one))).collect();
+        self.told.retain(|name, _| containers.contains_key(name));
+        end_unreadable_tasks(own, &containers).await?;
+        self.has_strays = false;
+        for (name, container) in &containers {
+            // Endpoints that are no tasks to this version, too.
+            if own.get(name).is_none() && own.access.tables.snapshot().endpoint_id(own.me(), name).is_none() {
+                let is_running = container.state.lives();
+                self.has_strays |= is_running;
+                self.remove(name, is_running);
+            }
+        }
+        let (mut left, mut ended, mut starting) = (Vec::new(), Vec::new(), Vec::new());
+        for (id, task) in own.iter().filter(|(_, task)| !task.is_busy && task.changed < asked) {
+            let container = containers.get(id);
+            let phase = container.map(|one| one.state);
+            let is_alive = phase.is_some_and(Phase::lives);
+            match task.record.state {
+                State::Running if !is_alive || container.is_some_and(|one| one.is_unhealthy()) => {
+                    ended.push((id.clone(), container.is_some()));
+                }
+                // The last process was stopping it.
+                State::Running if task.address.is_none() => left.push(id.clone()),
+                // The last process has started it, or the engine may be doing so.
+                State::Starting if is_alive || phase == Some(Phase::Created) && own.has_data(id) => {
+                    match container.and_then(|one| Some((one, address(own, one)?))).filter(|_| is_alive) {
+                        Some((one, address)) => starting.push((id.clone(), one.id.clone(), address)),
+                        None => left.push(id.clone()),
+                    }
+                }
+                // A step of the last process, or one that could not begin. The work of a job may be done.
+                State::Starting => ended.push((id.clone(), phase == Some(Phase::Exited) && own.is_of_job(id))),
+                State::Shutdown | State::Complete | State::Failed if is_alive => left.push(id.clone()),
+                _ => {}
+            }
+        }
+        for (id, exists) in ended {
+            if exists {
+                self.steps.read_exit(own, &id, was_away);
+            } else {
+                own.set_state(&id, State::Shutdown, None);
+                own.publish(&id).await?;
+            }
+        }
+        for (id, container, address) in starting {
+            self.steps.resume(own, &id, container, address);
+        }
+        for id in left {
+            if self.may_tell(&id) {
+                self.steps.stop(own, &id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the Docker Engine may be told to stop or remove a container: not if it was told a moment ago.
+    fn may_tell(&mut self, container: &str) -> bool {
+        let is_due = self.told.get(container).is_none_or(|at| at.elapsed() >= RETRY);
+        if is_due {
+            self.told.insert(container.to_owned(), Instant::now());
+        }
+        is_due
+    }
+
+    /// Removes a container.
+    pub(super) fn remove(&mut self, name: &str, is_running: bool) {
+        if self.may_tell(name) {
+            self.steps.remove(name, is_running);
+        }
+    }
+}
+
+/// The address of a listed container.
+fn address(own: &OwnTasks, container: &Listed) -> Option<IpAddr> {
+    if container.network_settings.networks.contains_key(HOST_NETWORK) {
+        own.access.tables.snapshot().host_address(own.me()?)
+    } else {
+        container.network_settings.own()?.address()
+    }
+}
+
+/// The engine is away. Tasks with data end with their processes, and all others now.
+async fn end_tasks_without_engine(own: &mut OwnTasks) -> Result<()> {
+    for id in own.idle(|own| own.record.state.is_live()) {
+        let container = own.get(&id).and_then(|own| own.record.container.as_deref());
+        if !own.has_data(&id) || container.is_none_or(|id| own.access.engine.has_no_process(id)) || is_broken("engine")
+        {
+            own.set_state(&id, State::Shutdown, Some("the Docker Engine does not answer".to_owned()));
+            own.publish(&id).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Tasks whose records this version cannot read end with their containers.
+async fn end_unreadable_tasks(own: &mut OwnTasks, containers: &BTreeMap<String, &Listed>) -> Result<()> {
+    let has_ended = |task: &&ListedTask| !containers.get(&task.name).is_some_and(|one| one.state.lives());
+    let ended: Vec<_> = {
+        let tables = own.access.tables.snapshot();
+        tables.tasks().iter().filter(|task| own.is_unreadable(task)).filter(has_ended).cloned().collect()
+    };
+    for task in ended {
+        own.end_unreadable(task).await?;
+    }
+    Ok(())
+}

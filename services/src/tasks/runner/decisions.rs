@@ -1,0 +1,198 @@
+//! What this node does next. The planner ([`plan`](crate::planner::plan)) is pure: this module keeps what it needs from one pass to the
+//! next, such as when this node learned of something.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gossipd::api::Member;
+
+use gossipd::record::{NodeId, Role, Status};
+use tokio::time::Instant;
+
+use super::own_tasks::{OwnTask, OwnTasks};
+use super::registers::Registers;
+use crate::cluster::{ListedTask, Tables, view};
+use crate::model::document::Document;
+use crate::model::placement;
+use crate::model::problem::Problem;
+use crate::model::protocol::Rules;
+use crate::model::service::OnFailure;
+use crate::model::task::Resources;
+use crate::model::volumes::announcement::Ending;
+use crate::planner::advice;
+use crate::planner::arrivals::{Arrivals, Nodes};
+use crate::planner::departures::Departures;
+use crate::planner::plan::{
+    Action, Obstacle, Service, Task, View, has_failed, is_updating, left_behind, obstacles, orphans, plan,
+};
+use crate::planner::service::{self, Version};
+
+/// What the runner does after one pass.
+#[derive(Debug, Default)]
+pub(super) struct Decided {
+    /// Each with its service; none: the service is gone.
+    pub(super) actions: Vec<(Option<Arc<Document>>, Action)>,
+    /// Services whose update has failed: their earlier spec comes back.
+    pub(super) rollbacks: Vec<Arc<Document>>,
+    /// Registers, with their new values.
+    pub(super) registers: Vec<(String, Option<String>)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Decisions {
+    /// The planner's clock counts from here.
+    pub(super) begun: Instant,
+    arrivals: Arrivals,
+    nodes: Nodes,
+    /// The tables of the other nodes are complete, and this node hears others.
+    pub(super) is_complete: bool,
+    /// Since when that is so, without a pause.
+    informed_since_ms: u64,
+    departures: Departures,
+    /// What is wrong with volumes. None: the next pass finds out.
+    pub(super) problems: Option<Vec<Problem>>,
+    /// Services whose update is under way, if this node may have to roll it back.
+    updating: BTreeSet<String>,
+    /// Services whose earlier spec this node brings back, with the index of the spec that has failed.
+    rolled_back: BTreeMap<String, u64>,
+    registers: Registers,
+}
+
+impl Decisions {
+    pub(super) fn new() -> Self {
+        Self {
+            begun: Instant::now(),
+            arrivals: Arrivals::default(),
+            nodes: Nodes::default(),
+            is_complete: false,
+            informed_since_ms: 0,
+            departures: Departures::default(),
+            problems: None,
+            updating: BTreeSet::new(),
+            rolled_back: BTreeMap::new(),
+            registers: Registers::default(),
+        }
+    }
+
+    /// What the machine of a node has.
+    pub(super) fn capacity(&self, node: Option<NodeId>) -> Resources {
+        node.and_then(|node| self.nodes.all.get(&node)).map(|node| node.capacity).unwrap_or_default()
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// This node may have missed something until now.
+    pub(super) fn interrupt(&mut self) {
+        self.informed_since_ms = self.now_ms();
+    }
+
+    /// See [`Departures::ending`].
+    pub(super) fn ending(&self) -> Vec<Ending> {
+        self.departures.ending().cloned().collect()
+    }
+
+    /// The tasks of all nodes. This node knows its own better than the tables do.
+    fn tasks(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Vec<Task> {
+        let is_other = |task: &&ListedTask| task.node != me || own.is_unreadable(task);
+        let others = tables.tasks().iter().filter(is_other).cloned();
+        let others = others.map(|task| (task.node, task.name, task.service_id, task.record));
+        let of_node = own.iter().map(|(id, own)| (me, id.clone(), own.service.id.clone(), own.record.clone()));
+        self.arrivals.update(now_ms, others.chain(of_node))
+    }
+
+    /// What this node does next.
+    pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks) -> Decided {
+        let now_ms = self.now_ms();
+        if !self.is_complete {
+            self.interrupt();
+        }
+        let tables = own.access.tables.snapshot();
+        let members: Vec<&Member> = tables.members.iter().filter(|member| member.status != Status::Left).collect();
+        let mut workers = tables.workers();
+        workers.insert(me);
+        self.nodes.update(now_ms, view::nodes(&tables, &workers, now_ms));
+        let tasks = self.tasks(now_ms, me, own, &tables);
+        self.departures.update(now_ms, &self.nodes.all, &tasks);
+        let mut storage = view::storage(&tables, &self.nodes.all, self.ending());
+        storage.informed_since_ms = self.informed_since_ms;
+        let view = View {
+            me,
+            now_ms,
+            nodes: &self.nodes.all,
+            membership_changed_ms: self.nodes.changed_ms,
+            is_complete: self.is_complete,
+            tasks: &tasks,
+            rules: tables.common_rules(),
+            storage: &storage,
+        };
+        let mut problems = self.problems.is_none().then(|| Vec::from_iter(unprotected(&tables)));
+        let (mut decided, decides) = (Decided::default(), decides(&members, &workers, me));
+        let mut updating = BTreeSet::new();
+        for (id, document) in valid_services(&tables) {
+            let service = tables.planned(document, members.iter().copied());
+            let mut service = self.registers.follow(&tables, view, service, decides);
+            let is_outdated = |own: &OwnTask| own.service.id == *id && own.record.version < document.revision;
+            if own.iter().any(|(_, own)| own.record.state.is_live() && is_outdated(own)) {
+                service.runs = Some(tables.fingerprint(document));
+            }
+            let may_roll_back = decides && !document.is_rollback && service.on_failure == OnFailure::Rollback;
+            if may_roll_back && is_updating(view, &service, self.updating.contains(id)) {
+                updating.insert(id.clone());
+                if has_failed(view, &service)
+                    && self.rolled_back.insert(id.clone(), document.index) != Some(document.index)
+                {
+                    decided.rollbacks.push(Arc::clone(document));
+                }
+            }
+            problems.iter_mut().for_each(|problems| problems.extend(problems_of(view, &service, &document.name)));
+            decided.actions.extend(plan(view, &service).into_iter().map(|action| (Some(Arc::clone(document)), action)));
+        }
+        self.updating = updating;
+        self.problems = self.problems.take().or(problems);
+        if self.is_complete {
+            self.registers.clean_up(&tables, decides);
+            let services = own.present_services(&tables);
+            decided.actions.extend(orphans(view, &services).into_iter().map(|action| (None, action)));
+        }
+        decided.actions.retain(|(_, action)| action.task().is_none_or(|task| own.get(task).is_some()));
+        Decided { registers: std::mem::take(&mut self.registers.due), ..decided }
+    }
+}
+
+/// That volumes have no homes, as some node has an earlier agent.
+fn unprotected(tables: &Tables) -> Option<Problem> {
+    let earlier = tables.nodes_before(Rules::V4);
+    let has_homes = |one: &Arc<Document>| {
+        let version = Version::of(one, Rules::V4);
+        service::volumes(&one.id, &one.spec, version).is_some_and(|volumes| volumes.is_written)
+    };
+    (!earlier.is_empty() && tables.services.all().any(has_homes)).then(|| advice::of_earlier_agents(&earlier))
+}
+
+/// The slots of a service that wait for their volumes, and the volumes that it has left behind.
+fn problems_of(view: View<'_>, service: &Service, name: &str) -> Vec<Problem> {
+    let machines = &view.storage.machines;
+    let waiting = obstacles(view, service).into_iter().filter_map(|(slot, obstacle)| {
+        let Obstacle::Home(wait) = obstacle else { return None };
+        let (what, remedy) = advice::of_wait(machines, &wait);
+        Some((format!("task {name}.{slot} {what}"), remedy))
+    });
+    let left = left_behind(view, service);
+    waiting.chain(left.iter().map(|(copy, home)| advice::of_left_behind(machines, name, copy, *home))).collect()
+}
+
+/// The services by id, without those of another program that this one cannot run.
+fn valid_services(tables: &Tables) -> BTreeMap<&String, &Arc<Document>> {
+    let is_valid = |document: &&Arc<Document>| document.spec.problem.is_none() && document.spec.name == document.name;
+    tables.services.all().filter(is_valid).map(|document| (&document.id, document)).collect()
+}
+
+/// Whether this node brings back earlier specs. One manager is enough: one of the latest agents, which know all specs.
+fn decides(members: &[&Member], workers: &BTreeSet<NodeId>, me: NodeId) -> bool {
+    let is_manager = |member: &&&Member| member.role == Some(Role::Manager) && member.status == Status::Ready;
+    let managers = members.iter().filter(is_manager).filter(|member| workers.contains(&member.id));
+    managers.min_by_key(|member| (Reverse(placement::agent(member)), member.id)).is_some_and(|one| one.id == me)
+}

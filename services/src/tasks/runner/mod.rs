@@ -1,0 +1,464 @@
+//! Runs this node's tasks as containers of the local Docker Engine.
+//!
+//! One loop, the runner, owns the tasks of this node. Each pass asks the planner what to do, and starts a step for each request to the Docker
+//! Engine. So the loop never waits for it: a container that cannot be removed, or a request that hangs, harms no other task.
+//!
+//! | module | its state |
+//! |---|---|
+//! | [`own_tasks`] | the tasks of this node, and their endpoints |
+//! | [`containers`] | what the Docker Engine has, and whether it answers |
+//! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
+//! | [`decisions`] | what the planner needs from one pass to the next |
+//! | [`registers`] | what this node knows of jobs, and which registers are due |
+//! | [`worker_lease`] | the endpoint that says that this node can run tasks |
+//! | [`steps`] | none: it starts what takes time |
+//!
+//! # Restarts
+//! Containers run on while the agent does not. It finds its tasks in gossipd, and their containers by name. Containers with its
+//! label that belong to no task are stopped and removed. Its node gets no new tasks meanwhile.
+//!
+//! # Tasks with data
+//! Such a task ([`OwnTasks::has_data`]) is live until its container is known to have ended: a live task holds its slot on all nodes.
+
+use std::sync::Arc;
+
+use self::decisions::Decided;
+use super::access::Access;
+use crate::host::metrics::{STARTS, TASKS};
+use crate::model::net::Subnet;
+
+mod containers;
+mod decisions;
+mod own_tasks;
+mod own_volumes;
+mod registers;
+mod steps;
+mod worker_lease;
+
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use gossipd::api::Degraded;
+
+use gossipd::record::NodeId;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use self::containers::Containers;
+use self::decisions::Decisions;
+use self::own_tasks::{OwnTask, OwnTasks};
+use self::own_volumes::OwnVolumes;
+use self::steps::{Done, Steps};
+use super::container::{Exit, Outcome, Started};
+use super::mounted_files;
+use super::start_failures::StartFailures;
+use crate::cluster::report::Report;
+use crate::host::tools::LastError;
+use crate::model::document::Document;
+use crate::model::problem::Problem;
+use crate::model::record::TaskRecord;
+use crate::model::service::Mode;
+use crate::model::task::State;
+use crate::planner::plan::{Action, Reason};
+
+/// Interval of passes while something changes: the planner waits for times, too.
+const TICK: Duration = Duration::from_millis(100);
+/// How long after the last change a pass each [`POLL_INTERVAL`] is enough.
+const CALM_AFTER: Duration = Duration::from_secs(5);
+/// Interval of asking the daemon whether it hears others, and the Docker Engine for its containers.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// After a longer time between two answers of the daemon, one of the two programs has stood still.
+const PAUSE_MIN: Duration = Duration::from_millis(2_800);
+/// Findings about volumes, at most. The last one says how many more there are.
+const VOLUME_REPORTS: [&str; 4] = ["volumes-1", "volumes-2", "volumes-3", "volumes-4"];
+/// How long the daemon has to be in no cluster until this node's containers end.
+const LEAVE_GRACE: Duration = Duration::from_secs(10);
+/// Longest error of a task, in characters.
+const ERROR_CHARS_MAX: usize = 300;
+/// Actions in one pass, at most.
+const ACTIONS_MAX: usize = 32;
+/// Results of steps that wait, at most.
+const RESULTS_MAX: usize = 64;
+
+struct Runner {
+    own: OwnTasks,
+    containers: Containers,
+    volumes: OwnVolumes,
+    decisions: Decisions,
+    steps: Steps,
+    start_failures: StartFailures,
+    /// That of the engine or of [`StartFailures`], and those about volumes.
+    reports: (Report, [Report; VOLUME_REPORTS.len()]),
+    /// When the daemon has last answered.
+    answered: Instant,
+    /// Since when the daemon is in no cluster.
+    left_since: Option<Instant>,
+}
+
+/// Runs the tasks of this node until the future is dropped. `memory`: the file with the machines that have volumes.
+pub(crate) async fn run(access: Access, memory: PathBuf) -> Infallible {
+    let (mut changes, engine) = (access.tables.changes(), Arc::clone(&access.engine));
+    let (results, mut done) = mpsc::channel(RESULTS_MAX);
+    let mut runner = Runner::new(access, memory, results);
+    let (mut polled, mut last_error) = (Instant::now(), LastError::default());
+    let mut changed_at = Instant::now();
+    loop {
+        let interval = if changed_at.elapsed() < CALM_AFTER { TICK } else { POLL_INTERVAL };
+        let is_changed = tokio::select! {
+            // Each branch leads to a pass, so their order delays nothing. It makes the simulation deterministic.
+            biased;
+            Some(done) = done.recv() => {
+                runner.finished(done).await;
+                true
+            }
+            () = engine.happened().tasks.notified() => {
+                runner.containers.set_old();
+                true
+            }
+            () = engine.happened().volumes.notified() => {
+                runner.volumes.set_old();
+                true
+            }
+            Ok(()) = changes.changed() => true,
+            () = sleep(interval) => false,
+        };
+        if is_changed {
+            changed_at = Instant::now();
+        }
+        let mut result = Ok(());
+        if polled <= Instant::now() {
+            polled = Instant::now() + POLL_INTERVAL;
+            result = runner.poll().await;
+        }
+        if result.is_ok() {
+            result = runner.pass().await;
+        }
+        last_error.record(&result);
+    }
+}
+
+impl Runner {
+    fn new(access: Access, memory: PathBuf, results: mpsc::Sender<Done>) -> Self {
+        let access = Arc::new(access);
+        let steps = Steps { access: Arc::clone(&access), results };
+        Self {
+            containers: Containers::new(steps.clone()),
+            own: OwnTasks::new(access),
+            volumes: OwnVolumes::new(memory),
+            decisions: Decisions::new(),
+            steps,
+            start_failures: StartFailures::default(),
+            reports: (Report::new("services"), VOLUME_REPORTS.map(Report::new)),
+            answered: Instant::now(),
+            left_since: None,
+        }
+    }
+
+    /// Asks the daemon for what the event stream does not tell.
+    async fn poll(&mut self) -> Result<()> {
+        self.containers.set_old();
+        self.decisions.is_complete = false;
+        let daemon = self.own.access.daemon.self_info().await?;
+        if std::mem::replace(&mut self.answered, Instant::now()).elapsed() > PAUSE_MIN {
+            self.decisions.interrupt();
+        }
+        let Some(cluster) = daemon.cluster else {
+            self.leave().await;
+            return Ok(());
+        };
+        self.left_since = None;
+        let tables = self.own.access.tables.clone();
+        if !tables.snapshot().is_synced() {
+            return Ok(());
+        }
+        self.decisions.is_complete = cluster.joined && !cluster.degraded.contains(&Degraded::Isolated);
+        if self.own.me() != Some(daemon.id) {
+            // The event stream of a new membership may not be open yet.
+            if tables.snapshot().own().is_none_or(|own| own.id != daemon.id) {
+                self.decisions.is_complete = false;
+                if tables.snapshot().is_interrupted() {
+                    tables.reconnect();
+                }
+                return Ok(());
+            }
+            self.own.adopt(daemon.id);
+            self.volumes.adopt(&tables, cluster.id, daemon.id);
+            self.decisions.interrupt();
+        }
+        for state in State::ALL {
+            TASKS.set(state.word(), self.own.iter().filter(|(_, own)| own.record.state == state).count());
+        }
+        self.own.publish_rest().await?;
+        let is_present = |service: &str, version| {
+            tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.revision == version)
+        };
+        let problem = self.containers.problem().or_else(|| self.start_failures.problem(is_present));
+        self.reports.0.tell(&*self.own.access.daemon, problem).await;
+        if let Some(problems) = self.decisions.problems.take() {
+            self.report_volumes(
+                self.volumes.problem(self.containers.are_known()).into_iter().chain(problems).collect(),
+            )
+            .await;
+        }
+        Ok(())
+    }
+
+    async fn report_volumes(&mut self, mut problems: Vec<Problem>) {
+        let more = problems.len().saturating_sub(VOLUME_REPORTS.len());
+        if let Some((what, _)) = problems.get_mut(VOLUME_REPORTS.len() - 1).filter(|_| more > 0) {
+            what.push_str(&format!(" (and {more} more)"));
+        }
+        let mut problems = problems.into_iter();
+        for report in &mut self.reports.1 {
+            report.tell(&*self.own.access.daemon, problems.next()).await;
+        }
+    }
+
+    /// This node is in no cluster: its tasks end. Not at once, as the daemon may have started a moment ago.
+    async fn leave(&mut self) {
+        if self.left_since.get_or_insert_with(Instant::now).elapsed() >= LEAVE_GRACE {
+            if self.stop_all() {
+                self.own.forget_all();
+            }
+            self.containers.list();
+            self.report_volumes(Vec::new()).await;
+        }
+    }
+
+    /// Stops all tasks of this node. Returns whether they have ended.
+    fn stop_all(&mut self) -> bool {
+        let live = self.own.iter().filter(|(_, own)| own.record.state.is_live());
+        let live: Vec<_> = live.map(|(id, _)| id.clone()).collect();
+        live.iter().for_each(|id| self.stop(id));
+        live.is_empty()
+    }
+
+    /// Stops a task, unless a step does so already. It is live until its container has ended.
+    fn stop(&mut self, id: &str) {
+        match self.own.get(id) {
+            Some(own) if !own.is_busy => self.steps.stop(&mut self.own, id),
+            Some(own) if own.record.state == State::Starting => own.cancelled.notify_one(),
+            _ => {}
+        }
+    }
+
+    async fn pass(&mut self) -> Result<()> {
+        // The network agent claims the subnet.
+        let subnet = |me: NodeId| Some((me, self.own.access.tables.snapshot().subnet(me)?));
+        let Some((me, subnet)) = self.own.me().and_then(subnet) else { return Ok(()) };
+        if self.own.access.tables.snapshot().is_shutting_down() {
+            return self.leave_mesh().await;
+        }
+        self.containers.refresh();
+        self.volumes.refresh(&self.steps);
+        self.end_tasks_of_old_subnet(me, subnet).await?;
+        if self.own.access.local.is_leaving() {
+            self.stop_all();
+            return self.containers.withdraw(&mut self.own).await;
+        }
+        let Decided { mut actions, rollbacks, registers } = self.decisions.next(me, &self.own);
+        rollbacks.into_iter().for_each(|document| self.steps.roll_back(me, document));
+        if !registers.is_empty() {
+            self.steps.write_registers(registers);
+        }
+        let published = self.volumes.publish(&self.own, self.decisions.ending()).await;
+        if !self.containers.are_known() {
+            // Only tasks with data are left then.
+            actions.retain(|(_, action)| matches!(action, Action::Stop { .. }) && self.containers.is_engine_away());
+        }
+        // The next pass follows at once.
+        for (document, action) in actions.into_iter().take(ACTIONS_MAX) {
+            self.act(document, action).await?;
+        }
+        if self.containers.are_known() {
+            self.own.outdated(self.decisions.is_complete).iter().for_each(|id| self.containers.remove(id, false));
+        }
+        published
+    }
+
+    /// The machine shuts down. The engine stops the containers, and no task starts.
+    async fn leave_mesh(&mut self) -> Result<()> {
+        let serving = self.own.access.tables.snapshot().serving_here();
+        for id in serving {
+            // The step of a task that starts has a newer record. It is published when the step is done.
+            if self.own.get(&id).is_some_and(|own| own.record.state == State::Running) {
+                self.own.publish(&id).await?;
+            }
+        }
+        self.containers.withdraw(&mut self.own).await
+    }
+
+    /// After a conflict over its subnet, this node has another one. The old addresses lead elsewhere.
+    async fn end_tasks_of_old_subnet(&mut self, me: NodeId, subnet: Subnet) -> Result<()> {
+        let host = self.own.access.tables.snapshot().host_address(me);
+
+        let is_present = |address: IpAddr| subnet.has(address) || Some(address) == host;
+        for id in self.own.idle(|own| own.address.is_some_and(|address| !is_present(address))) {
+            if self.own.has_data(&id) {
+                self.stop(&id);
+                continue;
+            }
+            self.own.set_state(&id, State::Shutdown, Some("the node has another subnet".to_owned()));
+            self.own.publish(&id).await?;
+        }
+        Ok(())
+    }
+
+    fn has_room(&self, document: &Document) -> bool {
+        self.own.has_room(document, self.decisions.capacity(self.own.me()))
+    }
+
+    async fn act(&mut self, document: Option<Arc<Document>>, action: Action) -> Result<()> {
+        match (document, action) {
+            // A claim of another service in the same pass may have taken the rest.
+            (Some(document), Action::Claim { .. }) if !self.has_room(&document) => {}
+            (Some(document), Action::Claim { slot, rank, is_move }) => {
+                let record = TaskRecord::new(slot, (document.revision, rank), State::Claimed);
+                self.own.create(&document, TaskRecord { is_move, ..record }).await?;
+            }
+            (Some(document), Action::Prepare { task }) => {
+                if self.own.get(&task).is_some_and(|own| !own.is_busy) {
+                    self.steps.prepare(&mut self.own, &task, &document);
+                }
+            }
+            (Some(document), Action::Keep { task }) => {
+                if self.own.get(&task).is_some_and(|own| !own.is_busy) {
+                    self.own.set_version(&task, document.revision);
+                    self.own.publish(&task).await?;
+                }
+            }
+            // A container from before this node joined again may write there. The other nodes have to know the volumes first.
+            (_, Action::Start { task } | Action::Update { task })
+                if self.own.has_data(&task) && (self.containers.has_strays || !self.volumes.is_published()) => {}
+            (Some(document), Action::Start { task }) => {
+                self.own.set_state(&task, State::Starting, None);
+                self.own.set_runs(&task, &document);
+                self.own.publish(&task).await?;
+                let is_shared = self.own.get(&task).is_some_and(|own| !own.record.data.folders.is_empty());
+                self.start(&task, &document, None, is_shared).await?;
+            }
+            (Some(document), Action::Update { task }) => {
+                let Some(OwnTask { record, is_busy: false, .. }) = self.own.get(&task) else { return Ok(()) };
+                let record = TaskRecord::new(record.slot, (document.revision, record.rank), State::Starting);
+                let starts_first = document.spec.starts_first(document.is_rollback) && self.has_room(&document);
+                let new = self.own.create(&document, record).await?;
+                self.own.set_runs(&new, &document);
+                self.start(&new, &document, (!starts_first).then_some(task), false).await?;
+            }
+            (document, Action::Stop { task, reason }) => {
+                let Some(own) = self.own.get(&task) else { return Ok(()) };
+                if !own.is_busy && reason == Reason::ClaimLost && own.record.container.is_none() {
+                    return self.own.remove(&task).await;
+                }
+                // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
+                let may_meet = document.is_none_or(|one| !one.spec.allows_two_on_node(one.is_rollback));
+                if !own.is_busy && !may_meet && !self.own.has_data(&task) {
+                    self.own.set_state(&task, State::Shutdown, None);
+                }
+                self.stop(&task);
+            }
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// Starts a task, when the other nodes have its volumes. `is_shared`: another node could start one for the same data meanwhile.
+    async fn start(
+        &mut self,
+        id: &str,
+        document: &Arc<Document>,
+        first_stops: Option<String>,
+        is_shared: bool,
+    ) -> Result<()> {
+        let is_new_home = self.volumes.mount(&self.own, id, document);
+        if self.own.has_data(id) {
+            self.volumes.publish(&self.own, self.decisions.ending()).await?;
+        }
+        let asks = (is_shared || is_new_home) && document.spec.mode != Mode::Global;
+        self.steps.start(&mut self.own, id, document, first_stops, asks);
+        Ok(())
+    }
+
+    /// Takes the result of a step.
+    async fn finished(&mut self, done: Done) {
+        let id = match done {
+            Done::Listed { asked, containers } => {
+                return self.containers.listed(&mut self.own, asked, containers).await;
+            }
+            Done::ListedVolumes { asked, volumes } => return self.volumes.listed(&self.own, asked, volumes),
+            Done::Removed { id, result } => return self.container_removed(&id, result).await,
+            Done::Started { id, container: Ok(Started { container, signal, address, now }) } => {
+                self.own.set_container(&id, (container, signal), address);
+                match now {
+                    Outcome::Ended(exit) if exit.state == State::Failed => self.start_failed(&id, exit),
+                    Outcome::Ended(exit) if exit.state == State::Shutdown => self.own.set_ended(&id, exit),
+                    now => {
+                        match now {
+                            Outcome::Serves(address) => self.own.set_running(&id, address),
+                            Outcome::Ended(exit) => self.own.set_ended(&id, exit),
+                        }
+                        STARTS.count("started");
+                        if let Some(own) = self.own.get(&id) {
+                            self.start_failures.started(&own.service.name);
+                        }
+                    }
+                }
+                id
+            }
+            Done::Ended { id, exit } => {
+                if exit.state != State::Running {
+                    self.own.set_ended(&id, exit);
+                }
+                id
+            }
+            Done::Prepared { id, result: Ok(()) } => {
+                self.own.set_ready(&id);
+                id
+            }
+            Done::Started { id, container: Err(error) } | Done::Prepared { id, result: Err(error) } => {
+                let exit = Exit { state: State::Failed, error: Some(format!("{error:#}")), code: None };
+                self.start_failed(&id, exit);
+                id
+            }
+            Done::Stopped { id, how } => {
+                self.own.set_stopped(&id, how);
+                id
+            }
+            Done::Kept { id } => id,
+        };
+        if self.own.set_idle(&id) {
+            mounted_files::remove(&id);
+        }
+        // Tried again with the next poll.
+        let _ = self.own.publish(&id).await;
+    }
+
+    /// A task has not started, or has failed before it could serve.
+    fn start_failed(&mut self, id: &str, exit: Exit) {
+        let reason = exit.error.unwrap_or_default();
+        eprintln!("task {id}: {reason}");
+        STARTS.count("failed");
+        if let Some(own) = self.own.get(id) {
+            self.start_failures.failed(&own.service.name, own.record.version, reason.clone());
+        }
+        let error = Some(reason.chars().take(ERROR_CHARS_MAX).collect());
+        self.own.set_ended(id, Exit { error, ..exit });
+    }
+
+    /// Removes the task of a container that is gone, if there is one.
+    async fn container_removed(&mut self, id: &str, result: Result<()>) {
+        let done = match result {
+            Ok(()) if self.own.get(id).is_some() => self.own.remove(id).await,
+            done => done,
+        };
+        if let Err(error) = done {
+            eprintln!("task {id}: its container cannot be removed: {error:#}");
+        }
+    }
+}

@@ -1,0 +1,383 @@
+//! The tasks of this node, and their endpoints, which tell the other nodes each step.
+//!
+//! Tasks whose records this version cannot read are not among them: the agent neither stops nor replaces them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use anyhow::Result;
+use gossipd::api::{EndpointsRequest, Port, check_traffic_labels};
+
+use gossipd::record::NodeId;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::blobs::Reference;
+use crate::cluster::{ListedTask, Tables};
+use crate::host::addresses::Held;
+use crate::host::clock::{new_id, now_unix_ms};
+use crate::model::data::Data;
+use crate::model::document::{Document, login_name};
+use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
+use crate::model::service::Mode;
+use crate::model::task::{Resources, ServiceRef, State, TaskName};
+use crate::model::template::Names;
+use crate::planner::service::{Version, is_pinned};
+use crate::tasks::access::Access;
+use crate::tasks::container::{Exit, Stopped, TaskContainer};
+
+/// A task of this node.
+#[derive(Debug, Clone)]
+pub(super) struct OwnTask {
+    pub(super) record: TaskRecord,
+    pub(super) service: ServiceRef,
+    /// Where it takes traffic.
+    pub(super) address: Option<IpAddr>,
+    /// That of its container, until the container has ended.
+    held: Option<Arc<Held>>,
+    /// A step works on it.
+    pub(super) is_busy: bool,
+    /// See [`TaskContainer::cancelled`].
+    pub(super) cancelled: Arc<Notify>,
+    /// gossipd has not got its last state.
+    is_unpublished: bool,
+    /// When this process has changed it last.
+    pub(super) changed: Instant,
+}
+
+impl OwnTask {
+    fn new(record: TaskRecord, service: ServiceRef, address: Option<IpAddr>) -> Self {
+        let (cancelled, changed) = (Arc::default(), Instant::now());
+        Self { record, service, address, held: None, is_busy: false, cancelled, is_unpublished: false, changed }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct OwnTasks {
+    pub(super) access: Arc<Access>,
+    /// This node; none: it is in no cluster, or its tasks have not been read yet.
+    me: Option<NodeId>,
+    tasks: BTreeMap<String, OwnTask>,
+}
+
+impl OwnTasks {
+    pub(super) const fn new(access: Arc<Access>) -> Self {
+        Self { access, me: None, tasks: BTreeMap::new() }
+    }
+
+    pub(super) const fn me(&self) -> Option<NodeId> {
+        self.me
+    }
+
+    /// Reads the tasks of the last process. Later, this node knows them better than the event stream.
+    pub(super) fn adopt(&mut self, me: NodeId) {
+        self.forget_all();
+        self.me = Some(me);
+        let tables = self.access.tables.snapshot();
+        for task in tables.tasks().iter().filter(|task| task.node == me) {
+            if let (true, Some(reason)) = (task.record.is_unreadable, &task.record.error) {
+                tracing::warn!("task {}: {reason}", task.name);
+                continue;
+            }
+            let service = ServiceRef { id: task.service_id.clone(), name: task.service_name.clone() };
+            let mut record = task.record.clone();
+            // gossipd 0.2.0 does not write it.
+            let present = tables.services.find(&service.id).filter(|one| one.revision == record.version);
+            record.runs = record.runs.or_else(|| Some(tables.fingerprint(present?)));
+            // Nor does 0.3.0 write that.
+            let document = tables.services.find(&service.id).filter(|_| record.data.is_none());
+            record.data = document.and_then(|one| self.data(&tables, &task.name, one)).unwrap_or(record.data);
+            let is_unpublished =
+                record.state == State::Running && record.data != task.record.data && !record.data.is_none();
+            let address = task.addresses().next();
+            let held = address.zip(tables.services.find(&task.service_id));
+            let held = held.map(|(address, service)| {
+                Arc::new(self.access.local.addresses.hold(address, &service.spec.membership))
+            });
+            self.tasks
+                .insert(task.name.clone(), OwnTask { held, is_unpublished, ..OwnTask::new(record, service, address) });
+        }
+    }
+
+    /// This node is no member any more.
+    pub(super) fn forget_all(&mut self) {
+        self.me = None;
+        self.tasks.clear();
+    }
+
+    // ---- questions ---------------------------------------------------------------------------------------------------
+
+    pub(super) fn get(&self, id: &str) -> Option<&OwnTask> {
+        self.tasks.get(id)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &OwnTask)> {
+        self.tasks.iter()
+    }
+
+    /// The ids of the tasks on which no step works, and for which a condition holds.
+    pub(super) fn idle(&self, holds: impl Fn(&OwnTask) -> bool) -> Vec<String> {
+        self.tasks.iter().filter(|(_, own)| !own.is_busy && holds(own)).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Whether a listed task is one of this node that the agent leaves as it is.
+    pub(super) fn is_unreadable(&self, task: &ListedTask) -> bool {
+        Some(task.node) == self.me && task.record.is_unreadable && !self.tasks.contains_key(&task.name)
+    }
+
+    /// Whether a task is one of a job: its work is done when its program has ended without an error.
+    pub(super) fn is_of_job(&self, id: &str) -> bool {
+        let tables = self.access.tables.snapshot();
+        let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
+        document.is_some_and(|one| one.spec.is_job())
+    }
+
+    /// Whether a task writes data that a second one could harm. It keeps its slot until its container is known to have ended.
+    pub(super) fn has_data(&self, id: &str) -> bool {
+        self.get(id).is_some_and(|own| {
+            let has_caches = || {
+                self.access.tables.snapshot().services.find(&own.service.id).is_some_and(|one| one.spec.has_caches())
+            };
+            !own.record.data.folders.is_empty() || !own.record.data.volumes.is_empty() && !has_caches()
+        })
+    }
+
+    /// The values of a task for templates.
+    pub(super) fn names(&self, tables: &Tables, id: &str, document: &Document) -> Option<Names> {
+        Some(Names::new(&document.spec, &document.id, tables.members.get(self.me?)?, id))
+    }
+
+    /// Where a task with this spec writes.
+    fn data(&self, tables: &Tables, id: &str, document: &Document) -> Option<Data> {
+        let rules = Version::of(document, tables.common_rules()).rules;
+        Some(document.spec.data(rules, &self.names(tables, id, document)?))
+    }
+
+    /// The services of this node's tasks that are not gone: their specs may not have arrived yet, or be of a later version.
+    pub(super) fn present_services(&self, tables: &Tables) -> BTreeSet<String> {
+        let services = self.tasks.values().map(|own| &own.service);
+        services.filter(|one| tables.services.exists(&one.id, &one.name)).map(|one| one.id.clone()).collect()
+    }
+
+    /// Whether this node has what another task of a service reserves. `capacity`: what its machine has.
+    pub(super) fn has_room(&self, document: &Document, capacity: Resources) -> bool {
+        let reserved = document.spec.reserved;
+        let own = self.tasks.values().filter(|own| own.record.state.is_live()).map(|own| own.record.reserved);
+        reserved.is_none() || capacity.without(own).have(&reserved)
+    }
+
+    /// The ended tasks that are no longer kept: those of services that are gone, and all but the last ones. `is_complete`: the tables
+    /// have all services.
+    pub(super) fn outdated(&self, is_complete: bool) -> Vec<String> {
+        let services = self.present_services(&self.access.tables.snapshot());
+        let idle = self.tasks.iter().filter(|(_, own)| !own.is_busy);
+        let tasks = idle.map(|(id, own)| (own.service.id.as_str(), &own.record, id.as_str()));
+        outdated(tasks, |service| services.contains(service) || !is_complete)
+    }
+
+    // ---- changes -----------------------------------------------------------------------------------------------------
+
+    /// Creates a task. Returns its name.
+    pub(super) async fn create(&mut self, document: &Document, mut record: TaskRecord) -> Result<String> {
+        let own = || self.me.map(|me| me.to_string()).unwrap_or_default();
+        let slot = if record.slot == 0 { own() } else { record.slot.to_string() };
+        let name = TaskName { service: &document.name, slot: &slot, id: &new_id()? }.to_string();
+        self.count_failures(document, &mut record);
+        (record.at_ms, record.created_ms) = (now_unix_ms(), now_unix_ms());
+        record.image.clone_from(&document.spec.image);
+        record.reserved = document.spec.reserved;
+        record.data = self.data(&self.access.tables.snapshot(), &name, document).unwrap_or_default();
+        let service = document.service();
+        self.tasks.insert(name.clone(), OwnTask::new(record, service, None));
+        self.publish(&name).await?;
+        Ok(name)
+    }
+
+    /// Counts the failures in a row before a new task.
+    fn count_failures(&self, document: &Document, record: &mut TaskRecord) {
+        let (service, tables) = (&document.id, self.access.tables.snapshot());
+        // The slots of a replicated job begin with 0, and belong to no node.
+        let is_shared = document.spec.is_job() && document.spec.mode != Mode::Global;
+        let others = tables.tasks().iter().filter(|task| Some(task.node) != self.me && task.service_id == *service);
+        let own = self.tasks.values().filter(|own| own.service.id == *service).map(|own| (true, &own.record));
+        record.count_failures(others.map(|task| (is_shared, &task.record)).chain(own));
+    }
+
+    /// A task with an unreadable record has ended: its slot is free.
+    pub(super) async fn end_unreadable(&mut self, task: ListedTask) -> Result<()> {
+        let ListedTask { name, service_id, service_name, record, .. } = task;
+        let record = TaskRecord { state: State::Shutdown, error: None, is_unreadable: false, ..record };
+        self.tasks.insert(name.clone(), OwnTask::new(record, ServiceRef { id: service_id, name: service_name }, None));
+        self.publish(&name).await
+    }
+
+    pub(super) fn set_state(&mut self, id: &str, state: State, error: Option<String>) {
+        if let Some(own) = self.tasks.get_mut(id) {
+            let tables = self.access.tables.snapshot();
+            let window = tables.services.find(&own.service.id).and_then(|one| one.spec.stable_run_ms);
+            let stable_run_ms = window.unwrap_or(STABLE_RUN_MS);
+            own.record = own.record.clone().with_state(state, error, now_unix_ms(), stable_run_ms);
+            own.address = own.address.filter(|_| state.is_live());
+            own.changed = Instant::now();
+        }
+    }
+
+    /// The container of a task runs, and takes traffic at this address.
+    pub(super) fn set_running(&mut self, id: &str, address: IpAddr) {
+        self.set_state(id, State::Running, None);
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.address = Some(address);
+        }
+    }
+
+    pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code }: Exit) {
+        self.set_state(id, state, error);
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.record.exit_code = code;
+        }
+    }
+
+    /// The scheduler has stopped the container of a task, which may have ended before.
+    pub(super) fn set_stopped(&mut self, id: &str, Stopped { code, had_ended }: Stopped) {
+        if self.get(id).is_some_and(|own| own.record.state.is_live()) {
+            let is_done = had_ended && code == Some(0) && self.is_of_job(id);
+            self.set_state(id, if is_done { State::Complete } else { State::Shutdown }, None);
+        }
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.record.exit_code = own.record.exit_code.or(code);
+        }
+    }
+
+    pub(super) fn set_container(
+        &mut self,
+        id: &str,
+        (container, signal): (String, Option<String>),
+        address: Option<Held>,
+    ) {
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.held = address.map(Arc::new);
+            (own.record.container, own.record.data.signal) = (Some(container), signal);
+        }
+    }
+
+    /// The last process has started this container for a task. Returns its address, which is taken from now on, and its ports.
+    pub(super) fn resume(&mut self, id: &str, container: &str, address: IpAddr) -> (Option<Held>, Vec<Port>) {
+        let tables = self.access.tables.snapshot();
+        let Some(own) = self.tasks.get_mut(id) else { return (None, Vec::new()) };
+        (own.held, own.record.container) = (None, Some(container.to_owned()));
+        let Some(spec) = tables.services.find(&own.service.id).map(|one| &one.spec) else { return (None, Vec::new()) };
+        let hold = || self.access.local.addresses.hold(address, &spec.membership);
+        ((!spec.membership.uses_host_network()).then(hold), spec.ports.clone())
+    }
+
+    /// This node has all that a claimed task needs.
+    pub(super) fn set_ready(&mut self, id: &str) {
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.record.is_ready = true;
+        }
+    }
+
+    /// The task starts with this spec.
+    pub(super) fn set_runs(&mut self, id: &str, document: &Document) {
+        let tables = self.access.tables.snapshot();
+        let data = self.data(&tables, id, document).unwrap_or_default();
+        if let Some(own) = self.tasks.get_mut(id) {
+            (own.record.runs, own.record.data) = (Some(tables.fingerprint(document)), data);
+        }
+    }
+
+    /// The task runs what this version of the service wants.
+    pub(super) fn set_version(&mut self, id: &str, revision: u64) {
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.record.version = revision;
+        }
+    }
+
+    /// Marks a task on which a step works from now on.
+    pub(super) fn set_busy(&mut self, id: &str) {
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.is_busy = true;
+        }
+    }
+
+    /// The step of a task is done. Returns whether the task has ended.
+    pub(super) fn set_idle(&mut self, id: &str) -> bool {
+        self.tasks.get_mut(id).is_some_and(|own| {
+            (own.is_busy, own.changed) = (false, Instant::now());
+            own.held = own.held.take().filter(|_| own.record.state.is_live());
+            !own.record.state.is_live()
+        })
+    }
+
+    // ---- endpoints ---------------------------------------------------------------------------------------------------
+
+    /// Writes a task as an endpoint.
+    pub(super) async fn publish(&mut self, id: &str) -> Result<()> {
+        let Some(own) = self.tasks.get(id) else { return Ok(()) };
+        let ports = {
+            let tables = self.access.tables.snapshot();
+            tables.services.find(&own.service.id).map(|document| document.spec.ports.clone()).unwrap_or_default()
+        };
+        let is_enabled = own.address.is_some() && own.record.state == State::Running;
+        let done = self.container(id).publish(own.address, is_enabled, ports, None).await;
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.is_unpublished = done.is_err();
+        }
+        done
+    }
+
+    /// Writes the endpoints that gossipd has not taken before, and removes those that it has kept: they would hold their slots for ever.
+    pub(super) async fn publish_rest(&mut self) -> Result<()> {
+        for id in self.idle(|own| own.is_unpublished) {
+            self.publish(&id).await?;
+        }
+        let is_left = |task: &&ListedTask| {
+            Some(task.node) == self.me && !task.record.is_unreadable && self.get(&task.name).is_none()
+        };
+        let left: Vec<_> =
+            self.access.tables.snapshot().tasks().iter().filter(is_left).map(|task| task.name.clone()).collect();
+        for id in left {
+            self.remove(&id).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes a task, or another endpoint of this node.
+    pub(super) async fn remove(&mut self, id: &str) -> Result<()> {
+        self.tasks.remove(id);
+        let endpoint = self.access.tables.snapshot().endpoint_id(self.me, id);
+        let request = EndpointsRequest { remove: endpoint.into_iter().collect(), ..EndpointsRequest::default() };
+        self.access.daemon.write_endpoints(request, None).await?;
+        Ok(())
+    }
+
+    /// What a step needs to know of a task.
+    pub(super) fn container(&self, id: &str) -> TaskContainer {
+        let (own, has_data) = (self.tasks.get(id).cloned(), self.has_data(id));
+        let record = own.as_ref().map_or_else(|| TaskRecord::new(0, (0, 0), State::Shutdown), |own| own.record.clone());
+        let (service, cancelled) = own.map(|own| (own.service, own.cancelled)).unwrap_or_default();
+        let tables = self.access.tables.snapshot();
+        let document = tables.services.find(&service.id);
+        let is_pinned = document.is_some_and(|one| is_pinned(&one.spec, Version::of(one, tables.common_rules())));
+        let is_alone = document.is_some_and(|one| !one.spec.allows_two_on_node(one.is_rollback));
+        let login = tables.secrets.find(&login_name(&service.id));
+        let login = login.and_then(|secret| Reference::parse(&secret.spec.data));
+        TaskContainer {
+            access: Arc::clone(&self.access),
+            name: id.to_owned(),
+            service,
+            record,
+            is_pinned,
+            has_data,
+            is_alone,
+            login,
+            // Services that gossipd 0.2.0 has stored may have other values.
+            traffic_labels: document
+                .map(|one| one.spec.traffic_labels())
+                .filter(|labels| check_traffic_labels(labels).is_ok())
+                .unwrap_or_default(),
+            cancelled,
+        }
+    }
+}

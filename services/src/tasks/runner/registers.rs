@@ -1,0 +1,78 @@
+//! What this node knows of steps beyond the records of their tasks, and writes about them into registers
+//! ([`completions`](crate::cluster::completions)). It also deletes the registers that agents have written for services that are gone.
+//! One manager is enough for that; if several do it, no harm is done.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::cluster::Tables;
+use crate::planner::plan::{Service, View, done};
+
+/// Time between two writes about a job.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a service has to be gone until its registers are deleted: its spec may arrive later than they do.
+const ORPHAN_GRACE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Registers {
+    /// The slots of each job that are done, by its id and revision. A node may vanish, with its records, before a manager has written
+    /// about them.
+    known: BTreeMap<String, (u64, BTreeSet<u32>)>,
+    /// When this node has last written about a job, by its id.
+    written: BTreeMap<String, Instant>,
+    /// Since when there are registers of services that are gone.
+    orphans: BTreeMap<String, Instant>,
+    /// The services that this process has seen, as long as they have a virtual address.
+    with_address: BTreeSet<String>,
+    /// Registers to write, with their values. What fails is due again later.
+    pub(super) due: Vec<(String, Option<String>)>,
+}
+
+impl Registers {
+    /// Adds to a job what this node has learned of it earlier. `decides`: this node writes about steps.
+    pub(super) fn follow(&mut self, tables: &Tables, view: View<'_>, mut service: Service, decides: bool) -> Service {
+        let Some(job) = &mut service.job else { return service };
+        let (revision, slots) = self.known.entry(service.id.clone()).or_default();
+        if *revision == service.version {
+            job.done.append(slots);
+        }
+        (*revision, *slots) = (service.version, done(view, &service));
+        if decides && self.written.get(&service.id).is_none_or(|at| at.elapsed() >= INTERVAL) {
+            let missing = tables.completions.missing(view.me, (&service.id, service.version), slots);
+            if !missing.is_empty() {
+                self.written.insert(service.id.clone(), Instant::now());
+                self.due.extend(missing.into_iter().map(|(name, value)| (name, Some(value))));
+            }
+        }
+        service
+    }
+
+    /// Forgets services that are gone. `decides`: this node deletes their registers, too.
+    pub(super) fn clean_up(&mut self, tables: &Tables, decides: bool) {
+        let exists = |id: &str| tables.services.all().any(|service| service.id == id);
+        self.known.retain(|service, _| exists(service));
+        self.written.retain(|service, _| exists(service));
+        let addressed: BTreeSet<_> = tables.virtual_addresses.all().map(|(_, service)| service).collect();
+        self.with_address.retain(|service| addressed.contains(service.as_str()));
+        let present = tables.services.all().map(|service| &service.id);
+        self.with_address.extend(present.filter(|id| addressed.contains(id.as_str())).cloned());
+        // A service that this version cannot read may be one of them.
+        let may_delete = decides && tables.services.unreadable().next().is_none();
+        let mut orphans = BTreeMap::<_, Vec<_>>::new();
+        if may_delete {
+            let addresses = tables.virtual_addresses.orphans(exists, &self.with_address);
+            let all = tables.completions.orphans(exists).into_iter().chain(addresses);
+            all.for_each(|(service, mut names)| orphans.entry(service).or_default().append(&mut names));
+        }
+        self.orphans.retain(|service, _| orphans.contains_key(service));
+        for (service, names) in orphans {
+            let since = self.orphans.entry(service).or_insert_with(Instant::now);
+            if since.elapsed() >= ORPHAN_GRACE {
+                *since = Instant::now();
+                self.due.extend(names.into_iter().map(|name| (name, None)));
+            }
+        }
+    }
+}

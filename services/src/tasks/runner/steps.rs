@@ -1,0 +1,324 @@
+//! Steps: what takes time runs in a task of its own, and its result comes back through a channel.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use gossipd::api::RegisterRequest;
+use gossipd::record::NodeId;
+use gossipd::record::network::PublishMode;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::own_tasks::{OwnTask, OwnTasks};
+use crate::cluster::documents::Change;
+use crate::engine::containers::Listed;
+use crate::host::clock::now_unix_ms;
+use crate::host::listeners;
+use crate::model::document::Document;
+use crate::model::protocol::Rules;
+use crate::model::record::LABEL;
+use crate::model::task::State;
+use crate::model::template::Expanded;
+use crate::tasks::access::Access;
+use crate::tasks::container::{Exit, Place, STOP_RETRY, Started, Stopped, TaskContainer, read_exit};
+use crate::tasks::files::{ReadyFiles, TaskFiles};
+use crate::tasks::mounted_files;
+
+/// How long the Docker Engine may be silent until this node's tasks count as ended.
+pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
+
+/// What a step has done.
+pub(super) enum Done {
+    Started {
+        id: String,
+        container: Result<Started>,
+    },
+    Stopped {
+        id: String,
+        how: Stopped,
+    },
+    /// This node has all that a claimed task needs, or not.
+    Prepared {
+        id: String,
+        result: Result<()>,
+    },
+    /// The task still runs: the engine has not stopped it, or the new one that should follow it lacks an image, a config or a port.
+    Kept {
+        id: String,
+    },
+    /// The container has ended by itself.
+    Ended {
+        id: String,
+        exit: Exit,
+    },
+    /// The Docker Engine has removed a container, or not.
+    Removed {
+        id: String,
+        result: Result<()>,
+    },
+    /// The containers, as the Docker Engine has listed them.
+    Listed {
+        asked: Instant,
+        containers: Result<Vec<Listed>>,
+    },
+    /// The same for its volumes.
+    ListedVolumes {
+        asked: Instant,
+        volumes: Result<Vec<String>>,
+    },
+}
+
+/// Starts steps. They end with the runner.
+#[derive(Debug, Clone)]
+pub(super) struct Steps {
+    pub(super) access: Arc<Access>,
+    pub(super) results: mpsc::Sender<Done>,
+}
+
+impl Steps {
+    fn spawn(&self, step: impl Future<Output = Option<Done>> + Send + 'static) {
+        let results = self.results.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = results.closed() => {}
+                done = step => if let Some(done) = done {
+                    let _ = results.send(done).await;
+                }
+            }
+        });
+    }
+
+    /// Takes a task out of the mesh, then stops its container.
+    pub(super) fn stop(&self, own: &mut OwnTasks, id: &str) {
+        own.set_busy(id);
+        let (task, id) = (own.container(id), id.to_owned());
+        self.spawn(async move {
+            match task.stop().await {
+                Ok(how) => Some(Done::Stopped { id, how }),
+                Err(error) => {
+                    tracing::warn!("task {id}: {error:#}");
+                    sleep(STOP_RETRY).await;
+                    Some(Done::Kept { id })
+                }
+            }
+        });
+    }
+
+    /// Gets all that a claimed task needs to start.
+    pub(super) fn prepare(&self, own: &mut OwnTasks, id: &str, document: &Arc<Document>) {
+        let Some(needs) = Needs::of(own, id, document) else { return };
+        own.set_busy(id);
+        let (task, id) = (own.container(id), id.to_owned());
+        self.spawn(async move { Some(Done::Prepared { id, result: needs.get(&task).await.map(drop) }) });
+    }
+
+    /// Starts the container of a task. `first_stops`: the task in whose place it comes. `asks`: see [`TaskContainer::is_accepted`].
+    pub(super) fn start(
+        &self,
+        own: &mut OwnTasks,
+        id: &str,
+        document: &Arc<Document>,
+        first_stops: Option<String>,
+        asks: bool,
+    ) {
+        let Some(needs) = Needs::of(own, id, document) else { return };
+        let first_stops = first_stops.map(|old| {
+            own.set_busy(&old);
+            own.container(&old)
+        });
+        if own.get(id).is_none() {
+            return;
+        }
+        own.set_busy(id);
+        let (mut task, results, id) = (own.container(id), self.results.clone(), id.to_owned());
+        self.spawn(async move {
+            // The old task stops only if the new one has what it needs.
+            let prepared = async {
+                let ready = tokio::select! {
+                    biased;
+                    () = task.cancelled.notified() => return Ok(None),
+                    ready = needs.get(&task) => ready?,
+                };
+                if asks && !task.is_accepted(needs.place.node).await {
+                    return Ok(None);
+                }
+                let how = match &first_stops {
+                    Some(old) => old.stop().await?,
+                    None => Stopped::default(),
+                };
+                Ok::<_, anyhow::Error>(Some((ready, how)))
+            };
+            let prepared = prepared.await;
+            if let Some(TaskContainer { name: id, .. }) = first_stops {
+                let done = match &prepared {
+                    Ok(Some((_, how))) => Done::Stopped { id, how: *how },
+                    Ok(None) | Err(_) => Done::Kept { id },
+                };
+                let _ = results.send(done).await;
+            }
+            Some(match prepared {
+                Ok(Some(((spec, files), _))) => {
+                    Done::Started { id, container: task.start(&spec, files, &needs.place).await }
+                }
+                Ok(None) => Done::Stopped { id, how: Stopped::default() },
+                Err(error) => Done::Started { id, container: Err(error) },
+            })
+        });
+    }
+
+    /// Goes on with a container that the last process has started, and that does not take traffic yet.
+    pub(super) fn resume(&self, own: &mut OwnTasks, id: &str, container: String, address: IpAddr) {
+        own.set_busy(id);
+        let (held, ports) = own.resume(id, &container, address);
+        let (task, id) = (own.container(id), id.to_owned());
+        self.spawn(async move {
+            Some(Done::Started { id, container: task.follow(container, (address, held), ports, Ok(())).await })
+        });
+    }
+
+    /// Asks how the container of a task has ended. `was_away`: the Docker Engine may have ended it.
+    pub(super) fn read_exit(&self, own: &mut OwnTasks, id: &str, was_away: bool) {
+        own.set_busy(id);
+        let is_job = own.is_of_job(id);
+        let (task, id) = (own.container(id), id.to_owned());
+        self.spawn(async move {
+            let mut exit = read_exit(&*task.access.engine, &id, was_away, is_job).await;
+            // It is unhealthy, or the engine has not answered.
+            if task.has_data && exit.state == State::Failed && exit.code.is_none() {
+                exit.code = task.end().await.ok().and_then(|stopped| stopped.code);
+            }
+            Some(Done::Ended { id, exit })
+        });
+    }
+
+    /// Removes a container, with its files in memory. One that runs gets its stop signal and its grace period.
+    pub(super) fn remove(&self, container: &str, is_running: bool) {
+        let (engine, id) = (Arc::clone(&self.access.engine), container.to_owned());
+        self.spawn(async move {
+            if is_running && let Err(error) = engine.stop(&id).await {
+                tracing::warn!("task {id}: {error:#}");
+            }
+            let result = engine.remove(&id).await;
+            if result.is_ok() {
+                mounted_files::remove(&id);
+            }
+            Some(Done::Removed { id, result })
+        });
+    }
+
+    /// Asks for all volumes.
+    pub(super) fn list_volumes(&self) {
+        let (engine, asked) = (Arc::clone(&self.access.engine), Instant::now());
+        self.spawn(async move { Some(Done::ListedVolumes { asked, volumes: engine.volumes().await }) });
+    }
+
+    /// Asks for the containers of all tasks.
+    pub(super) fn list(&self) {
+        let (engine, asked) = (Arc::clone(&self.access.engine), Instant::now());
+        self.spawn(async move {
+            let listed = timeout(ENGINE_GRACE, engine.list(LABEL, true)).await;
+            Some(Done::Listed {
+                asked,
+                containers: listed.unwrap_or_else(|_| bail!("the Docker Engine does not answer")),
+            })
+        });
+    }
+
+    /// Writes registers, one after the other.
+    pub(super) fn write_registers(&self, registers: Vec<(String, Option<String>)>) {
+        let daemon = Arc::clone(&self.access.daemon);
+        self.spawn(async move {
+            for (name, value) in registers {
+                let request = RegisterRequest { value, ..RegisterRequest::default() };
+                if let Err(error) = daemon.write_register(&name, request).await {
+                    tracing::warn!("{name}: {error:#}");
+                }
+            }
+            None
+        });
+    }
+
+    /// Brings the earlier spec of a service back.
+    pub(super) fn roll_back(&self, me: NodeId, document: Arc<Document>) {
+        let (daemon, tables) = (Arc::clone(&self.access.daemon), self.access.tables.snapshot());
+        self.spawn(async move {
+            let (names, content) =
+                ((document.name.as_str(), document.id.as_str()), (document.previous.as_ref()?, document.index));
+            let change = Change { is_rollback: true, ..Change::new(now_unix_ms()) };
+            tracing::info!("service {}: the update has failed; the earlier spec comes back", document.name);
+            if let Err(error) = tables.services.write(&*daemon, me, names, content, change).await {
+                tracing::warn!("service {}: {error:#}", document.name);
+            }
+            None
+        });
+    }
+}
+
+/// What a task needs before its container starts.
+struct Needs {
+    place: Place,
+    document: Arc<Document>,
+    files: Result<TaskFiles, String>,
+}
+
+impl Needs {
+    fn of(own: &OwnTasks, id: &str, document: &Arc<Document>) -> Option<Self> {
+        let files =
+            check_ports(own, document).and_then(|()| TaskFiles::of(&own.access.tables.snapshot(), &document.spec));
+        Some(Self {
+            place: place(own, id, document)?,
+            document: Arc::clone(document),
+            files: files.map_err(|error| format!("{error:#}")),
+        })
+    }
+
+    /// Gets the image and the files. Returns the spec with the values of the task, and the files.
+    async fn get(&self, task: &TaskContainer) -> Result<(Expanded, ReadyFiles)> {
+        task.ensure_image(&self.document.spec.image).await?;
+        let expanded = Expanded::of(&self.document.content, &self.place.names).map_err(anyhow::Error::msg)?;
+        let files = self.files.clone().map_err(anyhow::Error::msg)?;
+        let files = files.read(&task.access.blobs, &expanded.spec, &self.place.names).await?;
+        Ok((expanded, files))
+    }
+}
+
+/// What a task needs to know of this node.
+fn place(own: &OwnTasks, id: &str, document: &Document) -> Option<Place> {
+    let (me, tables) = (own.me()?, own.access.tables.snapshot());
+    Some(Place {
+        node: me,
+        subnet: tables.subnet(me)?,
+        host: tables.host_address(me),
+        names: own.names(&tables, id, document)?,
+        has_agent_socket: Rules::of(document.rules).replace_engine_socket()
+            && document.spec.mounts_engine_socket()
+            && !document.spec.wants_engine_socket(),
+    })
+}
+
+/// A port with the mode `host` belongs to one program of the node.
+fn check_ports(own: &OwnTasks, document: &Document) -> Result<()> {
+    let wanted: Vec<_> = document.spec.published(PublishMode::Host).collect();
+    let in_use = if wanted.is_empty() { BTreeSet::new() } else { listeners::read().unwrap_or_default().ports };
+    let tables = own.access.tables.snapshot();
+    for port in wanted {
+        let has_begun = |own: &&OwnTask| own.record.state.has_begun();
+        let is_other = |own: &&OwnTask| own.service.id != document.id && has_begun(own);
+        let publishes = |own: &&OwnTask| {
+            let of_other = tables.services.find(&own.service.id);
+            of_other.is_some_and(|other| other.spec.published(PublishMode::Host).any(|one| one == port))
+        };
+        let (protocol, number) = port;
+        if let Some(other) = own.iter().map(|(_, own)| own).filter(is_other).find(publishes) {
+            bail!("port {number}/{protocol} of this node is used by service {}", other.service.name);
+        }
+        if in_use.contains(&port) {
+            bail!("port {number}/{protocol} of this node is used by another process");
+        }
+    }
+    Ok(())
+}

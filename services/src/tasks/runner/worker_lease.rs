@@ -1,0 +1,66 @@
+//! The endpoint [`WORKER`]: it tells the other nodes that this one can run tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gossipd::api::{EndpointSpec, LEAVE_LABEL, LeaseRequest, SOCKET_LABEL};
+
+use gossipd::record::network::EndpointState;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use crate::model::protocol::{ENGINE_LABEL, LEAVE_REQUEST, NETWORK, WORKER, socket_path};
+use crate::tasks::access::Access;
+
+/// How long this node counts as one that can run tasks after its agent has ended.
+const AGENT_GRACE: Duration = Duration::from_secs(5);
+/// Pause before the endpoint is written again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The task of this program that keeps the endpoint, while there is one.
+#[derive(Debug, Default)]
+pub(super) struct WorkerLease(Option<JoinHandle<()>>);
+
+impl WorkerLease {
+    /// Keeps the endpoint from now on.
+    pub(super) fn keep(&mut self, access: &Arc<Access>) {
+        if self.0.is_none() {
+            self.0 = Some(tokio::spawn(hold(Arc::clone(access))));
+        }
+    }
+
+    /// Keeps it no longer. Returns whether it was kept before: then it has to be removed.
+    pub(super) fn end(&mut self) -> bool {
+        self.0.take().is_some_and(|kept| {
+            kept.abort();
+            true
+        })
+    }
+}
+
+impl Drop for WorkerLease {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+async fn hold(access: Arc<Access>) {
+    let socket = (SOCKET_LABEL.to_owned(), socket_path(access.daemon.socket()).display().to_string());
+    loop {
+        let version = access.engine.version().await.ok().map(|text| (ENGINE_LABEL.to_owned(), text));
+        let worker = EndpointSpec {
+            task: Some(WORKER.to_owned()),
+            state: EndpointState::Disabled,
+            labels: [socket.clone(), (LEAVE_LABEL.to_owned(), LEAVE_REQUEST.to_owned())]
+                .into_iter()
+                .chain(version)
+                .collect(),
+            ..EndpointSpec::default()
+        };
+        let grace = Some(format!("{}s", AGENT_GRACE.as_secs()));
+        let request = LeaseRequest { network: NETWORK.to_owned(), endpoints: vec![worker], grace };
+        // It ends when gossipd is restarted.
+        let _ = access.daemon.hold(request).await;
+        sleep(RETRY).await;
+    }
+}

@@ -1,0 +1,60 @@
+//! Services whose tasks do not start on this node. They are a finding of `gossipctl status`, until one starts.
+
+use std::collections::BTreeMap;
+
+use crate::model::problem::{Problem, printable};
+
+/// Longest reason in a report, in characters.
+const REASON_CHARS_MAX: usize = 200;
+
+#[derive(Debug, Default)]
+pub(crate) struct StartFailures {
+    /// The last reason, by the name of the service, with its version.
+    reasons: BTreeMap<String, (u64, String)>,
+}
+
+impl StartFailures {
+    pub(crate) fn failed(&mut self, service: &str, version: u64, reason: String) {
+        self.reasons.insert(service.to_owned(), (version, reason));
+    }
+
+    pub(crate) fn started(&mut self, service: &str) {
+        self.reasons.remove(service);
+    }
+
+    fn text(&self) -> Option<String> {
+        let (service, (_, reason)) = self.reasons.first_key_value()?;
+        let reason = printable(reason, REASON_CHARS_MAX);
+        let more = match self.reasons.len() {
+            1 => String::new(),
+            count => format!(" (and {} more)", count - 1),
+        };
+        Some(format!("tasks of service {service} do not start on this node: {reason}{more}"))
+    }
+
+    /// The finding. `is_present`: whether a service has this version.
+    pub(crate) fn problem(&mut self, is_present: impl Fn(&str, u64) -> bool) -> Option<Problem> {
+        self.reasons.retain(|service, (version, _)| is_present(service, *version));
+        let service = self.reasons.keys().next()?;
+        Some((self.text()?, format!("'gossipctl service ps {service}' shows where they run instead")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_names_a_service_until_a_task_starts() {
+        let mut failures = StartFailures::default();
+        assert_eq!(failures.text(), None);
+        failures.failed("web", 1, "no such path".to_owned());
+        failures.failed("db", 1, "x".repeat(1_000));
+        let text = failures.text().unwrap_or_default();
+        assert!(text.starts_with("tasks of service db do not start on this node: xx") && text.len() < 300, "{text}");
+        assert!(text.ends_with(" (and 1 more)"), "{text}");
+        failures.started("db");
+        let expected = "tasks of service web do not start on this node: no such path";
+        assert_eq!(failures.text().as_deref(), Some(expected));
+    }
+}
