@@ -442,7 +442,7 @@ impl Runner {
     /// A task has not started, or has failed before it could serve.
     fn start_failed(&mut self, id: &str, exit: Exit) {
         let reason = exit.error.unwrap_or_default();
-        eprintln!("task {id}: {reason}");
+        tracing::warn!("task {id}: {reason}");
         STARTS.count("failed");
         if let Some(own) = self.own.get(id) {
             self.start_failures.failed(&own.service.name, own.record.version, reason.clone());
@@ -458,7 +458,7 @@ impl Runner {
             done => done,
         };
         if let Err(error) = done {
-            eprintln!("task {id}: its container cannot be removed: {error:#}");
+            tracing::warn!("task {id}: its container cannot be removed: {error:#}");
         }
     }
 }
