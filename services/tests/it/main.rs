@@ -25,6 +25,7 @@
 //! | `upgrade` | an upgrade from the released programs and back, node by node |
 //! | `package` | the Debian package |
 //! | `virtual_addresses` | services that keep one address |
+//! | `watching` | why a slot waits, metrics, the log |
 //! | `documents` | the manual's tables of options |
 //! | `released` | options and tables of released versions |
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
@@ -54,6 +55,7 @@ mod three_hosts;
 mod upgrade;
 mod virtual_addresses;
 mod volumes;
+mod watching;
 mod writers;
 
 use testkit::services::{engine, load, machines, pairs, upgrade_trial};

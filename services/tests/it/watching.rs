@@ -1,0 +1,56 @@
+//! What operators see of the agent: why a slot waits, metrics, and the log.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::cluster::{Cluster, Running, present_programs, unmet_requirement, wait_for};
+use crate::engine::{Engine, Swarm, pack};
+use crate::skip::skip;
+
+#[test]
+fn slot_that_no_node_takes_names_the_limit() {
+    if let Some(reason) = unmet_requirement(&["dockerd --version", "busybox true"]) {
+        return skip(&reason);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::of(dir.path(), present_programs(), 1);
+    let engine = Engine::start(&cluster.hosts[0]);
+    let archive = pack("/bin/busybox".as_ref(), &dir.path().join("small"));
+    engine.run(&format!("import {archive} small"));
+    let swarm = Swarm::start(&engine);
+    for (name, option, reason) in [
+        ("limited", "--replicas-max-per-node 1", "max replicas per node reached on all 1"),
+        ("port", "--publish mode=host,published=9000,target=80", "host-mode port already in use on all 1"),
+    ] {
+        let options = format!("--detach --no-resolve-image --name {name} --replicas 2 {option}");
+        swarm.docker(&format!("service create {options} small /bin/busybox sleep 1000"));
+        wait_for(reason, || {
+            let tasks = swarm.docker(&format!("service ps --no-trunc {name}"));
+            if tasks.matches(reason).count() == 1 { Ok(()) } else { Err(tasks) }
+        });
+    }
+}
+
+#[test]
+fn agent_serves_metrics_and_logs_json_if_options_ask_for_it() {
+    if let Some(reason) = unmet_requirement(&["curl --version"]) {
+        return skip(&reason);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::of(dir.path(), present_programs(), 1);
+    let host = &cluster.hosts[0];
+    let (program, socket, log) = (host.program("gossipctl-service"), host.socket(), host.log("agent.log"));
+    let options = ["agent", "--metrics-listen", "127.0.0.1:9947", "--log-format", "json"];
+    let _agent = Running::start(&host.namespace, &log, &[&[&program, "--socket", &socket], &options[..]].concat(), &[]);
+    wait_for("a pass of the mesh", || {
+        let metrics = host.namespace.sh("curl --silent --fail http://127.0.0.1:9947/metrics")?;
+        let passes =
+            |line: &str| line.strip_prefix("gossipd_services_mesh_passes_total{result=\"done\"} ")?.parse().ok();
+        metrics.lines().find_map(passes).filter(|passes: &u32| *passes > 0).ok_or(metrics.clone())
+    });
+    let first = wait_for("a line of the log", || {
+        fs::read_to_string(&log).unwrap().split_once('\n').map(|(line, _)| line.to_owned()).ok_or_else(String::new)
+    });
+    assert!(serde_json::from_str::<Value>(&first).unwrap()["level"].is_string(), "{first}");
+}
