@@ -57,8 +57,9 @@ class Machine:
         words += ["-serial", f"file:{self.folder}/console", "-drive", f"file={self.folder}/disk,if=virtio,cache=unsafe"]
         if seed:
             words += ["-drive", f"file=fat:{seed},file.label=CIDATA,format=raw,if=virtio,readonly=on"]
-        # The public interface leads nowhere.
-        for index, network in enumerate(["hubport,hubid=0", f"tap,ifname={self.name},script=no,downscript=no"]):
+        # The public interface leads to a tap that is down, and so drops all packets.
+        for index, tap in enumerate([f"{self.name}public", self.name]):
+            network = f"tap,ifname={tap},script=no,downscript=no"
             device = f"virtio-net-pci,netdev=eth{index},mac={hardware_address(index, self.number)},romfile="
             words += ["-netdev", f"{network},id=eth{index}", "-device", device]
         with open(self.folder / "qemu.log", "ab") as log:
