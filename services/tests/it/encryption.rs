@@ -51,7 +51,7 @@ fn network_with_encryption_switches_it_on_without_a_failed_request() {
         let serve = |name: &str| format!("--env ROLE=serve --env NAME={name} --env ADDRESS=0.0.0.0:80");
         let ask = |address: &str| {
             format!(
-                "--restart-condition none --env ROLE=load --env ADDRESSES={address}:80 --env COUNT=4000000000 --env RATE=20 --env END=/end"
+                "--restart-condition none --env ROLE=load --env ADDRESSES={address}:80 --env COUNT=0 --env RATE=20 --env END=/end"
             )
         };
         let address = |name: &str| {

@@ -378,7 +378,7 @@ fn receive_through_a_gap(cluster: &mut Cluster, dir: &Path) {
     let address = format!("{}.2:80", second.subnet());
     wait_for("the verdict", || {
         let log = fs::read_to_string(first.log("agent.log")).unwrap();
-        let last = log.lines().rfind(|line| line.starts_with("port 8080/tcp goes to")).unwrap();
+        let last = log.lines().rfind(|line| line.contains("port 8080/tcp goes to")).unwrap();
         if last.contains(&address) { Err(last.to_owned()) } else { Ok(()) }
     });
     // The gap may take any time now.
