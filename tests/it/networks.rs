@@ -163,8 +163,12 @@ fn restart_disables_only_the_endpoints_of_another_boot() {
     let present = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
     let labels =
         [("earlier", "gossipd.boot=0"), ("present", &format!("gossipd.boot={}", present.trim())), ("any", "a=b")];
-    for (task, label) in labels {
-        nodes[0].ctl(&["endpoint", "set", "--network", "host", "--task", task, "--label", label]).ok();
+    attach(&[&nodes[0], &nodes[1]]);
+    for (n, (task, label)) in (2..).zip(labels) {
+        let address = format!("10.0.9.{n}/24");
+        nodes[0]
+            .ctl(&["endpoint", "set", "--network", "web", "--task", task, "--address", &address, "--label", label])
+            .ok();
     }
     wait_for_tasks(&[&nodes[1]], &["any", "earlier", "present"]);
     nodes[0].kill();
