@@ -32,7 +32,7 @@ impl Spec for NetworkSpec {
     }
 }
 
-/// What decides whom a container reaches, and which names it finds.
+/// A container's membership in overlay networks. The mesh takes its peers from this, and the name server its names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Membership {
     /// The name of its service. None: a user has started it.

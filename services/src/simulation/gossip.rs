@@ -223,7 +223,7 @@ impl Gossipd {
         }
     }
 
-    /// Ends the lease, and lists silent members as down. A node that hears nobody keeps its list.
+    /// The simulated gossipd ends the agent's lease when it is due, and lists silent members as down. While it hears no member, it keeps its list.
     pub(super) fn tick(&mut self) {
         if self.lease.1.take_if(|end| *end <= Instant::now()).is_some() {
             self.write(Vec::new(), &[endpoint_id(WORKER)]);
