@@ -3,7 +3,9 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use crate::dns::message::{self, Code, Outcome, Query, Record};
+use gossipd_core::dns::{Code, Data, Outcome, Query, Transport, outcome};
+
+use crate::dns::answer::answer;
 use crate::engine::settings::Settings;
 use crate::engine::unix_sockets;
 use crate::host::http::Head;
@@ -26,9 +28,9 @@ fn at_once<T>(reader: impl Future<Output = T>) -> Option<T> {
 /// A parser has broken one of its rules.
 pub fn parse_any(data: &[u8]) {
     if let Some(query) = Query::parse(data) {
-        let records = [Record::Name("web.1.x.back".to_owned()), Record::Address([10, 0, 0, 1].into())];
-        let answer = query.answer(Code::Done, &records, query.limit(true));
-        assert!(answer.len() <= query.limit(true) && message::outcome(data, &answer) == Outcome::Answer);
+        let records = vec![Data::Name("web.1.x.back".to_owned()), Data::Address([10, 0, 0, 1].into())];
+        let answer = answer(&query, Code::Ok, records, true);
+        assert!(answer.len() <= query.answer_bytes_max(Transport::Bridge) && outcome(data, &answer) == Outcome::Answer);
     }
     let mut rest = data;
     if let Some(Ok(head)) = at_once(Head::read(&mut rest)) {

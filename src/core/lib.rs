@@ -5,11 +5,13 @@
 //!
 //! ```text
 //! record <- wire <- node, ca
+//! dns
 //! ```
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "ca")]
 pub mod ca;
+pub mod dns;
 #[cfg(feature = "node")]
 pub mod node;
 pub mod record;

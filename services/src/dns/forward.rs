@@ -12,12 +12,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use gossipd_core::dns::{BRIDGE_BYTES_MAX, Outcome, outcome};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
-
-use super::message::{DATAGRAM_BYTES_MAX, Outcome, outcome};
 
 /// How long a server may be silent until the next one is asked, or the query is sent again.
 const STEP: Duration = Duration::from_secs(1);
@@ -168,7 +167,7 @@ async fn ask_over_tcp(server: SocketAddr, query: &[u8]) -> Result<(Outcome, Vec<
 async fn ask_over_udp(server: SocketAddr, query: &[u8]) -> Result<(Outcome, Vec<u8>)> {
     let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(any).await?;
-    let mut buffer = vec![0; DATAGRAM_BYTES_MAX.into()];
+    let mut buffer = vec![0; BRIDGE_BYTES_MAX.into()];
     socket.connect(server).await?;
     loop {
         socket.send(query).await?;

@@ -13,12 +13,12 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
+use gossipd_core::dns::Query;
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::forward::{read_message, write_message};
-use super::message::Query;
 use super::names::Known;
 use super::{Reply, Server, Sockets, own_answer};
 use crate::cluster::SharedTables;
@@ -49,7 +49,7 @@ pub(crate) struct Container {
 impl Container {
     /// Answers a query about the overlay networks, or leaves it to Docker's server.
     pub(super) fn reply(&self, known: Known<'_>, message: &[u8], is_datagram: bool) -> Reply {
-        let name = Query::parse(message).map(|query| query.name.to_ascii_lowercase());
+        let name = Query::parse(message).and_then(|query| Some(query.question().ok()?.name.clone()));
         let is_local = self.local_names.as_ref().zip(name).is_some_and(|(names, name)| names.contains(&name));
         let own = || own_answer(known, message, (self.address, self.local_names.is_some()), is_datagram);
         if is_local { None } else { own() }.map_or(Reply::AskEngine, Reply::Answer)

@@ -10,13 +10,13 @@
 //! | module | part |
 //! |---|---|
 //! | [`names`] | the names of services and tasks |
-//! | [`message`] | queries and answers as bytes |
+//! | [`mod@answer`] | the agent's own answers as bytes |
 //! | [`mod@forward`] | queries for other name servers |
 //! | [`inside`] | the server for a container that does not ask the agent by itself |
 
+pub(crate) mod answer;
 mod forward;
 pub(crate) mod inside;
-pub(crate) mod message;
 mod names;
 
 use std::convert::Infallible;
@@ -26,13 +26,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gossipd::client::Client;
-
+use gossipd_core::dns::{BRIDGE_BYTES_MAX, Code, Query};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
+use self::answer::answer;
 use self::forward::{Forwarder, read_message, write_message};
-use self::message::{Code, DATAGRAM_BYTES_MAX, Query};
 use self::names::{Found, Known};
 pub(crate) use self::names::{service_with_name, shared_names};
 use crate::cluster::report::Report;
@@ -156,7 +156,7 @@ impl Server {
     }
 
     async fn serve_udp(&self, socket: Arc<UdpSocket>) {
-        let mut buffer = [0; DATAGRAM_BYTES_MAX as usize];
+        let mut buffer = [0; BRIDGE_BYTES_MAX as usize];
         loop {
             // An error is that of an earlier answer, whose client has gone.
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
@@ -228,13 +228,13 @@ impl Server {
         is_tcp: bool,
         slot: Arc<OwnedSemaphorePermit>,
     ) -> Option<Vec<u8>> {
-        let answer = match reply {
+        let forwarded = match reply {
             Reply::Answer(answer) => return Some(answer),
             Reply::Forward(servers) => self.forwarder.ask(&servers, query, is_tcp, slot).await,
             Reply::AskEngine => inside::ask_engine(query, is_tcp).await.ok(),
         };
-        DNS_QUERIES.count(if answer.is_some() { "forwarded" } else { "failed" });
-        answer.or_else(|| Some(Query::parse(query)?.answer(Code::ServerFailure, &[], DATAGRAM_BYTES_MAX.into())))
+        DNS_QUERIES.count(if forwarded.is_some() { "forwarded" } else { "failed" });
+        forwarded.or_else(|| Some(answer(&Query::parse(query)?, Code::ServerFailure, Vec::new(), !is_tcp)))
     }
 }
 
@@ -270,21 +270,21 @@ fn own_answer(
     is_datagram: bool,
 ) -> Option<Vec<u8>> {
     let query = Query::parse(message)?;
-    let answer = |code, records: &[_]| Some(query.answer(code, records, query.limit(is_datagram)));
+    let answer = |code, records| Some(answer(&query, code, records, is_datagram));
     let (tables, asking) = (known.tables, membership(known, client));
-    match names::look_up(known, &query.name, asking.as_deref()) {
+    match query.question().map_or(Found::Nothing, |question| names::look_up(known, &question.name, asking.as_deref())) {
         Found::Records(mut records) => {
             // Clients take the first one.
             let first = usize::from(query.id) % records.len().max(1);
             records.rotate_left(first);
-            answer(Code::Done, &records)
+            answer(Code::Ok, records)
         }
-        Found::NoName => answer(Code::NoName, &[]),
+        Found::NoName => answer(Code::NoName, Vec::new()),
         // It reaches no other name server, and could send data out by names.
         Found::Nothing
             if !has_way_out && asking.is_some_and(|asking| tables.are_internal(tables.networks(&asking))) =>
         {
-            answer(Code::ServerFailure, &[])
+            answer(Code::ServerFailure, Vec::new())
         }
         Found::Nothing => None,
     }
@@ -426,7 +426,7 @@ mod tests {
             assert!(answer.len() <= usize::from(limit.unwrap_or(0).max(512)), "{limit:?}");
             assert_eq!(packet.answers.len(), expected, "{limit:?}");
             assert_eq!(packet.has_flags(PacketFlag::TRUNCATION), expected < 100, "{limit:?}");
-            assert_eq!(packet.opt().map(|opt| opt.udp_packet_size), (records > 0).then_some(DATAGRAM_BYTES_MAX));
+            assert_eq!(packet.opt().map(|opt| opt.udp_packet_size), (records > 0).then_some(BRIDGE_BYTES_MAX));
         }
     }
 

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use gossipd::api::{Member, nearness};
 use gossipd::record::{Availability, Status};
+use gossipd_core::dns::Data;
 
-use super::message::Record;
 use crate::cluster::{ListedTask, Tables};
 use crate::engine::name_servers::DOMAIN;
 use crate::host::local::Local;
@@ -142,7 +142,7 @@ fn reverse(tables: &Tables, name: &str, asking: Option<&Membership>) -> Option<O
 /// What the agent knows of a name.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Found {
-    Records(Vec<Record>),
+    Records(Vec<Data>),
     /// Only the agent could know it, and it does not exist.
     NoName,
     /// Other name servers may know it.
@@ -151,7 +151,9 @@ pub(super) enum Found {
 
 /// Looks up what a container asks for.
 pub(super) fn look_up(known: Known<'_>, name: &str, asking: Option<&Membership>) -> Found {
-    let addresses = |name: &str| Some(resolve(known, name, asking)?.into_iter().map(Record::Address).collect());
+    let addresses = |name: &str| {
+        Some(resolve(known, name, asking)?.into_iter().map(|address| Data::Address(address.into())).collect())
+    };
     let start = name.len().checked_sub(DOMAIN.len());
     if let Some(start) = start.filter(|start| name.get(*start..).is_some_and(|end| end.eq_ignore_ascii_case(DOMAIN))) {
         match name.get(..start) {
@@ -163,7 +165,7 @@ pub(super) fn look_up(known: Known<'_>, name: &str, asking: Option<&Membership>)
         }
     }
     match reverse(known.tables, name, asking) {
-        Some(Some(found)) => Found::Records(vec![Record::Name(found)]),
+        Some(Some(found)) => Found::Records(vec![Data::Name(found)]),
         Some(None) => Found::NoName,
         None => addresses(name).map_or(Found::Nothing, Found::Records),
     }

@@ -1,10 +1,9 @@
 //! DNS server for the names of nodes and services (`dns.listen`), over UDP and TCP. `zone` describes the names,
-//! `message` reads queries and writes answers, `udp` is the socket for datagrams.
+//! `udp` is the socket for datagrams.
 //!
 //! The zone is built at the first query after a change, at most once in [`REBUILD_INTERVAL`]. The server has no
 //! authentication: it belongs on a loopback address.
 
-mod message;
 mod udp;
 mod zone;
 
@@ -14,12 +13,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use gossipd_core::dns::Transport;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use self::message::Transport;
 use self::udp::Udp;
 use self::zone::Zone;
 use super::daemon::Daemon;

@@ -23,10 +23,9 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use gossipd_client::api::{Member, Nearness, nearness, tags, weight};
+use gossipd_core::dns::{Answer, Code, Data, Query, Record, Transport, fail, is_truncated, kind};
 use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::{NodeId, Status};
-
-use super::message::{Answer, Code, Data, Query, Record, Transport, fail, is_truncated, kind};
 
 /// Seconds for which a negative answer may be cached.
 const NEGATIVE_TTL_S: u32 = 1;
@@ -249,7 +248,7 @@ impl Zone {
                 addr.hash(&mut hasher);
                 0
             }
-            Data::Zone { .. } => 0,
+            Data::Name(_) | Data::Zone { .. } => 0,
         };
         (priority, hasher.finish())
     }
