@@ -175,7 +175,7 @@ impl OwnAttached {
 
     /// Keeps the endpoints of all containers until the program ends. `pools`: the addresses of tasks and of services.
     pub(crate) async fn keep_endpoints(&self, pools: [Pool; 2]) -> Infallible {
-        let (mut last, mut last_error) = (Look::default(), LastError::default());
+        let (mut last, mut last_error) = (Pass::default(), LastError::default());
         let (mut report, mut failed_since) = (Report::new("attached"), None);
         loop {
             let Some((me, subnet)) = self.place() else {
@@ -193,7 +193,7 @@ impl OwnAttached {
     }
 
     /// Compares the containers with their endpoints.
-    async fn look(&self, (me, subnet): (NodeId, Subnet), pools: [Pool; 2], last: &mut Look) -> Result<()> {
+    async fn look(&self, (me, subnet): (NodeId, Subnet), pools: [Pool; 2], last: &mut Pass) -> Result<()> {
         let asked = Instant::now();
         match self.running(me, &last.running).await {
             Ok(running) => (last.running, last.failed_since) = (running, None),
@@ -213,7 +213,7 @@ impl OwnAttached {
     }
 
     /// After a conflict over its subnet, or in another cluster, this node has another one. The engine replaces its network when that is empty.
-    async fn move_to(&self, subnet: Subnet, last: &mut Look) -> Result<()> {
+    async fn move_to(&self, subnet: Subnet, last: &mut Pass) -> Result<()> {
         let is_old = |one: &mut Running| !subnet.has(one.attached.address);
         let mut done = Ok(());
         for one in last.running.extract_if(.., is_old) {
@@ -238,7 +238,7 @@ impl OwnAttached {
     }
 
     /// Gives the containers their routes and name servers. What fails is tried again with the next look, and holds up nothing else.
-    async fn set_up_namespaces(&self, subnet: Subnet, destinations: &[String], last: &mut Look) -> Result<()> {
+    async fn set_up_namespaces(&self, subnet: Subnet, destinations: &[String], last: &mut Pass) -> Result<()> {
         last.name_servers.retain(last.running.iter().map(|one| &one.container));
         let mut done = Ok(());
         for one in &mut last.running {
@@ -319,7 +319,7 @@ fn problem(error: &Error) -> Problem {
 
 /// The last look at the containers.
 #[derive(Debug, Default)]
-struct Look {
+struct Pass {
     running: Vec<Running>,
     /// They have lost their address, and get another one.
     moving: Vec<Running>,

@@ -107,8 +107,19 @@ pub(crate) fn receive(piece: &Piece, arriving: &mut Arriving, blobs: &Blobs, is_
     Ok(())
 }
 
+/// What an agent asks another agent about blobs.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Request<'a> {
+    /// Take this piece.
+    Piece(Piece),
+    /// Which of the blobs with these hashes does the node keep?
+    Kept(&'a [&'a String]),
+}
+
 /// The answer of a node's agent to a request.
-pub(super) async fn call(client: &Client, node: NodeId, request: &serde_json::Value) -> Result<String> {
+pub(super) async fn call(client: &Client, node: NodeId, request: &Request<'_>) -> Result<String> {
+    let request = serde_json::to_string(request)?;
     let (call, mut answer) = (CallRequest { task: WORKER.to_owned(), request: format!("{request}\n") }, String::new());
     client.call(&node.to_string(), &call).await?.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
     Ok(answer)
@@ -124,7 +135,7 @@ pub(crate) async fn send(client: &Client, node: NodeId, kind: Kind, blob: &[u8])
     for (n, data) in blob.chunks(PIECE_BYTES).enumerate() {
         let (hash, data, from) = (hash.clone(), STANDARD.encode(data), n * PIECE_BYTES);
         let piece = Piece { hash, is_secret: kind == Kind::Secret, bytes, from, data, by: by.clone() };
-        let request = serde_json::json!({ "piece": piece });
+        let request = Request::Piece(piece);
         let answer =
             timeout(CALL_TIMEOUT, call(client, node, &request)).await.context("the agent does not answer")??;
         if answer != TAKEN {

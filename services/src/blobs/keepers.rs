@@ -11,7 +11,6 @@ use anyhow::{Context as _, Result, bail};
 use gossipd::api::{Member, ProgramReport};
 use gossipd::client::Client;
 use gossipd::record::{NodeId, Role, Status};
-use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blobs, Inventory, Kind, exchange, inventory, is_hash, names};
@@ -51,7 +50,7 @@ pub(crate) fn kept(blobs: &Blobs, mut asked: Vec<String>) -> Vec<String> {
 async fn ask(client: &Client, node: NodeId, blobs: &Inventory) -> Result<Option<BTreeSet<String>>> {
     let (hashes, mut kept) = (blobs.keys().collect::<Vec<_>>(), BTreeSet::new());
     for asked in hashes.chunks(ASKED_MAX) {
-        let answer = timeout(ASK_TIMEOUT, exchange::call(client, node, &json!({ "kept": asked }))).await;
+        let answer = timeout(ASK_TIMEOUT, exchange::call(client, node, &exchange::Request::Kept(asked))).await;
         let answer = answer.context("the agent does not answer")??;
         if answer.is_empty() {
             return Ok(None);

@@ -161,7 +161,7 @@ fn failed_starts<'a>(tasks: impl Iterator<Item = &'a ListedTask>) -> impl Iterat
 
 /// Names the nodes on which a service has lately been unable to start a task.
 fn warn_of_failed_starts(listing: &Listing, service: &Document) {
-    let present = listing.recorded(service).filter(|task| task.record.version == service.revision);
+    let present = listing.recorded(service).filter(|task| task.record.version == service.version);
     for ListedTask { node, record, .. } in failed_starts(present) {
         if now_unix_ms().saturating_sub(record.at_ms) < FAILURE_SHOWN_MS {
             let (hostname, at, reason) = (listing.tables.host_name(*node), time(record.at_ms), record.error.as_deref());

@@ -22,14 +22,14 @@ const SLOTS: u32 = 1_600;
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Noted {
     /// Of the service, as of a document's.
-    revision: u64,
+    version: u64,
     slots: BTreeSet<u32>,
 }
 
 impl Noted {
     /// `first`: the first slot of the register.
     fn parse(text: &str, first: u32) -> Option<Self> {
-        let (revision, digits) = text.split_once(' ')?;
+        let (version, digits) = text.split_once(' ')?;
         if !digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
             return None;
         }
@@ -38,7 +38,7 @@ impl Noted {
             (0..4).map(move |bit| bits >> bit & 1 == 1)
         });
         let slots = (first..=u32::MAX).zip(bits).filter(|(_, is_done)| *is_done).map(|(slot, _)| slot);
-        Some(Self { revision: revision.parse().ok()?, slots: slots.collect() })
+        Some(Self { version: version.parse().ok()?, slots: slots.collect() })
     }
 
     fn text(&self, first: u32) -> String {
@@ -47,7 +47,7 @@ impl Noted {
             char::from_digit(bits.sum(), 16)
         };
         let digits: String = (0..SLOTS / 4).filter_map(digit).collect();
-        format!("{} {}", self.revision, digits.trim_end_matches('0'))
+        format!("{} {}", self.version, digits.trim_end_matches('0'))
     }
 }
 
@@ -98,28 +98,28 @@ impl Completions {
         service
     }
 
-    /// The slots that are done since the service has this revision.
-    pub(crate) fn done(&self, service: &str, revision: u64) -> BTreeSet<u32> {
+    /// The slots that are done since the service has this version.
+    pub(crate) fn done(&self, service: &str, version: u64) -> BTreeSet<u32> {
         let own = self.registers.iter().filter(|(name, _)| parts(name).is_some_and(|(of, _)| of == service));
-        own.filter(|(_, noted)| noted.revision == revision).flat_map(|(_, noted)| &noted.slots).copied().collect()
+        own.filter(|(_, noted)| noted.version == version).flat_map(|(_, noted)| &noted.slots).copied().collect()
     }
 
     /// The registers that a manager has to write, with their values, as it knows of more slots that are done.
     pub(crate) fn missing(
         &self,
         writer: NodeId,
-        (service, revision): (&str, u64),
+        (service, version): (&str, u64),
         done: &BTreeSet<u32>,
     ) -> Vec<(String, String)> {
-        let known = self.done(service, revision);
+        let known = self.done(service, version);
         let numbers: BTreeSet<_> = done.difference(&known).map(|slot| slot / SLOTS).collect();
         let register = |number: u32| {
             let name = format!("{service}/{writer}/{number}");
             let first = number * SLOTS;
-            let own = self.registers.get(&name).filter(|noted| noted.revision == revision);
+            let own = self.registers.get(&name).filter(|noted| noted.version == version);
             let mut slots: BTreeSet<_> = done.range(first..first + SLOTS).copied().collect();
             slots.extend(own.iter().flat_map(|noted| &noted.slots));
-            (format!("{PREFIX}{name}"), Noted { revision, slots }.text(first))
+            (format!("{PREFIX}{name}"), Noted { version, slots }.text(first))
         };
         numbers.into_iter().map(register).collect()
     }

@@ -2,7 +2,7 @@
 //! So each part is signed by a manager, and on the disk of all nodes.
 //!
 //! ```text
-//! services/web              the head: id, revision, and where the text is
+//! services/web              the head: id, version, and where the text is
 //! services/web/WRITER/a/0   a piece of the text, up to 512 bytes
 //! ```
 //! A writer fills the pieces that neither the present text nor the previous one of its own uses, then replaces the head. Readers keep
@@ -51,8 +51,9 @@ struct Location {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     id: String,
-    /// Increases when tasks have to be replaced.
-    revision: u64,
+    /// See [`Document::version`].
+    #[serde(rename = "revision")]
+    version: u64,
     created_ms: u64,
     text: Location,
     previous: Option<Location>,
@@ -164,7 +165,7 @@ impl<T: Spec> Documents<T> {
         let document = Document {
             name: name.to_owned(),
             index: entry.version,
-            revision: head.revision,
+            version: head.version,
             created_ms: head.created_ms,
             is_rollback: head.is_rollback,
             rules: head.text.rules,
@@ -265,12 +266,12 @@ impl<T: Spec> Documents<T> {
             _ => AGENT_NUMBER,
         };
         let text = Location { at, pieces: pieces.len(), sum: fnv1a(text.bytes()), rules };
-        let revision = before
+        let version = before
             .as_ref()
-            .map_or(now_ms, |head| if replaces_tasks { now_ms.max(head.revision + 1) } else { head.revision });
+            .map_or(now_ms, |head| if replaces_tasks { now_ms.max(head.version + 1) } else { head.version });
         let head = Head {
             id: id.to_owned(),
-            revision,
+            version,
             created_ms: before.as_ref().map_or(now_ms, |head| head.created_ms),
             text,
             previous: before.map(|head| head.text),
@@ -335,7 +336,7 @@ mod tests {
         let text = Location { at: at.to_owned(), pieces: split(text).len(), sum: fnv1a(text.bytes()), rules: 1 };
         serde_json::to_string(&Head {
             id: "x1".to_owned(),
-            revision: 1,
+            version: 1,
             created_ms: 0,
             text,
             previous: None,

@@ -1,4 +1,4 @@
-//! What all handlers need: the cluster's state, the ways to change it, and how clients see versions.
+//! What all handlers need: the cluster's state, the ways to change it, and how clients see a document's index.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,16 +63,16 @@ pub(crate) fn find<T: Spec>(
     })
 }
 
-/// The number of a version for clients, which send it back with a change. JavaScript has integers up to 2^53.
-pub(super) const fn version_index(version: u64) -> u64 {
-    version & ((1 << 53) - 1)
+/// `Version.Index` for clients, which send it back with a change. JavaScript has integers up to 2^53.
+pub(super) const fn version_index(index: u64) -> u64 {
+    index & ((1 << 53) - 1)
 }
 
 /// Refuses a change of something that has changed since the client has read it.
-pub(super) fn check_version(request: &Request, version: u64) -> Result<(), Refusal> {
+pub(super) fn check_version(request: &Request, index: u64) -> Result<(), Refusal> {
     let sent = request.parameter("version").and_then(|text| text.parse::<u64>().ok());
     // gossipd 0.1.0 sends the whole number.
-    if sent.is_some_and(|sent| sent == version || sent == version_index(version)) {
+    if sent.is_some_and(|sent| sent == index || sent == version_index(index)) {
         return Ok(());
     }
     Err(refuse(500, "rpc error: code = Unknown desc = update out of sequence"))

@@ -265,7 +265,7 @@ mod tests {
             name: name.to_owned(),
             id: format!("id-{name}"),
             index: 1,
-            revision: 1,
+            version: 1,
             created_ms: 1,
             updated_at: String::new(),
             content: json!({ "Attachable": is_attachable }),

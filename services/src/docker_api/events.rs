@@ -47,7 +47,7 @@ const UPDATE_STATE: &str = "updatestate";
 struct Subject {
     name: String,
     /// Increases with each change. Nodes have none: only their attributes count.
-    version: u64,
+    index: u64,
     /// An event has the old and the new value of each one that has changed.
     attributes: BTreeMap<&'static str, String>,
     labels: BTreeMap<String, String>,
@@ -64,7 +64,7 @@ fn node(member: &Member) -> Subject {
     ];
     let attributes = attributes.map(|(name, value)| (name, value.to_owned())).into();
     let name = member.hostname.clone().unwrap_or_default();
-    Subject { name, version: 0, attributes, labels: member.labels.clone() }
+    Subject { name, index: 0, attributes, labels: member.labels.clone() }
 }
 
 /// The documents of one kind. `attributes`: what events tell of each.
@@ -75,7 +75,7 @@ fn subjects<T: Spec>(
 ) -> State {
     let subject = |one: &Arc<Document<T>>| {
         let (name, labels) = (one.name.clone(), labels(&one.content));
-        ((kind, one.id.clone()), Subject { name, version: one.index, attributes: attributes(one), labels })
+        ((kind, one.id.clone()), Subject { name, index: one.index, attributes: attributes(one), labels })
     };
     documents.all().filter(|one| !is_login_name(&one.name)).map(subject).collect()
 }
@@ -111,14 +111,14 @@ fn is_updating(state: &State) -> bool {
 
 /// An event of the cluster.
 #[derive(Debug, Clone)]
-struct Told {
+struct Recorded {
     event: Value,
     subject: Subject,
     /// Since the Unix epoch, in nanoseconds.
     at: u64,
 }
 
-impl Told {
+impl Recorded {
     fn line(&self) -> String {
         let mut event = self.event.clone();
         if let Some(fields) = event.as_object_mut() {
@@ -131,7 +131,7 @@ impl Told {
 
 #[derive(Debug, Default)]
 struct History {
-    latest: VecDeque<Told>,
+    latest: VecDeque<Recorded>,
     /// The number of all events, also of those that are gone.
     count: usize,
 }
@@ -151,7 +151,7 @@ impl Events {
             if history.latest.len() == HISTORY_MAX {
                 history.latest.pop_front();
             }
-            history.latest.push_back(Told { event, subject, at });
+            history.latest.push_back(Recorded { event, subject, at });
             history.count += 1;
         }
         drop(history);
@@ -159,7 +159,7 @@ impl Events {
     }
 
     /// The events after the first `count` ones, as far as they are kept, and the number of all.
-    fn after(&self, count: usize) -> (Vec<Told>, usize) {
+    fn after(&self, count: usize) -> (Vec<Recorded>, usize) {
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         let wanted = (history.count - count.min(history.count)).min(history.latest.len());
         (history.latest.iter().skip(history.latest.len() - wanted).cloned().collect(), history.count)
@@ -239,13 +239,13 @@ fn nanoseconds(text: &str) -> Option<u64> {
 }
 
 /// The past events that a client asks for.
-fn past(request: &Request, events: Vec<Told>) -> VecDeque<Told> {
+fn past(request: &Request, events: Vec<Recorded>) -> VecDeque<Recorded> {
     let time = |name| request.parameter(name).filter(|text| !text.is_empty()).and_then(nanoseconds);
     let (since, until) = (time("since"), time("until"));
     if since.is_none() && until.is_none() {
         return VecDeque::new();
     }
-    let is_meant = |told: &Told| told.at >= since.unwrap_or(0) && told.at <= until.unwrap_or(u64::MAX);
+    let is_meant = |told: &Recorded| told.at >= since.unwrap_or(0) && told.at <= until.unwrap_or(u64::MAX);
     events.into_iter().filter(is_meant).collect()
 }
 
@@ -276,9 +276,9 @@ pub(super) async fn serve(mut client: BufReader<UnixStream>, request: &Request, 
     }
     client.write_all(HEAD.as_bytes()).await?;
     let filters = request.filters();
-    let lines = |events: &[Told]| {
+    let lines = |events: &[Recorded]| {
         let wanted = events.iter().filter(|told| is_wanted(&filters, &told.event, &told.subject));
-        wanted.map(Told::line).collect::<String>()
+        wanted.map(Recorded::line).collect::<String>()
     };
     let mut changes = api.events.changes.subscribe();
     let (kept, mut count) = api.events.after(0);
@@ -322,9 +322,9 @@ pub(super) async fn serve(mut client: BufReader<UnixStream>, request: &Request, 
 mod tests {
     use super::*;
 
-    fn subject(name: &str, version: u64, replicas: &str) -> Subject {
+    fn subject(name: &str, index: u64, replicas: &str) -> Subject {
         let labels = [("team".to_owned(), "blue".to_owned())].into();
-        Subject { name: name.to_owned(), version, attributes: [("replicas", replicas.to_owned())].into(), labels }
+        Subject { name: name.to_owned(), index, attributes: [("replicas", replicas.to_owned())].into(), labels }
     }
 
     #[test]
@@ -363,7 +363,8 @@ mod tests {
         (0..HISTORY_MAX).for_each(|n| tell(&format!("s{n}")));
         let (_, before) = events.after(0);
         tell("new");
-        let names = |(told, _): (Vec<Told>, usize)| told.into_iter().map(|told| told.subject.name).collect::<Vec<_>>();
+        let names =
+            |(told, _): (Vec<Recorded>, usize)| told.into_iter().map(|told| told.subject.name).collect::<Vec<_>>();
         assert_eq!(names(events.after(before)), ["new"]);
         assert_eq!((names(events.after(0)).len(), names(events.after(0))[0].as_str()), (HISTORY_MAX, "s1"));
         assert_eq!(events.after(before + 1).0.len(), 0);

@@ -177,7 +177,7 @@ impl Api {
         kind: Kind,
         (name, id): (&str, &str),
         body: &Value,
-        version: u64,
+        index: u64,
     ) -> Result<(), Refusal> {
         let daemon = self.manager().await?;
         let mut content = body.clone();
@@ -195,7 +195,7 @@ impl Api {
             }
         }
         let documents = kind.documents(&self.tables.snapshot()).clone();
-        documents.write(&self.client, daemon.id, (name, id), (&content, version), Change::new(now_unix_ms())).await?;
+        documents.write(&self.client, daemon.id, (name, id), (&content, index), Change::new(now_unix_ms())).await?;
         Ok(())
     }
 
@@ -284,9 +284,9 @@ impl Api {
         {
             return Ok(());
         }
-        let (id, version) = present.map_or((new_id()?, 0), |one| (one.id.clone(), one.index));
+        let (id, index) = present.map_or((new_id()?, 0), |one| (one.id.clone(), one.index));
         let body = json!({ "Name": name, "Data": STANDARD.encode(header) });
-        self.write_file(Kind::Secret, (&name, &id), &body, version).await
+        self.write_file(Kind::Secret, (&name, &id), &body, index).await
     }
 
     /// Deletes the login of a service, if it has one.

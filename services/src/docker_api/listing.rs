@@ -71,12 +71,12 @@ impl Shown {
             "Endpoint": { "Spec": { "Mode": if mode.is_empty() { "vip" } else { mode }, "Ports": asked }, "Ports": ports, "VirtualIPs": addresses },
             "ServiceStatus": { "RunningTasks": status.running, "DesiredTasks": status.desired, "CompletedTasks": status.completed },
         });
-        let started = time(document.revision);
+        let started = time(document.version);
         let more = match status.update {
             Some(update) => json!({ "UpdateStatus": { "State": update.state, "StartedAt": started,
                 "CompletedAt": update.completed_ms.map(time), "Message": update.message } }),
             None if document.spec.is_job() => {
-                json!({ "JobStatus": { "JobIteration": { "Index": document.revision }, "LastExecution": started } })
+                json!({ "JobStatus": { "JobIteration": { "Index": document.version }, "LastExecution": started } })
             }
             None => Value::Null,
         };
@@ -129,7 +129,7 @@ impl Shown {
         if document.spec.is_job() {
             more = with(
                 more,
-                json!({ "JobIteration": { "Index": task.map_or(document.revision, |task| task.record.version) } }),
+                json!({ "JobIteration": { "Index": task.map_or(document.version, |task| task.record.version) } }),
             );
         }
         let node = node.map(|node| node.to_string()).unwrap_or_default();

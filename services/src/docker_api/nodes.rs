@@ -105,7 +105,7 @@ fn kind(error: &ClientError) -> Option<ProblemKind> {
 }
 
 /// A number that changes with the spec of a node: clients send it back with a change.
-fn version(member: &Member) -> u64 {
+fn index(member: &Member) -> u64 {
     member.spec.iter().map(|entry| entry.version).max().unwrap_or(1)
 }
 
@@ -126,7 +126,7 @@ fn node(member: &Member, leads: bool, engine: Option<&String>) -> Value {
     let plugins = PLUGINS.map(|(kind, name)| json!({ "Type": kind, "Name": name }));
     let engine = engine.or_else(|| member.metadata.get("docker.version"));
     let mut node = json!({
-        "ID": member.id, "Version": { "Index": version_index(version(member)) },
+        "ID": member.id, "Version": { "Index": version_index(index(member)) },
         "CreatedAt": member.joined_at.as_ref().unwrap_or(&member.since), "UpdatedAt": member.since,
         "Spec": {
             "Labels": member.labels, "Role": role(member.role),
@@ -260,13 +260,13 @@ impl Api {
             json!({ "Labels": labels(spec), (FORCE_ROTATE): path(spec, "CAConfig.ForceRotate").as_u64().unwrap_or(0) });
         let (known, documents) = (self.cluster_document(), self.tables.snapshot().cluster.clone());
         let id = new_id()?;
-        let (id, version, before) = known.map_or_else(
+        let (id, index, before) = known.map_or_else(
             || (id, 0, json!({ "Labels": {}, (FORCE_ROTATE): 0 })),
             |one| (one.id.clone(), one.index, one.content.clone()),
         );
         if content != before {
             let change = Change::new(now_unix_ms());
-            documents.write(&self.client, daemon.id, (CLUSTER_NAME, &id), (&content, version), change).await?;
+            documents.write(&self.client, daemon.id, (CLUSTER_NAME, &id), (&content, index), change).await?;
         }
         Ok(())
     }
@@ -276,10 +276,10 @@ impl Api {
         let cluster = daemon.cluster.ok_or_else(|| refuse(503, NOT_IN_SWARM))?;
         let since = self.members().await?.into_iter().filter_map(|member| member.joined_at).min();
         let (ca, stored) = (self.client.ca().await?, self.cluster_document());
-        let (version, content) = stored.map_or((1, Value::Null), |one| (version_index(one.index), one.content.clone()));
+        let (index, content) = stored.map_or((1, Value::Null), |one| (version_index(one.index), one.content.clone()));
         let rotations = field(&content, FORCE_ROTATE).as_u64().unwrap_or(0);
         Ok(json!({
-            "ID": cluster.id, "Version": { "Index": version }, "CreatedAt": since, "UpdatedAt": since,
+            "ID": cluster.id, "Version": { "Index": index }, "CreatedAt": since, "UpdatedAt": since,
             "Spec": {
                 "Name": "default", "Labels": labels(&content), "Orchestration": { "TaskHistoryRetentionLimit": 5 },
                 "Raft": { "SnapshotInterval": 10_000, "KeepOldSnapshots": 0, "LogEntriesForSlowFollowers": 500, "ElectionTick": 10, "HeartbeatTick": 1 },
@@ -437,7 +437,7 @@ impl Api {
 
     pub(super) async fn update_node(&self, reference: &str, request: &Request) -> Reply {
         let member = self.member(reference).await?;
-        check_version(request, version(&member))?;
+        check_version(request, index(&member))?;
         let body = &request.body;
         let labels = labels(body);
         let (availability, role) = (availability(body)?, word::<Role>(body, "Role", "worker or manager")?);

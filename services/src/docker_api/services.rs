@@ -144,10 +144,10 @@ impl Api {
         me: NodeId,
         id: &str,
         content: &Value,
-        (version, change): (u64, Change),
+        (index, change): (u64, Change),
     ) -> Result<(), Refusal> {
         let name = text(field(content, "Name")).to_owned();
-        self.tables.snapshot().services.write(&*self.daemon, me, (&name, id), (content, version), change).await?;
+        self.tables.snapshot().services.write(&*self.daemon, me, (&name, id), (content, index), change).await?;
         self.manager().await.map(drop)
     }
 
@@ -407,7 +407,7 @@ impl Api {
                 // 'docker stack rm' waits for the tasks that are still ending.
                 (!is_removed || task.is_some_and(|task| listing.is_ending(task)))
                     && (!filters.is_set("_up-to-date")
-                        || task.is_none_or(|task| task.record.version == document.revision))
+                        || task.is_none_or(|task| task.record.version == document.version))
                     && filters.matches("desired-state", |wanted| wanted == *desired)
                     && nodes.as_ref().is_none_or(|nodes| node.is_some_and(|node| nodes.contains(&node.to_string())))
                     && filters.match_start("name", &format!("{}.{slot}.{id}", document.name))

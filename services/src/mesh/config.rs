@@ -177,7 +177,7 @@ impl NetworkConfig {
 
     /// Whether packets with the address of a client need marks, as they have another way to a node than those of containers. With
     /// [`SECURE`], they get them before the first route moves.
-    pub(super) const fn parts_clients(&self) -> bool {
+    pub(super) const fn separates_clients(&self) -> bool {
         self.is_encrypted || self.has_secure_link
     }
 

@@ -170,7 +170,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     );
     table.hook("output", "nat hook output priority -110", look_up);
     add_sources(config, &mut table);
-    if config.parts_clients() {
+    if config.separates_clients() {
         part_clients(config, &mut table);
     }
     // Packets for the loopback address of this node, as `links::set_option` allows them.

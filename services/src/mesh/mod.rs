@@ -508,8 +508,8 @@ impl Agent {
         } else if are_links_due {
             self.comparison_due = Instant::now() + CHECK_INTERVAL;
         }
-        let is_lost = is_changed && self.ruleset.doubt();
-        let is_whole = is_lost || is_due && self.ruleset.is_doubtful();
+        let is_lost = is_changed && self.ruleset.request_check();
+        let is_whole = is_lost || is_due && self.ruleset.needs_check();
         let bridge = separation::bridge(&config.separation, &self.veths.borrow_and_update(), &self.hardware);
         let tables = vec![firewall::table(&config), return_path::table(&config), bridge];
         // Without the bridge, `nft` refuses the tables. The first error names the cause.

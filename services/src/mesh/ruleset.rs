@@ -13,7 +13,7 @@ use crate::host::tools::{run, run_line};
 pub(super) struct Ruleset {
     tables: Vec<Table>,
     /// Another program may have changed them since they were written as a whole.
-    is_doubtful: bool,
+    needs_check: bool,
     /// Their numbers: another program may have put old ones in their place.
     numbers: BTreeMap<String, u64>,
 }
@@ -36,13 +36,13 @@ impl Ruleset {
     }
 
     /// Another program has changed nftables. Returns whether it has deleted or replaced a table of this agent.
-    pub(super) fn doubt(&mut self) -> bool {
-        self.is_doubtful = true;
+    pub(super) fn request_check(&mut self) -> bool {
+        self.needs_check = true;
         self.own_numbers() != self.numbers
     }
 
-    pub(super) const fn is_doubtful(&self) -> bool {
-        self.is_doubtful
+    pub(super) const fn needs_check(&self) -> bool {
+        self.needs_check
     }
 
     /// Writes what differs, or all. Returns whether there was anything to write.
@@ -58,7 +58,7 @@ impl Ruleset {
         // It is refused if another program has deleted a part.
         if !is_comparable || change().is_none_or(|change| run("nft", &["-f", "-"], &change).is_err()) {
             run("nft", &["-f", "-"], &tables.iter().map(Table::whole).collect::<String>())?;
-            self.is_doubtful = false;
+            self.needs_check = false;
             self.tables = tables;
             self.numbers = self.own_numbers();
         } else {

@@ -25,8 +25,8 @@ pub(crate) struct Document<T = ServiceSpec> {
     pub(crate) id: String,
     /// Increases with each write: Docker's `Version.Index`.
     pub(crate) index: u64,
-    /// Increases when tasks have to be replaced.
-    pub(crate) revision: u64,
+    /// Increases when tasks have to be replaced. Each task has the version that it runs.
+    pub(crate) version: u64,
     pub(crate) created_ms: u64,
     /// When it was written, RFC 3339.
     pub(crate) updated_at: String,

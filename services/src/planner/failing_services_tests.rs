@@ -10,7 +10,7 @@ use super::homes::Storage;
 use super::plan::{Action, Node, Service, View, plan};
 use crate::model::protocol::{AGENT_NUMBER, Rules};
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
-use crate::model::service::{Mode, OnFailure, Restart};
+use crate::model::service::{Mode, Restart};
 use crate::model::task::{Resources, State};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -115,28 +115,9 @@ impl Month {
 
 #[test]
 fn service_that_fails_for_a_month_leaves_ten_ended_tasks_on_a_node_at_most() {
-    let service = Service {
-        id: "web".to_owned(),
-        version: 1,
-        mode: Mode::Replicated(3),
-        eligible: [1, 2, 3].map(node).into(),
-        groups: BTreeMap::new(),
-        reserved: Resources::default(),
-        per_node_max: None,
-        parallelism: 1,
-        update_pause_ms: 5_000,
-        on_failure: OnFailure::Pause,
-        failures_percent_max: 0,
-        restart: Restart { after_failure: true, after_success: true, delay_ms: 30_000, attempts_max: None },
-        is_pinned: false,
-        volumes: None,
-        shares_data: false,
-        is_exclusive: false,
-        runs: None,
-        agent_min: 0,
-        may_move: true,
-        job: None,
-    };
+    let service = Service::sample("web", 1, Mode::Replicated(3), [1, 2, 3].map(node).into());
+    let service =
+        Service { update_pause_ms: 5_000, restart: Restart { delay_ms: 30_000, ..service.restart }, ..service };
     for (healthy, starts_max) in [(&[][..], 3 * 30 * 24 * 4), (&[node(2), node(3)], 200)] {
         let mut month = Month::new(healthy);
         month.run(&service);

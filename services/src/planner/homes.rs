@@ -248,11 +248,11 @@ impl Search<'_> {
         let order = |offer: &&Offer| {
             (offer.own_use, lacks(offer).is_none(), offer.any_use, takes_task(offer), offer.has_task, offer.node)
         };
-        let able = candidates.iter().copied().filter(|offer| takes_task(offer));
+        let eligible = candidates.iter().copied().filter(|offer| takes_task(offer));
         let anywhere =
             || Home::Anywhere(offers.iter().filter(|offer| offer.has_blank).map(|offer| offer.node).collect());
         if !self.volumes.is_written {
-            let best = able.max_by_key(|offer| (offer.has_task, order(offer)));
+            let best = eligible.max_by_key(|offer| (offer.has_task, order(offer)));
             return best.map_or_else(anywhere, |offer| Home::Found(offer.node));
         }
         let Some(best) = candidates.iter().copied().max_by_key(order) else { return anywhere() };
@@ -264,7 +264,7 @@ impl Search<'_> {
             return anywhere();
         }
         let is_wanted = matches!(cause, Cause::Drained | Cause::Paused | Cause::Excluded);
-        match able.filter(|offer| is_wanted && lacks(offer).is_none()).max_by_key(order) {
+        match eligible.filter(|offer| is_wanted && lacks(offer).is_none()).max_by_key(order) {
             Some(other) => Home::Found(other.node),
             None => Home::Waits(Wait {
                 node: best.node,

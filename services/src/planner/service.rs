@@ -55,7 +55,7 @@ fn has_joined_before(member: &Member, began_ms: u64) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Version {
     /// Higher than that of an earlier spec with other tasks.
-    pub(crate) revision: u64,
+    pub(crate) number: u64,
     /// The spec is an earlier one that has come back.
     pub(crate) is_rollback: bool,
     /// Those of the agent that has written the spec, if the agents of all nodes know them.
@@ -68,7 +68,7 @@ impl Version {
     /// `common`: the rules that the agents of all nodes know.
     pub(crate) fn of(document: &Document, common: Rules) -> Self {
         Self {
-            revision: document.revision,
+            number: document.version,
             is_rollback: document.is_rollback,
             rules: Rules::of(document.rules).min(common),
             common,
@@ -83,14 +83,14 @@ pub(crate) fn planned_service<'a>(
     spec: &ServiceSpec,
     members: impl Iterator<Item = &'a Member>,
 ) -> Service {
-    let Version { revision, is_rollback, rules, .. } = version;
+    let Version { number, is_rollback, rules, .. } = version;
     let is_global_job = spec.is_job() && spec.mode == Mode::Global;
-    let members = members.filter(|member| !is_global_job || has_joined_before(member, revision));
+    let members = members.filter(|member| !is_global_job || has_joined_before(member, number));
     let eligible: Vec<_> = members.filter(|member| spec.placement.allows(member, rules)).collect();
     let update = spec.update_config(is_rollback);
     Service {
         id: id.to_owned(),
-        version: revision,
+        version: number,
         mode: spec.mode,
         groups: spec.placement.groups(&eligible),
         reserved: spec.reserved,
@@ -147,7 +147,7 @@ mod tests {
         ] {
             for (order, expected) in [("", [on_node, across]), ("start-first", asked)] {
                 let spec = json!({ "TaskTemplate": template, "Mode": mode, "UpdateConfig": { "Order": order } });
-                let version = Version { revision: 1, is_rollback: false, rules: Rules::V3, common: Rules::V3 };
+                let version = Version { number: 1, is_rollback: false, rules: Rules::V3, common: Rules::V3 };
                 let typed = ServiceSpec::parse(&spec);
                 assert_eq!([typed.starts_first(false), !is_exclusive(&typed, version)], expected, "{spec}");
             }
@@ -182,7 +182,7 @@ mod tests {
             let template = json!({ "ContainerSpec": { "Mounts": mounts } });
             let spec =
                 json!({ "TaskTemplate": template, "Mode": field(more, "Mode"), "Labels": field(more, "Labels") });
-            let version = Version { revision: 1, is_rollback: false, rules: Rules::V3, common };
+            let version = Version { number: 1, is_rollback: false, rules: Rules::V3, common };
             let service = planned_service("s1", version, &ServiceSpec::parse(&spec), std::iter::empty());
             assert_eq!([service.has_homes(), service.is_pinned], expected, "{spec}");
         }
@@ -192,7 +192,7 @@ mod tests {
     fn folders_are_kept_apart_when_all_agents_do_so() {
         let spec = json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": "/srv" }] } } });
         for (stored, common, expected) in [(Rules::V2, Rules::V3, true), (Rules::V3, Rules::V2, false)] {
-            let version = Version { revision: 1, is_rollback: false, rules: stored.min(common), common };
+            let version = Version { number: 1, is_rollback: false, rules: stored.min(common), common };
             assert_eq!(is_exclusive(&ServiceSpec::parse(&spec), version), expected, "{stored:?}, {common:?}");
         }
     }

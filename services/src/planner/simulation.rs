@@ -23,7 +23,7 @@ use super::homes::Storage;
 use super::plan::{Action, BROKEN_RULE, Node, Service, Task, View, obstacles, orphans, plan};
 use crate::model::protocol::Rules;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord};
-use crate::model::service::{Mode, OnFailure, Restart};
+use crate::model::service::{Mode, Restart};
 use crate::model::task::{Resources, State};
 use crate::model::volumes::announcement::Announcement;
 
@@ -141,28 +141,9 @@ struct Cluster {
 
 fn service((version, replicas): (u64, u32), core: &Core) -> Service {
     let ids = core.members().into_iter().map(|member| member.swim.identity.id);
-    Service {
-        id: service_id(version),
-        version,
-        mode: Mode::Replicated(replicas),
-        eligible: ids.chain([core.identity().id]).collect(),
-        groups: BTreeMap::new(),
-        reserved: Resources::default(),
-        per_node_max: None,
-        parallelism: 1,
-        update_pause_ms: 1_000,
-        on_failure: OnFailure::Pause,
-        failures_percent_max: 0,
-        restart: Restart { after_failure: true, after_success: true, delay_ms: 1_000, attempts_max: None },
-        is_pinned: false,
-        volumes: None,
-        shares_data: false,
-        is_exclusive: false,
-        runs: None,
-        agent_min: 0,
-        may_move: true,
-        job: None,
-    }
+    let eligible = ids.chain([core.identity().id]).collect();
+    let service = Service::sample(&service_id(version), version, Mode::Replicated(replicas), eligible);
+    Service { update_pause_ms: 1_000, restart: Restart { delay_ms: 1_000, ..service.restart }, ..service }
 }
 
 impl Cluster {

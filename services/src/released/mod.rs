@@ -89,7 +89,7 @@ async fn jobs_virtual_addresses_and_protected_networks_of_released_versions_are_
         let (_, tables) = tables(&daemon).await;
         let tables = tables.snapshot();
         let batch = tables.services.find("batch").unwrap();
-        assert_eq!(tables.completions.done(&batch.id, batch.revision), [0, 1, 2].into());
+        assert_eq!(tables.completions.done(&batch.id, batch.version), [0, 1, 2].into());
 
         let store = tables.services.find("store").unwrap();
         let shown = lines(version, "docker.ndjson").into_iter().find(|line| line["request"] == "GET /services/store");

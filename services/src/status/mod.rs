@@ -162,7 +162,7 @@ impl Listing {
         let is_finished = |task: &&ListedTask| {
             let TaskRecord { state, version, failures, .. } = task.record;
             let has_ended = matches!(state, State::Complete | State::Failed);
-            has_ended && version == document.revision && !restart.follows(state, failures)
+            has_ended && version == document.version && !restart.follows(state, failures)
         };
         last.into_values().filter(is_finished).collect()
     }
@@ -186,7 +186,7 @@ impl Listing {
 
     pub(crate) fn service(&self, document: &Document) -> ServiceStatus {
         let (service, running) = (self.planned(document), self.running(document).collect::<Vec<_>>());
-        let is_new = |task: &&ListedTask| task.record.version == document.revision;
+        let is_new = |task: &&ListedTask| task.record.version == document.version;
         let Some(job) = &service.job else {
             let progress = Progress {
                 service: &service,

@@ -103,7 +103,7 @@ impl<'a> Progress<'a> {
     pub(super) fn status(&self, document: &Document) -> Option<UpdateStatus> {
         // The first version is no update. But clients wait until all tasks run, or an update has ended: one-shot tasks
         // may never run at the same time.
-        if document.revision <= document.created_ms && !self.has_ended() {
+        if document.version <= document.created_ms && !self.has_ended() {
             return None;
         }
         let failed = self.failures();
@@ -133,7 +133,7 @@ impl<'a> Progress<'a> {
             (true, state) => (format!("rollback_{state}"), message.replace("update", "rollback")),
         };
         // A task that already ran this has begun earlier.
-        Some(UpdateStatus { state, message, completed_ms: completed.map(|last| last.max(document.revision)) })
+        Some(UpdateStatus { state, message, completed_ms: completed.map(|last| last.max(document.version)) })
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
             name: "web".to_owned(),
             id: "s1".to_owned(),
             index: 2,
-            revision: UPDATED_MS,
+            version: UPDATED_MS,
             created_ms: 1_000,
             updated_at: String::new(),
             spec: ServiceSpec::parse(&spec),

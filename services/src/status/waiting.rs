@@ -143,7 +143,7 @@ mod tests {
     fn job_has_as_many_open_slots_as_may_run_at_once() {
         let spec = |mode: Value| json!({ "Mode": mode });
         let open = |mode: Value, finished: &[u32]| {
-            let version = Version { revision: 1, is_rollback: false, rules: Rules::V3, common: Rules::V3 };
+            let version = Version { number: 1, is_rollback: false, rules: Rules::V3, common: Rules::V3 };
             let service = planned_service("s1", version, &ServiceSpec::parse(&spec(mode)), std::iter::empty());
             open_slots(&service, 5, &finished.iter().copied().collect())
         };

@@ -154,6 +154,33 @@ pub(crate) struct Service {
 }
 
 impl Service {
+    /// A service without data whose tasks start again at once.
+    #[cfg(test)]
+    pub(super) fn sample(id: &str, version: u64, mode: Mode, eligible: BTreeSet<NodeId>) -> Self {
+        Self {
+            id: id.to_owned(),
+            version,
+            mode,
+            eligible,
+            groups: BTreeMap::new(),
+            reserved: Resources::default(),
+            per_node_max: None,
+            parallelism: 1,
+            update_pause_ms: 0,
+            on_failure: OnFailure::Pause,
+            failures_percent_max: 0,
+            restart: Restart { after_failure: true, after_success: true, delay_ms: 0, attempts_max: None },
+            is_pinned: false,
+            volumes: None,
+            shares_data: false,
+            is_exclusive: false,
+            runs: None,
+            agent_min: 0,
+            may_move: true,
+            job: None,
+        }
+    }
+
     /// Whether its tasks wait for the machines with their volumes.
     pub(crate) fn has_homes(&self) -> bool {
         self.volumes.as_ref().is_some_and(|volumes| volumes.is_written)
@@ -932,28 +959,7 @@ mod tests {
             reserved: Resources::default(),
             data: Data::default(),
         };
-        let service = Service {
-            id: "s1".to_owned(),
-            version: 5,
-            mode,
-            eligible: eligible.iter().copied().collect(),
-            groups: BTreeMap::new(),
-            reserved: Resources::default(),
-            per_node_max: None,
-            parallelism: 1,
-            update_pause_ms: 0,
-            on_failure: OnFailure::Pause,
-            failures_percent_max: 0,
-            restart: Restart { after_failure: true, after_success: true, delay_ms: 0, attempts_max: None },
-            is_pinned: false,
-            volumes: None,
-            shares_data: false,
-            is_exclusive: false,
-            runs: None,
-            agent_min: 0,
-            may_move: true,
-            job: None,
-        };
+        let service = Service::sample("s1", 5, mode, eligible.iter().copied().collect());
         let nodes = others.iter().copied().chain([(ME, node(Availability::Active, true))]).collect();
         let (now_ms, membership_changed_ms, is_complete, rules) = (60_000, 0, true, Rules::V3);
         let (tasks, storage) = (&[task], &Storage::default());

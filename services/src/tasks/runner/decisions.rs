@@ -134,7 +134,7 @@ impl Decisions {
         for (id, document) in valid_services(&tables) {
             let service = tables.planned(document, members.iter().copied());
             let mut service = self.registers.follow(&tables, view, service, decides);
-            let is_outdated = |own: &OwnTask| own.service.id == *id && own.record.version < document.revision;
+            let is_outdated = |own: &OwnTask| own.service.id == *id && own.record.version < document.version;
             if own.iter().any(|(_, own)| own.record.state.is_live() && is_outdated(own)) {
                 service.runs = Some(tables.fingerprint(document));
             }

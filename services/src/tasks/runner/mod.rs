@@ -196,7 +196,7 @@ impl Runner {
         }
         self.own.publish_rest().await?;
         let is_present = |service: &str, version| {
-            tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.revision == version)
+            tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.version == version)
         };
         let problem = self.containers.problem().or_else(|| self.start_failures.problem(is_present));
         self.reports.0.tell(&*self.own.access.daemon, problem).await;
@@ -319,7 +319,7 @@ impl Runner {
             // A claim of another service in the same pass may have taken the rest.
             (Some(document), Action::Claim { .. }) if !self.has_room(&document) => {}
             (Some(document), Action::Claim { slot, rank, is_move }) => {
-                let record = TaskRecord::new(slot, (document.revision, rank), State::Claimed);
+                let record = TaskRecord::new(slot, (document.version, rank), State::Claimed);
                 self.own.create(&document, TaskRecord { is_move, ..record }).await?;
             }
             (Some(document), Action::Prepare { task }) => {
@@ -329,7 +329,7 @@ impl Runner {
             }
             (Some(document), Action::Keep { task }) => {
                 if self.own.get(&task).is_some_and(|own| !own.is_busy) {
-                    self.own.set_version(&task, document.revision);
+                    self.own.set_version(&task, document.version);
                     self.own.publish(&task).await?;
                 }
             }
@@ -345,7 +345,7 @@ impl Runner {
             }
             (Some(document), Action::Update { task }) => {
                 let Some(OwnTask { record, is_busy: false, .. }) = self.own.get(&task) else { return Ok(()) };
-                let record = TaskRecord::new(record.slot, (document.revision, record.rank), State::Starting);
+                let record = TaskRecord::new(record.slot, (document.version, record.rank), State::Starting);
                 let starts_first = document.spec.starts_first(document.is_rollback) && self.has_room(&document);
                 let new = self.own.create(&document, record).await?;
                 self.own.set_runs(&new, &document);

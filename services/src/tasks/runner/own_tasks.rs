@@ -83,7 +83,7 @@ impl OwnTasks {
             let service = ServiceRef { id: task.service_id.clone(), name: task.service_name.clone() };
             let mut record = task.record.clone();
             // gossipd 0.2.0 does not write it.
-            let present = tables.services.find(&service.id).filter(|one| one.revision == record.version);
+            let present = tables.services.find(&service.id).filter(|one| one.version == record.version);
             record.runs = record.runs.or_else(|| Some(tables.fingerprint(present?)));
             // Nor does 0.3.0 write that.
             let document = tables.services.find(&service.id).filter(|_| record.data.is_none());
@@ -288,9 +288,9 @@ impl OwnTasks {
     }
 
     /// The task runs what this version of the service wants.
-    pub(super) fn set_version(&mut self, id: &str, revision: u64) {
+    pub(super) fn set_version(&mut self, id: &str, version: u64) {
         if let Some(own) = self.tasks.get_mut(id) {
-            own.record.version = revision;
+            own.record.version = version;
         }
     }
 

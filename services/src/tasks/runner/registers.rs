@@ -17,7 +17,7 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Registers {
-    /// The slots of each job that are done, by its id and revision. A node may vanish, with its records, before a manager has written
+    /// The slots of each job that are done, by its id and version. A node may vanish, with its records, before a manager has written
     /// about them.
     known: BTreeMap<String, (u64, BTreeSet<u32>)>,
     /// When this node has last written about a job, by its id.
@@ -34,11 +34,11 @@ impl Registers {
     /// Adds to a job what this node has learned of it earlier. `decides`: this node writes about steps.
     pub(super) fn follow(&mut self, tables: &Tables, view: View<'_>, mut service: Service, decides: bool) -> Service {
         let Some(job) = &mut service.job else { return service };
-        let (revision, slots) = self.known.entry(service.id.clone()).or_default();
-        if *revision == service.version {
+        let (version, slots) = self.known.entry(service.id.clone()).or_default();
+        if *version == service.version {
             job.done.append(slots);
         }
-        (*revision, *slots) = (service.version, done(view, &service));
+        (*version, *slots) = (service.version, done(view, &service));
         if decides && self.written.get(&service.id).is_none_or(|at| at.elapsed() >= INTERVAL) {
             let missing = tables.completions.missing(view.me, (&service.id, service.version), slots);
             if !missing.is_empty() {
