@@ -46,7 +46,10 @@ fn name(path: &Path) -> String {
 /// The text of a file before its unit tests.
 fn code_without_tests(path: &Path) -> String {
     let text = fs::read_to_string(path).unwrap();
-    text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned()
+    let starts =
+        ["#[cfg(test)]\nmod tests {", "#[cfg(test)]\npub(crate) mod tests {", "#[cfg(test)]\npub(super) mod tests {"];
+    let end = starts.iter().filter_map(|start| text.find(start)).min();
+    text[..end.unwrap_or(text.len())].to_owned()
 }
 
 fn without_comments(text: &str) -> String {

@@ -64,3 +64,44 @@ fn model_and_planner_have_no_input_output_or_clock() {
         }
     }
 }
+
+/// Where JSON is parsed or written: the files of the model that read a stored text, the engine, the readers of `ip -j` and `nft -j`, and
+/// the Docker API.
+const EDGES: [&str; 22] = [
+    "model/attached.rs",
+    "model/document.rs",
+    "model/equality.rs",
+    "model/fields.rs",
+    "model/json.rs",
+    "model/network.rs",
+    "model/placement.rs",
+    "model/record.rs",
+    "model/schema.rs",
+    "model/service.rs",
+    "model/stored.rs",
+    "model/template/",
+    "cluster/documents.rs",
+    "engine/",
+    "host/tools.rs",
+    "mesh/links.rs",
+    "mesh/other_firewalls.rs",
+    "mesh/return_path.rs",
+    "mesh/ruleset.rs",
+    "mesh/veths.rs",
+    "mesh/vxlan.rs",
+    "docker_api/",
+];
+
+#[test]
+fn untyped_json_stays_at_the_edges_of_the_services_agent() {
+    let is_untyped = |code: &str| {
+        code.split(|c: char| !c.is_alphanumeric() && c != '!').any(|word| ["Value", "json!"].contains(&word))
+    };
+    let untyped: Vec<_> = files().into_iter().filter(|(.., code)| is_untyped(code)).map(|(_, path, _)| path).collect();
+    for path in &untyped {
+        assert!(EDGES.iter().any(|edge| path.contains(edge)), "{path} has to use the types of the model");
+    }
+    for edge in EDGES {
+        assert!(untyped.iter().any(|path| path.contains(edge)), "{edge} is no edge any more");
+    }
+}
