@@ -496,7 +496,7 @@ impl Daemon {
         (found, failures)
     }
 
-    /// Creates the protocol core.
+    /// Creates the protocol core, with the changes that each start makes.
     fn node(&self, trust: &Trust, addresses: Addresses, contacts: Vec<SocketAddr>, start: StartState) -> Node {
         let StartState { clock, generation, seed, specs, collected, tables, members, had_contacts: _ } = start;
         let stored = trust.stored();
@@ -516,7 +516,14 @@ impl Daemon {
             known_members: members,
             config: self.settings.protocol.clone(),
         };
-        Node::new(start, clock.now())
+        let mut node = Node::new(start, clock.now());
+        boot::disable_earlier_endpoints(&mut node, clock.now());
+        attach_host_network(&mut node, clock.now(), addresses.data_path);
+        if lock(&self.state).has_applier() {
+            // Its first report follows.
+            node.handle_command(clock.now(), Command::Applied(Some(0)));
+        }
+        node
     }
 
     /// Starts the tasks of a membership.
@@ -532,15 +539,10 @@ impl Daemon {
         metrics::certificate_expiry(stored.certificate_expires_at_ms);
         let is_first = contacts.is_empty() && !start.had_contacts;
         let (clock, generation) = (start.clock, start.generation);
-        let mut node = self.node(&trust, addresses, contacts, start);
-        boot::disable_earlier_endpoints(&mut node, clock.now());
-        attach_host_network(&mut node, clock.now(), addresses.data_path);
-        if lock(&self.state).has_applier() {
-            // Its first report follows.
-            node.handle_command(clock.now(), Command::Applied(Some(0)));
-        }
+        let node = self.node(&trust, addresses, contacts, start);
         let trust = Arc::new(trust);
-        let ((stop, stopped), Sockets { udp, tcp, addr }) = (watch::channel(false), sockets);
+        let Sockets { udp, tcp, addr } = sockets;
+        let (stop, stopped) = watch::channel(false);
         let event_log = Arc::new(EventLog::new(node.revision()));
         // Without another member, there is no full-state sync to wait for.
         event_log.change_view(|view| view.joined = is_first);
