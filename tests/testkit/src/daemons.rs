@@ -170,6 +170,7 @@ impl<B: Build> Node<B> {
 
     /// A daemon that is not running yet.
     pub fn new(name: &str) -> Self {
+        crate::turn::enter();
         Self {
             name: name.to_owned(),
             ip: unique_ip(),
@@ -566,6 +567,7 @@ impl<B: Build> Drop for Node<B> {
 /// Runs `work` for all `items` in parallel threads. Results are in the order of the items.
 #[track_caller]
 pub fn in_parallel<I: Send, R: Send>(items: impl IntoIterator<Item = I>, work: impl Fn(I) -> R + Sync) -> Vec<R> {
+    crate::turn::enter();
     thread::scope(|scope| {
         let running: Vec<_> = items.into_iter().map(|item| scope.spawn(|| work(item))).collect();
         running.into_iter().map(|one| one.join().expect("a parallel step failed")).collect()

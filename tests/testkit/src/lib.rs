@@ -7,7 +7,7 @@
 //! | `daemons`, `web` | gossipd as a child process, and clusters of it; web servers and proxies |
 //! | `fake` | a daemon that answers with given bytes |
 //! | `released` | what released versions stored, answered and printed |
-//! | `turn` | tests that load the whole machine take turns |
+//! | `turn` | which tests run at the same time |
 //! | `services` | hosts with the agent of services, Docker Engines, and load |
 //!
 //! The package does not depend on gossipd. Callers pass in the paths of programs under test, and types of the API.
