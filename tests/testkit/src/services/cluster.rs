@@ -298,9 +298,10 @@ pub fn unmet_requirement(programs: &Path, more: &[&str]) -> Option<String> {
     };
     let tools =
         ["unshare --net --mount true", "nsenter -V", "ip -V", "bridge -V", "nft -v", "conntrack -V", "iptables -V"];
-    let missing: Vec<_> = tools.iter().chain(more).filter(|words| fails(words)).copied().collect();
+    let missing: Vec<_> =
+        tools.iter().chain(more).filter(|words| fails(words)).filter_map(|words| words.split(' ').next()).collect();
     if !missing.is_empty() {
-        return Some(format!("does not work here: {}", missing.join(", ")));
+        return Some(format!("not installed, or not allowed: {}", missing.join(", ")));
     }
     (!programs.join("gossipd").exists()).then(|| "needs gossipd: cargo build".to_owned())
 }
