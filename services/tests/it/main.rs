@@ -8,7 +8,7 @@
 //! | `near` | the nearest tasks of a service first |
 //! | `docker` | containers, beside the firewall rules of Docker and ufw |
 //! | `article` | the stock Docker client runs the commands of a tutorial about Swarm mode |
-//! | `beside_swarm` | the same commands on a real Docker Swarm, with the same effects |
+//! | `beside_swarm` | the same commands have the same effects as on a real Docker Swarm |
 //! | `rolling` | services while they are updated, scaled and moved |
 //! | `encryption` | overlay networks that want encryption |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |

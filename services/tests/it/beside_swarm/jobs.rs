@@ -3,45 +3,21 @@
 use std::thread;
 use std::time::Duration;
 
-use super::scenario::{Gossipd, Scenario, same};
 use super::steps::Side;
 use crate::cluster::wait_for;
 
-pub(super) const SCENARIOS: &[Scenario] = &[
-    same(
-        "job with three completions",
-        completions,
-        "job complete: true, replicated job 0/2 (3/3 completed), at most 2 at once: true, \
-         batch.1 Complete Complete, batch.2 Complete Complete, batch.NODE Complete Complete",
-    ),
-    same(
-        "job that runs again with each update",
-        again,
-        r#"{"ReplicatedJob":{"MaxConcurrent":1,"TotalCompletions":1}} 0/1 (1/1 completed), 1 run; force: 0/1 (1/1 completed), 2 runs; scale: 0/1 (2/2 completed), 4 runs; rollback: 0/1 (1/1 completed), 5 runs; iterations go up: true"#,
-    ),
-    same(
-        "job on each node",
-        global,
-        "global job 0/0 (1/1 completed), 1 run; force: global job 0/0 (1/1 completed), runs again",
-    ),
-    same("job whose program fails at first", fails_at_first, "0/1 (1/1 completed): Complete Complete, Shutdown Failed"),
-    same("job whose program always fails", always_fails, "0/1 (0/1 completed), 2 runs"),
-    Scenario {
-        name: "job whose program fails and may not start again",
-        run: fails_once,
-        swarm: "0/1 (0/2 completed), 1 run",
-        gossipd: Gossipd::Differs {
-            result: "0/1 (0/2 completed), 2 runs",
-            manual: "A task of a job that fails for the last time holds up no other.",
-        },
-    },
-    same("messages about options that jobs do not have", messages, ""),
-    same(
-        "stack with jobs",
-        stack,
-        "jobs_all global job 0/0 (1/1 completed), jobs_some replicated job 0/2 (2/2 completed)",
-    ),
-];
+scenarios! {
+    shared;
+    job_with_three_completions_runs_two_at_once: completions;
+    job_runs_again_with_each_update: again;
+    global_job_runs_on_each_node: global;
+    job_whose_program_fails_at_first_completes: fails_at_first;
+    job_whose_program_always_fails_stays_incomplete: always_fails;
+    task_of_a_job_that_fails_for_good_holds_up_no_other: fails_once,
+        "0/1 (0/2 completed), 2 runs", "A task of a job that fails for the last time holds up no other.";
+    options_that_jobs_do_not_have_are_refused: messages;
+    jobs_of_a_stack_complete: stack;
+}
 
 /// What `service ls` shows of a service.
 fn replicas(side: &Side<'_>, name: &str) -> String {

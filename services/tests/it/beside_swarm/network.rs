@@ -3,44 +3,30 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use super::scenario::{Gossipd, Scenario, same};
 use super::steps::{RESOLV_CONF, RUN, Side};
 use crate::cluster::wait_for;
 
-pub(super) const SCENARIOS: &[Scenario] = &[
-    same("ports of a reverse proxy", host_ports, "80: 404, 443: 404, 18080: 404"),
-    same(
-        "name servers in the resolv.conf of the host",
-        names,
-        "tab: found, comment: found, ndots: found, dead server: found",
-    ),
-    same("name that a container asks for first", first_name, "complete 0"),
-    same("name that a container asks for when it has to end", last_name, "found"),
-    same(
-        "what containers reach in and out of their networks",
-        separate_networks,
-        "same network: reached, another one: not, outside: reached, outside of an internal one: not",
-    ),
-    same("container in a network that is not attachable", closed_network, "not manually attachable"),
-    same("names of a container in an attachable network", names_of_container, "all found; then: none"),
-    same(
-        "removal of an attachable network with a container",
-        used_network,
-        "running: refused; stopped: removed; start: refused",
-    ),
-    Scenario {
-        name: "port for nodes that join",
-        run: |side| side.docker("swarm join-token worker").rsplit(':').next().unwrap().to_owned(),
-        swarm: "2377",
-        gossipd: Gossipd::Differs { result: "7946", manual: "Tokens begin with `GDTKN-1-`, and the port is 7946." },
-    },
-];
+scenarios! {
+    shared;
+    ports_of_a_reverse_proxy_answer: host_ports;
+    name_servers_in_any_resolv_conf_of_the_host_are_asked: names;
+    container_finds_a_service_as_soon_as_it_starts: first_name;
+    container_finds_a_service_while_it_ends: last_name;
+    containers_reach_their_own_networks_only: separate_networks;
+    container_in_a_network_that_is_not_attachable_is_refused: closed_network;
+    names_of_an_attached_container_end_with_it: names_of_container;
+    network_with_a_running_container_is_not_removed: used_network;
+    join_command_names_the_port_of_gossip:
+        |side| side.docker("swarm join-token worker").rsplit(':').next().unwrap().to_owned(),
+        "7946", "Tokens begin with `GDTKN-1-`, and the port is 7946.";
+}
 
-/// Scenarios that change the firewall, and would disturb others.
-pub(super) const ALONE: &[Scenario] = &[
-    same("rules of Docker's driver that drop packets from other devices", foreign_packets, "404"),
-    same("deleted rules of the firewall", deleted_rules, "404"),
-];
+// They change the firewall.
+scenarios! {
+    own;
+    port_answers_though_docker_drops_packets_from_other_devices: foreign_packets;
+    port_answers_after_all_rules_of_the_firewall_were_deleted: deleted_rules;
+}
 
 fn host_ports(side: &Side<'_>) -> String {
     let ports = [(80, 80), (443, 443), (18080, 8080)];

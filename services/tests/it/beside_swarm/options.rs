@@ -7,37 +7,27 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::scenario::{Gossipd, Scenario, same};
 use super::steps::{RUN, Side};
 use crate::cluster::wait_for;
 use crate::hosts;
 
-pub(super) const SCENARIOS: &[Scenario] = &[
-    same("options of a service, its update and its rollback", options, ""),
-    same("options that need a later Docker Engine than some have", later_options, ""),
-    Scenario {
-        name: "options that gossipd refuses",
-        run: refused_options,
-        swarm: "created, created",
-        gossipd: Gossipd::Differs {
-            result: "refused, refused",
-            manual: "| refused | `--credential-spec`, `--generic-resource` |",
-        },
-    },
-    same("restarts of a program that fails", restarts, "3 tasks"),
-    same("constraints of any case, and with an address", constraints, "Node.Role: 1, node.ip: 1"),
-];
+scenarios! {
+    shared;
+    options_reach_spec_and_container_through_update_and_rollback: options;
+    options_of_later_docker_engines_are_stored: later_options;
+    credential_specs_and_generic_resources_are_refused: refused_options,
+        "refused, refused", "| refused | `--credential-spec`, `--generic-resource` |";
+    program_that_fails_is_restarted_as_often_as_allowed: restarts;
+    constraints_of_any_case_and_with_an_address_place_a_task: constraints;
+}
 
-/// Scenarios that move the tasks of all services.
-pub(super) const ALONE: &[Scenario] = &[Scenario {
-    name: "options of a node",
-    run: node,
-    swarm: "pause: 1, drain: 0, active: 1, label: same container, role: refused",
-    gossipd: Gossipd::Differs {
-        result: "pause: 1, drain: 1, active: 1, label: same container, role: refused",
-        manual: "A task that no other node can take runs on",
-    },
-}];
+// It moves the tasks of all services.
+scenarios! {
+    own;
+    task_that_no_other_node_can_take_runs_on_through_options_of_its_node: node,
+        "pause: 1, drain: 1, active: 1, label: same container, role: refused",
+        "A task that no other node can take runs on";
+}
 
 const OPTIONS: &str = "--cap-add NET_ADMIN --cap-drop CHOWN --config source=one,target=/c1 --container-label a=b \
     --container-label c=d --dns 10.130.0.9 --dns-option ndots:3 --dns-search example.org --endpoint-mode dnsrr \
@@ -154,9 +144,11 @@ fn create_empty(side: &Side<'_>, name: &str, options: &str) -> Result<String, St
 }
 
 fn later_options(side: &Side<'_>) -> String {
-    let options = ["--health-start-interval 1s", "--oom-score-adj 5"];
-    let shown = options.map(|options| create_empty(side, "later", options).unwrap_or_else(|refusal| refusal));
-    shown.join("\n")
+    // The client sends them only to a server with this version of the API.
+    let side = side.with_api("1.46");
+    let spec = create_empty(&side, "later", "--health-start-interval 1s --oom-score-adj 5").unwrap();
+    let container = &serde_json::from_str::<Value>(&spec).unwrap()["TaskTemplate"]["ContainerSpec"];
+    format!("Healthcheck={} OomScoreAdj={}", container["Healthcheck"], container["OomScoreAdj"])
 }
 
 fn refused_options(side: &Side<'_>) -> String {

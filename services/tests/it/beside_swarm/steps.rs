@@ -1,4 +1,4 @@
-//! What a scenario does on one side.
+//! What a scenario can do.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -34,6 +34,11 @@ pub(super) struct Output {
 impl<'a> Side<'a> {
     pub(super) fn new(engine: &'a Engine<'a>, client: String, outside: &'a Namespace, hosts: &'a [usize]) -> Self {
         Self { engine, client, outside, hosts }
+    }
+
+    /// The same with a client that does not ask the server for its version of the API.
+    pub(super) fn with_api(&self, version: &str) -> Self {
+        Self { client: format!("env DOCKER_API_VERSION={version} {}", self.client), ..*self }
     }
 
     /// Runs Docker's client.

@@ -4,25 +4,19 @@ use std::fs;
 use std::thread;
 use std::time::Duration;
 
-use super::scenario::{Scenario, same};
 use super::steps::{RUN, Side};
 use crate::cluster::wait_for;
 
-pub(super) const SCENARIOS: &[Scenario] = &[
-    same(
-        "image that does not exist",
-        |side| message(side, "mistyped", "10.130.0.9:5000/mistyped:1", &["No such image", "not found"]),
-        "tells of the failure",
-    ),
-    same(
-        "program that ends at once",
-        |side| message(side, "ending", "small false", &["non-zero exit (1)", "Detected task failure"]),
-        "tells of the failure",
-    ),
-    same("docker commit of a task", commit, "same container"),
-    same("docker pause of a task", pause, "paused: 1 container; then: same container"),
-    same("exit codes of ended tasks", exit_codes, "failed 3, complete 0"),
-];
+scenarios! {
+    shared;
+    client_tells_of_an_image_that_does_not_exist:
+        |side| message(side, "mistyped", "10.130.0.9:5000/mistyped:1", &["No such image", "not found"]);
+    client_tells_of_a_program_that_ends_at_once:
+        |side| message(side, "ending", "small false", &["non-zero exit (1)", "Detected task failure"]);
+    task_survives_docker_commit: commit;
+    task_survives_docker_pause: pause;
+    ended_tasks_have_their_exit_codes: exit_codes;
+}
 
 /// Whether the client that creates a service tells of its failure, in one of these ways.
 fn message(side: &Side<'_>, name: &str, image: &str, causes: &[&str]) -> String {

@@ -3,55 +3,33 @@
 use std::collections::BTreeSet;
 use std::thread;
 
-use super::scenario::{Gossipd, Scenario, same};
 use super::steps::{RUN, Side};
 use crate::cluster::wait_for;
 
-const STOP_FIRST: &str = "start, update: die start";
-const START_FIRST: &str = "start, update: start die";
 /// Options with which each failure of a new task causes a rollback. A busy engine reports a failure seconds late, and a Swarm
 /// ignores one that comes after the time of `--update-monitor`.
 const ROLLS_BACK: &str = "--update-failure-action rollback --update-monitor 1h --rollback-monitor 1s";
 
-pub(super) const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "update of a service without data",
-        run: |side| update_order(side, "plain", ""),
-        swarm: STOP_FIRST,
-        gossipd: Gossipd::Differs { result: START_FIRST, manual: "`start-first` is the default" },
-    },
-    same(
-        "update with a folder of the host",
-        |side| update_order(side, "folder", "--mount type=bind,source=/run,target=/data"),
-        STOP_FIRST,
-    ),
-    same(
-        "update with a volume",
-        |side| update_order(side, "volume", "--mount type=volume,source=data,target=/data"),
-        STOP_FIRST,
-    ),
-    same(
-        "update with at most one task on a node",
-        |side| update_order(side, "single", "--replicas-max-per-node 1"),
-        STOP_FIRST,
-    ),
-    same("update of a global service", |side| update_order(side, "global", "--mode global"), STOP_FIRST),
-    same("update with a fixed host name", |side| update_order(side, "named", "--hostname db"), STOP_FIRST),
-    same(
-        "update with a port of the node",
-        |side| update_order(side, "port", "--publish mode=host,published=9001,target=9001"),
-        STOP_FIRST,
-    ),
-    same(
-        "update with a folder, where the user asks for start-first",
-        |side| update_order(side, "asked", "--update-order start-first --mount type=bind,source=/run,target=/data"),
-        START_FIRST,
-    ),
-    same("update that fails, and rolls back", rollback, "rollback_completed, other tasks run on"),
-    same("update of the only task that fails, and rolls back", rollback_of_one, "rollback_completed"),
-    same("update that goes on after failures", update_with_failures, "continue: completed, 0.5: completed"),
-    same("stack that is deployed again without one of its services", redeploy, "same container, again_app"),
-];
+scenarios! {
+    shared;
+    update_of_a_service_without_data_starts_first: |side| update_order(side, "plain", ""),
+        "start, update: start die", "`start-first` is the default";
+    update_with_a_folder_of_the_host_stops_first:
+        |side| update_order(side, "folder", "--mount type=bind,source=/run,target=/data");
+    update_with_a_volume_stops_first:
+        |side| update_order(side, "volume", "--mount type=volume,source=data,target=/data");
+    update_with_at_most_one_task_on_a_node_stops_first: |side| update_order(side, "single", "--replicas-max-per-node 1");
+    update_of_a_global_service_stops_first: |side| update_order(side, "global", "--mode global");
+    update_with_a_fixed_host_name_stops_first: |side| update_order(side, "named", "--hostname db");
+    update_with_a_port_of_the_node_stops_first:
+        |side| update_order(side, "port", "--publish mode=host,published=9001,target=9001");
+    update_with_a_folder_starts_first_if_the_user_asks:
+        |side| update_order(side, "asked", "--update-order start-first --mount type=bind,source=/run,target=/data");
+    update_that_fails_rolls_back_and_other_tasks_run_on: rollback;
+    update_of_the_only_task_that_fails_rolls_back: rollback_of_one;
+    update_that_tolerates_failures_completes: update_with_failures;
+    stack_that_is_deployed_without_one_service_keeps_the_other: redeploy;
+}
 
 /// In which order an update replaces the task.
 fn update_order(side: &Side<'_>, name: &str, options: &str) -> String {
