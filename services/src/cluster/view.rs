@@ -1,20 +1,43 @@
 //! The tables in the words of the planner. The runner adds when it has learned of each thing; answers to clients need no times.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::UNIX_EPOCH;
 
 use gossipd::api::Member;
 use gossipd::record::{Availability, NodeId, Role, Status};
 
 use super::Tables;
+use crate::host::clock::now_unix_ms;
 use crate::model::placement;
 use crate::model::protocol::Rules;
 use crate::model::volumes::announcement::Ending;
 use crate::planner::arrivals::Arrivals;
+use crate::planner::failures;
 use crate::planner::homes::Storage;
 use crate::planner::plan::{Node, Task, View};
 
+/// See [`failures`]. The times are those of gossipd, so they outlast a restart of the agent.
+fn failed_alone(tables: &Tables) -> BTreeSet<NodeId> {
+    if tables.members.iter().all(|member| member.status != Status::Down) {
+        return BTreeSet::new();
+    }
+    let unix_ms = |text: &str| {
+        let time = humantime::parse_rfc3339_weak(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+        u64::try_from(time.as_millis()).ok()
+    };
+    let now_ms = now_unix_ms();
+    let member = |one: &Member| failures::Member {
+        id: one.id,
+        joined_ms: one.joined_at.as_deref().and_then(unix_ms).unwrap_or(0),
+        down_since_ms: (one.status == Status::Down).then(|| unix_ms(&one.since).unwrap_or(now_ms)),
+    };
+    let members: Vec<_> = tables.members.iter().filter(|one| one.status != Status::Left).map(member).collect();
+    failures::failed_alone(&members, now_ms)
+}
+
 /// The members that have not left. `workers`: those that can run tasks. What is so, is so since `now_ms`.
 pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) -> BTreeMap<NodeId, Node> {
+    let alone = failed_alone(tables);
     let node = |member: &Member| {
         let (is_down, is_worker) = (member.status == Status::Down, workers.contains(&member.id));
         let (has_announced, agent) = (tables.volumes.announcements.contains_key(&member.id), placement::agent(member));
@@ -22,6 +45,7 @@ pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) ->
             is_worker && (has_announced || member.services_agent.is_some_and(|one| !Rules::of(one).keep_homes()));
         let node = Node {
             down_since_ms: is_down.then_some(now_ms),
+            has_failed_alone: alone.contains(&member.id),
             availability: member.availability.unwrap_or(Availability::Active),
             is_manager: member.role == Some(Role::Manager),
             is_worker,

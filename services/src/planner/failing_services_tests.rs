@@ -63,6 +63,7 @@ impl Month {
             is_manager: true,
             is_worker: true,
             has_announced: true,
+            has_failed_alone: false,
             awaited_since_ms: None,
             capacity: Resources::default(),
             agent: AGENT_NUMBER,

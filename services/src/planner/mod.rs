@@ -12,6 +12,7 @@ pub(crate) mod arrivals;
 pub(crate) mod departures;
 #[cfg(test)]
 mod failing_services_tests;
+pub(crate) mod failures;
 pub(crate) mod homes;
 pub(crate) mod plan;
 pub(crate) mod service;

@@ -358,6 +358,7 @@ impl Cluster {
                 is_manager: member.role() == Some(Role::Manager),
                 is_worker,
                 has_announced: is_worker,
+                has_failed_alone: false,
                 awaited_since_ms: (!is_down && !is_worker).then_some(now_ms),
                 capacity: CAPACITY,
                 agent: self.rules as u16,

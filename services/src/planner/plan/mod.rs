@@ -34,6 +34,7 @@
 //! # Partitions
 //! A node fills slots only if it sees at least half of the members, and membership has been still for a moment ([`SETTLE_MS`])
 //! ([`View::may_fill`]). Without that, a node that is alone starts everything, and a healing partition causes needless starts.
+//! Members that have [failed alone](crate::planner::failures) do not count, except for jobs and tasks with data.
 //! While a cluster is split in half, both sides run all tasks. After that, one task of each slot stays.
 //!
 //! # Clocks
@@ -223,6 +224,8 @@ pub(crate) struct Task {
 pub(crate) struct Node {
     /// Since when it is down; none: it is up.
     pub(crate) down_since_ms: Option<u64>,
+    /// It has [failed alone](crate::planner::failures), so it is in no other part of a partition.
+    pub(crate) has_failed_alone: bool,
     pub(crate) availability: Availability,
     pub(crate) is_manager: bool,
     /// Its agent runs, and has an engine for containers. Otherwise it keeps its tasks, and gets no new ones.
@@ -325,9 +328,9 @@ impl View<'_> {
     }
 
     /// Whether this node may fill slots of others.
-    pub(crate) fn may_fill(&self) -> bool {
+    fn may_fill(&self, service: &Service) -> bool {
         let is_still = self.now_ms.saturating_sub(self.membership_changed_ms) > SETTLE_MS;
-        (self.is_complete && self.sees_half() || is_broken("half")) && is_still
+        (self.is_complete && self.sees_half(service) || is_broken("half")) && is_still
     }
 
     /// Whether this node may fill them with tasks that share data. If a cluster is split in half, only one half may: that with most
@@ -370,8 +373,11 @@ impl View<'_> {
         self.refusal(service, node).is_none()
     }
 
-    fn sees_half(&self) -> bool {
-        2 * self.nodes.values().filter(|node| node.down_since_ms.is_none()).count() >= self.nodes.len()
+    /// Tasks that must not run twice count all members.
+    fn sees_half(&self, service: &Service) -> bool {
+        let counts_all = service.is_exclusive || service.has_data() || service.job.is_some();
+        let members = self.nodes.values().filter(|node| counts_all || !node.has_failed_alone);
+        2 * members.clone().filter(|node| node.down_since_ms.is_none()).count() >= members.count()
     }
 }
 
@@ -549,7 +555,9 @@ impl<'a> Planner<'a> {
     fn may_fill(&self, slot: u32) -> bool {
         let Self { view, service, .. } = self;
         let is_first = || service.volumes.is_some() && !matches!(self.home(slot), Home::Own(_));
-        view.may_fill() && view.has_majority_for(service) && (!service.has_data() || view.is_informed(is_first()))
+        view.may_fill(service)
+            && view.has_majority_for(service)
+            && (!service.has_data() || view.is_informed(is_first()))
     }
 
     /// The slots that get a task now. Those that have no choice of nodes come first.
@@ -623,7 +631,7 @@ impl<'a> Planner<'a> {
                 |task: &Task| self.serves(task) && task.version == service.version && self.age_ms(task) > STABLE_MS;
             tasks.next().is_some_and(is_settled) && tasks.next().is_none()
         });
-        if service.is_pinned || service.is_exclusive || !service.may_move || !view.may_fill() || !is_stable {
+        if service.is_pinned || service.is_exclusive || !service.may_move || !view.may_fill(service) || !is_stable {
             return;
         }
         let groups = self.groups();
@@ -670,7 +678,8 @@ impl<'a> Planner<'a> {
             return stop(task, Reason::Duplicate);
         }
         if let Mode::Replicated(replicas) = self.service.mode
-            && task.slot > replicas
+            // gossipd 0.3.0 lets a global service become a replicated service.
+            && (task.slot > replicas || task.slot == 0 && self.service.job.is_none())
         {
             return stop(task, Reason::Scaled);
         }
@@ -923,6 +932,7 @@ mod tests {
             is_manager: true,
             is_worker,
             has_announced: true,
+            has_failed_alone: false,
             awaited_since_ms: None,
             capacity: Resources::default(),
             agent: 2,

@@ -51,7 +51,7 @@ pub(crate) fn refusal_of(view: View<'_>, service: &Service, node: NodeId) -> Opt
 pub(crate) fn unplaced(view: View<'_>, service: &Service) -> Option<Unplaced> {
     let planner = Planner::new(view, service);
     let Some(refusals) = view.nodes.keys().map(|node| planner.refusal(*node)).collect::<Option<Vec<_>>>() else {
-        return (!view.sees_half() || !view.has_majority_for(service)).then_some(Unplaced::Minority);
+        return (!view.sees_half(service) || !view.has_majority_for(service)).then_some(Unplaced::Minority);
     };
     let nearest = refusals.iter().copied().max().unwrap_or(Refusal::Excluded);
     Some(Unplaced::Refused(nearest, refusals.iter().filter(|refusal| **refusal == nearest).count()))
