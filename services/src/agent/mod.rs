@@ -90,6 +90,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     let api = Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone());
     let new_api = |is_readonly| Api { vip_pool: args.vip_pool, is_readonly, ..api.clone() };
     let tasks = sockets::serve_tasks(tasks, new_api(false));
+    let repairs = new_api(false);
     let recorded = events::record(new_api(false));
     let serve = |path: Option<PathBuf>, is_readonly| {
         let api = new_api(is_readonly);
@@ -127,6 +128,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
         never = until_end => match never {},
         never = recorded => match never {},
         never = api.attached.keep_endpoints(pools) => match never {},
+        never = repairs.keep_objects_whole() => match never {},
         never = keepers => match never {},
         done = exchange => done,
         done = served => done,

@@ -18,6 +18,8 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) type Answer<'a, T> = Pending<'a, Result<T, ClientError>>;
+/// A lock, until it is dropped.
+pub(crate) type Held<'a> = Box<dyn Send + Sync + 'a>;
 
 /// The methods are those of [`Client`].
 pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
@@ -36,10 +38,11 @@ pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
     /// The version of a register; 0: it has no value.
     fn register_version<'a>(&'a self, name: &'a str) -> Answer<'a, u64>;
 
-    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, ()>;
+    /// Returns the version of the register.
+    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, u64>;
 
     /// Waits until no other program of this machine writes documents: two would fill the same pieces. The lock ends with the value.
-    fn lock_documents(&self) -> Pending<'_, Result<Box<dyn Send + '_>>>;
+    fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>>;
 }
 
 impl Daemon for Client {
@@ -75,12 +78,12 @@ impl Daemon for Client {
         })
     }
 
-    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, ()> {
-        Box::pin(async move { self.set_register(name, &request).await.map(drop) })
+    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, u64> {
+        Box::pin(async move { self.set_register(name, &request).await.map(|written| written.register.version) })
     }
 
-    fn lock_documents(&self) -> Pending<'_, Result<Box<dyn Send + '_>>> {
-        Box::pin(async { Ok(Box::new(lock().await?) as Box<dyn Send>) })
+    fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>> {
+        Box::pin(async { Ok(Box::new(lock().await?) as Held<'_>) })
     }
 }
 

@@ -8,31 +8,34 @@
 //! A writer fills the pieces that neither the present text nor the previous one of its own uses, then replaces the head. Readers keep
 //! the text that they have until all pieces of the new one have arrived; a checksum tells. If two managers write at the same time,
 //! the later head stays, with its whole text.
+//!
+//! # Writes that meet
+//! * A removal deletes the head and then the pieces. If it has deleted a piece of a later head, the document is removed all the same
+//!   ([`Documents::is_lost`]).
+//! * The text of a network whose head has lost stays in its pieces. Readers [merge](Spec::merge) it into the network that has won.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use gossipd::api::SpecEntry;
 use gossipd::api::watch::Values;
-use gossipd::api::{RegisterRequest, SpecEntry};
 use gossipd::client::Update;
-use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::daemon::Daemon;
+use super::writer::Writer;
 use crate::model::document::{Document, Spec};
 use crate::model::ids::fnv1a;
-use crate::model::protocol::AGENT_NUMBER;
+use crate::model::protections::Protections;
+use crate::model::protocol::{AGENT_NUMBER, Rules};
 use crate::model::service::ServiceSpec;
+use crate::planner::plan::is_broken;
 
 /// Longest text of a document, in bytes.
 pub(crate) const BYTES_MAX: usize = 32 * 1024;
 /// Bytes of a piece. A register holds 512.
 const PIECE_BYTES: usize = 500;
-/// How long a write waits until all nodes have it.
-const WAIT: Duration = Duration::from_secs(5);
 
 /// Where a text is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +63,12 @@ struct Head {
     /// The text is the one before a failed update.
     #[serde(default)]
     is_rollback: bool,
+    /// The version of the register with the first piece of the text. gossipd 0.3.0 does not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    begun: Option<u64>,
+    /// See [`Document::is_separated`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_separated: bool,
 }
 
 /// The agent of gossipd 0.1.0 writes no number.
@@ -76,11 +85,13 @@ pub(crate) struct Change {
     pub(crate) replaces_tasks: bool,
     /// It brings the earlier content back.
     pub(crate) is_rollback: bool,
+    /// See [`Document::is_separated`].
+    pub(crate) is_separated: bool,
 }
 
 impl Change {
     pub(crate) const fn new(now_ms: u64) -> Self {
-        Self { now_ms, replaces_tasks: true, is_rollback: false }
+        Self { now_ms, replaces_tasks: true, is_rollback: false, is_separated: false }
     }
 }
 
@@ -157,12 +168,56 @@ impl<T: Spec> Documents<T> {
         if fnv1a(text.bytes()) == location.sum { serde_json::from_str(&text).ok() } else { None }
     }
 
+    /// The texts in the pieces of a name, but for the one at this location. Each ends where its JSON does.
+    fn other_texts(&self, name: &str, own: &Location) -> Vec<Value> {
+        let pieces = self.pieces(name).filter_map(|key| key.strip_suffix("/0")).filter(|at| *at != own.at);
+        let text = |at: &str| {
+            let piece = |n| self.registers.get(&format!("{at}/{n}"))?.value.as_deref();
+            let text: String = (0..BYTES_MAX).map_while(piece).collect();
+            serde_json::Deserializer::from_str(&text).into_iter().next()?.ok()
+        };
+        pieces.filter_map(text).collect()
+    }
+
+    /// The registers with pieces of a name.
+    fn pieces<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let below = self.registers.range(format!("{name}/")..format!("{name}0"));
+        let pieces =
+            below.filter(move |(key, entry)| key.strip_prefix(name).is_some_and(is_piece) && entry.value.is_some());
+        pieces.map(|(key, _)| key.as_str())
+    }
+
+    /// Whether the text of a head will never be whole, as a piece was changed after its writer had filled it. A register has a later
+    /// version than all that its writer knew.
+    fn is_lost(&self, name: &str) -> bool {
+        let Some((head, entry)) = self.head(name) else { return false };
+        let is_changed = |piece: &Arc<SpecEntry>| {
+            piece.version > if piece.value.is_none() { head.begun.unwrap_or(entry.version) } else { entry.version }
+        };
+        let pieces =
+            (0..head.text.pieces.min(BYTES_MAX)).filter_map(|n| self.registers.get(&format!("{}/{n}", head.text.at)));
+        pieces.into_iter().any(is_changed) && self.text(&head.text).is_none() && !is_broken("lost text")
+    }
+
+    /// The names whose heads have [lost](Documents::is_lost) their texts.
+    pub(crate) fn lost(&self) -> impl Iterator<Item = &String> {
+        self.heads().filter(|name| !self.documents.contains_key(*name) && self.is_lost(name))
+    }
+
     /// Reads a document from its registers. Returns the one that had the name before, if that is gone.
     fn read(&mut self, name: &str) -> Option<Arc<Document<T>>> {
-        let Some((head, entry)) = self.head(name) else { return self.documents.remove(name) };
+        let Some((head, entry)) = self.head(name).filter(|_| !self.is_lost(name)) else {
+            return self.documents.remove(name);
+        };
         // Without it, some pieces are on their way.
         let content = self.text(&head.text)?;
+        let mut spec = T::parse(&content);
+        if T::MERGES {
+            self.other_texts(name, &head.text).iter().for_each(|other| spec.merge(other));
+        }
+        let is_as_created = head.previous.is_none() && Rules::of(head.text.rules) >= Rules::V3;
         let document = Document {
+            is_separated: head.is_separated || is_as_created || Protections::of(&head.id).is_some(),
             name: name.to_owned(),
             index: entry.version,
             version: head.version,
@@ -171,7 +226,7 @@ impl<T: Spec> Documents<T> {
             rules: head.text.rules,
             updated_at: entry.at.clone(),
             previous: head.previous.as_ref().and_then(|previous| self.text(previous)),
-            spec: T::parse(&content),
+            spec,
             content,
             id: head.id,
         };
@@ -181,20 +236,28 @@ impl<T: Spec> Documents<T> {
 
     /// The names of all documents, also of those that this version cannot read.
     fn names(&self) -> impl Iterator<Item = &String> {
+        self.heads().filter(|name| self.has_name(name))
+    }
+
+    fn heads(&self) -> impl Iterator<Item = &String> {
         let heads = self.registers.iter().filter(|(name, entry)| !name.contains('/') && entry.value.is_some());
         heads.map(|(name, _)| name)
     }
 
     /// Whether there is a document with this id. One that this version cannot read is known by its name only.
     pub(crate) fn exists(&self, id: &str, name: &str) -> bool {
+        if self.documents.get(name).is_some_and(|one| one.id == id) {
+            return true;
+        }
         let has_id = |name: &str| self.head(name).is_some_and(|(head, _)| head.id == id);
-        let is_unreadable = self.has_name(name) && self.head(name).is_none();
-        is_unreadable || has_id(name) || self.names().any(|name| has_id(name))
+        let is_named = self.has_name(name) && self.head(name).is_none_or(|(head, _)| head.id == id);
+        is_named || self.names().any(|name| has_id(name))
     }
 
     /// Whether a name is taken.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        !name.contains('/') && self.registers.get(name).is_some_and(|entry| entry.value.is_some())
+        let has_head = !name.contains('/') && self.registers.get(name).is_some_and(|entry| entry.value.is_some());
+        has_head && (self.documents.contains_key(name) || !self.is_lost(name))
     }
 
     /// The name of a document, by name or id, also if this version cannot read it.
@@ -217,7 +280,8 @@ impl<T: Spec> Documents<T> {
 
     /// A document by name, id, or unique prefix of the id.
     pub(crate) fn find(&self, reference: &str) -> Option<&Arc<Document<T>>> {
-        let exact = self.all().find(|one| one.name == reference || one.id == reference);
+        let exact =
+            self.all().find(|one| one.name == reference || one.id == reference || one.spec.has_merged(reference));
         let mut matching = self.all().filter(|one| one.id.starts_with(reference));
         exact.or_else(|| matching.next().filter(|_| matching.next().is_none()))
     }
@@ -228,25 +292,25 @@ impl<T: Spec> Documents<T> {
     /// The content is too long; `index` is not the present one (0: there is none); this node is no manager.
     pub(crate) async fn write(
         &self,
-        daemon: &dyn Daemon,
-        me: NodeId,
+        writer: &Writer<'_>,
         (name, id): (&str, &str),
         (content, index): (&Value, u64),
         change: Change,
     ) -> Result<()> {
-        let Change { now_ms, replaces_tasks, is_rollback } = change;
+        let Change { now_ms, replaces_tasks, is_rollback, is_separated } = change;
         let text = content.to_string();
         ensure!(text.len() <= BYTES_MAX, "the spec has {} bytes; up to {BYTES_MAX} are possible", text.len());
-        let _held = daemon.lock_documents().await?;
         // The pieces are free only if the head is still the known one.
-        let present = daemon.register_version(&format!("{}{name}", self.prefix)).await?;
+        let known = self.head(name);
+        let index = known.as_ref().filter(|_| index == 0 && self.is_lost(name)).map_or(index, |(_, lost)| lost.version);
+        let present = writer.daemon.register_version(&format!("{}{name}", self.prefix)).await?;
         // Programs try again by these words of Docker's.
         ensure!(
             present == index,
             "rpc error: code = Unknown desc = update out of sequence: {name} was changed meanwhile"
         );
-        let before = self.head(name).map(|(head, _)| head);
-        let own = me.to_string().chars().take(8).collect::<String>();
+        let before = known.map(|(head, _)| head).filter(|_| !self.is_lost(name));
+        let own = writer.me.to_string().chars().take(8).collect::<String>();
         let used = before.iter().flat_map(|head| std::iter::once(&head.text).chain(&head.previous)).map(|one| &one.at);
         let used: Vec<_> = used.collect();
         // Three places are enough: the present text and the previous one use two at most.
@@ -254,10 +318,10 @@ impl<T: Spec> Documents<T> {
             ["a", "b", "c"].map(|place| format!("{name}/{own}/{place}")).into_iter().find(|at| !used.contains(&at));
         let Some(at) = free else { bail!("no place for the text of {name}") };
         let pieces = split(&text);
+        let mut begun = None;
         for (n, piece) in pieces.iter().enumerate() {
-            let value = Some((*piece).to_owned());
-            let request = RegisterRequest { value, ..RegisterRequest::default() };
-            daemon.write_register(&format!("{}{at}/{n}", self.prefix), request).await?;
+            let version = writer.set(&format!("{}{at}/{n}", self.prefix), Some((*piece).to_owned())).await?;
+            begun.get_or_insert(version);
         }
         // Tasks that run on keep the rules by which they were started.
         let rules = match &before {
@@ -266,42 +330,32 @@ impl<T: Spec> Documents<T> {
             _ => AGENT_NUMBER,
         };
         let text = Location { at, pieces: pieces.len(), sum: fnv1a(text.bytes()), rules };
-        let version = before
-            .as_ref()
-            .map_or(now_ms, |head| if replaces_tasks { now_ms.max(head.version + 1) } else { head.version });
+        let version = before.as_ref().map_or(now_ms, |head| {
+            if replaces_tasks { writer.own_version(now_ms.max(head.version + 1)) } else { head.version }
+        });
         let head = Head {
             id: id.to_owned(),
             version,
             created_ms: before.as_ref().map_or(now_ms, |head| head.created_ms),
             text,
+            is_separated: is_separated || before.as_ref().is_some_and(|head| head.is_separated),
             previous: before.map(|head| head.text),
             is_rollback,
+            begun,
         };
-        let request = RegisterRequest {
-            value: Some(serde_json::to_string(&head)?),
-            if_version: Some(index),
-            wait: Some(format!("{}ms", WAIT.as_millis())),
-            ..RegisterRequest::default()
-        };
-        daemon.write_register(&format!("{}{name}", self.prefix), request).await?;
-        Ok(())
+        writer.commit(&format!("{}{name}", self.prefix), Some(serde_json::to_string(&head)?), Some(index)).await
     }
 
     /// Deletes a document.
     ///
     /// # Errors
     /// This node is no manager.
-    pub(crate) async fn remove(&self, daemon: &dyn Daemon, name: &str) -> Result<()> {
-        let _held = daemon.lock_documents().await?;
-        let wait = Some(format!("{}ms", WAIT.as_millis()));
-        let request = RegisterRequest { wait, ..RegisterRequest::default() };
-        daemon.write_register(&format!("{}{name}", self.prefix), request).await?;
-        let pieces = self
-            .registers
-            .iter()
-            .filter(|(key, entry)| key.strip_prefix(name).is_some_and(is_piece) && entry.value.is_some());
-        for (key, _) in pieces {
-            daemon.write_register(&format!("{}{key}", self.prefix), RegisterRequest::default()).await?;
+    pub(crate) async fn remove(&self, writer: &Writer<'_>, name: &str) -> Result<()> {
+        // Another manager may just have given the name to a new document.
+        let lost = self.registers.get(name).filter(|_| self.is_lost(name)).map(|entry| entry.version);
+        writer.commit(&format!("{}{name}", self.prefix), None, lost).await?;
+        for key in self.pieces(name).collect::<Vec<_>>() {
+            writer.set(&format!("{}{key}", self.prefix), None).await?;
         }
         Ok(())
     }
@@ -311,6 +365,7 @@ impl<T: Spec> Documents<T> {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
+    use gossipd::record::NodeId;
     use serde_json::json;
 
     use super::*;
@@ -341,6 +396,8 @@ mod tests {
             text,
             previous: None,
             is_rollback: false,
+            begun: None,
+            is_separated: false,
         })
         .unwrap()
     }

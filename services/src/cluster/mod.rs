@@ -6,15 +6,19 @@
 //! | [`documents`] | the specs of services, networks, configs and secrets, in gossipd's registers |
 //! | [`virtual_addresses`], [`completions`] | in registers, too: one address for each service; what jobs have done |
 //! | [`view`] | the tables as the planner needs them |
-//! | [`daemon`], [`report`] | writes to gossipd; findings of `gossipctl status` |
+//! | [`conflicts`] | what remains of writes that have met, and what protects a container |
+//! | [`daemon`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
 
 pub(crate) mod completions;
+pub(crate) mod conflicts;
 pub(crate) mod daemon;
 pub(crate) mod documents;
 pub(crate) mod report;
 pub(crate) mod view;
 pub(crate) mod virtual_addresses;
+pub(crate) mod writer;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
@@ -24,7 +28,7 @@ use gossipd::api::watch::Topic;
 use gossipd::api::{Endpoint, Member};
 use gossipd::client::{Client, MemberTable, NetworkTable, ResyncReason, Update, WatchOptions};
 use gossipd::record::network::{Cidr, EndpointId, EndpointState};
-use gossipd::record::{NodeId, Status};
+use gossipd::record::{NodeId, Role, Status};
 
 use tokio::sync::{Notify, watch};
 
@@ -33,13 +37,13 @@ use self::documents::Documents;
 use self::virtual_addresses::VirtualAddresses;
 use crate::model::attached::Attached;
 use crate::model::document::{Document, FileSpec};
-use crate::model::equality;
 use crate::model::net::Subnet;
 use crate::model::network::{Membership, NetworkSpec};
 use crate::model::protocol::{AGENT_NUMBER, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, NETWORK, Rules, WORKER};
 use crate::model::record::TaskRecord;
 use crate::model::volumes::known::KnownVolumes;
 use crate::model::volumes::machine::Machine;
+use crate::model::{equality, placement};
 use crate::planner::plan::Service;
 use crate::planner::service::{Version, planned_service};
 
@@ -192,6 +196,14 @@ impl Tables {
         self.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER)).map(|one| one.node).collect()
     }
 
+    /// Whether this node makes the writes for which one manager is enough. It has one of the latest agents, which know all specs.
+    pub(crate) fn decides(&self, me: NodeId) -> bool {
+        let workers = self.workers();
+        let is_manager = |member: &&Member| member.role == Some(Role::Manager) && member.status == Status::Ready;
+        let managers = self.members.iter().filter(is_manager).filter(|one| one.id == me || workers.contains(&one.id));
+        managers.min_by_key(|member| (Reverse(placement::agent(member)), member.id)).is_some_and(|one| one.id == me)
+    }
+
     /// The rules that the agents of all nodes know, also of those that are down ([`Member::services_agent`]). A node without a number has
     /// no agent.
     pub(crate) fn common_rules(&self) -> Rules {
@@ -254,18 +266,6 @@ impl Tables {
     /// The ids of the overlay networks of a container.
     pub(crate) fn networks<'a>(&'a self, membership: &'a Membership) -> BTreeSet<&'a str> {
         membership.networks().map(|one| self.overlay_id(one)).collect()
-    }
-
-    /// Whether containers in these networks reach nothing else.
-    pub(crate) fn are_internal<'a>(&self, networks: impl IntoIterator<Item = &'a str>) -> bool {
-        let is_internal = |id| self.overlays.find(id).is_some_and(|one| one.spec.is_internal);
-        let mut networks = networks.into_iter().peekable();
-        networks.peek().is_some() && networks.all(is_internal)
-    }
-
-    /// Whether one of these overlay networks, named by id or name, wants encryption.
-    pub(crate) fn are_encrypted<'a>(&self, networks: impl IntoIterator<Item = &'a str>) -> bool {
-        networks.into_iter().filter_map(|network| self.overlays.find(network)).any(|network| network.spec.is_encrypted)
     }
 
     /// What the planner needs of a service, whose tasks can run on these members at most. Only nodes with WireGuard run tasks in encrypted

@@ -45,3 +45,25 @@ impl Report {
         }
     }
 }
+
+/// Findings of one kind, with a name for each.
+#[derive(Debug)]
+pub(crate) struct Reports<const N: usize>([Report; N]);
+
+impl<const N: usize> Reports<N> {
+    pub(crate) fn new(names: [&'static str; N]) -> Self {
+        Self(names.map(Report::new))
+    }
+
+    /// Tells the daemon of the first problems. The last finding says how many more there are.
+    pub(crate) async fn tell(&mut self, daemon: &dyn Daemon, mut problems: Vec<Problem>) {
+        let more = problems.len().saturating_sub(N);
+        if let Some((what, _)) = problems.get_mut(N - 1).filter(|_| more > 0) {
+            what.push_str(&format!(" (and {more} more)"));
+        }
+        let mut problems = problems.into_iter();
+        for report in &mut self.0 {
+            report.tell(daemon, problems.next()).await;
+        }
+    }
+}

@@ -90,7 +90,7 @@ pub(crate) async fn assign(daemon: &dyn Daemon, service: &str, free: Vec<Ipv4Add
     for address in free {
         let (value, reason) = (Some(service.to_owned()), Some(REASON.to_owned()));
         let request = RegisterRequest { value, reason, if_version: Some(0), ..RegisterRequest::default() };
-        done = daemon.write_register(&format!("{PREFIX}{address}"), request).await;
+        done = daemon.write_register(&format!("{PREFIX}{address}"), request).await.map(drop);
         if !matches!(&done, Err(ClientError::Problem(problem)) if problem.status == 409) {
             break;
         }

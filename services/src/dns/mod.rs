@@ -272,6 +272,7 @@ fn own_answer(
     let query = Query::parse(message)?;
     let answer = |code, records| Some(answer(&query, code, records, is_datagram));
     let (tables, asking) = (known.tables, membership(known, client));
+    let is_internal = |one: &Membership| tables.are_internal(one.networks(), tables.is_separated_container(one));
     match query.question().map_or(Found::Nothing, |question| names::look_up(known, &question.name, asking.as_deref())) {
         Found::Records(mut records) => {
             // Clients take the first one.
@@ -281,9 +282,7 @@ fn own_answer(
         }
         Found::NoName => answer(Code::NoName, Vec::new()),
         // It reaches no other name server, and could send data out by names.
-        Found::Nothing
-            if !has_way_out && asking.is_some_and(|asking| tables.are_internal(tables.networks(&asking))) =>
-        {
+        Found::Nothing if !has_way_out && asking.as_deref().is_some_and(is_internal) => {
             answer(Code::ServerFailure, Vec::new())
         }
         Found::Nothing => None,

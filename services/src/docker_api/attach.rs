@@ -269,10 +269,11 @@ mod tests {
             created_ms: 1,
             updated_at: String::new(),
             content: json!({ "Attachable": is_attachable }),
-            spec: NetworkSpec { is_attachable, is_internal: false, is_encrypted: false },
+            spec: crate::model::document::Spec::parse(&json!({ "Attachable": is_attachable })),
             previous: None,
             is_rollback: false,
             rules: 3,
+            is_separated: false,
         };
         (name.to_owned(), Arc::new(network))
     }

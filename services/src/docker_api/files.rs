@@ -17,6 +17,7 @@ use super::refusal::{Refusal, Reply, refuse};
 use crate::blobs::{Kind, Reference, SALT_BYTES, exchange};
 use crate::cluster::Tables;
 use crate::cluster::documents::{BYTES_MAX, Change, Documents};
+use crate::cluster::writer::Writer;
 use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::crypto;
 use crate::model::document::{Document, FileSpec, is_login_name, login_name};
@@ -146,7 +147,7 @@ impl Api {
     }
 
     pub(super) async fn create_file(&self, kind: Kind, body: &Value) -> Reply {
-        self.manager().await?;
+        let writer = self.writer().await?;
         let (body, findings) = typed(body, &FILE_SPEC);
         findings.check().map_err(|message| refuse(400, message))?;
         let (name, word, body) = (text(field(&body, "Name")), kind.word(), &body);
@@ -167,19 +168,19 @@ impl Api {
             return Err(refuse(409, message));
         }
         let id = new_id()?;
-        self.write_file(kind, (name, &id), body, 0).await?;
+        self.write_file(&writer, kind, (name, &id), body, 0).await?;
         Ok(json!({ "ID": id }))
     }
 
-    /// Writes a document. Its data is safe on another manager before, if there is one. `version`: that of the present document.
-    pub(super) async fn write_file(
+    /// Writes a document. Its data is safe on another manager before, if there is one. `index`: that of the present document.
+    async fn write_file(
         &self,
+        writer: &Writer<'_>,
         kind: Kind,
         (name, id): (&str, &str),
         body: &Value,
         index: u64,
     ) -> Result<(), Refusal> {
-        let daemon = self.manager().await?;
         let mut content = body.clone();
         set_default(&mut content, "Labels", json!({}));
         let data = decode(text(field(body, "Data")))?;
@@ -189,13 +190,13 @@ impl Api {
                 let (word, bytes, max) = (kind.word(), data.len(), kind.bytes_max());
                 return Err(refuse(400, format!("the data of a {word} has 1 to {max} bytes, not {bytes}")));
             }
-            let reference = self.store_text(daemon.id, kind, &data).await?;
+            let reference = self.store_text(writer.me, kind, &data).await?;
             if let Some(data) = entry(&mut content, "Data") {
                 *data = reference.to_string().into();
             }
         }
         let documents = kind.documents(&self.tables.snapshot()).clone();
-        documents.write(&self.client, daemon.id, (name, id), (&content, index), Change::new(now_unix_ms())).await?;
+        documents.write(writer, (name, id), (&content, index), Change::new(now_unix_ms())).await?;
         Ok(())
     }
 
@@ -240,7 +241,7 @@ impl Api {
 
     /// Changes the labels. Clients send the whole spec at each `stack deploy`, or the labels only.
     pub(super) async fn update_file(&self, kind: Kind, reference: &str, request: &Request) -> Reply {
-        let daemon = self.manager().await?;
+        let writer = self.writer().await?;
         let document = self.file_document(kind, reference)?;
         let (body, findings) = typed(&request.body, &FILE_SPEC);
         findings.check().map_err(|message| refuse(400, message))?;
@@ -260,22 +261,22 @@ impl Api {
         set_default(&mut content, "Labels", json!({}));
         let documents = kind.documents(&self.tables.snapshot()).clone();
         let names = (document.name.as_str(), document.id.as_str());
-        documents.write(&self.client, daemon.id, names, (&content, document.index), Change::new(now_unix_ms())).await?;
+        documents.write(&writer, names, (&content, document.index), Change::new(now_unix_ms())).await?;
         Ok(Value::Null)
     }
 
     pub(super) async fn remove_file(&self, kind: Kind, reference: &str) -> Reply {
-        self.manager().await?;
+        let writer = self.writer().await?;
         let document = self.file_document(kind, reference)?;
         let what = format!("{} {}", kind.word(), document.name);
         self.check_unused(&what, |service| kind.is_used(service, &document.id))?;
         let documents = kind.documents(&self.tables.snapshot()).clone();
-        documents.remove(&self.client, &document.name).await?;
+        documents.remove(&writer, &document.name).await?;
         Ok(Value::Null)
     }
 
     /// Stores a login at a registry for the tasks of a service. `header`: the value of `X-Registry-Auth`.
-    pub(super) async fn write_login(&self, service: &str, header: &str) -> Result<(), Refusal> {
+    pub(super) async fn write_login(&self, writer: &Writer<'_>, service: &str, header: &str) -> Result<(), Refusal> {
         let name = login_name(service);
         let present = self.tables.snapshot().secrets.find(&name).cloned();
         // A login whose data is lost is replaced.
@@ -286,14 +287,14 @@ impl Api {
         }
         let (id, index) = present.map_or((new_id()?, 0), |one| (one.id.clone(), one.index));
         let body = json!({ "Name": name, "Data": STANDARD.encode(header) });
-        self.write_file(Kind::Secret, (&name, &id), &body, index).await
+        self.write_file(writer, Kind::Secret, (&name, &id), &body, index).await
     }
 
     /// Deletes the login of a service, if it has one.
-    pub(super) async fn remove_login(&self, service: &str) -> Result<(), Refusal> {
+    pub(super) async fn remove_login(&self, writer: &Writer<'_>, service: &str) -> Result<(), Refusal> {
         let (name, secrets) = (login_name(service), self.tables.snapshot().secrets.clone());
         if secrets.has_name(&name) {
-            secrets.remove(&self.client, &name).await?;
+            secrets.remove(writer, &name).await?;
         }
         Ok(())
     }

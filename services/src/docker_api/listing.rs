@@ -50,7 +50,7 @@ impl Shown {
         let shown = |stored: &Value| {
             let mut spec = self.spec(stored);
             // One from before there were virtual addresses. It gets one when a client asks for that.
-            if address.is_none()
+            if !self.listing.tables.is_separated(document)
                 && ServiceSpec::parse(stored).wants_virtual_address()
                 && let Some(mode) = entry(&mut spec, "EndpointSpec").and_then(|endpoint| entry(endpoint, "Mode"))
             {
@@ -61,7 +61,8 @@ impl Shown {
         let spec = shown(&document.content);
         let endpoint = field(&spec, "EndpointSpec");
         let asked = list(field(endpoint, "Ports"));
-        let ports = list(path(&document.content, "EndpointSpec.Ports"));
+        let stored = stored::stored(&document.content);
+        let ports = list(path(&stored, "EndpointSpec.Ports"));
         let mode = text(field(endpoint, "Mode"));
         let addresses = address.map(|address| self.virtual_addresses_of(document, *address)).unwrap_or_default();
         let status = self.listing.service(document);

@@ -14,6 +14,7 @@
 //! | [`agents`] | what agents ask each other |
 //! | [`attach`], [`containers`] | containers in overlay networks: requests for them, and how clients see them |
 //! | [`networks`], [`files`] | overlay networks; configs and secrets |
+//! | [`repairs`] | findings and repairs after writes that have met |
 //! | [`events`] | `docker events`, with those of the cluster |
 //!
 //! Requests about local containers, images and volumes never depend on gossipd. What is not supported is refused with a sentence.
@@ -35,6 +36,7 @@ mod logs;
 mod networks;
 pub(crate) mod nodes;
 mod refusal;
+mod repairs;
 mod routes;
 mod services;
 

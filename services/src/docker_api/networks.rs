@@ -13,11 +13,11 @@ use super::refusal::{Reply, refuse};
 use crate::cluster::documents::{Change, Documents};
 use crate::engine::escape;
 use crate::host::clock::{new_id, now_unix_ms};
-use crate::model::document::Document;
+use crate::model::document::{Document, Spec as _};
 use crate::model::fields::check_name;
 use crate::model::json::{entry, field, field_mut, is_blank, labels, list, path, text};
 use crate::model::network::DOCKER_NETWORK;
-use crate::model::network::{HOST_NETWORK, Membership, NetworkSpec};
+use crate::model::network::{HOST_NETWORK, ID_FIELD, Membership, NetworkSpec};
 use crate::model::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL};
 use crate::model::schema::NETWORK;
 use crate::model::stored::typed;
@@ -38,13 +38,20 @@ const ENGINE_TIMEOUT: Duration = Duration::from_secs(2);
 fn network(document: &Document<NetworkSpec>) -> Value {
     // Earlier versions have stored requests as they came.
     let (content, _) = typed(&document.content, &NETWORK);
-    let options = field(&content, "Options");
-    let options = if is_blank(options) { &Value::Null } else { options };
+    let NetworkSpec { protections, is_attachable, .. } = document.spec;
+    let mut options =
+        Some(field(&content, "Options")).filter(|options| !is_blank(options)).cloned().unwrap_or_default();
+    if document.spec.is_merged()
+        && protections.is_encrypted
+        && let Some(option) = entry(&mut options, ENCRYPTED).filter(|option| option.is_null())
+    {
+        *option = "".into();
+    }
     let (ipam, is_set) = (field(&content, "IPAM"), |name| *field(&content, name) == true);
     json!({
         "Name": document.name, "Id": document.id, "Created": time(document.created_ms), "Scope": "swarm", "Driver": "overlay",
         "EnableIPv6": is_set("EnableIPv6"), "IPAM": { "Driver": "default", "Options": null, "Config": list(field(ipam, "Config")) },
-        "Internal": is_set("Internal"), "Attachable": is_set("Attachable"), "Ingress": false, "ConfigFrom": { "Network": "" },
+        "Internal": protections.is_internal, "Attachable": is_attachable, "Ingress": false, "ConfigFrom": { "Network": "" },
         "ConfigOnly": false, "Containers": null, "Options": options, "Labels": labels(&content),
     })
 }
@@ -81,7 +88,7 @@ impl Api {
 
     /// The present overlay networks. Without gossipd, those that are known.
     pub(super) async fn overlays(&self) -> Documents<NetworkSpec> {
-        match self.client.self_info().await.map(|daemon| daemon.cluster) {
+        match self.daemon.self_info().await.map(|daemon| daemon.cluster) {
             Ok(None) => return Documents::new(""),
             Ok(Some(cluster)) => _ = self.catch_up(cluster.revision).await,
             Err(_) => {}
@@ -190,8 +197,8 @@ impl Api {
         plain()
     }
 
-    pub(super) async fn create_network(&self, body: &Value) -> Reply {
-        let daemon = self.manager().await?;
+    pub(crate) async fn create_network(&self, body: &Value) -> Reply {
+        let writer = self.writer().await?;
         let (body, findings) = typed(body, &NETWORK);
         findings.check().map_err(|message| refuse(400, message))?;
         let (name, body) = (text(field(&body, "Name")), &body);
@@ -216,9 +223,12 @@ impl Api {
             );
             return Err(refuse(501, message));
         }
-        let id = new_id()?;
-        let networks = self.tables.snapshot().overlays.clone();
-        networks.write(&self.client, daemon.id, (name, &id), (body, 0), Change::new(now_unix_ms())).await?;
+        let (id, mut content) = (NetworkSpec::parse(body).protections.mark(&new_id()?), body.clone());
+        if let Some(stored) = entry(&mut content, ID_FIELD) {
+            *stored = id.as_str().into();
+        }
+        self.tables.snapshot().overlays.write(&writer, (name, &id), (&content, 0), Change::new(now_unix_ms())).await?;
+        drop(writer);
         let plain = if is_encrypted { self.wait_for_encryption().await.join(", ") } else { String::new() };
         let late = (!plain.is_empty()).then(|| {
             format!("its containers do not reach those on {plain} yet: there is no encrypted tunnel to that node")
@@ -250,10 +260,10 @@ impl Api {
     }
 
     /// Deletes an overlay network. None: the local engine has to know it.
-    pub(super) async fn remove_network(&self, reference: &str) -> Option<Reply> {
+    pub(crate) async fn remove_network(&self, reference: &str) -> Option<Reply> {
         let networks = self.overlays().await;
         let document = networks.find(reference).cloned()?;
-        let is_own = |one: &str| one == document.name || one == document.id;
+        let is_own = |one: &str| one == document.name || one == document.id || document.spec.has_merged(one);
         let what = format!("network {}", document.name);
         if let Err(refusal) = self.check_unused(&what, |one| one.spec.membership.networks().any(is_own)) {
             return Some(Err(refusal));
@@ -267,11 +277,16 @@ impl Api {
             return Some(Err(refuse(400, format!("{what} is in use by container {user}"))));
         }
         self.wait_for_removed_tasks(is_own).await;
-        // A service may have been created in it meanwhile.
-        if let Err(refusal) = self.check_unused(&what, |one| one.spec.membership.networks().any(is_own)) {
-            return Some(Err(refusal));
-        }
-        let removed = networks.remove(&self.client, &document.name).await;
-        Some(removed.map(|()| Value::Null).map_err(Into::into))
+        let removed = async {
+            let writer = self.writer().await?;
+            // A service may have been created in it meanwhile, or another network with its name.
+            self.check_unused(&what, |one| one.spec.membership.networks().any(is_own))?;
+            let tables = self.tables.snapshot();
+            if tables.overlays.find(&document.id).is_some() {
+                tables.overlays.remove(&writer, &document.name).await?;
+            }
+            Ok(Value::Null)
+        };
+        Some(removed.await)
     }
 }

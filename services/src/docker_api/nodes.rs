@@ -18,6 +18,7 @@ use super::api::{Api, check_version, role, version_index};
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::documents::Change;
+use crate::cluster::writer::Writer;
 use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::document::Document;
 use crate::model::fields::{check_init, refuse_change};
@@ -160,8 +161,12 @@ impl Api {
             let tables = self.tables.snapshot();
             (tables.own().map(|own| own.role), tables.is_interrupted())
         };
-        if is_interrupted && let Ok(Ok(daemon)) = timeout(STATE_TIMEOUT, self.client.self_info()).await {
-            own = daemon.cluster.map(|cluster| Some(cluster.role));
+        if is_interrupted || own.is_none() {
+            match timeout(STATE_TIMEOUT, self.client.self_info()).await {
+                Ok(Ok(daemon)) => own = daemon.cluster.map(|cluster| Some(cluster.role)),
+                _ if own.is_none() => return "error".to_owned(),
+                _ => {}
+            }
         }
         own.map_or_else(|| "inactive".to_owned(), |own| format!("active/{}", role(own)))
     }
@@ -191,6 +196,14 @@ impl Api {
                 "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
             )),
         }
+    }
+
+    /// The right to write on this node, which has to be a manager. The tables have all earlier writes through it.
+    pub(super) async fn writer(&self) -> Result<Writer<'_>, Refusal> {
+        let me = self.manager().await?.id;
+        let writer = Writer::lock(&*self.daemon, me, &self.tables.snapshot()).await?;
+        self.manager().await?;
+        Ok(writer)
     }
 
     async fn members(&self) -> Result<Vec<Member>, Refusal> {
@@ -237,6 +250,9 @@ impl Api {
                 let mut inactive = inactive;
                 if let Some(fields) = inactive.as_object_mut() {
                     fields.insert("LocalNodeState".to_owned(), "error".into());
+                    // Otherwise clients advise `docker swarm init`. Now they send their request, and get the error.
+                    let may_manage = self.tables.snapshot().own().is_none_or(|own| own.role == Some(Role::Manager));
+                    fields.insert("ControlAvailable".to_owned(), may_manage.into());
                     fields.insert("Error".to_owned(), error.to_string().into());
                 }
                 inactive
@@ -255,7 +271,7 @@ impl Api {
 
     /// Stores the labels of the cluster, and the number by which clients ask for a new CA. `spec`: that of the request.
     async fn write_cluster(&self, spec: &Value) -> Result<(), Refusal> {
-        let daemon = self.manager().await?;
+        let writer = self.writer().await?;
         let content =
             json!({ "Labels": labels(spec), (FORCE_ROTATE): path(spec, "CAConfig.ForceRotate").as_u64().unwrap_or(0) });
         let (known, documents) = (self.cluster_document(), self.tables.snapshot().cluster.clone());
@@ -266,7 +282,7 @@ impl Api {
         );
         if content != before {
             let change = Change::new(now_unix_ms());
-            documents.write(&self.client, daemon.id, (CLUSTER_NAME, &id), (&content, index), change).await?;
+            documents.write(&writer, (CLUSTER_NAME, &id), (&content, index), change).await?;
         }
         Ok(())
     }

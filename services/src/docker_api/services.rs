@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use gossipd::api::{PUBLISH_ADDRESS_LABEL, check_publish_agents};
+use gossipd::record::Status;
 use gossipd::record::network::{Protocol, PublishMode};
-use gossipd::record::{NodeId, Status};
 use serde_json::{Value, json};
 
 use super::api::{Api, check_version, find};
@@ -14,14 +14,16 @@ use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::documents::Change;
 use crate::cluster::virtual_addresses;
+use crate::cluster::writer::Writer;
 use crate::dns::shared_names;
 use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::document::{Document, Spec as _};
-use crate::model::fields::check_service;
+use crate::model::fields::{check_service, unknown_labels};
 use crate::model::ids::fnv1a;
 use crate::model::json::{entry, field, path, path_mut, text};
 use crate::model::net::RESERVED;
 use crate::model::network::{HOST_NETWORK, Membership};
+use crate::model::protections::Protections;
 use crate::model::protocol::Rules;
 use crate::model::service::ServiceSpec;
 use crate::model::task::TaskName;
@@ -95,7 +97,9 @@ fn publish_address(spec: &ServiceSpec) -> Option<&String> {
 /// Checks a new spec. `before`: the one that it replaces.
 fn check(content: &Value, before: &Value) -> Result<ServiceSpec, Refusal> {
     let spec = ServiceSpec::parse(content);
-    spec.problem.clone().map_or_else(|| check_service(content, before), Err).map_err(|message| refuse(400, message))?;
+    let problem =
+        spec.problem.clone().filter(|_| before.is_null() || spec.problem != ServiceSpec::parse(before).problem);
+    problem.map_or_else(|| check_service(content, before), Err).map_err(|message| refuse(400, message))?;
     Ok(spec)
 }
 
@@ -141,31 +145,37 @@ impl Api {
     /// Writes a spec. It is in the tables when this returns.
     async fn write(
         &self,
-        me: NodeId,
+        writer: &Writer<'_>,
         id: &str,
         content: &Value,
         (index, change): (u64, Change),
     ) -> Result<(), Refusal> {
         let name = text(field(content, "Name")).to_owned();
-        self.tables.snapshot().services.write(&*self.daemon, me, (&name, id), (content, index), change).await?;
+        self.tables.snapshot().services.write(writer, (&name, id), (content, index), change).await?;
         self.manager().await.map(drop)
     }
 
     /// `before`: the spec that this one replaces. What it has is not refused later.
     fn check_references(&self, spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refusal> {
         let tables = self.tables.snapshot();
-        if let Some(id) = spec.configs.iter().map(|one| &one.id).find(|id| tables.configs.find(id).is_none()) {
+        let is_new = |id: &&String| before.configs.iter().chain(&before.secrets).all(|known| known.id != **id);
+        if let Some(id) =
+            spec.configs.iter().map(|one| &one.id).filter(is_new).find(|id| tables.configs.find(id).is_none())
+        {
             return Err(refuse(404, format!("config {id} not found")));
         }
-        if let Some(id) = spec.secrets.iter().map(|one| &one.id).find(|id| tables.secrets.find(id).is_none()) {
+        if let Some(id) =
+            spec.secrets.iter().map(|one| &one.id).filter(is_new).find(|id| tables.secrets.find(id).is_none())
+        {
             return Err(refuse(404, format!("secret {id} not found")));
         }
-        if spec.membership.uses_host_network() && spec.membership.networks().next().is_some() {
+        let is_mixed =
+            |one: &ServiceSpec| one.membership.uses_host_network() && one.membership.networks().next().is_some();
+        if is_mixed(spec) && !is_mixed(before) {
             return Err(refuse(400, "--network host cannot be combined with other networks: leave one of them out"));
         }
-        check_published(spec, before)?;
-        check_publish_address(spec, before)?;
-        let ports: BTreeSet<_> = spec.published(PublishMode::Ingress).collect();
+        let [ports, known] = [spec, before].map(|one| BTreeSet::from_iter(one.published(PublishMode::Ingress)));
+        let ports = &ports - &known;
         let others = tables.services.all().filter(|other| other.name != spec.name);
         for other in others {
             if let Some((_, port)) = other.spec.published(PublishMode::Ingress).find(|port| ports.contains(port)) {
@@ -178,12 +188,14 @@ impl Api {
     }
 
     /// The ids of the networks that a spec names. That of the machine stays its name: its id is another one on each node.
-    async fn resolve_networks(&self, spec: &mut Value) -> Result<(), Refusal> {
+    /// `before`: the spec that this one replaces. Its networks may be gone.
+    async fn resolve_networks(&self, spec: &mut Value, before: &ServiceSpec) -> Result<(), Refusal> {
         for target in stored::networks(spec).filter(|target| *target != HOST_NETWORK) {
             let name = text(target).to_owned();
             let overlay = self.tables.snapshot().overlays.find(&name).map(|network| network.id.clone());
             let id = match overlay {
                 Some(id) => id,
+                None if before.membership.networks().any(|known| known == name) => name,
                 None if self.local_network(&name).await.as_deref() == Some(HOST_NETWORK) => HOST_NETWORK.to_owned(),
                 None => {
                     let message =
@@ -196,16 +208,18 @@ impl Api {
         Ok(())
     }
 
-    /// The spec of a request as it is stored, and warnings. `before`: the one that it replaces.
-    async fn complete(&self, request: &Request, before: &ServiceSpec) -> Result<(Value, Vec<String>), Refusal> {
-        let (mut spec, findings) = stored::service(&request.body);
+    /// The spec of a request as it is stored, and warnings. `replaced`: the stored spec, or null. Only what the request changes is checked.
+    async fn complete(&self, request: &Request, replaced: &Value) -> Result<(Value, Vec<String>), Refusal> {
+        let (mut spec, mut findings) = stored::service(&request.body);
+        let before = &ServiceSpec::parse(replaced);
+        findings.accept_stored(&mut spec, replaced);
         findings.check().map_err(|message| refuse(400, message))?;
         if text(field(&spec, "Name")).is_empty()
             && let Some(name) = entry(&mut spec, "Name")
         {
             *name = format!("service-{}", new_id()?.chars().take(8).collect::<String>()).into();
         }
-        self.resolve_networks(&mut spec).await?;
+        self.resolve_networks(&mut spec, before).await?;
         let others: Vec<_> = {
             let tables = self.tables.snapshot();
             let others = tables.services.all().filter(|other| other.name != text(field(&spec, "Name")));
@@ -218,6 +232,7 @@ impl Api {
         stored::note_chosen_ports(&mut spec, &asked);
         let typed = ServiceSpec::parse(&spec);
         if let Some(constraint) = typed.placement.later_constraint()
+            && before.placement.later_constraint() != Some(constraint)
             && self.tables.snapshot().common_rules() < Rules::V3
         {
             let message = format!(
@@ -232,7 +247,9 @@ impl Api {
         if subnets.is_some() && subnets != publish_address(before) {
             check_publish_agents(self.tables.snapshot().members.iter()).map_err(|message| refuse(501, message))?;
         }
-        let warnings = findings.warnings(|name| request.parameter(name).is_some()).chain(idle).collect();
+        let labels = unknown_labels(&spec, replaced)
+            .map(|key| format!("label {key} has no effect: this version does not know it"));
+        let warnings = findings.warnings(|name| request.parameter(name).is_some()).chain(idle).chain(labels).collect();
         Ok((spec, warnings))
     }
 
@@ -253,15 +270,25 @@ impl Api {
     }
 
     /// Stores the login that came with a request, for the nodes of the tasks. Returns a warning if they cannot have it.
-    async fn share_login(&self, service: &str, request: &Request) -> Result<Option<String>, Refusal> {
+    async fn share_login(
+        &self,
+        writer: &Writer<'_>,
+        service: &str,
+        request: &Request,
+    ) -> Result<Option<String>, Refusal> {
         let Some(login) = &request.login else { return Ok(None) };
-        self.write_login(service, login).await.map(|()| None)
+        self.write_login(writer, service, login).await.map(|()| None)
     }
 
-    /// Gives a service its virtual address, unless it has one. Also if it does not use any: to the agents, it means that the networks of the
-    /// service are separated.
-    async fn assign_address(&self, id: &str, spec: &ServiceSpec) -> Result<(), Refusal> {
-        let free = {
+    /// Gives a service its virtual address, unless it has one. Also if it does not use any: to agents of 0.3.0, it means that the
+    /// networks of the service are separated.
+    pub(super) async fn assign_address(
+        &self,
+        writer: &Writer<'_>,
+        id: &str,
+        spec: &ServiceSpec,
+    ) -> Result<(), Refusal> {
+        let free: Vec<_> = {
             let tables = self.tables.snapshot();
             if spec.membership.uses_host_network() || tables.virtual_addresses.of(id).is_some() {
                 return Ok(());
@@ -269,7 +296,14 @@ impl Api {
             let free = tables.virtual_addresses.free(self.vip_pool, id).filter(|address| !tables.is_of_tasks(*address));
             free.take(ADDRESSES_TRIED_MAX).collect()
         };
-        Ok(virtual_addresses::assign(&*self.daemon, id, free).await?)
+        if free.is_empty() {
+            let pool = self.vip_pool;
+            let message = format!(
+                "all virtual addresses of {pool} are in use: remove services, or start the agents of the managers with a larger --vip-pool"
+            );
+            return Err(refuse(503, message));
+        }
+        Ok(virtual_addresses::assign(writer.daemon, id, free).await?)
     }
 
     pub(crate) async fn create_service(&self, request: &Request) -> Reply {
@@ -277,11 +311,13 @@ impl Api {
     }
 
     async fn create(&self, request: &Request) -> Reply {
-        let daemon = self.manager().await?;
+        let writer = self.writer().await?;
         let none = ServiceSpec::parse(&Value::Null);
-        let (content, unknown) = self.complete(request, &none).await?;
+        let (content, unknown) = self.complete(request, &Value::Null).await?;
         let spec = check(&content, &Value::Null)?;
         self.check_references(&spec, &none)?;
+        check_published(&spec, &none)?;
+        check_publish_address(&spec, &none)?;
         let name = &spec.name;
         if self.tables.snapshot().services.has_name(name) {
             let message = format!(
@@ -289,10 +325,14 @@ impl Api {
             );
             return Err(refuse(409, message));
         }
-        let id = new_id()?;
-        let login = self.share_login(&id, request).await?;
-        self.assign_address(&id, &spec).await?;
-        self.write(daemon.id, &id, &content, (0, Change::new(now_unix_ms()))).await?;
+        let id = Protections::default().mark(&new_id()?);
+        let login = self.share_login(&writer, &id, request).await?;
+        if let Err(refusal) = self.assign_address(&writer, &id, &spec).await {
+            self.manager().await?;
+            self.remove_login(&writer, &id).await?;
+            return Err(refusal);
+        }
+        self.write(&writer, &id, &content, (0, Change::new(now_unix_ms()))).await?;
         let tables = self.tables.snapshot();
         let shared = tables.services.find(&id).map(|service| shared_names(&tables, service)).unwrap_or_default();
         let warning = |(name, other): (String, String)| {
@@ -313,7 +353,7 @@ impl Api {
     }
 
     pub(crate) async fn update_service(&self, reference: &str, request: &Request) -> Reply {
-        let daemon = self.manager().await?;
+        let writer = self.writer().await?;
         let document = self.document(reference)?;
         check_version(request, document.index)?;
         let is_rollback = request.parameter("rollback") == Some("previous");
@@ -334,45 +374,48 @@ impl Api {
             let spec = ServiceSpec::parse(&content);
             (content, spec, Vec::new())
         } else {
-            let (content, unknown) = self.complete(request, &document.spec).await?;
+            let (content, unknown) = self.complete(request, &document.content).await?;
             let spec = check(&content, &before)?;
             (content, spec, unknown)
         };
-        self.check_references(&spec, if is_rollback { &spec } else { &document.spec })?;
+        self.check_references(&spec, &document.spec)?;
+        if !is_rollback {
+            check_published(&spec, &document.spec)?;
+            check_publish_address(&spec, &document.spec)?;
+        }
         if spec.name != document.name {
             return Err(refuse(501, "rpc error: code = Unimplemented desc = renaming services is not supported"));
         }
-        let is_job = [&document.spec, &spec].map(ServiceSpec::is_job);
-        if is_job != [false, false] && document.spec.mode_name() != spec.mode_name() {
+        if document.spec.mode_name() != spec.mode_name() {
             return Err(refuse(501, "rpc error: code = Unimplemented desc = service mode change is not allowed"));
         }
         // "docker service update --force" counts this field up. Each update runs a job again.
-        let replaces_tasks = is_job == [true, true]
+        let replaces_tasks = spec.is_job()
             || equality::replaces_tasks(&before, &stored::stored(&content), &|name| {
                 self.tables.snapshot().network_id(name)
             });
-        let change = Change { now_ms: now_unix_ms(), replaces_tasks, is_rollback };
-        let login = self.share_login(&document.id, request).await?;
+        let login = self.share_login(&writer, &document.id, request).await?;
         // Programs may rely on the addresses of the tasks, so a service from before there were others keeps them until a client asks.
-        let is_internal = {
-            let tables = self.tables.snapshot();
-            tables.are_internal(tables.networks(&spec.membership))
-        };
-        if is_internal || text(path(&request.body, "EndpointSpec.Mode")) == "vip" {
-            self.assign_address(&document.id, &spec).await?;
+        let was_separated = self.tables.snapshot().is_separated(&document);
+        let is_asked = self.tables.snapshot().are_internal(spec.membership.networks(), false)
+            || text(path(&request.body, "EndpointSpec.Mode")) == "vip";
+        if is_asked && !was_separated {
+            self.assign_address(&writer, &document.id, &spec).await?;
         }
-        self.write(daemon.id, &document.id, &content, (document.index, change)).await?;
+        let is_separated = was_separated || is_asked && !spec.membership.uses_host_network();
+        let change = Change { now_ms: now_unix_ms(), replaces_tasks, is_rollback, is_separated };
+        self.write(&writer, &document.id, &content, (document.index, change)).await?;
         Ok(json!({ "Warnings": Vec::from_iter(login.into_iter().chain(unknown)) }))
     }
 
     pub(crate) async fn remove_service(&self, reference: &str) -> Reply {
-        self.manager().await?;
+        let writer = self.writer().await?;
         let documents = &self.tables.snapshot().services;
         let name = documents.name(reference).ok_or_else(|| refuse(404, format!("service {reference} not found")))?;
         let id = documents.find(&name).map(|document| document.id.clone());
-        documents.remove(&*self.daemon, &name).await?;
+        documents.remove(&writer, &name).await?;
         if let Some(id) = id {
-            self.remove_login(&id).await?;
+            self.remove_login(&writer, &id).await?;
         }
         Ok(Value::Null)
     }

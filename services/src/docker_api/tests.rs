@@ -105,6 +105,12 @@ async fn service_keeps_its_virtual_address_until_it_is_removed() {
     let address = agent.api.tables.snapshot().virtual_addresses.of(&id).unwrap();
     let none = RegisterRequest::default();
     agent.api.client.set_register(&format!("vips/{address}"), &none).await.unwrap();
+    assert_eq!(agent.get("/services/web").await["Spec"], spec, "it has only lost its address");
+    let head = agent.api.client.register("services/web").await.unwrap().value.unwrap();
+    let mut head: Value = serde_json::from_str(&head).unwrap();
+    (head["id"], head["is_separated"]) = ("old".into(), false.into());
+    let of_earlier = RegisterRequest { value: Some(head.to_string()), ..none };
+    agent.api.client.set_register("services/web", &of_earlier).await.unwrap();
     let old = agent.get("/services/web").await["Spec"].clone();
     assert_eq!(old["EndpointSpec"]["Mode"], json!("dnsrr"));
     for (asked, has_one) in [(&old, false), (&spec, false), (&old, false)] {
@@ -246,8 +252,7 @@ async fn config_that_an_earlier_version_has_not_checked_hides_no_other() {
     agent.create("configs", &json!({ "Name": "good", "Data": "eA==" })).await;
     let documents = agent.api.tables.snapshot().configs.clone();
     let (content, change) = (json!({ "Name": "bad", "Data": "no base64!" }), crate::cluster::documents::Change::new(1));
-    let me = agent.api.client.self_info().await.unwrap().id;
-    documents.write(&agent.api.client, me, ("bad", "b1"), (&content, 0), change).await.unwrap();
+    documents.write(&agent.api.writer().await.unwrap(), ("bad", "b1"), (&content, 0), change).await.unwrap();
     let listed = agent.get("/configs").await;
     let data: Vec<_> =
         listed.as_array().unwrap().iter().map(|one| (&one["Spec"]["Name"], &one["Spec"]["Data"])).collect();
@@ -452,4 +457,82 @@ async fn only_requests_for_containers_in_overlay_networks_are_changed() {
     assert_eq!(create(in_network("local")).await, (201, in_network("local")));
     let (status, answer) = create(in_network("office")).await;
     assert!(status == 500 && answer["message"].as_str().unwrap().contains("no subnet"), "{answer}");
+}
+
+/// Stores a service without the checks of this version.
+async fn store(agent: &Agent, spec: &Value) {
+    let (writer, change) = (agent.api.writer().await.unwrap(), crate::cluster::documents::Change::new(1));
+    agent.api.tables.snapshot().services.write(&writer, ("web", "w1"), (spec, 0), change).await.unwrap();
+}
+
+#[tokio::test]
+async fn value_that_is_refused_today_keeps_no_stored_service_from_being_scaled_or_deployed() {
+    let container = |more: Value| json!({ "ContainerSpec": more });
+    for (template, more, refusal) in [
+        (json!({ "RestartPolicy": { "Condition": "always" } }), json!({}), "expected none, on-failure, any"),
+        (json!({}), json!({ "UpdateConfig": { "Order": "sideways" } }), "expected stop-first, start-first"),
+        (json!({}), json!({ "EndpointSpec": { "Mode": "round" } }), "expected vip, dnsrr"),
+        (json!({}), json!({ "UpdateConfig": { "Parallelism": -1 } }), "Parallelism -1: expected 0 to"),
+        (
+            json!({}),
+            json!({ "Labels": { "gossipd.publish.adress": "10.0.0.0/8" } }),
+            "expected gossipd.publish.address",
+        ),
+        (json!({}), json!({ "Labels": { "n": 1 } }), "expected an object of texts"),
+        (json!({ "Networks": [{ "Target": "gone" }] }), json!({}), "no overlay network"),
+        (container(json!({ "DNSConfig": { "Nameservers": ["dns.example"] } })), json!({}), "expected an IP address"),
+        (container(json!({ "TTY": "yes" })), json!({}), "expected true or false"),
+        (container(json!({ "Env": ["A={{.Task.Nothing}}"] })), json!({}), "Nothing"),
+        (container(json!({ "Secrets": [{ "SecretID": "gone", "File": { "Name": "a" } }] })), json!({}), "not found"),
+    ] {
+        let (agent, mut spec) = (Agent::start_manager().await, more);
+        (spec["Name"], spec["TaskTemplate"]) = ("web".into(), template);
+        spec["TaskTemplate"]["ContainerSpec"]["Image"] = "nginx".into();
+        let (_, answer) = agent.ask("POST /services/create", &spec).await;
+        assert!(answer["message"].as_str().is_some_and(|message| message.contains(refusal)), "{spec}: {answer}");
+
+        store(&agent, &spec).await;
+        agent.api.scale_service("web", 2).await.unwrap_or_else(|refusal| panic!("{spec}: {refusal}"));
+        let scaled = agent.get("/services/web").await;
+        assert_eq!(
+            (&scaled["Spec"]["Mode"]["Replicated"]["Replicas"], scaled.get("UpdateStatus")),
+            (&json!(2), None),
+            "{spec}"
+        );
+        let (status, answer) =
+            agent.ask(&format!("POST /services/web/update?version={}", scaled["Version"]["Index"]), &spec).await;
+        assert_eq!(status, 200, "{spec}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn stored_values_that_a_client_cannot_read_are_in_no_list() {
+    let agent = Agent::start_manager().await;
+    let network = json!({ "Name": "typo", "Driver": "overlay", "IPAM": { "Config": [{ "Subnet": "10.9.0.0", "Gateway": "10.9.0.1" }] } });
+    let (status, answer) = agent.ask("POST /networks/create", &network).await;
+    let refusal = r#"invalid IPAM.Config.Subnet "10.9.0.0": expected a subnet such as 10.9.0.0/24"#;
+    assert_eq!((status, &answer["message"]), (400, &json!(refusal)));
+    let change = crate::cluster::documents::Change::new(1);
+    let overlays = agent.api.tables.snapshot().overlays.clone();
+    overlays.write(&agent.api.writer().await.unwrap(), ("typo", "n1"), (&network, 0), change).await.unwrap();
+    assert_eq!(agent.get("/networks/typo").await["IPAM"]["Config"], json!([{ "Subnet": null, "Gateway": "10.9.0.1" }]));
+
+    let container =
+        json!({ "Image": "nginx", "DNSConfig": { "Nameservers": ["dns.example", "10.0.0.1", "fe80::1%eth0"] } });
+    store(&agent, &json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": container } })).await;
+    let shown = &agent.get("/services").await[0]["Spec"]["TaskTemplate"]["ContainerSpec"];
+    assert_eq!(shown["DNSConfig"]["Nameservers"], json!(["10.0.0.1", "fe80::1%eth0"]));
+}
+
+#[tokio::test]
+async fn change_of_the_mode_is_refused_and_an_unknown_label_of_gossipd_gets_a_warning() {
+    let agent = Agent::start_manager().await;
+    let mut spec = json!({ "Name": "web", "Labels": { "gossipd.wieght": "2", "gossipd.weight": "2" }, "Mode": { "Global": {} },
+        "TaskTemplate": { "ContainerSpec": { "Image": "nginx" } } });
+    let (_, answer) = agent.ask("POST /services/create", &spec).await;
+    assert_eq!(answer["Warnings"], json!(["label gossipd.wieght has no effect: this version does not know it"]));
+    spec["Mode"] = json!({ "Replicated": {} });
+    let line = format!("POST /services/web/update?version={}", agent.get("/services/web").await["Version"]["Index"]);
+    let (status, answer) = agent.ask(&line, &spec).await;
+    assert!(status == 501 && answer["message"].as_str().unwrap().ends_with("service mode change is not allowed"));
 }

@@ -1,12 +1,14 @@
 //! What the runner needs of an engine. [`Docker`] is the real one.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::containers::{Container, Listed};
 use super::request::NewContainer;
@@ -70,6 +72,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// Stops the container with this id as the engine would, but without it. Returns when the container has no process.
     fn stop_processes<'a>(&'a self, id: &'a str, signal: Option<&'a str>, grace: Duration) -> Pending<'a, Result<()>>;
+
+    /// Whether a container accepts a connection at this address within a second.
+    fn accepts(&self, address: SocketAddr) -> Pending<'_, bool>;
 }
 
 impl Engine for Docker {
@@ -166,5 +171,9 @@ impl Engine for Docker {
 
     fn stop_processes<'a>(&'a self, id: &'a str, signal: Option<&'a str>, grace: Duration) -> Pending<'a, Result<()>> {
         Box::pin(processes::stop(id, signal, grace))
+    }
+
+    fn accepts(&self, address: SocketAddr) -> Pending<'_, bool> {
+        Box::pin(async move { matches!(timeout(Duration::from_secs(1), TcpStream::connect(address)).await, Ok(Ok(_))) })
     }
 }

@@ -367,6 +367,7 @@ impl Agent {
             members: &tables.members,
             restarting,
             services,
+            lost_ports: &tables.lost_ports().into_iter().map(|lost| (lost.loser.id.as_str(), lost.port)).collect(),
         };
         let (subnets, mut config) = (inputs.subnets(), inputs.config());
         let is_container = |address| subnets.values().any(|subnet| subnet.contains(address));

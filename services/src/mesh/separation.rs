@@ -5,7 +5,7 @@
 //!   those whose source address is not that of their container.
 //! * The node drops what is marked, and refuses connections to containers of other networks ([`add_rules`]). Published ports are open to all.
 //!
-//! Services from before version 0.3.0 have no virtual address. They reach each other, whatever their networks are, and their packets stay on the
+//! Services from before version 0.3.0 are [open](Tables::is_separated). They reach each other, whatever their networks are, and their packets stay on the
 //! bridge: so multicast goes on to work for them.
 //!
 //! The agent of gossipd 0.2.0 replaces the table of the node, and does not know that of the bridge. So the latter refuses nothing itself.
@@ -40,7 +40,7 @@ pub(super) fn separate(
     let services: BTreeMap<_, _> = tables
         .services
         .all()
-        .map(|one| (one.id.as_str(), (networks(&one.spec.membership), tables.virtual_addresses.of(&one.id).is_some())))
+        .map(|one| (one.id.as_str(), (networks(&one.spec.membership), tables.is_separated(one))))
         .collect();
     let mut all = BTreeMap::new();
     for task in tables.tasks() {
@@ -54,16 +54,14 @@ pub(super) fn separate(
     }
     // A task that ends has left the table, but may still have something to store in another service.
     for (address, membership) in own.all() {
-        let service = membership.service.as_ref().and_then(|name| tables.services.find(name));
-        let service = service.and_then(|one| services.get(one.id.as_str()));
-        let is_separated = service.is_none_or(|(_, is_separated)| *is_separated);
+        let is_separated = tables.is_separated_container(&membership);
         all.extend(only_v4(address).map(|address| (address, (me, networks(&membership), is_separated))));
     }
     let mut separation = Separation::default();
     for (address, (_, networks, is_separated)) in all.iter().filter(|(_, (node, ..))| *node == me) {
         separation.networks.extend(networks.iter().map(|network| (network.clone(), BTreeSet::new())));
         let is_separated = *is_separated && !networks.is_empty();
-        let is_internal = is_separated && tables.are_internal(networks.iter().map(String::as_str));
+        let is_internal = is_separated && tables.are_internal(networks.iter().map(String::as_str), true);
         let is_encrypted = tables.are_encrypted(networks.iter().map(String::as_str));
         separation.own.insert(*address, Group { networks: networks.clone(), is_separated, is_internal, is_encrypted });
     }

@@ -29,13 +29,9 @@ use gossipd::record::{Availability, NodeId, Status};
 use super::config::{Backends, NetworkConfig, Remote, Unpublished};
 use super::{return_path, wireguard};
 use crate::host::listeners::Listening;
+use crate::model::fields::{LOCAL_LABEL, STICKY_LABEL};
 use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
 use crate::model::protocol::{ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, NETWORK};
-
-/// Endpoint labels: connections of one client go to one task; tasks on the node that got the connection are preferred, which
-/// [`PREFER_LABEL`] can say for names, too.
-const STICKY_LABEL: &str = "gossipd.publish.sticky";
-const LOCAL_LABEL: &str = "gossipd.publish.local";
 
 /// The ports on which the agent answers queries for names, on the address of the bridge.
 const NAME_SERVER: [PublishedPort; 2] = [(Protocol::Tcp, 53), (Protocol::Udp, 53)];
@@ -93,6 +89,8 @@ pub(crate) struct Inputs<'a> {
     pub(crate) restarting: &'a BTreeMap<NodeId, bool>,
     /// Virtual addresses, each with the id of its service.
     pub(crate) services: &'a BTreeMap<Ipv4Addr, String>,
+    /// Ids of services, each with a published port that an older service has, too.
+    pub(crate) lost_ports: &'a BTreeSet<(&'a str, PublishedPort)>,
 }
 
 impl Inputs<'_> {
@@ -216,6 +214,7 @@ impl Inputs<'_> {
         let enabled = self.table.endpoints().filter(|one| one.state == EndpointState::Enabled && !one.ports.is_empty());
         for endpoint in enabled {
             let is_local = endpoint.node == self.me;
+            let service = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
             let host = self.table.attachment(endpoint.network, endpoint.node).map(|one| one.data_path_addr);
             let addresses = self.reachable(endpoint, subnets);
             let (tier, is_lost) = (self.tier(endpoint.node), self.is_lost(endpoint.node));
@@ -224,7 +223,8 @@ impl Inputs<'_> {
                 // A process with the address of its node listens on the published port itself.
                 let has_nodes_address = addresses.iter().all(|address| Some(*address) == host);
                 let is_direct = port.mode == PublishMode::Host && port.target == port.published && has_nodes_address;
-                if is_direct || addresses.is_empty() {
+                let has_lost = service.is_some_and(|id| self.lost_ports.contains(&(id, key)));
+                if is_direct || has_lost || addresses.is_empty() {
                     continue;
                 }
                 if RESERVED.contains(&key) {
@@ -404,6 +404,7 @@ mod tests {
                 members,
                 restarting,
                 services,
+                lost_ports: &BTreeSet::new(),
             }
             .config()
         }

@@ -10,7 +10,18 @@ use super::task::ServiceRef;
 
 /// The typed view of a stored text. It takes any text, as earlier versions have stored requests as they came.
 pub(crate) trait Spec {
+    /// Whether documents that two managers have created with one name become one document. Otherwise the later document stays alone.
+    const MERGES: bool = false;
+
     fn parse(content: &Value) -> Self;
+
+    /// Adds the text of another document with this name.
+    fn merge(&mut self, _other: &Value) {}
+
+    /// Whether a merged document had this id.
+    fn has_merged(&self, _id: &str) -> bool {
+        false
+    }
 }
 
 /// A text that only the Docker API reads.
@@ -38,6 +49,8 @@ pub(crate) struct Document<T = ServiceSpec> {
     pub(crate) is_rollback: bool,
     /// The number of the agent that has written it. A later version changes no service that exists already.
     pub(crate) rules: u16,
+    /// The service reaches only its own networks, also without a virtual address. gossipd 0.3.0 tells that by the address alone.
+    pub(crate) is_separated: bool,
 }
 
 impl Document {

@@ -5,15 +5,40 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gossipd::api::{PREFER_LABEL, PREFER_MIN_LABEL, TAGS_LABEL, WEIGHT_LABEL, check_traffic_labels};
+use gossipd::api::{
+    PREFER_LABEL, PREFER_MIN_LABEL, PUBLISH_ADDRESS_LABEL, TAGS_LABEL, WEIGHT_LABEL, check_traffic_labels,
+};
 use serde_json::Value;
 
 use super::json::{field, is_blank, list, path, text};
-use super::schema::{CHOSEN_PORTS, CLUSTER, EMPTY, Field, Fill, INIT, SERVICE, Shape};
+use super::schema::{CHOSEN_PORTS, CLUSTER, DROPPED, EMPTY, Field, Fill, INIT, SERVICE, Shape};
 
 /// Label of a service: [`CACHE`] if its tasks can start with empty volumes on any node.
 pub(super) const VOLUMES_LABEL: &str = "gossipd.volumes";
 pub(super) const CACHE: &str = "cache";
+/// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that.
+pub(super) const SOCKET_LABEL: &str = "gossipd.docker-socket";
+/// Label of a service: `false` if its tasks stay where they are when another node has fewer.
+pub(super) const REBALANCE_LABEL: &str = "gossipd.rebalance";
+/// Labels of services and endpoints: connections of one client go to one task; tasks on the node that got the connection are preferred,
+/// which [`PREFER_LABEL`] can say for names, too.
+pub(crate) const STICKY_LABEL: &str = "gossipd.publish.sticky";
+pub(crate) const LOCAL_LABEL: &str = "gossipd.publish.local";
+/// A mistyped label that begins so could leave a port open.
+const PUBLISH_PREFIX: &str = "gossipd.publish.";
+/// The labels of a service that have an effect.
+const LABELS: [&str; 10] = [
+    PUBLISH_ADDRESS_LABEL,
+    LOCAL_LABEL,
+    STICKY_LABEL,
+    PREFER_LABEL,
+    PREFER_MIN_LABEL,
+    WEIGHT_LABEL,
+    TAGS_LABEL,
+    VOLUMES_LABEL,
+    SOCKET_LABEL,
+    REBALANCE_LABEL,
+];
 /// What stands for a field that is no field: the value `sctp` of a port.
 const SCTP: &str = "protocol sctp";
 
@@ -112,7 +137,7 @@ pub(crate) fn refuse_change(name: &str) -> String {
 fn unused_of_service(spec: &Value) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     find_unused(spec, &SERVICE, "", &mut found);
-    found.remove(CHOSEN_PORTS);
+    found.retain(|name| name != CHOSEN_PORTS && name != DROPPED);
     // It has no fields, so it seems to say nothing.
     let configs = list(path(spec, "TaskTemplate.ContainerSpec.Configs")).iter();
     let runtime = configs.filter(|config| !field(config, "Runtime").is_null());
@@ -135,16 +160,27 @@ pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> 
     if let Some(value) = volumes.filter(|value| *value != CACHE && volumes != known.get(VOLUMES_LABEL)) {
         return Err(format!("label {VOLUMES_LABEL}={value}: expected {CACHE}, or leave the label out"));
     }
+    if let Some(key) = unknown_labels(spec, before).find(|key| key.starts_with(PUBLISH_PREFIX)) {
+        let known: Vec<_> = LABELS.into_iter().filter(|known| known.starts_with(PUBLISH_PREFIX)).collect();
+        return Err(format!("label {key} is not known: expected {}", known.join(", ")));
+    }
     let known = unused_of_service(before);
     let new = unused_of_service(spec).into_iter().find(|name| !known.contains(name));
     new.map_or(Ok(()), |name| Err(refuse(&SERVICE, &name)))
 }
 
+/// The labels below `gossipd.` that a spec adds, and that this version does not know.
+pub(crate) fn unknown_labels(spec: &Value, before: &Value) -> impl Iterator<Item = String> + use<> {
+    let [labels, known] = [spec, before].map(super::json::labels);
+    labels
+        .into_keys()
+        .filter(move |key| key.starts_with("gossipd.") && !LABELS.contains(&key.as_str()) && !known.contains_key(key))
+}
+
 /// Those labels of a service that say how traffic reaches its tasks.
 pub(super) fn traffic_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let of_traffic = [PREFER_LABEL, PREFER_MIN_LABEL, WEIGHT_LABEL, TAGS_LABEL];
-    let found =
-        labels.iter().filter(|(key, _)| key.starts_with("gossipd.publish.") || of_traffic.contains(&key.as_str()));
+    let found = labels.iter().filter(|(key, _)| key.starts_with(PUBLISH_PREFIX) || of_traffic.contains(&key.as_str()));
     found.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`document`] | a stored text, and its typed view |
 //! | [`service`], [`network`], [`attached`] | the views: of a service, of an overlay network, of a container that a user has attached |
+//! | [`protections`] | what the id of a service or network promises |
 //! | [`writers`], [`data`] | where the tasks of a service write, and whether two may run at once |
 //! | [`placement`], [`template`] | where tasks can run; what differs for each task |
 //! | [`schema`] | the table of all fields of Docker's requests |
@@ -26,6 +27,7 @@ pub(crate) mod net;
 pub(crate) mod network;
 pub(crate) mod placement;
 pub(crate) mod problem;
+pub(crate) mod protections;
 pub(crate) mod protocol;
 pub(crate) mod record;
 pub(crate) mod registers;

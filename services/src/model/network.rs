@@ -6,29 +6,54 @@ use serde_json::Value;
 
 use super::document::Spec;
 use super::json::{field, list, path, text};
+use super::protections::Protections;
 
 /// The network of the machine itself.
 pub(crate) const HOST_NETWORK: &str = "host";
 /// The one network of the local Docker Engine that all tasks and attached containers are in.
 pub(crate) const DOCKER_NETWORK: &str = "gossipd";
 
+/// The field of a network's stored text with its id. The text stays if the head of another network replaces its head.
+pub(crate) const ID_FIELD: &str = "Id";
+
 /// An overlay network.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NetworkSpec {
-    /// Its containers reach nothing else.
-    pub(crate) is_internal: bool,
+    pub(crate) protections: Protections,
     /// Users may start containers in it.
     pub(crate) is_attachable: bool,
-    pub(crate) is_encrypted: bool,
+    /// The ids of other networks that were created with its name at the same time.
+    merged: Vec<String>,
+}
+
+impl NetworkSpec {
+    /// Whether several networks have become this network.
+    pub(crate) const fn is_merged(&self) -> bool {
+        !self.merged.is_empty()
+    }
 }
 
 impl Spec for NetworkSpec {
+    const MERGES: bool = true;
+
     fn parse(content: &Value) -> Self {
-        Self {
+        let protections = Protections {
             is_internal: *field(content, "Internal") == true,
-            is_attachable: *field(content, "Attachable") == true,
             is_encrypted: !path(content, "Options.encrypted").is_null(),
-        }
+        };
+        Self { protections, is_attachable: *field(content, "Attachable") == true, merged: Vec::new() }
+    }
+
+    /// The stricter options count.
+    fn merge(&mut self, other: &Value) {
+        let Self { protections, is_attachable, .. } = Self::parse(other);
+        self.protections = self.protections.or(protections);
+        self.is_attachable &= is_attachable;
+        self.merged.extend(field(other, ID_FIELD).as_str().map(str::to_owned));
+    }
+
+    fn has_merged(&self, id: &str) -> bool {
+        self.merged.iter().any(|merged| merged == id)
     }
 }
 

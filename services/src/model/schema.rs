@@ -8,6 +8,10 @@ use self::Shape::{Flag, List, Map, Number, Object, Ratio, Text, Word};
 /// Field of a stored spec, with the published ports that the agent has chosen, as `tcp/30000`. Clients see them beside the spec only.
 pub(super) const CHOSEN_PORTS: &str = "ChosenPorts";
 
+/// Field of a stored spec, with the paths of invalid values that an earlier version has accepted and that the spec no longer has. Its stack
+/// file may bring them again.
+pub(super) const DROPPED: &str = "DroppedFields";
+
 /// The defaults that the typed spec needs, too.
 pub(super) mod defaults {
     /// Also the concurrency of a job.
@@ -92,10 +96,23 @@ pub(super) enum Sorting {
     ByName,
 }
 
+/// What the types of Docker's clients can hold. One other value in an answer breaks the whole list for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// Any text, or a number of 64 bits with a sign.
+    Any,
+    /// A number from 0 to this.
+    UpTo(u64),
+    Address,
+    Subnet,
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Field {
     pub(super) name: &'static str,
     pub(super) shape: Shape,
+    /// That of its value, or of each value in its list or map.
+    pub(super) form: Form,
     /// It has an effect, with all below it. A request that sets any other value is refused.
     pub(super) is_used: bool,
     /// What to do instead, if it is refused, or something below it.
@@ -113,6 +130,7 @@ const fn field(name: &'static str, shape: Shape) -> Field {
     Field {
         name,
         shape,
+        form: Form::Any,
         is_used: false,
         way_out: None,
         unsupported: None,
@@ -127,6 +145,10 @@ const fn used(name: &'static str, shape: Shape) -> Field {
 }
 
 impl Field {
+    const fn of(self, form: Form) -> Self {
+        Self { form, ..self }
+    }
+
     const fn instead(self, way_out: &'static str) -> Self {
         Self { way_out: Some(way_out), ..self }
     }
@@ -156,6 +178,8 @@ impl Field {
     }
 }
 
+const U32: Form = Form::UpTo(u32::MAX as u64);
+const U64: Form = Form::UpTo(u64::MAX);
 const TEXTS: Shape = List(&Text);
 pub(super) const EMPTY: Shape = Object(&[]);
 const DRIVER: Shape = Object(&[field("Name", Text), field("Options", Map)]);
@@ -164,7 +188,7 @@ const FILE: Shape = Object(&[
     field("Name", Text),
     field("UID", Text).or_text("0", Fill::Nowhere),
     field("GID", Text).or_text("0", Fill::Nowhere),
-    field("Mode", Number).or_number(defaults::FILE_MODE as u64, Fill::Nowhere),
+    field("Mode", Number).of(U32).or_number(defaults::FILE_MODE as u64, Fill::Nowhere),
 ]);
 
 const MOUNT: Shape = Object(&[
@@ -188,7 +212,10 @@ const MOUNT: Shape = Object(&[
         Object(&[field("NoCopy", Flag), field("Labels", Map), field("Subpath", Text), field("DriverConfig", DRIVER)]),
     ),
     field("ImageOptions", Object(&[field("Subpath", Text)])),
-    field("TmpfsOptions", Object(&[field("SizeBytes", Number), field("Mode", Number), field("Options", List(&TEXTS))])),
+    field(
+        "TmpfsOptions",
+        Object(&[field("SizeBytes", Number), field("Mode", Number).of(U32), field("Options", List(&TEXTS))]),
+    ),
     field("ClusterOptions", EMPTY),
 ]);
 
@@ -251,7 +278,10 @@ const CONTAINER: Shape = Object(&[
     used("StopGracePeriod", Number).or_number(defaults::STOP_GRACE_NS, Fill::Nowhere),
     used("Healthcheck", HEALTHCHECK),
     used("Hosts", TEXTS),
-    used("DNSConfig", Object(&[field("Nameservers", TEXTS), field("Search", TEXTS), field("Options", TEXTS)])),
+    used(
+        "DNSConfig",
+        Object(&[field("Nameservers", TEXTS).of(Form::Address), field("Search", TEXTS), field("Options", TEXTS)]),
+    ),
     field("Secrets", List(&SECRET)).unordered(),
     field("Configs", List(&CONFIG)).unordered(),
     used("Isolation", Text).or_text("default", Fill::Shown),
@@ -293,7 +323,7 @@ const PLUGIN: Shape = Object(&[
 const PLACEMENT: Shape = Object(&[
     used("Constraints", TEXTS).unordered(),
     field("Preferences", List(&Object(&[field("Spread", Object(&[used("SpreadDescriptor", Text)]))]))),
-    used("MaxReplicas", Number),
+    used("MaxReplicas", Number).of(U64),
     used("Platforms", List(&Object(&[field("Architecture", Text), field("OS", Text)]))).unordered(),
 ]);
 
@@ -309,7 +339,7 @@ pub(super) const NETWORKS: Field = field("Networks", List(&ATTACHMENT)).unordere
 pub(super) const RESTART_POLICY: Shape = Object(&[
     used("Condition", Word(&["none", "on-failure", "any"])).or_text(defaults::RESTART_CONDITION, Fill::Asked),
     used("Delay", Number).or_number(defaults::RESTART_DELAY_NS, Fill::Asked),
-    used("MaxAttempts", Number).or_number(0, Fill::Asked),
+    used("MaxAttempts", Number).of(U64).or_number(0, Fill::Asked),
     used("Window", Number),
 ]);
 
@@ -322,14 +352,14 @@ const TASK: Shape = Object(&[
     field("Placement", PLACEMENT),
     NETWORKS,
     used("LogDriver", DRIVER),
-    used("ForceUpdate", Number).or_number(0, Fill::Stored),
+    used("ForceUpdate", Number).of(U64).or_number(0, Fill::Stored),
     field("Runtime", Text)
         .or_text("container", Fill::Shown)
         .instead("only containers can be services; install plugins with 'docker plugin install'"),
 ]);
 
 pub(super) const UPDATE: Shape = Object(&[
-    used("Parallelism", Number).or_number(defaults::PARALLELISM as u64, Fill::Stored),
+    used("Parallelism", Number).of(U64).or_number(defaults::PARALLELISM as u64, Fill::Stored),
     used("Delay", Number),
     used("FailureAction", Word(&["pause", "continue", "rollback"])).or_text("pause", Fill::Stored),
     used("Monitor", Number).or_number(defaults::MONITOR_NS, Fill::Asked),
@@ -341,18 +371,18 @@ pub(super) const UPDATE: Shape = Object(&[
 const PORT: Shape = Object(&[
     field("Name", Text),
     field("Protocol", Word(&["tcp", "udp", "sctp"])).or_text("tcp", Fill::Stored),
-    field("TargetPort", Number),
-    field("PublishedPort", Number),
+    field("TargetPort", Number).of(U32),
+    field("PublishedPort", Number).of(U32),
     field("PublishMode", Word(&["ingress", "host"])).or_text("ingress", Fill::Stored),
 ]);
 
 const JOB: Shape = Object(&[
-    used("MaxConcurrent", Number).or_number(defaults::REPLICAS as u64, Fill::Stored),
-    used("TotalCompletions", Number),
+    used("MaxConcurrent", Number).of(U64).or_number(defaults::REPLICAS as u64, Fill::Stored),
+    used("TotalCompletions", Number).of(U64),
 ]);
 
 const MODE: Shape = Object(&[
-    field("Replicated", Object(&[used("Replicas", Number).or_number(defaults::REPLICAS as u64, Fill::Stored)])),
+    field("Replicated", Object(&[used("Replicas", Number).of(U64).or_number(defaults::REPLICAS as u64, Fill::Stored)])),
     used("Global", EMPTY),
     field("ReplicatedJob", JOB).since(3),
     used("GlobalJob", EMPTY).since(3),
@@ -401,10 +431,10 @@ pub(crate) const NETWORK: Shape = Object(&[
             field(
                 "Config",
                 List(&Object(&[
-                    field("Subnet", Text),
-                    field("IPRange", Text),
-                    field("Gateway", Text),
-                    field("AuxiliaryAddresses", Map),
+                    field("Subnet", Text).of(Form::Subnet),
+                    field("IPRange", Text).of(Form::Subnet),
+                    field("Gateway", Text).of(Form::Address),
+                    field("AuxiliaryAddresses", Map).of(Form::Address),
                 ])),
             ),
         ]),
@@ -436,7 +466,7 @@ const CA: Shape = Object(&[
     ),
     field("SigningCACert", Text),
     field("SigningCAKey", Text),
-    used("ForceRotate", Number),
+    used("ForceRotate", Number).of(U64),
 ]);
 
 /// `POST /swarm/update`.

@@ -10,6 +10,7 @@ use gossipd::record::network::{Protocol, PublishMode};
 use serde_json::Value;
 
 use super::document::Spec;
+use super::fields::{REBALANCE_LABEL, SOCKET_LABEL};
 use super::json::{count, field, labels, list, path, text};
 use super::network::Membership;
 use super::placement::Placement;
@@ -18,10 +19,6 @@ use super::tar::{File, PATH_BYTES_MAX};
 use super::task::{Resources, State};
 use super::{fields, template};
 
-/// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that.
-const SOCKET_LABEL: &str = "gossipd.docker-socket";
-/// Label of a service: `false` if its tasks stay where they are when another node has fewer.
-const REBALANCE_LABEL: &str = "gossipd.rebalance";
 /// Where programs find the Docker Engine.
 pub(crate) const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 /// Tasks of one service, at most.

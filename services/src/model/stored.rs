@@ -6,12 +6,13 @@
 //! [`schema`](crate::model::schema).
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use serde_json::{Map, Value, json};
 
 use super::document::Spec as _;
 use super::json::{entry, field, is_blank, list, object, path, path_mut, text, without_nulls};
-use super::schema::{CHOSEN_PORTS, Field, Fill, RESTART_POLICY, SERVICE, Shape, UPDATE};
+use super::schema::{CHOSEN_PORTS, DROPPED, Field, Fill, Form, RESTART_POLICY, SERVICE, Shape, UPDATE};
 use super::service::ServiceSpec;
 
 /// What a request says beyond its type.
@@ -19,8 +20,16 @@ use super::service::ServiceSpec;
 pub(crate) struct Findings {
     /// Fields that the type does not have.
     pub(crate) unknown: BTreeSet<String>,
-    /// Values of another kind, each with what is expected.
-    wrong: Vec<String>,
+    wrong: Vec<Wrong>,
+}
+
+/// A value that its field cannot have.
+#[derive(Debug, PartialEq, Eq)]
+struct Wrong {
+    /// What is expected.
+    message: String,
+    /// The path of the field, if the value was left out.
+    dropped: Option<String>,
 }
 
 impl Findings {
@@ -29,7 +38,28 @@ impl Findings {
     /// # Errors
     /// The first one, and what is expected.
     pub(crate) fn check(&self) -> Result<(), String> {
-        self.wrong.first().map_or(Ok(()), |wrong| Err(wrong.clone()))
+        self.wrong.first().map_or(Ok(()), |wrong| Err(wrong.message.clone()))
+    }
+
+    /// Accepts the wrong values that the `replaced` spec has or had: an earlier version has accepted them. `spec` remembers those that are
+    /// left out.
+    pub(crate) fn accept_stored(&mut self, spec: &mut Value, replaced: &Value) {
+        let known = typed(replaced, &SERVICE).1.wrong;
+        let earlier: BTreeSet<_> = list(field(replaced, DROPPED)).iter().map(text).collect();
+        let was_dropped = |wrong: &Wrong| wrong.dropped.as_deref().is_some_and(|path| earlier.contains(path));
+        self.wrong.retain(|wrong| !known.contains(wrong) && !was_dropped(wrong));
+        let dropped: BTreeSet<_> = known.iter().filter_map(|wrong| wrong.dropped.as_deref()).chain(earlier).collect();
+        if !dropped.is_empty()
+            && let Some(note) = entry(spec, DROPPED)
+        {
+            *note = dropped.into_iter().collect();
+        }
+    }
+
+    /// Notes a value that is left out.
+    fn leave_out(&mut self, name: &str, message: String) -> Value {
+        self.wrong.push(Wrong { message, dropped: Some(name.to_owned()) });
+        Value::Null
     }
 
     /// Names the fields without effect: they may be those of a later version of Docker. Some clients send the parameters of a request in its
@@ -51,26 +81,60 @@ const fn kind(value: &Value) -> &'static str {
     }
 }
 
-/// The value with the names that its type has. A value of another kind stays as it is.
-fn convert(value: &Value, shape: &Shape, name: &str, findings: &mut Findings) -> Value {
+impl Form {
+    /// What is expected instead of a text or whole number.
+    fn expected(self, value: &Value) -> Option<String> {
+        let address = |text: &str| text.parse::<IpAddr>().ok();
+        let is_subnet = |(start, bits): (&str, &str)| {
+            let bits_max = address(start).map(|start| if start.is_ipv4() { 32 } else { 128 });
+            bits_max.is_some_and(|max| (0..=max).any(|valid| valid.to_string() == bits))
+        };
+        match (self, value.as_str()) {
+            (_, Some("")) | (Self::Any, Some(_)) => None,
+            (Self::Any, None) => (!value.is_i64()).then(|| format!("a number up to {}", i64::MAX)),
+            (Self::UpTo(max), _) => value.as_u64().is_none_or(|number| number > max).then(|| format!("0 to {max}")),
+            (Self::Address, text) => {
+                let without_zone =
+                    text.map(|text| text.split_once('%').filter(|_| text.contains(':')).map_or(text, |parts| parts.0));
+                without_zone.and_then(address).is_none().then(|| "an IP address".to_owned())
+            }
+            (Self::Subnet, text) => {
+                let is_valid = text.and_then(|text| text.split_once('/')).is_some_and(is_subnet);
+                (!is_valid).then(|| "a subnet such as 10.9.0.0/24".to_owned())
+            }
+        }
+    }
+}
+
+/// The value with the names that its type has. What a client could not read becomes null. An unknown word stays.
+fn convert(value: &Value, (shape, form): (&Shape, Form), name: &str, findings: &mut Findings) -> Value {
     let expected = match (shape, value) {
-        (_, Value::Null) | (Shape::Text, Value::String(_)) | (Shape::Ratio, Value::Number(_)) => return value.clone(),
-        (Shape::Flag, Value::Bool(_)) => return value.clone(),
-        (Shape::Number, Value::Number(number)) if !number.is_f64() => return value.clone(),
+        (_, Value::Null) | (Shape::Flag, Value::Bool(_)) | (Shape::Ratio, Value::Number(_)) => return value.clone(),
+        (Shape::Text, Value::String(_)) | (Shape::Number, Value::Number(_)) if !value.is_f64() => {
+            let Some(expected) = form.expected(value) else { return value.clone() };
+            return findings.leave_out(name, format!("invalid {name} {value}: expected {expected}"));
+        }
         (Shape::Word(words), Value::String(word)) => {
             let lower = word.to_ascii_lowercase();
             if word.is_empty() || words.contains(&lower.as_str()) {
                 return lower.into();
             }
-            findings.wrong.push(format!("invalid {name} {word:?}: expected {}", words.join(", ")));
+            let message = format!("invalid {name} {word:?}: expected {}", words.join(", "));
+            findings.wrong.push(Wrong { message, dropped: None });
             return value.clone();
         }
-        (Shape::Map, Value::Object(fields)) if fields.values().all(|value| value.is_string() || value.is_null()) => {
-            return fields.iter().map(|(key, value)| (key.clone(), text(value).into())).collect::<Map<_, _>>().into();
+        (Shape::Map, Value::Object(fields)) => {
+            let texts = fields.iter().filter(|(_, value)| value.is_string() || value.is_null());
+            if texts.clone().count() < fields.len() {
+                findings.leave_out(name, format!("invalid {name}: expected an object of texts, not other values"));
+            }
+            let texts = texts
+                .map(|(key, value)| (key.clone(), convert(&text(value).into(), (&Shape::Text, form), name, findings)));
+            return texts.filter(|(_, value)| !value.is_null()).collect::<Map<_, _>>().into();
         }
         (Shape::List(of), Value::Array(values)) => {
-            let values = values.iter().filter(|value| !value.is_null());
-            return values.map(|value| convert(value, of, name, findings)).collect();
+            let values = values.iter().map(|value| convert(value, (of, form), name, findings));
+            return values.filter(|value| !value.is_null()).collect();
         }
         (Shape::Object(_), Value::Object(fields)) => return convert_fields(fields, shape, name, findings),
         (Shape::Text | Shape::Word(_), _) => "a text",
@@ -82,9 +146,7 @@ fn convert(value: &Value, shape: &Shape, name: &str, findings: &mut Findings) ->
         (Shape::Object(_), _) => "an object",
     };
     let name = if name.is_empty() { "the request" } else { name };
-    let found = if matches!(shape, Shape::Map) && value.is_object() { "other values" } else { kind(value) };
-    findings.wrong.push(format!("invalid {name}: expected {expected}, not {found}"));
-    value.clone()
+    findings.leave_out(name, format!("invalid {name}: expected {expected}, not {}", kind(value)))
 }
 
 fn convert_fields(fields: &Map<String, Value>, shape: &Shape, at: &str, findings: &mut Findings) -> Value {
@@ -95,8 +157,8 @@ fn convert_fields(fields: &Map<String, Value>, shape: &Shape, at: &str, findings
         let full = if at.is_empty() { name.to_owned() } else { format!("{at}.{name}") };
         match found {
             // A name in its own case counts more than one in another.
-            Some(Field { name, shape, .. }) if key == name || !fields.contains_key(*name) => {
-                converted.insert((*name).to_owned(), convert(value, shape, &full, findings));
+            Some(Field { name, shape, form, .. }) if key == name || !fields.contains_key(*name) => {
+                converted.insert((*name).to_owned(), convert(value, (shape, *form), &full, findings));
             }
             None if !is_blank(value) => _ = findings.unknown.insert(full),
             _ => {}
@@ -109,7 +171,7 @@ fn convert_fields(fields: &Map<String, Value>, shape: &Shape, at: &str, findings
 pub(crate) fn typed(body: &Value, shape: &Shape) -> (Value, Findings) {
     let mut findings = Findings::default();
     let body = if body.is_null() { json!({}) } else { without_nulls(body) };
-    (convert(&body, shape, "", &mut findings), findings)
+    (convert(&body, (shape, Form::Any), "", &mut findings), findings)
 }
 
 pub(crate) fn set_default(value: &mut Value, name: &str, default: Value) {
@@ -201,7 +263,7 @@ pub(crate) fn networks(spec: &mut Value) -> impl Iterator<Item = &mut Value> {
 
 /// A stored spec in the present form. Earlier versions have stored what came, `null` included.
 pub(crate) fn stored(spec: &Value) -> Value {
-    complete(convert(spec, &SERVICE, "", &mut Findings::default()))
+    complete(convert(spec, (&SERVICE, Form::Any), "", &mut Findings::default()))
 }
 
 fn port_name(port: &Value) -> Value {

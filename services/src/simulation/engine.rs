@@ -1,7 +1,7 @@
 //! A stand-in for the Docker Engine of each machine. It can hang, die, and answer late. Its containers run on meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +18,12 @@ use crate::host::Pending;
 use crate::model::net::Subnet;
 use crate::model::network::DOCKER_NETWORK;
 use crate::model::service::{Mount, MountKind, ServiceSpec};
+use crate::model::task::TaskName;
 
 /// How long a container with a mount writes on after its stop signal, as a database that flushes.
 const FLUSH: Duration = Duration::from_secs(2);
+/// How long the task of a job works.
+const WORK: Duration = Duration::from_secs(2);
 /// That of the real client.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(20);
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -46,8 +49,17 @@ pub(super) struct Program {
     exit_code: i64,
     /// It has got its stop signal.
     ends_at: Option<Instant>,
+    /// It is the task of a job, and has started.
+    done_at: Option<Instant>,
     /// The present process of the engine has seen its end.
     is_end_seen: bool,
+}
+
+impl Program {
+    /// The name of a task in slot 0 has the id of its node.
+    fn work(&self) -> (String, u32) {
+        (self.spec.image.clone(), TaskName::parse(&self.name).slot.parse().unwrap_or(0))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -55,6 +67,8 @@ pub(super) struct Dockerd {
     pub(super) condition: Condition,
     pub(super) programs: Vec<Program>,
     volumes: BTreeSet<String>,
+    /// The image and the slot of each task of a job that has done its work.
+    pub(super) done: BTreeSet<(String, u32)>,
     /// That of the agent.
     pub(super) happened: Arc<Happened>,
 }
@@ -77,12 +91,15 @@ impl Dockerd {
     }
 
     pub(super) fn tick(&mut self) {
-        self.end(0, |one| one.ends_at.is_some_and(|at| at <= Instant::now()));
+        let is_done = |one: &Program| one.done_at.is_some_and(|at| at <= Instant::now());
+        self.done.extend(self.programs.iter().filter(|one| one.phase.lives() && is_done(one)).map(Program::work));
+        self.end(0, is_done);
+        self.end(143, |one| one.ends_at.is_some_and(|at| at <= Instant::now()));
     }
 
-    /// A new process kills the containers of the last one.
+    /// A new process kills the containers of the last one. Docker 20.10 gives them the exit code 0.
     pub(super) fn restart(&mut self) {
-        self.end(255, |_| true);
+        self.end(0, |_| true);
         self.programs.iter_mut().for_each(|one| one.is_end_seen = false);
         self.condition = Condition::Works;
         self.happened.anything();
@@ -227,6 +244,7 @@ impl Engine for Socket {
                 is_unhealthy: false,
                 exit_code: 0,
                 ends_at: None,
+                done_at: None,
                 is_end_seen: false,
             });
             engine.happened.anything();
@@ -243,7 +261,8 @@ impl Engine for Socket {
             let one = world.machines[self.machine].dockerd.find(container)?;
             let (name, mounts) = (one.name.clone(), one.spec.mounts.clone());
             world.check_start(self.machine, &name, &mounts);
-            world.machines[self.machine].dockerd.find(container)?.phase = Phase::Running;
+            let one = world.machines[self.machine].dockerd.find(container)?;
+            (one.phase, one.done_at) = (Phase::Running, one.spec.is_job().then(|| Instant::now() + WORK));
             self.happened.tasks.notify_one();
             Ok(())
         }))
@@ -263,6 +282,10 @@ impl Engine for Socket {
             engine.programs.retain(|one| one.name != container);
             Ok(())
         })
+    }
+
+    fn accepts(&self, _: SocketAddr) -> Pending<'_, bool> {
+        Box::pin(async { true })
     }
 
     fn has_no_process(&self, id: &str) -> bool {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd::api::watch::{Cause, Change, Values};
@@ -14,14 +15,16 @@ use gossipd::client::{ClientError, ResyncReason, Update};
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
 use gossipd::record::{Availability, NodeId, Status};
 use serde_json::json;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{MACHINES, Shared, TICK, World};
 use crate::cluster::SharedTables;
-use crate::cluster::daemon::{Answer, Daemon};
+use crate::cluster::daemon::{Answer, Daemon, Held};
 use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
 use crate::model::ids::fnv1a;
+use crate::model::problem::Problem;
 use crate::model::protocol::{AGENT_NUMBER, GATEWAY, WORKER};
 
 /// How long a member is silent until it is down.
@@ -52,6 +55,8 @@ struct Knowledge {
 pub(super) struct Gossipd {
     me: usize,
     pub(super) is_running: bool,
+    /// It takes no news.
+    pub(super) is_slow: bool,
     starts: u64,
     revision: u64,
     known: Knowledge,
@@ -63,6 +68,10 @@ pub(super) struct Gossipd {
     lease: (u64, Option<Instant>),
     /// The tables of the agent, while one runs.
     reader: Option<SharedTables>,
+    /// The findings of `gossipctl status`, by name.
+    pub(super) reports: BTreeMap<String, Problem>,
+    /// That of the machine, for the writers of documents.
+    lock: Arc<Mutex<()>>,
 }
 
 impl Gossipd {
@@ -78,6 +87,7 @@ impl Gossipd {
         let mut daemon = Self {
             me,
             is_running: true,
+            is_slow: false,
             starts: 0,
             revision: 1,
             known,
@@ -86,6 +96,8 @@ impl Gossipd {
             is_isolated: false,
             lease,
             reader,
+            reports: BTreeMap::new(),
+            lock: Arc::default(),
         };
         let (task, addresses) = (Some(GATEWAY.to_owned()), vec![format!("10.210.{me}.1/24")]);
         daemon.write(vec![EndpointSpec { task, addresses, ..EndpointSpec::default() }], &[]);
@@ -115,6 +127,7 @@ impl Gossipd {
 
     pub(super) fn stop(&mut self) {
         self.is_running = false;
+        self.reports.clear();
         self.reader.iter().for_each(SharedTables::interrupt);
     }
 
@@ -202,12 +215,12 @@ impl Gossipd {
     /// Takes what another daemon knows. A member is ready before its news arrives.
     pub(super) fn hear(&mut self, other: &Self) {
         let was_ready = self.members[other.me].status == Status::Ready;
-        let seen = if was_ready { other.revision } else { 0 };
+        let seen = if was_ready && !self.is_slow { other.revision } else { 0 };
         let before = self.heard[other.me].replace((Instant::now(), seen));
         if !was_ready {
             return self.change_member(other.me, |member| member.status = Status::Ready);
         }
-        if before.is_some_and(|(_, revision)| revision == seen) {
+        if self.is_slow || before.is_some_and(|(_, revision)| revision == seen) {
             return;
         }
         for (name, entry) in &other.known.registers {
@@ -239,12 +252,6 @@ impl Gossipd {
                 }
             }
         }
-    }
-
-    /// Whether no other daemon has a later register.
-    pub(super) fn has_registers_of(&self, world: &World) -> bool {
-        let mut all = world.machines.iter().flat_map(|other| &other.gossipd.known.registers);
-        all.all(|(name, entry)| self.known.registers.get(name).is_some_and(|known| known.version >= entry.version))
     }
 
     /// Whether it has made a full-state sync since its start.
@@ -342,22 +349,28 @@ impl Daemon for Socket {
         })
     }
 
-    fn report<'a>(&'a self, _: &'a str, _: ProgramReport) -> Answer<'a, ()> {
-        Box::pin(self.ask(|_| Ok(())))
+    fn report<'a>(&'a self, name: &'a str, report: ProgramReport) -> Answer<'a, ()> {
+        Box::pin(self.ask(|daemon| {
+            daemon.reports.remove(name);
+            daemon.reports.extend(report.what.map(|what| (name.to_owned(), (what, report.remedy))));
+            Ok(())
+        }))
     }
 
     fn register_version<'a>(&'a self, name: &'a str) -> Answer<'a, u64> {
         Box::pin(self.ask(|daemon| Ok(daemon.register_version(name))))
     }
 
-    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, ()> {
+    fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, u64> {
         Box::pin(async move {
             let RegisterRequest { value, if_version, reason, wait } = request;
             let write = |daemon: &mut Gossipd| {
                 if if_version.is_some_and(|wanted| wanted != daemon.register_version(name)) {
                     return Err(ProblemKind::Conflict.problem("another version").into());
                 }
-                let (version, by) = (now_unix_ms() * 8 + daemon.me as u64, node_id(daemon.me));
+                // Later than all that this daemon knows.
+                let latest = daemon.known.registers.values().map(|entry| entry.version / 8).max().unwrap_or(0);
+                let (version, by) = ((now_unix_ms() << 8).max(latest + 1) * 8 + daemon.me as u64, node_id(daemon.me));
                 let (field, key, at) = ("register".to_owned(), Some(name.to_owned()), String::new());
                 daemon.set_register(
                     name,
@@ -368,12 +381,12 @@ impl Daemon for Socket {
             let (version, limit) = (self.ask(write).await?, Duration::from_secs(if wait.is_some() { 5 } else { 0 }));
             self.confirm(limit, |other| other.known.registers.get(name).is_some_and(|one| one.version >= version))
                 .await;
-            Ok(())
+            Ok(version)
         })
     }
 
-    fn lock_documents(&self) -> Pending<'_, anyhow::Result<Box<dyn Send + '_>>> {
-        // A life makes one write at a time.
-        Box::pin(async { Ok(Box::new(()) as Box<dyn Send>) })
+    fn lock_documents(&self) -> Pending<'_, anyhow::Result<Held<'_>>> {
+        let lock = Arc::clone(&self.world.lock().machines[self.machine].gossipd.lock);
+        Box::pin(async { Ok(Box::new(lock.lock_owned().await) as Held<'_>) })
     }
 }

@@ -1,41 +1,32 @@
 //! A random life: writes through the Docker API, faults that end by themselves, and times of calm after which all services have to run.
 
-use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossipd::client::Client;
 use gossipd::record::Availability;
-use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::engine::Condition;
+use super::operator::{NETWORK, spec};
 use super::{MACHINES, Shared, engine, gossip};
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
-use crate::docker_api::api::Api;
-use crate::docker_api::http::Request;
-use crate::engine::Docker;
 use crate::host::clock::now_unix_ms;
 use crate::host::local::Local;
-use crate::model::service::Mode;
 use crate::tasks::access::Access;
 use crate::tasks::runner;
 
-const SERVICES: [&str; 5] = ["web", "global", "volume", "folder", "folder2"];
+const OBJECTS: [&str; 9] = ["web", "web2", "inner", "global", "volume", "folder", "folder2", "job", NETWORK];
 /// How long faults last, in seconds.
 const FAULTS_S: [u64; 7] = [0, 1, 3, 7, 13, 20, 40];
 /// The other nodes start the tasks of a node that they have not heard for about so long, in seconds.
 const TAKEOVER_S: u64 = 12;
 /// Steps between two times of calm.
 const ROUND_STEPS: u32 = 10;
-/// The longest delay of a restart is 160 s.
-const CALM_MAX: Duration = Duration::from_secs(400);
 
 #[derive(Debug, Clone, Copy)]
-enum Fault {
+pub(super) enum Fault {
     Agent,
     Gossipd,
     Engine(Condition),
@@ -62,17 +53,19 @@ const FAULTS: [Fault; 12] = [
 ];
 
 impl Shared {
-    fn start_agent(&self, machine: usize) {
+    pub(super) fn start_agent(&self, machine: usize) {
         let (tables, happened) = (SharedTables::new(), Arc::default());
         let daemon = Arc::new(gossip::Socket { world: self.clone(), machine });
         let engine = Arc::new(engine::Socket { world: self.clone(), machine, happened: Arc::clone(&happened) });
+        let repairs = self.api(machine, tables.clone());
         let mut world = self.lock();
         let file = world.disk.path().join(machine.to_string());
         let access = Access::new(daemon, engine, tables.clone(), Local::default(), Blobs::new(&file));
         let own = &mut world.machines[machine];
         own.gossipd.subscribe(Some(tables.clone()));
         own.dockerd.happened = happened;
-        own.agent = Some((tokio::spawn(runner::run(access, file)).abort_handle(), tables));
+        let agent = async move { tokio::join!(biased; runner::run(access, file), repairs.keep_objects_whole()) };
+        own.agent = Some((tokio::spawn(agent).abort_handle(), tables));
     }
 
     /// The agent ends at whatever it awaits.
@@ -89,7 +82,7 @@ impl Shared {
     }
 
     /// Lets a fault begin, last and end.
-    async fn suffer(self, machine: usize, fault: Fault, seconds: u64) {
+    pub(super) async fn suffer(self, machine: usize, fault: Fault, seconds: u64) {
         self.lock().note(&format!("node{machine}: {fault:?} for {seconds} s"));
         if matches!(fault, Fault::Agent | Fault::PowerCut) {
             self.kill_agent(machine);
@@ -136,71 +129,26 @@ impl Shared {
         self.lock().machines[machine].is_busy = false;
     }
 
-    /// The Docker API of a manager that has the present specs. Writes that meet are no subject of these lives.
-    fn api(&self, client: &Client) -> Option<Api> {
-        let mut world = self.lock();
-        let machine = world.below(MACHINES);
-        let is_heard = |other: &super::Machine| other.gossipd.is_running && !other.is_cut_off;
-        let has_majority = world.machines.iter().filter(|other| is_heard(other)).count() * 2 > MACHINES;
-        let own = &world.machines[machine];
-        let (_, tables) =
-            own.agent.as_ref().filter(|_| has_majority && is_heard(own) && own.gossipd.has_registers_of(&world))?;
-        let api = Api::new(client.clone(), Docker::new("/nowhere".into()), tables.clone(), Blobs::new(Path::new("")));
-        Some(Api { daemon: Arc::new(gossip::Socket { world: self.clone(), machine }), ..api })
-    }
-
-    /// Creates, changes or removes a service. A write may fail: its manager has faults, too.
-    async fn write(&self, api: &Api, name: &str, stamp: u32) {
-        let [verb, count] = [4, 4].map(|below| self.lock().below(below));
-        let (mode, mounts) = match name {
-            "web" => (json!({ "Replicated": { "Replicas": count } }), json!([])),
-            "global" => (json!({ "Global": {} }), json!([])),
-            "volume" => (json!({}), json!([{ "Type": "volume", "Source": name, "Target": "/data" }])),
-            _ => (json!({}), json!([{ "Type": "bind", "Source": format!("/srv/{name}"), "Target": "/data" }])),
-        };
-        let present = api.tables.snapshot().services.find(name).filter(|one| one.name == name).map(|one| one.index);
-        let mut request = Request::with_parameters(&[("version", &present.unwrap_or(0).to_string())]);
-        request.body = json!({ "Name": name, "Mode": mode, "UpdateConfig": { "Monitor": 1_000_000_000, "FailureAction": "continue" },
-            "TaskTemplate": { "ContainerSpec": { "Image": format!("life:{stamp}"), "Mounts": mounts } } });
-        let (verb, done) = match (present, verb) {
-            (None, _) => ("create", api.create_service(&request).await.map(drop)),
-            (_, 0) => ("rm", api.remove_service(name).await.map(drop)),
-            (_, 1) if name != "global" => ("scale", api.scale_service(name, u32::from(count > 0)).await),
-            _ => ("update", api.update_service(name, &request).await.map(drop)),
-        };
-        self.lock().note(&format!("{verb} {name}: {done:?}"));
-    }
-
-    /// How the containers differ from the services.
-    fn difference(&self) -> Option<String> {
-        let world = self.lock();
-        let (mut wanted, mut running) = (BTreeMap::new(), BTreeMap::new());
-        for service in world.machines[0].agent.as_ref()?.1.snapshot().services.all() {
-            let count = if let Mode::Replicated(replicas) = service.spec.mode { replicas as usize } else { MACHINES };
-            wanted.extend((count > 0).then(|| ((service.name.clone(), service.spec.image.clone(), false), count)));
-        }
-        for one in world.machines.iter().flat_map(|machine| machine.dockerd.running()) {
-            *running.entry((one.spec.name.clone(), one.spec.image.clone(), one.is_unhealthy)).or_default() += 1;
-        }
-        (wanted != running).then(|| format!("wrong tasks: {running:?} run, and {wanted:?} should"))
-    }
-
-    /// Waits until all services run as they should.
-    async fn calm(&self) {
-        let end = Instant::now() + CALM_MAX;
-        loop {
-            sleep(Duration::from_secs(2)).await;
-            match self.difference() {
-                Some(difference) if Instant::now() > end => return self.lock().report(difference),
-                Some(_) => {}
-                None => return self.lock().note("calm"),
-            }
+    /// Creates, changes or removes a service or a network, through any manager. A write may fail: its manager has faults, too.
+    async fn write(self, machine: usize, name: &'static str, stamp: u32, times: usize) {
+        // Some writes follow each other at once, as `stack rm` and `stack deploy` in a script.
+        for _ in 0..times {
+            let [verb, count] = [4, 4].map(|below| self.lock().below(below));
+            let Some(operator) = self.operator(machine) else { return };
+            let exists = operator.api.tables.snapshot().services.has_name(name);
+            let _ = match (name, exists, verb) {
+                (NETWORK, _, 0 | 1) => operator.remove_network().await,
+                (NETWORK, ..) => operator.create_network(true).await,
+                (_, true, 0) => operator.remove(name).await,
+                (_, true, 1) if name != "global" => operator.scale(name, u32::from(count > 0)).await,
+                _ => operator.deploy(&spec(name, stamp, count)).await,
+            };
+            sleep(Duration::from_millis(100)).await;
         }
     }
 
     /// Returns after so many steps, or when a rule was broken.
-    pub(super) async fn live(&self, steps: u32, client: &Client) {
-        (0..MACHINES).for_each(|machine| self.start_agent(machine));
+    pub(super) async fn live(&self, steps: u32) {
         let mut faults = JoinSet::new();
         for step in 1..=steps {
             let [pause_ms, kind, machine, length] =
@@ -210,12 +158,11 @@ impl Shared {
                 if !std::mem::replace(&mut self.lock().machines[machine].is_busy, true) {
                     faults.spawn(self.clone().suffer(machine, *fault, FAULTS_S[length]));
                 }
-            } else if let Some(api) = self.api(client) {
-                let name = SERVICES[self.lock().below(SERVICES.len())];
-                // Some writes follow each other at once, as `stack rm` and `stack deploy` in a script.
-                for _ in 0..=length % 3 {
-                    self.write(&api, name, step).await;
-                    sleep(Duration::from_millis(100)).await;
+            } else {
+                let [name, other] = [OBJECTS.len(), 4 * MACHINES].map(|below| self.lock().below(below));
+                faults.spawn(self.clone().write(machine, OBJECTS[name], step, 1 + length % 3));
+                if other < MACHINES {
+                    faults.spawn(self.clone().write(other, OBJECTS[name], step + 1_000, 1));
                 }
             }
             if step % ROUND_STEPS == 0 || step == steps {

@@ -2,7 +2,10 @@
 //!
 //! | module | part |
 //! |---|---|
-//! | [`life`] | writes and faults |
+//! | [`life`] | random writes and faults |
+//! | [`operator`] | requests to the Docker API |
+//! | [`checks`] | rules 3 to 6 |
+//! | [`meetings`] | chosen writes that meet |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
 //! # Rules
@@ -10,17 +13,24 @@
 //!    may write to a folder beside the task that has replaced its own.
 //! 2. No task starts on an empty volume while another machine has its data.
 //! 3. When all faults have ended, each service gets its tasks with its present spec, and no other container runs.
+//! 4. Then all nodes have the same services, and can read them. Each has a virtual address, and the protections of its network.
+//! 5. Then each slot of a job has done its work.
+//! 6. Then each node has a finding for a port that two services have, or for a network that is gone. Otherwise it has no such finding.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep` runs other seeds, with 100 steps each.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "tests")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
+mod checks;
 mod engine;
 mod gossip;
 mod life;
+mod meetings;
+mod operator;
 
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::Duration;
 
 use gossipd::client::Client;
@@ -57,6 +67,8 @@ struct World {
     machines: Vec<Machine>,
     random: Box<dyn FnMut(u32) -> u32 + Send>,
     disk: TempDir,
+    /// The Docker API has a client for the requests about nodes, which no life makes.
+    client: Client,
     begun: Instant,
     /// The machine with the data of each volume.
     homes: BTreeMap<String, usize>,
@@ -81,7 +93,7 @@ impl Shared {
 }
 
 impl World {
-    fn new(seed: u64, disk: TempDir) -> Self {
+    fn new(seed: u64, disk: TempDir, client: Client) -> Self {
         let machine = |n| Machine {
             gossipd: Gossipd::new(n),
             dockerd: Dockerd::default(),
@@ -91,7 +103,16 @@ impl World {
             hidden_until: None,
         };
         let (machines, random) = ((0..MACHINES).map(machine).collect(), Box::new(numbers(seed)));
-        Self { machines, random, disk, begun: Instant::now(), homes: BTreeMap::new(), trace: Vec::new(), broken: None }
+        Self {
+            machines,
+            random,
+            disk,
+            client,
+            begun: Instant::now(),
+            homes: BTreeMap::new(),
+            trace: Vec::new(),
+            broken: None,
+        }
     }
 
     fn below(&mut self, limit: usize) -> usize {
@@ -126,6 +147,7 @@ impl World {
     /// Rules 1 and 2, for a container that starts.
     fn check_start(&mut self, machine: usize, task: &str, mounts: &[Mount]) {
         self.note(&format!("node{machine} starts {task}"));
+        self.open_service().into_iter().for_each(|rule| self.report(rule));
         for mount in mounts {
             let is_volume = mount.kind == MountKind::Volume;
             let is_hidden =
@@ -146,16 +168,20 @@ impl World {
 
 /// Runs one life. Returns its trace, and the rule that it has broken.
 fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
+    run(seed, async |world| world.live(steps).await)
+}
+
+/// The same for any story.
+fn run(seed: u64, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<String>) {
     // The agents sync their files, which takes no time in memory.
     let disk = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
-    // The Docker API has a client for the requests about nodes, which no life makes.
     let (path, unused) = (disk.path().join("unused"), Builder::new_current_thread().enable_all().build().unwrap());
     let _listener = UnixListener::bind(&path).unwrap();
     let client = unused.block_on(Client::connect(&path)).unwrap();
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let world = runtime.block_on(async {
         SIMULATED.set(Some((Instant::now(), seed.into())));
-        let world = Shared(Arc::new(Mutex::new(World::new(seed, disk))));
+        let world = Shared(Arc::new(Mutex::new(World::new(seed, disk, client))));
         let network = world.clone();
         tokio::spawn(async move {
             loop {
@@ -163,7 +189,8 @@ fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
                 sleep(TICK).await;
             }
         });
-        world.live(steps, &client).await;
+        (0..MACHINES).for_each(|machine| world.start_agent(machine));
+        story(&world).await;
         world
     });
     drop(runtime);
@@ -173,18 +200,22 @@ fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
 }
 
 #[test]
-fn lives_keep_the_rules_about_data() {
+fn lives_keep_the_rules() {
     let asked = std::env::var("GOSSIPD_LIVES").ok().map(|range| {
         let (first, end) = range.split_once("..").unwrap();
         (first.parse().unwrap()..end.parse().unwrap(), 100)
     });
     let (seeds, steps) = asked.unwrap_or((1..4, 30));
-    let broken = seeds.filter_map(|seed| {
+    let broken_by = |seed| {
         let (trace, broken) = live(seed, steps);
         let end = trace.iter().rposition(|line| line.contains("BROKEN"))?;
         Some(format!("seed {seed}: {}\n{}\n", broken?, trace[end.saturating_sub(20)..=end].join("\n")))
-    });
-    let broken: Vec<_> = broken.collect();
+    };
+    let (seeds, broken) = (Mutex::new(seeds), Mutex::new(Vec::new()));
+    let next = || seeds.lock().unwrap().next();
+    let work = || std::iter::from_fn(next).filter_map(broken_by).for_each(|one| broken.lock().unwrap().push(one));
+    thread::scope(|scope| (0..thread::available_parallelism().unwrap().get()).for_each(|_| _ = scope.spawn(work)));
+    let broken = broken.into_inner().unwrap();
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 

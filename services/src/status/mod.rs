@@ -1,7 +1,8 @@
 //! Services and tasks as people see them: how many run, and why the others wait. The Docker API and the command line show the same.
 //!
-//! [`waiting`] has the slots without a task, [`update`] the progress of an update.
+//! [`waiting`] has the slots without a task, [`update`] the progress of an update, [`conflicts`] the findings about writes that have met.
 
+pub(crate) mod conflicts;
 pub(crate) mod update;
 mod waiting;
 

@@ -165,6 +165,7 @@ mod tests {
             previous: None,
             is_rollback: false,
             rules: 3,
+            is_separated: true,
         }
     }
 

@@ -28,9 +28,7 @@ use gossipd::api::{BOOT_LABEL, EndpointSpec, EndpointsRequest, Port, STAYS_LABEL
 use gossipd::record::network::{EndpointState, Protocol};
 use gossipd::record::{NodeId, Status};
 
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::access::Access;
@@ -167,7 +165,8 @@ impl TaskContainer {
 
     /// Tells all nodes the address of a container that is about to start, if only those of its networks reach it.
     async fn announce(&self, address: IpAddr) {
-        let is_separated = self.access.tables.snapshot().virtual_addresses.of(&self.service.id).is_some();
+        let tables = self.access.tables.snapshot();
+        let is_separated = tables.services.find(&self.service.id).is_some_and(|one| tables.is_separated(one));
         if is_separated && let Err(error) = self.publish(Some(address), false, Vec::new(), Some(MESH_WAIT)).await {
             tracing::warn!("task {}: {error:#}", self.name);
         }
@@ -341,7 +340,7 @@ impl TaskContainer {
         if !tcp.is_empty() {
             // Until its ports accept connections, its peers already need its address.
             self.publish_address(address).await;
-            tcp.into_iter().map(wait_for_port).collect::<JoinSet<_>>().join_all().await;
+            wait_for_ports(&*self.access.engine, tcp).await;
         }
         if let Err(error) = self.publish(Some(address), true, ports, Some(MESH_WAIT)).await {
             // The runner publishes it again.
@@ -422,8 +421,8 @@ fn unhealthy() -> Exit {
 }
 
 /// Asks how a container has ended. `was_away`: the engine did not answer before, so the container may have ended with it, or with the
-/// machine. That is no result of the task, unless it is one of a job that has ended without an error.
-pub(crate) async fn read_exit(engine: &dyn Engine, name: &str, was_away: bool, is_job: bool) -> Exit {
+/// machine. That is no result of the task: after a power cut, Docker 20.10 gives such a container the exit code 0.
+pub(crate) async fn read_exit(engine: &dyn Engine, name: &str, was_away: bool) -> Exit {
     let asked = timeout(EXIT_TIMEOUT, async {
         let container = engine.inspect(name).await?;
         if container.state.running {
@@ -436,8 +435,7 @@ pub(crate) async fn read_exit(engine: &dyn Engine, name: &str, was_away: bool, i
             });
         }
         let exit = exit_of(&container);
-        let is_done = is_job && exit.state == State::Complete;
-        let has_ended_alone = !was_away || is_done || engine.has_seen_end(name).await?;
+        let has_ended_alone = !was_away || engine.has_seen_end(name).await?;
         Ok(if has_ended_alone { exit } else { Exit { state: State::Shutdown, error: None, ..exit } })
     });
     let unknown =
@@ -446,13 +444,12 @@ pub(crate) async fn read_exit(engine: &dyn Engine, name: &str, was_away: bool, i
     asked.unwrap_or_else(unknown)
 }
 
-/// Waits until a port accepts connections, at most [`PORT_WAIT`].
-async fn wait_for_port(address: SocketAddr) {
+/// Waits until all ports accept connections, at most [`PORT_WAIT`].
+async fn wait_for_ports(engine: &dyn Engine, addresses: Vec<SocketAddr>) {
     let end = Instant::now() + PORT_WAIT;
-    while Instant::now() < end {
-        if let Ok(Ok(_)) = timeout(Duration::from_secs(1), TcpStream::connect(address)).await {
-            return;
+    for address in addresses {
+        while Instant::now() < end && !engine.accepts(address).await {
+            sleep(READY_INTERVAL).await;
         }
-        sleep(READY_INTERVAL).await;
     }
 }

@@ -1,20 +1,18 @@
 //! What this node does next. The planner ([`plan`](crate::planner::plan)) is pure: this module keeps what it needs from one pass to the
 //! next, such as when this node learned of something.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gossipd::api::Member;
 
-use gossipd::record::{NodeId, Role, Status};
+use gossipd::record::{NodeId, Status};
 use tokio::time::Instant;
 
 use super::own_tasks::{OwnTask, OwnTasks};
 use super::registers::Registers;
 use crate::cluster::{ListedTask, Tables, view};
 use crate::model::document::Document;
-use crate::model::placement;
 use crate::model::problem::Problem;
 use crate::model::protocol::Rules;
 use crate::model::service::OnFailure;
@@ -129,7 +127,7 @@ impl Decisions {
             storage: &storage,
         };
         let mut problems = self.problems.is_none().then(|| Vec::from_iter(unprotected(&tables)));
-        let (mut decided, decides) = (Decided::default(), decides(&members, &workers, me));
+        let (mut decided, decides) = (Decided::default(), tables.decides(me));
         let mut updating = BTreeSet::new();
         for (id, document) in valid_services(&tables) {
             let service = tables.planned(document, members.iter().copied());
@@ -188,11 +186,4 @@ fn problems_of(view: View<'_>, service: &Service, name: &str) -> Vec<Problem> {
 fn valid_services(tables: &Tables) -> BTreeMap<&String, &Arc<Document>> {
     let is_valid = |document: &&Arc<Document>| document.spec.problem.is_none() && document.spec.name == document.name;
     tables.services.all().filter(is_valid).map(|document| (&document.id, document)).collect()
-}
-
-/// Whether this node brings back earlier specs. One manager is enough: one of the latest agents, which know all specs.
-fn decides(members: &[&Member], workers: &BTreeSet<NodeId>, me: NodeId) -> bool {
-    let is_manager = |member: &&&Member| member.role == Some(Role::Manager) && member.status == Status::Ready;
-    let managers = members.iter().filter(is_manager).filter(|member| workers.contains(&member.id));
-    managers.min_by_key(|member| (Reverse(placement::agent(member)), member.id)).is_some_and(|one| one.id == me)
 }

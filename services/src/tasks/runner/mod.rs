@@ -58,7 +58,7 @@ use self::steps::{Done, Steps};
 use super::container::{Exit, Outcome, Started};
 use super::mounted_files;
 use super::start_failures::StartFailures;
-use crate::cluster::report::Report;
+use crate::cluster::report::{Report, Reports};
 use crate::host::tools::LastError;
 use crate::model::document::Document;
 use crate::model::problem::Problem;
@@ -75,7 +75,7 @@ const CALM_AFTER: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After a longer time between two answers of the daemon, one of the two programs has stood still.
 const PAUSE_MIN: Duration = Duration::from_millis(2_800);
-/// Findings about volumes, at most. The last one says how many more there are.
+/// Findings about volumes, at most.
 const VOLUME_REPORTS: [&str; 4] = ["volumes-1", "volumes-2", "volumes-3", "volumes-4"];
 /// How long the daemon has to be in no cluster until this node's containers end.
 const LEAVE_GRACE: Duration = Duration::from_secs(10);
@@ -94,7 +94,7 @@ struct Runner {
     steps: Steps,
     start_failures: StartFailures,
     /// That of the engine or of [`StartFailures`], and those about volumes.
-    reports: (Report, [Report; VOLUME_REPORTS.len()]),
+    reports: (Report, Reports<{ VOLUME_REPORTS.len() }>),
     /// When the daemon has last answered.
     answered: Instant,
     /// Since when the daemon is in no cluster.
@@ -154,7 +154,7 @@ impl Runner {
             decisions: Decisions::new(),
             steps,
             start_failures: StartFailures::default(),
-            reports: (Report::new("services"), VOLUME_REPORTS.map(Report::new)),
+            reports: (Report::new("services"), Reports::new(VOLUME_REPORTS)),
             answered: Instant::now(),
             left_since: None,
         }
@@ -209,15 +209,8 @@ impl Runner {
         Ok(())
     }
 
-    async fn report_volumes(&mut self, mut problems: Vec<Problem>) {
-        let more = problems.len().saturating_sub(VOLUME_REPORTS.len());
-        if let Some((what, _)) = problems.get_mut(VOLUME_REPORTS.len() - 1).filter(|_| more > 0) {
-            what.push_str(&format!(" (and {more} more)"));
-        }
-        let mut problems = problems.into_iter();
-        for report in &mut self.reports.1 {
-            report.tell(&*self.own.access.daemon, problems.next()).await;
-        }
+    async fn report_volumes(&mut self, problems: Vec<Problem>) {
+        self.reports.1.tell(&*self.own.access.daemon, problems).await;
     }
 
     /// This node is in no cluster: its tasks end. Not at once, as the daemon may have started a moment ago.
@@ -261,6 +254,9 @@ impl Runner {
         if self.own.access.local.is_leaving() {
             self.stop_all();
             return self.containers.withdraw(&mut self.own).await;
+        }
+        if self.decisions.is_complete {
+            self.own.outdate_lost_specs().await?;
         }
         let Decided { mut actions, rollbacks, registers } = self.decisions.next(me, &self.own);
         rollbacks.into_iter().for_each(|document| self.steps.roll_back(me, document));

@@ -23,6 +23,7 @@ use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
 use crate::model::service::Mode;
 use crate::model::task::{Resources, ServiceRef, State, TaskName};
 use crate::model::template::Names;
+use crate::planner::plan::is_broken;
 use crate::planner::service::{Version, is_pinned};
 use crate::tasks::access::Access;
 use crate::tasks::container::{Exit, Stopped, TaskContainer};
@@ -292,6 +293,24 @@ impl OwnTasks {
         if let Some(own) = self.tasks.get_mut(id) {
             own.record.version = version;
         }
+    }
+
+    /// Makes the tasks of a spec that has lost against another write older than the spec that has won. The planners of all versions then
+    /// replace them as any outdated task, and keep them if they run the same. Only the node of a task knows that its spec has lost: to
+    /// other nodes, the spec may be on its way.
+    pub(super) async fn outdate_lost_specs(&mut self) -> Result<()> {
+        let tables = self.access.tables.snapshot();
+        let earlier = |own: &OwnTask| {
+            let winner = tables.services.find(&own.service.id).filter(|one| one.version < own.record.version)?;
+            (own.record.state.is_live() && !is_broken("lost spec")).then(|| winner.version.saturating_sub(1))
+        };
+        for id in self.idle(|own| earlier(own).is_some()) {
+            if let Some(version) = self.get(&id).and_then(earlier) {
+                self.set_version(&id, version);
+                self.publish(&id).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Marks a task on which a step works from now on.

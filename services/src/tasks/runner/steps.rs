@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::own_tasks::{OwnTask, OwnTasks};
 use crate::cluster::documents::Change;
+use crate::cluster::writer::Writer;
 use crate::engine::containers::Listed;
 use crate::host::clock::now_unix_ms;
 use crate::host::listeners;
@@ -183,10 +184,9 @@ impl Steps {
     /// Asks how the container of a task has ended. `was_away`: the Docker Engine may have ended it.
     pub(super) fn read_exit(&self, own: &mut OwnTasks, id: &str, was_away: bool) {
         own.set_busy(id);
-        let is_job = own.is_of_job(id);
         let (task, id) = (own.container(id), id.to_owned());
         self.spawn(async move {
-            let mut exit = read_exit(&*task.access.engine, &id, was_away, is_job).await;
+            let mut exit = read_exit(&*task.access.engine, &id, was_away).await;
             // It is unhealthy, or the engine has not answered.
             if task.has_data && exit.state == State::Failed && exit.code.is_none() {
                 exit.code = task.end().await.ok().and_then(|stopped| stopped.code);
@@ -248,9 +248,17 @@ impl Steps {
         self.spawn(async move {
             let (names, content) =
                 ((document.name.as_str(), document.id.as_str()), (document.previous.as_ref()?, document.index));
-            let change = Change { is_rollback: true, ..Change::new(now_unix_ms()) };
+            let change = Change {
+                is_rollback: true,
+                is_separated: tables.is_separated(&document),
+                ..Change::new(now_unix_ms())
+            };
             tracing::info!("service {}: the update has failed; the earlier spec comes back", document.name);
-            if let Err(error) = tables.services.write(&*daemon, me, names, content, change).await {
+            let written = async {
+                let writer = Writer::lock(&*daemon, me, &tables).await?;
+                tables.services.write(&writer, names, content, change).await
+            };
+            if let Err(error) = written.await {
                 tracing::warn!("service {}: {error:#}", document.name);
             }
             None

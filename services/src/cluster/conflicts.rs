@@ -1,0 +1,80 @@
+//! What follows from writes of two managers that have met. Each answer is a function of the tables, so all nodes have the same answer.
+//!
+//! A protection fails closed: a missing record never opens a container.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gossipd::record::network::PublishMode;
+
+use super::Tables;
+use crate::model::document::Document;
+use crate::model::net::PublishedPort;
+use crate::model::network::Membership;
+use crate::model::protections::Protections;
+
+/// A published port that two services have. The older service keeps it.
+#[derive(Debug)]
+pub(crate) struct LostPort<'a> {
+    pub(crate) port: PublishedPort,
+    pub(crate) winner: &'a Document,
+    pub(crate) loser: &'a Document,
+}
+
+impl Tables {
+    /// Whether the tasks of a service reach only containers of their networks. Services from before gossipd 0.3.0 are open until they get a
+    /// virtual address.
+    pub(crate) fn is_separated(&self, service: &Document) -> bool {
+        service.is_separated || self.virtual_addresses.of(&service.id).is_some()
+    }
+
+    /// The same for any container.
+    pub(crate) fn is_separated_container(&self, membership: &Membership) -> bool {
+        let service = membership.service.as_ref().and_then(|name| self.services.find(name));
+        service.is_none_or(|service| self.is_separated(service))
+    }
+
+    /// Whether a container in these networks reaches nothing else. A network that is gone protects separated containers on.
+    pub(crate) fn are_internal<'a>(&self, networks: impl IntoIterator<Item = &'a str>, is_separated: bool) -> bool {
+        let is_internal =
+            |network| (is_separated || self.overlays.find(network).is_some()) && self.protections(network).is_internal;
+        let mut networks = networks.into_iter().peekable();
+        networks.peek().is_some() && networks.all(is_internal)
+    }
+
+    /// Whether one of these overlay networks, named by id or name, wants encryption.
+    pub(crate) fn are_encrypted<'a>(&self, networks: impl IntoIterator<Item = &'a str>) -> bool {
+        networks.into_iter().any(|network| self.protections(network).is_encrypted)
+    }
+
+    /// The protections of an overlay network, also of a network that is gone or has not arrived.
+    pub(crate) fn protections(&self, network: &str) -> Protections {
+        let of_id = Protections::of(network);
+        match self.overlays.find(network) {
+            Some(found) => found.spec.protections.or(of_id.unwrap_or_default()),
+            None => of_id.unwrap_or(Protections::UNKNOWN),
+        }
+    }
+
+    /// The separated services that have no virtual address. Another manager has deleted the address, or has given it to another service.
+    pub(crate) fn services_without_address(&self) -> impl Iterator<Item = &Arc<Document>> {
+        let needs_address = |one: &&Arc<Document>| one.is_separated && !one.spec.membership.uses_host_network();
+        self.services.all().filter(needs_address).filter(|one| self.virtual_addresses.of(&one.id).is_none())
+    }
+
+    /// The published ports that do not lead to a service that has them.
+    pub(crate) fn lost_ports(&self) -> Vec<LostPort<'_>> {
+        let mut services: Vec<_> = self.services.all().filter(|one| !one.spec.ports.is_empty()).collect();
+        services.sort_by_key(|one| (one.created_ms, &one.id));
+        let (mut owners, mut lost) = (BTreeMap::new(), Vec::new());
+        for service in services {
+            for port in service.spec.published(PublishMode::Ingress) {
+                let winner = *owners.entry(port).or_insert(service);
+                if winner.id != service.id {
+                    lost.push(LostPort { port, winner, loser: service });
+                }
+            }
+        }
+        lost
+    }
+}

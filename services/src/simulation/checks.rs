@@ -1,0 +1,105 @@
+//! What has to hold when all faults have ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{MACHINES, Shared, World};
+use crate::cluster::Tables;
+use crate::model::service::Mode;
+
+/// The longest delay of a restart is 160 s.
+const CALM_MAX: Duration = Duration::from_secs(400);
+
+impl World {
+    pub(super) fn tables(&self, machine: usize) -> Arc<Tables> {
+        self.machines[machine].agent.as_ref().unwrap().1.snapshot()
+    }
+
+    /// The findings about writes that have met, and their remedies.
+    pub(super) fn conflicts(&self, machine: usize) -> Vec<(String, String)> {
+        let reports = self.machines[machine].gossipd.reports.iter();
+        reports.filter(|(name, _)| name.starts_with("conflicts")).map(|(_, report)| report.clone()).collect()
+    }
+
+    /// Rule 3.
+    fn wrong_tasks(&self) -> Option<String> {
+        let (mut wanted, mut running) = (BTreeMap::new(), BTreeMap::new());
+        for service in self.tables(0).services.all().filter(|one| !one.spec.is_job()) {
+            let count = if let Mode::Replicated(replicas) = service.spec.mode { replicas as usize } else { MACHINES };
+            wanted.extend((count > 0).then(|| ((service.name.clone(), service.spec.image.clone(), false), count)));
+        }
+        for one in self.machines.iter().flat_map(|machine| machine.dockerd.running()) {
+            *running.entry((one.spec.name.clone(), one.spec.image.clone(), one.is_unhealthy)).or_default() += 1;
+        }
+        (wanted != running).then(|| format!("wrong tasks: {running:?} run, and {wanted:?} should"))
+    }
+
+    /// Rule 4.
+    fn broken_object(&self, machine: usize) -> Option<String> {
+        let (tables, first) = (self.tables(machine), self.tables(0));
+        let indexes = |tables: &Tables| Vec::from_iter(tables.services.all().map(|one| (one.id.clone(), one.index)));
+        let ghost = tables.services.unreadable().chain(tables.services.lost()).next();
+        if ghost.is_some() || indexes(&tables) != indexes(&first) {
+            return Some(format!("broken object: node{machine} has {:?}, and cannot read {ghost:?}", indexes(&tables)));
+        }
+        let without_address = tables.services.all().find(|one| tables.virtual_addresses.of(&one.id).is_none());
+        without_address.map(|service| format!("no address: {} on node{machine}", service.name))
+    }
+
+    /// The part of rule 4 that holds at any time.
+    pub(super) fn open_service(&self) -> Option<String> {
+        self.machines.iter().filter_map(|machine| machine.agent.as_ref()).find_map(|(_, tables)| {
+            let tables = tables.snapshot();
+            let mut inner = tables.services.all().filter(|one| one.name.starts_with("inner"));
+            let open = inner.find(|one| {
+                !tables.is_separated(one)
+                    || !tables.are_internal(one.spec.membership.networks(), tables.is_separated(one))
+            });
+            open.map(|service| format!("open: {} reaches the outside", service.name))
+        })
+    }
+
+    /// Rule 5.
+    fn open_job(&self) -> Option<String> {
+        let tables = self.tables(0);
+        let job = tables.services.all().find(|one| one.spec.is_job())?;
+        let Mode::Replicated(total) = job.spec.mode else { return None };
+        let done = self.machines.iter().flat_map(|machine| &machine.dockerd.done);
+        let done: BTreeSet<_> = done.filter(|(image, _)| *image == job.spec.image).map(|(_, slot)| *slot).collect();
+        (!(0..total).all(|slot| done.contains(&slot))).then(|| format!("job is not done: {done:?} of {total}"))
+    }
+
+    /// Rule 6.
+    fn wrong_findings(&self, machine: usize) -> Option<String> {
+        let tables = self.tables(machine);
+        let with_port = tables.services.all().filter(|one| !one.spec.ports.is_empty()).count();
+        let is_gone = |network| tables.overlays.find(network).is_none();
+        let without_network = tables.services.all().filter(|one| one.spec.membership.networks().any(is_gone)).count();
+        let (found, wanted) = (self.conflicts(machine), with_port.saturating_sub(1) + without_network);
+        (found.len() != wanted).then(|| format!("wrong findings: node{machine} has {found:?}, not {wanted}"))
+    }
+
+    fn difference(&self) -> Option<String> {
+        let of_machine = |machine| self.broken_object(machine).or_else(|| self.wrong_findings(machine));
+        (0..MACHINES).find_map(of_machine).or_else(|| self.wrong_tasks()).or_else(|| self.open_job())
+    }
+}
+
+impl Shared {
+    /// Waits until all services run as they should.
+    pub(super) async fn calm(&self) {
+        let end = Instant::now() + CALM_MAX;
+        loop {
+            sleep(Duration::from_secs(2)).await;
+            let mut world = self.lock();
+            match world.difference() {
+                Some(difference) if Instant::now() > end => return world.report(difference),
+                Some(_) => {}
+                None => return world.note("calm"),
+            }
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Chosen writes that meet. Each story ends with all rules of a life.
+
+use std::time::Duration;
+
+use gossipd::api::RegisterRequest;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::life::Fault;
+use super::operator::{Operator, spec};
+use super::{MACHINES, Shared, run};
+use crate::model::net::Pool;
+use crate::planner::plan::BROKEN_RULE;
+
+/// Runs a story with the operators of the first machine and of the last machine. Returns the rule that it has broken, and the trace.
+fn broken_by(story: impl AsyncFnOnce(&Shared, Operator, Operator)) -> Option<String> {
+    let (trace, broken) = run(1, async |world| {
+        world.calm().await;
+        story(world, world.operator(0).unwrap(), world.operator(MACHINES - 1).unwrap()).await;
+        world.calm().await;
+        let mut world = world.lock();
+        world.open_service().into_iter().for_each(|rule| world.report(rule));
+    });
+    Some(format!("{}\n{}", broken?, trace.join("\n")))
+}
+
+#[track_caller]
+fn holds(story: impl AsyncFnOnce(&Shared, Operator, Operator)) {
+    if let Some(broken) = broken_by(story) {
+        panic!("{broken}");
+    }
+}
+
+impl Shared {
+    /// Cuts the last machine off while writes are made.
+    async fn apart<T>(&self, writes: impl Future<Output = T>) -> T {
+        self.lock().machines[MACHINES - 1].is_cut_off = true;
+        let done = writes.await;
+        self.lock().machines[MACHINES - 1].is_cut_off = false;
+        self.calm().await;
+        done
+    }
+
+    /// The one finding, which all machines have.
+    fn finding(&self) -> (String, String) {
+        let world = self.lock();
+        assert!((0..MACHINES).all(|machine| world.conflicts(machine) == world.conflicts(0)));
+        <[_; 1]>::try_from(world.conflicts(0)).unwrap()[0].clone()
+    }
+}
+
+async fn update_meets_scale(world: &Shared, first: Operator, last: Operator) {
+    first.deploy(&spec("web", 1, 2)).await.unwrap();
+    world.calm().await;
+    let writes = async {
+        first.deploy(&spec("web", 2, 2)).await.unwrap();
+        last.scale("web", 3).await.unwrap();
+    };
+    world.apart(writes).await;
+    assert_eq!(world.lock().tables(0).services.find("web").unwrap().spec.image, "life:1");
+}
+
+async fn removal_meets_scale(world: &Shared, first: Operator, last: Operator) {
+    // The next write of this manager fills the first pieces again.
+    for stamp in 1..=3 {
+        first.deploy(&spec("web", stamp, 1)).await.unwrap();
+    }
+    world.calm().await;
+    let scale = async {
+        sleep(Duration::from_secs(2)).await;
+        first.scale("web", 2).await
+    };
+    assert_eq!(world.apart(async { tokio::join!(last.remove("web"), scale) }).await, (Ok(()), Ok(())));
+    if world.lock().broken.is_none() {
+        assert!(!world.lock().tables(1).services.has_name("web"));
+        first.deploy(&spec("web", 4, 1)).await.unwrap();
+    }
+}
+
+#[test]
+fn tasks_of_an_update_that_has_lost_against_a_scale_are_replaced() {
+    holds(update_meets_scale);
+    BROKEN_RULE.set("lost spec");
+    assert!(broken_by(update_meets_scale).unwrap().starts_with("wrong tasks"));
+}
+
+#[test]
+fn service_whose_removal_meets_a_scale_is_gone_and_its_name_is_free() {
+    holds(removal_meets_scale);
+    BROKEN_RULE.set("lost text");
+    assert!(broken_by(removal_meets_scale).unwrap().starts_with("broken object"));
+}
+
+#[test]
+fn two_updates_in_one_millisecond_have_different_versions() {
+    holds(async |world, first, last| {
+        first.deploy(&spec("web", 1, 3)).await.unwrap();
+        world.calm().await;
+        let [one, other] = [2, 3].map(|stamp| spec("web", stamp, 3));
+        let both = async {
+            let done = tokio::join!(first.deploy(&one), last.deploy(&other));
+            sleep(Duration::from_secs(10)).await;
+            done
+        };
+        assert_eq!(world.apart(both).await, (Ok(()), Ok(())));
+    });
+}
+
+#[test]
+fn service_that_returns_without_its_network_stays_internal_and_its_finding_ends_with_its_removal() {
+    holds(async |world, first, last| {
+        first.create_network(true).await.unwrap();
+        first.deploy(&spec("inner", 1, 1)).await.unwrap();
+        world.calm().await;
+        let writes = async {
+            first.remove("inner").await.unwrap();
+            first.remove_network().await.unwrap();
+            sleep(Duration::from_secs(10)).await;
+            last.scale("inner", 2).await.unwrap();
+        };
+        world.apart(writes).await;
+        let (what, remedy) = world.finding();
+        assert!(what.starts_with("service inner uses the network") && remedy.contains("docker service rm inner"));
+        first.scale("inner", 3).await.unwrap();
+        world.calm().await;
+        first.remove("inner").await.unwrap();
+    });
+}
+
+#[test]
+fn finding_about_a_network_that_is_gone_ends_when_the_stack_is_deployed_again() {
+    holds(async |world, first, last| {
+        first.create_network(true).await.unwrap();
+        let inner = spec("inner", 1, 1);
+        let (removed, created) = world.apart(async { tokio::join!(first.remove_network(), last.deploy(&inner)) }).await;
+        assert_eq!((removed, created), (Ok(()), Ok(())));
+        assert!(world.finding().1.contains("deploy its stack again"));
+        first.create_network(true).await.unwrap();
+        first.deploy(&inner).await.unwrap();
+        world.calm().await;
+        assert_eq!(world.lock().conflicts(0), []);
+    });
+}
+
+#[test]
+fn networks_with_one_name_become_one_network_with_the_stricter_options() {
+    for is_internal_later in [false, true] {
+        holds(async |world, first, last| {
+            let writes = async {
+                for (operator, is_internal) in [(&first, !is_internal_later), (&last, is_internal_later)] {
+                    operator.create_network(is_internal).await.unwrap();
+                    let mut service = spec("inner", 1, 1);
+                    service["Name"] = if is_internal { "inner" } else { "other" }.into();
+                    operator.deploy(&service).await.unwrap();
+                }
+            };
+            world.apart(writes).await;
+            let tables = world.lock().tables(1);
+            let [inner, other] = ["inner", "other"].map(|name| &tables.services.find(name).unwrap().spec.membership);
+            assert_eq!(tables.networks(inner), tables.networks(other));
+            assert!(tables.are_internal(other.networks(), true) && world.lock().conflicts(0).is_empty());
+            assert!(first.remove_network().await.unwrap_err().contains("is in use"));
+        });
+    }
+}
+
+#[test]
+fn second_service_with_a_port_is_refused_if_both_come_through_one_manager_at_once() {
+    holds(async |_, first, _| {
+        let [one, other] = ["web", "web2"].map(|name| spec(name, 1, 1));
+        let (one, other) = tokio::join!(first.deploy(&one), first.deploy(&other));
+        assert!(one.is_ok() && other.unwrap_err().contains("port '8080' is already in use by service 'web'"));
+    });
+}
+
+#[test]
+fn older_service_keeps_a_port_of_two_and_the_finding_ends_when_the_other_gives_it_up() {
+    holds(async |world, first, last| {
+        let writes = async {
+            last.deploy(&spec("web2", 1, 1)).await.unwrap();
+            first.deploy(&spec("web", 1, 1)).await.unwrap();
+        };
+        world.apart(writes).await;
+        let (what, remedy) = world.finding();
+        assert_eq!(what, "port 8080/tcp does not lead to service web: the older service web2 has the same port");
+        assert!(remedy.contains("docker service update --publish-rm 80/tcp web,"), "{remedy}");
+        first.scale("web", 2).await.unwrap();
+        let mut without = spec("web", 1, 2);
+        without["EndpointSpec"] = json!({});
+        first.deploy(&without).await.unwrap();
+    });
+}
+
+#[test]
+fn services_that_are_created_at_once_beside_a_slow_node_keep_their_addresses() {
+    holds(async |world, first, _| {
+        first.create_network(true).await.unwrap();
+        let [one, two, three] = ["inner1", "inner2", "inner3"].map(|name| spec(name, 1, 1));
+        // Its gossipd answers probes, and takes no news.
+        world.lock().machines[MACHINES - 1].gossipd.is_slow = true;
+        assert_eq!(
+            tokio::join!(first.deploy(&one), first.deploy(&two), first.deploy(&three)),
+            (Ok(()), Ok(()), Ok(()))
+        );
+        assert_eq!(world.lock().tables(0).services_without_address().count(), 0);
+        world.lock().machines[MACHINES - 1].gossipd.is_slow = false;
+    });
+}
+
+#[test]
+fn service_is_refused_while_the_pool_of_addresses_is_full_and_created_with_a_larger_pool() {
+    holds(async |_, mut first, _| {
+        first.api.vip_pool = "10.211.0.0/23".parse().unwrap();
+        for address in first.api.vip_pool.addresses(0) {
+            let request = RegisterRequest { value: Some("of a user".to_owned()), ..RegisterRequest::default() };
+            first.api.daemon.write_register(&format!("vips/{address}"), request).await.unwrap();
+        }
+        assert!(first.deploy(&spec("web", 1, 1)).await.unwrap_err().ends_with("a larger --vip-pool"));
+        first.api.vip_pool = Pool::VIRTUAL;
+        first.deploy(&spec("web", 1, 1)).await.unwrap();
+    });
+}
+
+#[test]
+fn job_whose_task_ends_with_its_machine_does_that_work_again() {
+    holds(async |world, first, _| {
+        first.deploy(&spec("job", 1, 0)).await.unwrap();
+        let worker = || world.lock().machines.iter().position(|machine| machine.dockerd.running().count() > 0);
+        while worker().is_none() {
+            sleep(Duration::from_millis(500)).await;
+        }
+        world.clone().suffer(worker().unwrap(), Fault::PowerCut, 1).await;
+    });
+}

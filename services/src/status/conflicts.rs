@@ -1,0 +1,67 @@
+//! Findings about writes that have met, and about protections that an earlier version ends. All nodes report the same.
+
+use gossipd::api::PUBLISH_ADDRESS_LABEL;
+
+use crate::cluster::Tables;
+use crate::cluster::conflicts::LostPort;
+use crate::model::document::Document;
+use crate::model::problem::Problem;
+use crate::model::protocol::Rules;
+
+/// All findings.
+pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
+    let ports = tables.lost_ports().into_iter().map(|lost| of_port(&lost));
+    let networks = tables.services.all().filter_map(|service| of_network(tables, service));
+    of_earlier_agents(tables).into_iter().chain(ports).chain(networks).collect()
+}
+
+fn of_port(LostPort { port: (protocol, port), winner, loser }: &LostPort<'_>) -> Problem {
+    let (winner, name) = (&winner.name, &loser.name);
+    let target = loser.spec.ports.iter().find(|one| (one.protocol, one.published) == (*protocol, *port));
+    let target = target.map_or(*port, |one| one.target);
+    (
+        format!("port {port}/{protocol} does not lead to service {name}: the older service {winner} has the same port"),
+        format!(
+            "on a manager: docker service update --publish-rm {target}/{protocol} {name}, then --publish-add another port"
+        ),
+    )
+}
+
+fn of_network(tables: &Tables, service: &Document) -> Option<Problem> {
+    let is_gone = |network: &&str| tables.overlays.name(network).is_none();
+    let network = service.spec.membership.networks().find(is_gone)?;
+    let is_internal = tables.are_internal(service.spec.membership.networks(), tables.is_separated(service));
+    let (name, effect) =
+        (&service.name, if is_internal { "; its tasks reach nothing outside of their networks" } else { "" });
+    Some((
+        format!("service {name} uses the network {network}, which was removed at the same time{effect}"),
+        format!("on a manager: deploy its stack again, or docker service rm {name} and create the service again"),
+    ))
+}
+
+/// Agents of 0.2.0 know no protection. Agents of 0.3.0 need the virtual address, and each network as it was created.
+fn of_earlier_agents(tables: &Tables) -> Option<Problem> {
+    let has_protection = |service: &Document| {
+        let is_protected = |network| tables.protections(network) != Default::default();
+        service.spec.membership.networks().any(is_protected)
+    };
+    let is_damaged = |service: &Document| {
+        let is_merged = |network| tables.overlays.find(network).is_none_or(|one| one.spec.is_merged());
+        tables.services_without_address().any(|one| one.id == service.id)
+            || service.spec.membership.networks().any(is_merged)
+    };
+    [Rules::V3, Rules::V4].into_iter().find_map(|rules| {
+        let nodes = Some(tables.nodes_before(rules)).filter(|nodes| !nodes.is_empty())?.join(", ");
+        let service = tables.services.all().find(|service| match rules {
+            Rules::V4 => has_protection(service) && is_damaged(service),
+            _ => has_protection(service) || service.spec.labels.contains_key(PUBLISH_ADDRESS_LABEL),
+        })?;
+        Some((
+            format!(
+                "service {} may be open on {nodes}: an earlier services agent does not keep its networks internal and encrypted, or its ports restricted",
+                service.name
+            ),
+            format!("upgrade gossipd and gossipd-services on {nodes}"),
+        ))
+    })
+}
