@@ -109,6 +109,12 @@ pub(super) async fn before_leave(core: &CoreHandle) {
     }
 }
 
+/// Whether a program takes a request, and does not close the connection in time. A socket that cannot be reached proves no hang.
+pub(super) async fn hangs(core: &CoreHandle, call: ProgramCall) -> bool {
+    let Ok(mut program) = call_program(core, call).await else { return false };
+    timeout(PROGRAM_DEADLINE, copy(&mut program, &mut sink())).await.is_err()
+}
+
 fn own_endpoints(node: &Node) -> impl Iterator<Item = Endpoint> {
     let (tables, me) = (node.endpoints(), node.identity().id);
     let own = tables.networks().flat_map(|network| tables.endpoints(network)).filter(move |(name, _)| name.owner == me);

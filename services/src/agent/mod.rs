@@ -1,6 +1,7 @@
 //! `gossipctl service agent`: starts the parts of the agent, and wires them.
 
 pub(crate) mod shutdown;
+mod watchdog;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -68,6 +69,7 @@ async fn on_own_thread<F: Future<Output = Result<()>>>(
 /// Runs the parts of the agent. It ends when one of them does.
 pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     logging::start(args.log_level, args.log_format);
+    tokio::spawn(watchdog::notify());
     if let Some(address) = args.metrics_listen {
         metrics::start(address).await?;
     }

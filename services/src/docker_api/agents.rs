@@ -7,6 +7,7 @@
 //! | `kept` | an agent | which of these hashes does this node keep? ([`crate::blobs::keepers`]) |
 //! | `handover`, `backup`, `restore` | gossipd | see `src/agent/services_data.rs` there |
 //! | `leave` | gossipd | stop all tasks: this node is about to leave its cluster |
+//! | `ping` | gossipd | close the connection: the agent does not hang |
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -29,7 +30,7 @@ use super::logs;
 use super::sockets::{accept, bind};
 use crate::blobs::exchange::{self, Arriving};
 use crate::blobs::{backup, inventory, keepers, names};
-use crate::model::protocol::{LEAVE_REQUEST, NETWORK, SOCKETS_DIR, socket_path};
+use crate::model::protocol::{LEAVE_REQUEST, NETWORK, PING_REQUEST, SOCKETS_DIR, socket_path};
 
 /// Longest request in bytes.
 const REQUEST_BYTES_MAX: u64 = 512 * 1024;
@@ -92,6 +93,9 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
     timeout(TIMEOUT, (&mut stream).take(REQUEST_BYTES_MAX).read_line(&mut line)).await??;
     if line.trim_end() == LEAVE_REQUEST {
         return end_tasks(stream, &api).await;
+    }
+    if line.trim_end() == PING_REQUEST {
+        return Ok(());
     }
     let mut request: Value = serde_json::from_str(&line)?;
     if let Some(asked) = request.get_mut("kept").map(Value::take) {

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
+use gossipd::record::network::Cidr;
 use serde_json::Value;
 
 use super::config::{BRIDGE, CLIENTS, NetworkConfig, Remote, SECURE, TUNNEL};
@@ -158,6 +159,17 @@ pub(crate) fn host_addresses() -> Result<String> {
     let infos = links.filter_map(|link| link.get("addr_info")?.as_array()).flatten();
     let addresses: BTreeSet<_> = infos.filter_map(|info| field(info, "local")).take(ADDRESSES_MAX).collect();
     Ok(addresses.into_iter().collect::<Vec<_>>().join(","))
+}
+
+/// The IPv4 routes of other programs, without default routes.
+///
+/// # Errors
+/// `ip` fails.
+pub(crate) fn foreign_routes() -> Result<Vec<Cidr>> {
+    let is_foreign =
+        |row: &&Value| !field(row, "dev").is_some_and(|link| [BRIDGE, CLIENTS, SECURE, TUNNEL].contains(&link));
+    let subnet = |to: &str| to.parse().or_else(|_| format!("{to}/32").parse()).ok();
+    Ok(rows("ip -j -4 route show")?.iter().filter(is_foreign).filter_map(|row| subnet(field(row, "dst")?)).collect())
 }
 
 /// The largest packet that fits into the tunnel: that of the interface below it, without the outer headers.

@@ -17,6 +17,7 @@
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
 //! | [`other_firewalls`] | finds firewalls of other programs that drop packets of the mesh |
+//! | [`pool`] | the address pool beside other networks and other pools |
 //! | [`notices`] | the log, and findings of the configuration |
 //! | [`generation`] | tells when another program changes the firewall |
 //!
@@ -44,12 +45,11 @@ mod forward_rules;
 mod generation;
 mod iptables;
 mod links;
-
 mod lost_tasks;
 mod names;
 mod notices;
 mod other_firewalls;
-
+mod pool;
 mod return_path;
 mod ruleset;
 mod secure_link;
@@ -81,6 +81,7 @@ use self::complete_lists::CompleteLists;
 use self::config::{NetworkConfig, SECURE, TUNNEL};
 use self::lost_tasks::LostTasks;
 use self::other_firewalls::OtherFirewalls;
+use self::pool::Overlaps;
 use self::return_path::ReturnPaths;
 use self::ruleset::Ruleset;
 use self::secure_link::SecureLink;
@@ -134,6 +135,7 @@ struct Agent {
     restarting: BTreeMap<NodeId, Instant>,
     /// See [`links::host_addresses`].
     addresses: String,
+    overlaps: Overlaps,
     daemon: Option<Daemon>,
     /// Where processes of this machine listen.
     listening: Listening,
@@ -263,6 +265,7 @@ impl Agent {
             resyncs: 0,
             restarting: BTreeMap::new(),
             addresses: String::new(),
+            overlaps: Overlaps::default(),
             daemon: None,
             listening: Listening::default(),
             listening_due: Instant::now(),
@@ -311,9 +314,9 @@ impl Agent {
         let now = Instant::now();
         // The comparison of the links reports that `ip` fails.
         if self.comparison_due <= now
-            && let Ok(addresses) = links::host_addresses()
+            && let (Ok(addresses), Ok(routes)) = (links::host_addresses(), links::foreign_routes())
         {
-            self.addresses = addresses;
+            (self.addresses, self.overlaps) = (addresses, Overlaps::find(self.args.default_addr_pool, routes));
         }
         self.secure_link.update(&self.tables);
         let labels = self.labels(me)?;
@@ -367,6 +370,7 @@ impl Agent {
             members: &tables.members,
             restarting,
             services,
+            workers: &tables.workers(),
             lost_ports: &tables.lost_ports().into_iter().map(|lost| (lost.loser.id.as_str(), lost.port)).collect(),
         };
         let (subnets, mut config) = (inputs.subnets(), inputs.config());
@@ -403,7 +407,11 @@ impl Agent {
         let taken: BTreeSet<_> = subnets.iter().filter(|(node, _)| **node != me).map(|(_, subnet)| *subnet).collect();
         let pool = self.args.default_addr_pool;
         let present = || links::present_subnet(pool).filter(|subnet| !taken.contains(subnet));
-        let free = subnets.get(&me).copied().or_else(present).or_else(|| pool.free(me, &taken));
+        let free = subnets
+            .get(&me)
+            .copied()
+            .or_else(present)
+            .or_else(|| pool.free(me, &taken, |subnet| self.overlaps.have(subnet)));
         let subnet = free.context("all subnets are taken: start the agents with a larger --default-addr-pool")?;
         let addresses = vec![format!("{}/24", subnet.gateway())];
         let (task, state) = (Some(GATEWAY.to_owned()), EndpointState::Disabled);
@@ -444,6 +452,10 @@ impl Agent {
         };
         let of_config = |config| self.other_firewalls.finding(config).or_else(|| notices::finding(config));
         let found = error.map(failed).or_else(|| self.applied.as_ref().and_then(of_config));
+        let pool = self.args.default_addr_pool;
+        let found = found
+            .or_else(|| pool::of_other_pool(pool, &self.tables.snapshot()))
+            .or_else(|| self.overlaps.finding(pool));
         if found.is_none() && !self.has_problem {
             return;
         }

@@ -3,7 +3,7 @@
 //! Inputs: attachments, endpoints, conflicts and members. Output: the [`NetworkConfig`].
 //!
 //! # Which tasks take traffic
-//! An endpoint takes new connections if it is enabled, its node runs, and the node is neither drained nor shuts down. If that
+//! An endpoint takes new connections if it is enabled, its node runs, and the node is neither drained nor shuts down. The task of a service also needs its node's agent. If that
 //! leaves no task of a published port, those on such nodes get them, and then those on nodes that are down: gossipd may have failed there, and not
 //! the tasks.
 //!
@@ -32,6 +32,7 @@ use crate::host::listeners::Listening;
 use crate::model::fields::{LOCAL_LABEL, STICKY_LABEL};
 use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
 use crate::model::protocol::{ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, NETWORK};
+use crate::model::record;
 
 /// The ports on which the agent answers queries for names, on the address of the bridge.
 const NAME_SERVER: [PublishedPort; 2] = [(Protocol::Tcp, 53), (Protocol::Udp, 53)];
@@ -89,6 +90,8 @@ pub(crate) struct Inputs<'a> {
     pub(crate) restarting: &'a BTreeMap<NodeId, bool>,
     /// Virtual addresses, each with the id of its service.
     pub(crate) services: &'a BTreeMap<Ipv4Addr, String>,
+    /// Nodes whose agents run tasks.
+    pub(crate) workers: &'a BTreeSet<NodeId>,
     /// Ids of services, each with a published port that an older service has, too.
     pub(crate) lost_ports: &'a BTreeSet<(&'a str, PublishedPort)>,
 }
@@ -168,9 +171,10 @@ impl Inputs<'_> {
         self.table.addresses(endpoint).filter(is_reachable).collect()
     }
 
-    /// The place of a node's tasks in [`Tiers`].
-    fn tier(&self, node: NodeId) -> usize {
-        usize::from(!self.takes_traffic(node)) + usize::from(!self.runs(node))
+    /// The place of a task in [`Tiers`]. The container of a node without an agent may have ended.
+    fn tier(&self, endpoint: &Endpoint) -> usize {
+        let is_unknown = endpoint.labels.contains_key(record::LABEL) && !self.workers.contains(&endpoint.node);
+        usize::from(!self.takes_traffic(endpoint.node) || is_unknown) + usize::from(!self.runs(endpoint.node))
     }
 
     /// Whether a machine has vanished with its tasks. Connections to a task whose host still answers go on.
@@ -192,7 +196,7 @@ impl Inputs<'_> {
             let id = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
             let Some(id) = id.filter(|id| known.contains(id)) else { continue };
             let addresses = self.reachable(endpoint, subnets);
-            let Some(tier) = tasks.entry(id).or_default().get_mut(self.tier(endpoint.node)) else { continue };
+            let Some(tier) = tasks.entry(id).or_default().get_mut(self.tier(endpoint)) else { continue };
             if !addresses.is_empty() {
                 let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, 0)).collect();
                 config.lost.extend(sockets.iter().filter(|_| self.is_lost(endpoint.node)));
@@ -217,7 +221,7 @@ impl Inputs<'_> {
             let service = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
             let host = self.table.attachment(endpoint.network, endpoint.node).map(|one| one.data_path_addr);
             let addresses = self.reachable(endpoint, subnets);
-            let (tier, is_lost) = (self.tier(endpoint.node), self.is_lost(endpoint.node));
+            let (tier, is_lost) = (self.tier(endpoint), self.is_lost(endpoint.node));
             for port in endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress || is_local) {
                 let key = (port.protocol, port.published);
                 // A process with the address of its node listens on the published port itself.
@@ -404,6 +408,7 @@ mod tests {
                 members,
                 restarting,
                 services,
+                workers: &BTreeSet::new(),
                 lost_ports: &BTreeSet::new(),
             }
             .config()

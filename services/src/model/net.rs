@@ -18,7 +18,7 @@ const SUBNET_PREFIX: u8 = 24;
 /// Protocol and number of a published port.
 pub(crate) type PublishedPort = (Protocol, u16);
 
-/// Veths that no task can take over: the way into the machine, and gossipd's own.
+/// Ports that no task can take over: the way into the machine, and gossipd's own.
 pub(crate) const RESERVED: [PublishedPort; 3] = [(Protocol::Tcp, 22), (Protocol::Tcp, 7946), (Protocol::Udp, 7946)];
 
 /// An address, if it is one of IPv4: all that containers have.
@@ -64,6 +64,10 @@ impl Pool {
     /// For virtual addresses, unless the agent is told another one.
     pub(crate) const VIRTUAL: Self = Self { first: Ipv4Addr::new(10, 211, 0, 0).to_bits(), prefix: 16 };
 
+    pub(crate) const fn first(self) -> Ipv4Addr {
+        Ipv4Addr::from_bits(self.first)
+    }
+
     /// Number of subnets.
     const fn len(self) -> u32 {
         1 << (SUBNET_PREFIX - self.prefix)
@@ -84,11 +88,16 @@ impl Pool {
     }
 
     /// A free subnet for a node. The search starts at a place that depends on the node, so that nodes that start together
-    /// seldom choose the same one. None: all are taken.
-    pub(crate) fn free(self, node: NodeId, taken: &BTreeSet<Subnet>) -> Option<Subnet> {
+    /// seldom choose the same one. Subnets that are to be avoided come last. None: all are taken.
+    pub(crate) fn free(
+        self,
+        node: NodeId,
+        taken: &BTreeSet<Subnet>,
+        avoids: impl Fn(Subnet) -> bool,
+    ) -> Option<Subnet> {
         let start = node.as_bytes().iter().fold(0_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(*byte)));
         let nth = |n: u32| Subnet(self.first + ((start.wrapping_add(n) % self.len()) << 8));
-        (0..self.len()).map(nth).find(|subnet| !taken.contains(subnet))
+        (0..self.len()).map(nth).filter(|subnet| !taken.contains(subnet)).min_by_key(|subnet| avoids(*subnet))
     }
 }
 
@@ -170,7 +179,7 @@ mod tests {
         let pool: Pool = "10.210.0.0/22".parse().unwrap();
         let mut taken = BTreeSet::new();
         let node = NodeId::from_bytes([7; 16]);
-        while let Some(subnet) = pool.free(node, &taken) {
+        while let Some(subnet) = pool.free(node, &taken, |_| false) {
             assert_eq!(pool.subnet_of(subnet.gateway()), Some(subnet));
             assert!(taken.insert(subnet));
         }

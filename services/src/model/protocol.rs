@@ -53,6 +53,11 @@ impl Rules {
         self >= Self::V4
     }
 
+    /// Whether other nodes replace the claims, and the tasks without data, of a node whose agent is dead or hangs.
+    pub(crate) fn replace_unmanaged_tasks(self) -> bool {
+        self >= Self::V4
+    }
+
     /// Whether tasks that mount the engine's socket get that of the agent.
     pub(crate) fn replace_engine_socket(self) -> bool {
         self > Self::V1
@@ -86,6 +91,9 @@ pub(crate) const ENGINE_LABEL: &str = "gossipd.docker.version";
 
 /// What gossipd sends to the agent of its node before it leaves the cluster.
 pub(crate) const LEAVE_REQUEST: &str = r#"{"leave":true}"#;
+
+/// What gossipd sends to the agent of its node to find out whether it hangs.
+pub(crate) const PING_REQUEST: &str = r#"{"ping":true}"#;
 
 /// The directory of the sockets on which agents answer each other.
 pub(crate) const SOCKETS_DIR: &str = "/run/gossipd-services";

@@ -83,6 +83,8 @@ impl Shared {
 
     /// Lets a fault begin, last and end.
     pub(super) async fn suffer(self, machine: usize, fault: Fault, seconds: u64) {
+        // The start of an engine takes some time.
+        let seconds = if matches!(fault, Fault::Engine(Condition::IsDead)) { seconds.max(2) } else { seconds };
         self.lock().note(&format!("node{machine}: {fault:?} for {seconds} s"));
         if matches!(fault, Fault::Agent | Fault::PowerCut) {
             self.kill_agent(machine);

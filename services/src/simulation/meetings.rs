@@ -1,4 +1,4 @@
-//! Chosen writes that meet. Each story ends with all rules of a life.
+//! Chosen writes that meet, and chosen faults. Each story ends with all rules of a life.
 
 use std::time::Duration;
 
@@ -230,5 +230,30 @@ fn job_whose_task_ends_with_its_machine_does_that_work_again() {
             sleep(Duration::from_millis(500)).await;
         }
         world.clone().suffer(worker().unwrap(), Fault::PowerCut, 1).await;
+    });
+}
+
+#[test]
+fn tasks_without_data_of_a_dead_agent_run_elsewhere_and_its_finding_ends_with_its_restart() {
+    holds(async |world, first, _| {
+        for name in ["web", "volume"] {
+            first.deploy(&spec(name, 1, 3)).await.unwrap();
+        }
+        world.calm().await;
+        let running = |machine: usize, name: &str| {
+            world.lock().machines[machine].dockerd.running().filter(|one| one.spec.name == name).count()
+        };
+        let dead = (0..MACHINES).find(|machine| running(*machine, "volume") == 1).unwrap();
+        let elsewhere =
+            |name| (0..MACHINES).filter(|other| *other != dead).map(|other| running(other, name)).sum::<usize>();
+        let watch = async {
+            sleep(Duration::from_secs(14)).await;
+            assert_eq!(elsewhere("web"), 2);
+            sleep(Duration::from_secs(3)).await;
+            assert_eq!([elsewhere("web"), elsewhere("volume")], [3, 0]);
+            let (what, remedy) = world.lock().conflicts((dead + 1) % MACHINES).remove(0);
+            assert!(what.contains(&format!("node{dead}")) && remedy.contains("systemctl restart gossipd-services"));
+        };
+        tokio::join!(world.clone().suffer(dead, Fault::Agent, 60), watch);
     });
 }

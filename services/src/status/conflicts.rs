@@ -1,6 +1,7 @@
-//! Findings about writes that have met, and about protections that an earlier version ends. All nodes report the same.
+//! Findings that all nodes report: about writes that have met, protections that an earlier version ends, and agents that do not answer.
 
-use gossipd::api::PUBLISH_ADDRESS_LABEL;
+use gossipd::api::{Member, PUBLISH_ADDRESS_LABEL};
+use gossipd::record::Status;
 
 use crate::cluster::Tables;
 use crate::cluster::conflicts::LostPort;
@@ -12,7 +13,28 @@ use crate::model::protocol::Rules;
 pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let ports = tables.lost_ports().into_iter().map(|lost| of_port(&lost));
     let networks = tables.services.all().filter_map(|service| of_network(tables, service));
-    of_earlier_agents(tables).into_iter().chain(ports).chain(networks).collect()
+    of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables)).chain(ports).chain(networks).collect()
+}
+
+/// A node whose agent does not answer cannot report that itself.
+fn of_silent_agents(tables: &Tables) -> Option<Problem> {
+    let workers = tables.workers();
+    let is_silent = |one: &&Member| {
+        let has_tasks = || tables.tasks().iter().any(|task| task.node == one.id && task.record.state.is_live());
+        one.status == Status::Ready
+            && !one.is_self
+            && !one.is_shutting_down()
+            && !workers.contains(&one.id)
+            && has_tasks()
+    };
+    let nodes: Vec<_> = tables.members.iter().filter(is_silent).map(|one| tables.host_name(one.id)).collect();
+    let nodes = Some(nodes.join(", ")).filter(|nodes| !nodes.is_empty())?;
+    Some((
+        format!(
+            "the state of the tasks on {nodes} is unknown: the services agent or the Docker Engine does not answer there"
+        ),
+        format!("on {nodes}: systemctl restart gossipd-services, then gossipctl status"),
+    ))
 }
 
 fn of_port(LostPort { port: (protocol, port), winner, loser }: &LostPort<'_>) -> Problem {

@@ -120,6 +120,9 @@ impl Listing {
         if record.state != State::Claimed && !record.data.is_none() && !self.workers.contains(&task.node) {
             return Some("state unknown: the Docker Engine does not answer, or the agent; the task keeps its slot, as it may still write".to_owned());
         }
+        if !self.workers.contains(&task.node) {
+            return Some("state unknown: the services agent of the node does not answer".to_owned());
+        }
         if let Some(obstacle) = self.data_obstacle(document, record.slot) {
             return Some(if record.state == State::Claimed { obstacle } else { format!("its update {obstacle}") });
         }
@@ -144,7 +147,13 @@ impl Listing {
 
     fn running<'a>(&'a self, document: &'a Document) -> impl Iterator<Item = &'a ListedTask> {
         let own = self.tables.tasks().iter().filter(|task| task.service_id == document.id);
-        own.filter(|task| task.record.state == State::Running && self.is_up(task.node))
+        own.filter(|task| task.record.state == State::Running && self.counts(task))
+    }
+
+    /// Whether the record of a task counts. Without the agent of its node, only a task that may write data does.
+    fn counts(&self, task: &ListedTask) -> bool {
+        let is_replaced = self.planner.view().rules.replace_unmanaged_tasks() && task.record.data.is_none();
+        self.is_up(task.node) && (!is_replaced || self.workers.contains(&task.node))
     }
 
     /// The last tasks of slots that get no other one: they have done their work, or may not be tried again.

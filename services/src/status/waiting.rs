@@ -97,7 +97,7 @@ impl Listing {
     /// Slots without a task, or nodes without one of a global service. Slots of a job that are done, and whose node is gone.
     pub(super) fn unrecorded(&self, document: &Document) -> Vec<TaskStatus<'static>> {
         let (service, finished) = (self.planned(document), self.finished(document));
-        let live = || self.recorded(document).filter(|task| task.record.state.is_live() && self.is_up(task.node));
+        let live = || self.recorded(document).filter(|task| task.record.state.is_live() && self.counts(task));
         let Mode::Replicated(replicas) = service.mode else {
             let has_task = |node| live().chain(finished.iter().copied()).any(|task: &ListedTask| task.node == node);
             let reason = |node| match refusal_of(self.planner.view(), &service, node) {

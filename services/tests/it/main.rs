@@ -25,6 +25,7 @@
 //! | `upgrade` | an upgrade from the released programs and back, node by node |
 //! | `package` | the Debian package |
 //! | `virtual_addresses` | services that keep one address |
+//! | `silence` | findings about an agent that hangs, and about the address pool |
 //! | `watching` | why a slot waits, metrics, the log |
 //! | `documents` | the manual's tables of options |
 //! | `released` | options and tables of released versions |
@@ -49,6 +50,7 @@ mod released;
 mod rolling;
 mod secrets;
 mod separation;
+mod silence;
 mod stacks;
 mod tasks;
 mod three_hosts;

@@ -27,7 +27,7 @@ const DOCKER_CHAINS: &str = "iptables -N DOCKER-USER
     iptables -I FORWARD -j DOCKER-USER";
 
 /// Runs a test with a folder of its own. Skips it if a command does not work.
-fn with_tools(tools: &[&str], test: impl FnOnce(&Path)) {
+pub(crate) fn with_tools(tools: &[&str], test: impl FnOnce(&Path)) {
     match unmet_requirement(&[tools, &["bash --version"]].concat()) {
         Some(reason) => skip(&reason),
         None => test(tempfile::tempdir().unwrap().path()),
@@ -54,7 +54,7 @@ fn answer(cluster: &Cluster, host: usize) -> String {
 }
 
 /// The remedy of the host's finding with this text.
-fn remedy(host: &Host, text: &str) -> Result<String, String> {
+pub(crate) fn remedy(host: &Host, text: &str) -> Result<String, String> {
     let status = http(host.socket().as_ref(), "GET", "/v1/status", "")?.body;
     let parsed: Value = serde_json::from_str(&status).unwrap();
     let found = parsed["findings"].as_array().unwrap().iter().find(|one| one["what"].to_string().contains(text));

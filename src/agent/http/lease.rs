@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
-use gossipd_client::api::{Endpoint, LeaseLine, LeaseRequest, Problem};
+use gossipd_client::api::{Endpoint, LeaseLine, LeaseRequest, PING_LABEL, Problem};
+use gossipd_core::wire::program_call::ProgramCall;
 use tokio::sync::watch;
 
 use super::endpoint_writes::BODY_BYTES_MAX;
@@ -20,6 +21,8 @@ use super::stream_body::{Source, line};
 use crate::agent::endpoints::writes::parse_endpoints;
 use crate::agent::leases::{LeaseId, Leases};
 use crate::agent::membership::Membership;
+use crate::agent::program_calls;
+use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::references::find_network;
 use crate::agent::time::parse_duration;
 
@@ -48,6 +51,10 @@ async fn lease(membership: &Membership, request: LeaseRequest) -> Result<Respons
     let grace = grace.as_deref().map_or(Ok(GRACE_DEFAULT), parse)?;
     let network = membership.core.query(move |node| find_network(node, &reference)).await??;
     let endpoints = parse_endpoints(membership, network, endpoints).await?;
+    let ping = endpoints.values().find_map(|one| {
+        let call = ProgramCall { request: format!("{}\n", one.labels.get(PING_LABEL)?), task: one.task.clone()? };
+        Some((membership.core.clone(), call))
+    });
     let ids: Vec<_> = endpoints.keys().copied().collect();
     let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
     // In a task of its own, which also ends if the client hangs up: dropping `LeaseConnection` then ends the lease.
@@ -55,7 +62,7 @@ async fn lease(membership: &Membership, request: LeaseRequest) -> Result<Respons
     let acquired = tokio::spawn(async move {
         let lease = leases.acquire(network, endpoints, grace_ms).await?;
         let changes = leases.changes();
-        Ok::<_, Problem>(LeaseConnection { lease, grace, changes, stopped, leases, first: None, is_over: false })
+        Ok::<_, Problem>(LeaseConnection { lease, grace, changes, stopped, leases, ping, first: None, is_over: false })
     });
     let mut connection = acquired.await.map_err(Problem::internal)??;
     connection.first = Some(membership.core.query(move |node| api_endpoints(node, network, &ids)).await?);
@@ -70,6 +77,8 @@ struct LeaseConnection {
     /// Whether this node has left the cluster of the endpoints.
     stopped: watch::Receiver<bool>,
     leases: Arc<Leases>,
+    /// How to ask whether the program hangs.
+    ping: Option<(CoreHandle, ProgramCall)>,
     /// The endpoints for the first line, until it is sent.
     first: Option<Vec<Endpoint>>,
     /// The last line was sent.
@@ -85,6 +94,11 @@ impl Source for LeaseConnection {
             return line(&LeaseLine::Leased { endpoints });
         }
         let (leases, lease) = (Arc::clone(&self.leases), self.lease);
+        let hangs = async {
+            tokio::time::sleep(HEARTBEAT).await;
+            let Some((core, call)) = &self.ping else { return false };
+            program_calls::hangs(core, call.clone()).await
+        };
         tokio::select! {
             biased;
             // The program then takes its lease in the next cluster. Without a sender, the membership has ended, too.
@@ -94,7 +108,13 @@ impl Source for LeaseConnection {
                 self.is_over = true;
                 line(&LeaseLine::Superseded)
             }
-            () = tokio::time::sleep(HEARTBEAT) => line(&LeaseLine::Heartbeat),
+            hangs = hangs => {
+                if hangs {
+                    tracing::warn!("a program does not answer: its lease ends");
+                    self.grace = Duration::ZERO;
+                }
+                line(&LeaseLine::Heartbeat).filter(|_| !hangs)
+            }
         }
     }
 }

@@ -43,8 +43,8 @@ pub use self::near::{REACH_KEY, SHUTDOWN_KEY, nearness};
 pub use self::network::{
     AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict, Endpoint, EndpointAcks,
     EndpointAcksQuery, EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints, EndpointsRequest,
-    EndpointsResponse, FILE_LABEL, FailQuery, LEAVE_LABEL, LeaseLine, LeaseRequest, Network, Networks, Port,
-    REMOVAL_LABEL_PREFIX, ReplaceRequest, SOCKET_LABEL, STAYS_LABEL, Service, SetStateQuery, WaitQuery, boot_id,
+    EndpointsResponse, FILE_LABEL, FailQuery, LEAVE_LABEL, LeaseLine, LeaseRequest, Network, Networks, PING_LABEL,
+    Port, REMOVAL_LABEL_PREFIX, ReplaceRequest, SOCKET_LABEL, STAYS_LABEL, Service, SetStateQuery, WaitQuery, boot_id,
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::publish::check_publish_agents;

@@ -26,6 +26,10 @@ pub const SOCKET_LABEL: &str = "gossipd.socket";
 /// when the program has closed the connection, or after 40 s.
 pub const LEAVE_LABEL: &str = "gossipd.before-leave";
 
+/// Label of a leased endpoint with [`SOCKET_LABEL`]: a line that the daemon sends to the program every 5 s. If the program does not close that
+/// connection within 5 s, it hangs, and its lease ends without a grace time.
+pub const PING_LABEL: &str = "gossipd.ping";
+
 /// Beginning of a label of any endpoint. The id of a node follows. The value is a warning that `gossipctl node rm` prints for this node.
 pub const REMOVAL_LABEL_PREFIX: &str = "gossipd.on-removal.";
 

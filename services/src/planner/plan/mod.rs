@@ -27,6 +27,7 @@
 //!    one may start.
 //! 9. **A task with data starts** when this node has heard the others for a while, and no task of a removed service or node
 //!    may still write there ([`storage`]).
+//! 10. **A node without its agent** keeps its tasks with data. Its claims and its other tasks get substitutes ([`AGENT_GRACE_MS`]).
 //!
 //! # Versions
 //! A changed rule applies when the agents of all nodes know it ([`View::rules`]).
@@ -68,6 +69,9 @@ const DOWN_GRACE_MS: u64 = 500;
 /// The same for exclusive services, whose tasks may write on where they are: as long as Docker Swarm waits. A short fault of the network
 /// starts no second task.
 pub(crate) const EXCLUSIVE_GRACE_MS: u64 = 15_000;
+/// How long a node lacks its agent before its claims, and its tasks without data, no longer count, in milliseconds. gossipd takes about 5 s
+/// to tell that.
+const AGENT_GRACE_MS: u64 = 10_000;
 /// [`CLAIM_MS`] for a task that may create a volume: the services of a stack claim theirs one after the other, and may share it.
 const VOLUME_CLAIM_MS: u64 = 500;
 /// How long a task has to serve before another one gives way to it, in milliseconds.
@@ -324,7 +328,17 @@ impl View<'_> {
         };
         let is_exclusive = service.is_exclusive && self.rules.claim_before_stop();
         let grace_ms = if is_exclusive { EXCLUSIVE_GRACE_MS } else { DOWN_GRACE_MS };
+        let may_write =
+            task.state != State::Claimed && (service.has_data() || service.is_pinned || !task.data.is_none());
         self.was_up(task.node, if is_bound { u64::MAX } else { grace_ms })
+            && (may_write || !self.is_unmanaged(task.node))
+    }
+
+    /// Whether a node is up, but its agent has been dead or hanging for a while. Nothing starts its claims, or sees its containers end.
+    fn is_unmanaged(&self, node: NodeId) -> bool {
+        let since_ms = self.nodes.get(&node).filter(|node| !node.is_worker).and_then(|node| node.awaited_since_ms);
+        let is_over = since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > AGENT_GRACE_MS);
+        is_over && self.rules.replace_unmanaged_tasks()
     }
 
     /// Whether this node may fill slots of others.
@@ -590,7 +604,8 @@ impl<'a> Planner<'a> {
             loads.insert(*node, ([failures, count(&mut self.live.iter().copied()), all], left));
         }
         let mut groups = self.groups();
-        let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some());
+        let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some())
+            || view.tasks.iter().any(|task| task.state.is_live() && view.is_unmanaged(task.node));
         for slot in self.open_slots() {
             let home = self.home(slot);
             let free = loads.iter_mut().filter(|(node, ([_, of_service, _], left))| {

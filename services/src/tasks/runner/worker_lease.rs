@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossipd::api::{EndpointSpec, LEAVE_LABEL, LeaseRequest, SOCKET_LABEL};
+use gossipd::api::{EndpointSpec, LEAVE_LABEL, LeaseRequest, PING_LABEL, SOCKET_LABEL};
 
 use gossipd::record::network::EndpointState;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::model::protocol::{ENGINE_LABEL, LEAVE_REQUEST, NETWORK, WORKER, socket_path};
+use crate::model::protocol::{ENGINE_LABEL, LEAVE_REQUEST, NETWORK, PING_REQUEST, WORKER, socket_path};
 use crate::tasks::access::Access;
 
 /// How long this node counts as one that can run tasks after its agent has ended.
@@ -51,15 +51,19 @@ async fn hold(access: Arc<Access>) {
         let worker = EndpointSpec {
             task: Some(WORKER.to_owned()),
             state: EndpointState::Disabled,
-            labels: [socket.clone(), (LEAVE_LABEL.to_owned(), LEAVE_REQUEST.to_owned())]
-                .into_iter()
-                .chain(version)
-                .collect(),
+            labels: [
+                socket.clone(),
+                (LEAVE_LABEL.to_owned(), LEAVE_REQUEST.to_owned()),
+                (PING_LABEL.to_owned(), PING_REQUEST.to_owned()),
+            ]
+            .into_iter()
+            .chain(version)
+            .collect(),
             ..EndpointSpec::default()
         };
         let grace = Some(format!("{}s", AGENT_GRACE.as_secs()));
         let request = LeaseRequest { network: NETWORK.to_owned(), endpoints: vec![worker], grace };
-        // It ends when gossipd is restarted.
+        // It ends when gossipd is restarted, and after this program has hung.
         let _ = access.daemon.hold(request).await;
         sleep(RETRY).await;
     }

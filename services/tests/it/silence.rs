@@ -1,0 +1,92 @@
+//! Faults that fail requests or keep tasks from running are findings, and their remedies end them.
+
+use std::os::unix::net::UnixDatagram;
+use std::process::Command;
+
+use crate::cluster::{Cluster, Host, Running, present_programs, unmet_requirement, wait_for};
+use crate::engine::Engine;
+use crate::real_hosts::{remedy, with_tools};
+use crate::skip::skip;
+use crate::three_hosts::{on_three_hosts, wait_for_replicas};
+
+/// Waits until a host has no finding with this text.
+#[track_caller]
+fn wait_for_end(host: &Host, text: &str) {
+    wait_for("the end of the finding", || remedy(host, text).map_or(Ok(()), Err));
+}
+
+#[test]
+fn tasks_of_an_agent_that_hangs_run_elsewhere_and_its_restart_ends_the_finding() {
+    on_three_hosts(|cluster, engines, swarm| {
+        wait_for("three nodes with engines", || {
+            let engines = swarm[0].docker("node ls --format {{.EngineVersion}}");
+            if engines.split_whitespace().count() == 3 { Ok(()) } else { Err(engines) }
+        });
+        swarm[0].docker("service create --detach --name web --replicas 3 --stop-grace-period 1s small sleep 1000");
+        let count = |engines: &[Engine<'_>]| engines.iter().map(|one| one.run("ps -q").lines().count()).sum::<usize>();
+        let wait_for_tasks = |engines, wanted| {
+            wait_for("the tasks", || if count(engines) == wanted { Ok(()) } else { Err(count(engines).to_string()) });
+        };
+        wait_for_replicas(&swarm[0], "web", "3/3");
+        wait_for_tasks(&engines[2..], 1);
+        let agent = swarm[2].agent.as_ref().unwrap().0.id().to_string();
+        assert!(Command::new("kill").args(["-s", "STOP", &agent]).status().unwrap().success());
+        let advice = wait_for("the finding", || remedy(&cluster.hosts[1], "tasks on swarm3"));
+        assert!(advice.contains("on swarm3: systemctl restart gossipd-services"), "{advice}");
+        wait_for_tasks(&engines[..2], 3);
+        swarm[2].restart();
+        wait_for_end(&cluster.hosts[1], "tasks on swarm3");
+        wait_for_tasks(engines, 3);
+    });
+}
+
+#[test]
+fn agent_notifies_the_watchdog_that_its_unit_asks_for() {
+    if let Some(reason) = unmet_requirement(&[]) {
+        return skip(&reason);
+    }
+    assert!(include_str!("../../deploy/gossipd-services.service").contains("\nWatchdogSec="));
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::of(dir.path(), present_programs(), 1);
+    let (host, path) = (&cluster.hosts[0], dir.path().join("notify"));
+    let systemd = UnixDatagram::bind(&path).unwrap();
+    systemd.set_nonblocking(true).unwrap();
+    let script = format!("WATCHDOG_PID=$$ exec {} --socket {} agent", host.program("gossipctl-service"), host.socket());
+    let variables = [("NOTIFY_SOCKET", path.display().to_string()), ("WATCHDOG_USEC", "400000".to_owned())];
+    let _agent = Running::start(&host.namespace, &host.log("agent.log"), &["sh", "-c", &script], &variables);
+    for _ in 0..3 {
+        let mut message = [0; 64];
+        wait_for("a notification", || systemd.recv(&mut message).map_err(|error| error.to_string()));
+        assert!(message.starts_with(b"WATCHDOG=1"));
+    }
+}
+
+#[test]
+fn pool_that_overlaps_a_route_or_differs_is_a_finding_until_all_agents_have_a_free_pool() {
+    with_tools(&[], |dir| {
+        let mut cluster = Cluster::of(dir, present_programs(), 2);
+        cluster.hosts[0].namespace.sh("ip route add 10.210.0.0/17 via 10.130.0.9").unwrap();
+        cluster.hosts.iter_mut().for_each(Host::start_agent);
+        let advice = wait_for("the finding", || remedy(&cluster.hosts[0], "route to 10.210.0.0/17"));
+        assert!(advice.contains("--default-addr-pool"), "{advice}");
+        let subnet = cluster.hosts[0].subnet();
+        assert!(subnet.rsplit('.').next().unwrap().parse::<u8>().unwrap() >= 128, "{subnet}");
+
+        let change_pool = |host: &mut Host| {
+            (host.agent, host.agent_flags) = (None, &["--default-addr-pool", "10.44.0.0/16"]);
+            host.start_agent();
+        };
+        cluster.hosts[1].subnet();
+        change_pool(&mut cluster.hosts[0]);
+        for host in &cluster.hosts {
+            assert!(
+                wait_for("the finding", || remedy(host, "is not in this node's pool"))
+                    .contains("the same --default-addr-pool")
+            );
+        }
+        change_pool(&mut cluster.hosts[1]);
+        cluster.hosts.iter().for_each(|host| wait_for_end(host, "pool"));
+        cluster.hosts[1].start_task();
+        cluster.wait_for_targets(1);
+    });
+}
