@@ -25,7 +25,8 @@ impl Tables {
     /// Whether the tasks of a service reach only containers of their networks. Services from before gossipd 0.3.0 are open until they get a
     /// virtual address.
     pub(crate) fn is_separated(&self, service: &Document) -> bool {
-        service.is_separated || self.virtual_addresses.of(&service.id).is_some()
+        service.is_separated && !service.spec.membership.uses_host_network()
+            || self.virtual_addresses.of(&service.id).is_some()
     }
 
     /// The same for any container.
@@ -58,8 +59,7 @@ impl Tables {
 
     /// The separated services that have no virtual address. Another manager has deleted the address, or has given it to another service.
     pub(crate) fn services_without_address(&self) -> impl Iterator<Item = &Arc<Document>> {
-        let needs_address = |one: &&Arc<Document>| one.is_separated && !one.spec.membership.uses_host_network();
-        self.services.all().filter(needs_address).filter(|one| self.virtual_addresses.of(&one.id).is_none())
+        self.services.all().filter(|one| self.is_separated(one) && self.virtual_addresses.of(&one.id).is_none())
     }
 
     /// The published ports that do not lead to a service that has them.

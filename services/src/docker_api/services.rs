@@ -399,10 +399,10 @@ impl Api {
         let was_separated = self.tables.snapshot().is_separated(&document);
         let is_asked = self.tables.snapshot().are_internal(spec.membership.networks(), false)
             || text(path(&request.body, "EndpointSpec.Mode")) == "vip";
-        if is_asked && !was_separated {
+        if !was_separated && (is_asked || document.is_separated) {
             self.assign_address(&writer, &document.id, &spec).await?;
         }
-        let is_separated = was_separated || is_asked && !spec.membership.uses_host_network();
+        let is_separated = was_separated || is_asked || document.is_separated;
         let change = Change { now_ms: now_unix_ms(), replaces_tasks, is_rollback, is_separated };
         self.write(&writer, &document.id, &content, (document.index, change)).await?;
         Ok(json!({ "Warnings": Vec::from_iter(login.into_iter().chain(unknown)) }))

@@ -17,7 +17,8 @@
 //! 5. Then each slot of a job has done its work.
 //! 6. Then each node has a finding for a port that two services have, or for a network that is gone. Otherwise it has no such finding.
 //!
-//! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep` runs other seeds, with 100 steps each.
+//! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep` runs other seeds, with 100 steps each. Such a life takes
+//! about a second on one core.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
 mod checks;
