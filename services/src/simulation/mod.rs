@@ -51,6 +51,8 @@ use crate::random::numbers;
 const MACHINES: usize = 3;
 /// Time between two exchanges of the daemons.
 const TICK: Duration = Duration::from_millis(40);
+/// Lines of its trace that a broken life shows.
+const TRACE_LINES: usize = 80;
 
 struct Machine {
     gossipd: Gossipd,
@@ -210,14 +212,15 @@ fn lives_keep_the_rules() {
     let broken_by = |seed| {
         let (trace, broken) = live(seed, steps);
         let end = trace.iter().rposition(|line| line.contains("BROKEN"))?;
-        Some(format!("seed {seed}: {}\n{}\n", broken?, trace[end.saturating_sub(20)..=end].join("\n")))
+        eprintln!("seed {seed}: {}\n{}\n", broken?, trace[end.saturating_sub(TRACE_LINES)..=end].join("\n"));
+        Some(seed)
     };
     let (seeds, broken) = (Mutex::new(seeds), Mutex::new(Vec::new()));
     let next = || seeds.lock().unwrap().next();
     let work = || std::iter::from_fn(next).filter_map(broken_by).for_each(|one| broken.lock().unwrap().push(one));
     thread::scope(|scope| (0..thread::available_parallelism().unwrap().get()).for_each(|_| _ = scope.spawn(work)));
     let broken = broken.into_inner().unwrap();
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    assert!(broken.is_empty(), "lives that break a rule: {broken:?}");
 }
 
 #[test]

@@ -86,6 +86,7 @@ fn pool_that_overlaps_a_route_or_differs_is_a_finding_until_all_agents_have_a_fr
         }
         change_pool(&mut cluster.hosts[1]);
         cluster.hosts.iter().for_each(|host| wait_for_end(host, "pool"));
+        wait_for("the new subnet", || cluster.hosts[1].namespace.sh("ip addr show gossipd0 | grep -F 10.44."));
         cluster.hosts[1].start_task();
         cluster.wait_for_targets(1);
     });
