@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use gossipd::api::{EndpointsRequest, LeaseRequest, ProgramReport, RegisterRequest, SelfInfo};
 use gossipd::client::{Client, ClientError};
+use gossipd::record::NodeId;
 use tokio::time::{Instant, sleep};
 
 use crate::host::Pending;
@@ -27,8 +28,9 @@ pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
 
     fn self_info(&self) -> Answer<'_, SelfInfo>;
 
-    /// Changes endpoints of this node in the network of the agents. `wait`: for the agents of the other nodes.
-    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, ()>;
+    /// Changes endpoints of this node in the network of the agents. `wait`: for the agents of the other nodes. Returns the nodes that have
+    /// not confirmed the change in that time.
+    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, Vec<NodeId>>;
 
     /// Keeps endpoints until the future is dropped. Returns when gossipd has ended.
     fn hold(&self, request: LeaseRequest) -> Answer<'_, ()>;
@@ -54,8 +56,8 @@ impl Daemon for Client {
         Box::pin(Self::self_info(self))
     }
 
-    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, ()> {
-        Box::pin(async move { self.set_endpoints(NETWORK, &request, wait).await.map(drop) })
+    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, Vec<NodeId>> {
+        Box::pin(async move { Ok(self.set_endpoints(NETWORK, &request, wait).await?.seen.unconfirmed) })
     }
 
     fn hold(&self, request: LeaseRequest) -> Answer<'_, ()> {

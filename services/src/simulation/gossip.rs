@@ -197,7 +197,7 @@ impl Gossipd {
         self.known.registers.get(name).filter(|entry| entry.value.is_some()).map_or(0, |entry| entry.version)
     }
 
-    fn change_member(&mut self, machine: usize, change: impl FnOnce(&mut Member)) {
+    pub(super) fn change_member(&mut self, machine: usize, change: impl FnOnce(&mut Member)) {
         let old = self.members[machine].clone();
         change(&mut self.members[machine]);
         if old != self.members[machine] {
@@ -283,16 +283,19 @@ impl Socket {
         answer
     }
 
-    /// Waits until all members that are ready have a change.
-    async fn confirm(&self, limit: Duration, has_it: impl Fn(&Gossipd) -> bool) {
+    /// Waits until all members that are ready have a change. Returns the members that lack it.
+    async fn confirm(&self, limit: Duration, has_it: impl Fn(&Gossipd) -> bool) -> Vec<NodeId> {
         let end = Instant::now() + limit;
-        let is_confirmed = |world: &World| {
+        let unconfirmed = |world: &World| {
             let members = world.machines[self.machine].gossipd.members.iter().zip(&world.machines);
-            members.filter(|(member, _)| member.status == Status::Ready).all(|(_, machine)| has_it(&machine.gossipd))
+            let without =
+                members.filter(|(member, machine)| member.status == Status::Ready && !has_it(&machine.gossipd));
+            without.map(|(member, _)| member.id).collect::<Vec<_>>()
         };
-        while !is_confirmed(&self.world.lock()) && Instant::now() < end {
+        while !unconfirmed(&self.world.lock()).is_empty() && Instant::now() < end {
             sleep(TICK).await;
         }
+        unconfirmed(&self.world.lock())
     }
 }
 
@@ -324,11 +327,11 @@ impl Daemon for Socket {
         }))
     }
 
-    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, ()> {
+    fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, Vec<NodeId>> {
         Box::pin(async move {
             let version = self.ask(|daemon| Ok(daemon.write(request.set, &request.remove))).await?;
-            self.confirm(wait.unwrap_or_default(), |other| other.known.tables[self.machine].version >= version).await;
-            Ok(())
+            let has_it = |other: &Gossipd| other.known.tables[self.machine].version >= version;
+            Ok(self.confirm(wait.unwrap_or_default(), has_it).await)
         })
     }
 

@@ -10,6 +10,7 @@ use super::life::Fault;
 use super::operator::{Operator, spec};
 use super::{MACHINES, Shared, run};
 use crate::model::net::Pool;
+use crate::model::protocol::AGENT_NUMBER;
 use crate::planner::plan::BROKEN_RULE;
 
 /// Runs a story with the operators of the first machine and of the last machine. Returns the rule that it has broken, and the trace.
@@ -92,6 +93,36 @@ fn service_whose_removal_meets_a_scale_is_gone_and_its_name_is_free() {
 }
 
 #[test]
+fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_service_with_the_same_name() {
+    // The partition ends while the task waits for confirmations, or after that.
+    for (mutant, partition_ms) in [("twin", 4_500), ("confirmed", 8_000)] {
+        let story = async |world: &Shared, first: Operator, last: Operator| {
+            let on = |node: &str| {
+                let mut folder = spec("folder", 1, 1);
+                folder["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.hostname=={node}")] });
+                folder
+            };
+            let (one, other) = (on("node0"), on("node2"));
+            sleep(Duration::from_secs(15)).await;
+            let later = async {
+                sleep(Duration::from_millis(5)).await;
+                last.deploy(&other).await
+            };
+            let cut = async {
+                world.lock().machines[MACHINES - 1].is_cut_off = true;
+                sleep(Duration::from_millis(partition_ms)).await;
+                world.lock().machines[MACHINES - 1].is_cut_off = false;
+            };
+            assert_eq!(tokio::join!(cut, first.deploy(&one), later), ((), Ok(()), Ok(())));
+        };
+        BROKEN_RULE.set("");
+        holds(story);
+        BROKEN_RULE.set(mutant);
+        assert!(broken_by(story).is_some_and(|broken| broken.starts_with("two writers")), "{mutant}");
+    }
+}
+
+#[test]
 fn two_updates_in_one_millisecond_have_different_versions() {
     holds(async |world, first, last| {
         first.deploy(&spec("web", 1, 3)).await.unwrap();
@@ -139,6 +170,37 @@ fn finding_about_a_network_that_is_gone_ends_when_the_stack_is_deployed_again() 
         first.deploy(&inner).await.unwrap();
         world.calm().await;
         assert_eq!(world.lock().conflicts(0), []);
+    });
+}
+
+#[test]
+fn earlier_agent_that_ends_a_protection_is_a_finding_until_its_upgrade() {
+    holds(async |world, first, last| {
+        let findings_with = async |agent| {
+            for machine in &mut world.lock().machines {
+                machine.gossipd.change_member(1, |member| member.services_agent = Some(agent));
+            }
+            sleep(Duration::from_secs(10)).await;
+            let of_agents = |(what, _): &(String, String)| what.starts_with("service inner may be open on node1");
+            let findings = [0, 2].map(|machine| world.lock().conflicts(machine));
+            findings.into_iter().flatten().filter(of_agents).map(|(_, remedy)| remedy).collect::<Vec<_>>()
+        };
+        let (upgrade, none) = (["upgrade gossipd and gossipd-services on node1"; 2], [""; 0]);
+        first.create_network(true).await.unwrap();
+        first.deploy(&spec("web", 1, 1)).await.unwrap();
+        assert_eq!(findings_with(2).await, none, "no service has a protection");
+        assert_eq!(findings_with(AGENT_NUMBER).await, none);
+        let inner = spec("inner", 1, 1);
+        first.deploy(&inner).await.unwrap();
+        assert_eq!(findings_with(2).await, upgrade);
+        assert_eq!(findings_with(3).await, none, "the service has its network and its address");
+        assert_eq!(findings_with(AGENT_NUMBER).await, none);
+        first.remove("inner").await.unwrap();
+        world.calm().await;
+        let (removed, created) = world.apart(async { tokio::join!(first.remove_network(), last.deploy(&inner)) }).await;
+        assert_eq!((removed, created), (Ok(()), Ok(())));
+        assert_eq!(findings_with(3).await, upgrade);
+        assert_eq!(findings_with(AGENT_NUMBER).await, none);
     });
 }
 

@@ -35,6 +35,7 @@ use super::access::Access;
 use super::files::ReadyFiles;
 use super::mounted_files;
 use crate::blobs::{Reference, SALT_BYTES};
+use crate::cluster::ListedTask;
 use crate::engine::api::{Engine, Image};
 use crate::engine::containers::{Container, Health};
 use crate::engine::request::NewContainer;
@@ -45,6 +46,7 @@ use crate::model::record::{EXIT_ERROR, TaskRecord};
 use crate::model::tar::archive;
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::{Expanded, Names};
+use crate::planner::plan::is_broken;
 
 /// How long a step waits for the agents of all nodes.
 const MESH_WAIT: Duration = Duration::from_secs(5);
@@ -134,14 +136,14 @@ pub(crate) struct TaskContainer {
 }
 
 impl TaskContainer {
-    /// Writes the task as an endpoint. `is_enabled`: it takes traffic.
+    /// Writes the task as an endpoint. `is_enabled`: it takes traffic. Returns the nodes that have not confirmed the write within `wait`.
     pub(crate) async fn publish(
         &self,
         address: Option<IpAddr>,
         is_enabled: bool,
         ports: Vec<Port>,
         wait: Option<Duration>,
-    ) -> Result<()> {
+    ) -> Result<Vec<NodeId>> {
         // As a task that stops.
         let is_withdrawn = is_enabled && self.access.tables.snapshot().is_shutting_down();
         let (address, is_enabled) = if is_withdrawn { (None, false) } else { (address, is_enabled) };
@@ -159,8 +161,7 @@ impl TaskContainer {
             ..EndpointSpec::default()
         };
         let request = EndpointsRequest { set: vec![endpoint], ..EndpointsRequest::default() };
-        self.access.daemon.write_endpoints(request, wait).await?;
-        Ok(())
+        Ok(self.access.daemon.write_endpoints(request, wait).await?)
     }
 
     /// Tells all nodes the address of a container that is about to start, if only those of its networks reach it.
@@ -214,15 +215,23 @@ impl TaskContainer {
     /// Whether this task may begin to write. The other nodes have to know of it: this node may just have been cut off, or back with old
     /// news. Otherwise they start another task, perhaps with another volume.
     pub(crate) async fn is_accepted(&self, me: NodeId) -> bool {
-        let is_told = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await.is_ok();
+        let Ok(unconfirmed) = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await else { return false };
         let tables = self.access.tables.snapshot();
-        let count =
-            |is_meant: fn(Status) -> bool| tables.members.iter().filter(|member| is_meant(member.status)).count();
+        let members = || tables.members.iter().filter(|member| member.status != Status::Left);
+        let is_told = |node| !unconfirmed.contains(&node) || is_broken("confirmed");
+        let told = members().filter(|member| member.status == Status::Ready && is_told(member.id)).count();
         let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
-        let mut others = tables.tasks().iter().filter(|task| task.node != me && task.service_id == self.service.id);
-        let has_rival = others
-            .any(|task| task.record.slot == self.record.slot && task.record.state.has_begun() && is_up(task.node));
-        is_told && !has_rival && 2 * count(|status| status == Status::Ready) >= count(|status| status != Status::Left)
+        let is_gone = |service: &str| tables.services.find(service).is_none();
+        let is_rival = |task: &ListedTask| {
+            if task.service_id == self.service.id {
+                return task.record.slot == self.record.slot;
+            }
+            // Two managers may have created one service meanwhile, with two ids.
+            is_gone(&task.service_id) && self.record.data.shares_folder(&task.record.data.folders) && !is_broken("twin")
+        };
+        let mut others = tables.tasks().iter().filter(|task| task.node != me && is_up(task.node));
+        let has_rival = others.any(|task| task.record.state.has_begun() && is_rival(task));
+        2 * told >= members().count() && !has_rival && !is_gone(&self.service.id)
     }
 
     /// The exit code of a container that has stopped.

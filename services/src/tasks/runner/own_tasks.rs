@@ -343,7 +343,7 @@ impl OwnTasks {
         if let Some(own) = self.tasks.get_mut(id) {
             own.is_unpublished = done.is_err();
         }
-        done
+        done.map(drop)
     }
 
     /// Writes the endpoints that gossipd has not taken before, and removes those that it has kept: they would hold their slots for ever.
