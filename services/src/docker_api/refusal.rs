@@ -27,8 +27,11 @@ pub(super) fn refuse(status: u16, message: impl Into<String>) -> Refusal {
 
 impl From<ClientError> for Refusal {
     fn from(error: ClientError) -> Self {
-        let status = if let ClientError::Problem(problem) = &error { problem.status } else { 503 };
-        refuse(status, error.to_string())
+        match error {
+            ClientError::Problem(problem) => refuse(problem.status, problem.to_string()),
+            // To Docker's users, "the daemon" is the Docker Engine.
+            error => refuse(503, format!("gossipd does not answer: {error}")),
+        }
     }
 }
 

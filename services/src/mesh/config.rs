@@ -144,6 +144,11 @@ impl NetworkConfig {
         self.data_path_port ^ 2
     }
 
+    /// UDP port of the bridge that refuses [probes](crate::mesh::probes).
+    pub(super) const fn probe_port(&self) -> u16 {
+        self.data_path_port ^ 3
+    }
+
     /// UDP port of the device inside the tunnel, if there is such a device.
     pub(super) const fn inner_port(&self) -> Option<u16> {
         match (self.is_encrypted, self.has_secure_link) {

@@ -163,10 +163,11 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     names::add_rules(config, &mut table);
     let look_up = "ip daddr . meta l4proto . th dport @kept return
         meta nfproto ipv4 fib daddr type local meta l4proto . th dport vmap @published";
+    let probe = format!("iifname {TUNNELS} ip daddr @subnets udp dport {}", config.probe_port());
     table.hook(
         "prerouting",
         "nat hook prerouting priority -110",
-        &format!("iifname \"{BRIDGE}\" ip daddr vmap @services\n{look_up}"),
+        &format!("{probe} return\niifname \"{BRIDGE}\" ip daddr vmap @services\n{look_up}"),
     );
     table.hook("output", "nat hook output priority -110", look_up);
     add_sources(config, &mut table);
@@ -202,6 +203,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     let input = format!(
         "iifname \"{BRIDGE}\" {tunnel} drop
         ct state established,related accept
+        {probe} reject
         ip saddr @internal goto refuse"
     );
     table.hook("input", "filter hook input priority -150", &input);
@@ -277,6 +279,7 @@ table inet gossipd_services {
   type filter hook input priority -150;
   iifname \"gossipd0\" udp dport { 4789, 4788, 4791 } drop
   ct state established,related accept
+  iifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } ip daddr @subnets udp dport 4790 reject
   ip saddr @internal goto refuse
  }
  chain local {
@@ -324,6 +327,7 @@ table inet gossipd_services {
  }
  chain prerouting {
   type nat hook prerouting priority -110;
+  iifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } ip daddr @subnets udp dport 4790 return
   iifname \"gossipd0\" ip daddr vmap @services
   ip daddr . meta l4proto . th dport @kept return
   meta nfproto ipv4 fib daddr type local meta l4proto . th dport vmap @published

@@ -18,6 +18,7 @@
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
 //! | [`other_firewalls`] | finds firewalls of other programs that drop packets of the mesh |
 //! | [`pool`] | the address pool beside other networks and other pools |
+//! | [`probes`] | tests the tunnels |
 //! | [`notices`] | the log, and findings of the configuration |
 //! | [`generation`] | tells when another program changes the firewall |
 //!
@@ -50,6 +51,7 @@ mod names;
 mod notices;
 mod other_firewalls;
 mod pool;
+mod probes;
 mod return_path;
 mod ruleset;
 mod secure_link;
@@ -82,6 +84,7 @@ use self::config::{NetworkConfig, SECURE, TUNNEL};
 use self::lost_tasks::LostTasks;
 use self::other_firewalls::OtherFirewalls;
 use self::pool::Overlaps;
+use self::probes::Probes;
 use self::return_path::ReturnPaths;
 use self::ruleset::Ruleset;
 use self::secure_link::SecureLink;
@@ -90,6 +93,7 @@ use self::veths::Veths;
 use self::wanted::Inputs;
 use crate::args::AgentArgs;
 use crate::cluster::SharedTables;
+use crate::cluster::report::Report;
 use crate::engine::Docker;
 use crate::host::listeners::{self, Listening};
 use crate::host::local::Local;
@@ -160,6 +164,7 @@ struct Agent {
     /// Whether `iptables` has tables of its own.
     is_iptables_legacy: bool,
     other_firewalls: OtherFirewalls,
+    probes: (Probes, Report),
     /// Whether gossipd knows of a problem of the mesh.
     has_problem: bool,
     /// When the configuration has to be compared with the kernel's configuration again.
@@ -216,6 +221,7 @@ pub(crate) async fn run_agent(
             let soon = agent.restarting.values().chain(&agent.claim_due).chain(&agent.complete_lists.due);
             due = soon.copied().filter(|at| *at > Instant::now()).fold(due, Instant::min);
         }
+        agent.test_tunnels().await;
         let changed = tokio::select! {
             changed = timeout_at(due, changes.changed()) => changed,
             () = sleep(POLL_INTERVAL) => {
@@ -281,6 +287,7 @@ impl Agent {
             generation: None,
             is_iptables_legacy: iptables::is_legacy(),
             other_firewalls: OtherFirewalls::default(),
+            probes: (Probes::default(), Report::new("tunnel")),
             has_problem: true,
             comparison_due: Instant::now(),
         }
@@ -465,6 +472,19 @@ impl Agent {
         self.has_problem = what.is_some();
         // gossipd may have just ended, and an earlier one has no such reports.
         let _ = self.client.report_problem(REPORT, &ProgramReport { what, remedy, for_s }).await;
+    }
+
+    /// Begins a round of probes if it is due, and tells gossipd what the earlier rounds have found.
+    async fn test_tunnels(&mut self) {
+        let (probes, report) = &mut self.probes;
+        if probes.is_due() {
+            let finding = {
+                let tables = self.tables.snapshot();
+                probes.next_round(self.applied.as_ref().filter(|_| !self.is_isolated && tables.is_synced()), &tables);
+                probes.finding(self.args.data_path_port, &tables)
+            };
+            report.tell(&self.client, finding).await;
+        }
     }
 
     /// Sets up links and routes. A step that fails holds back no other step.

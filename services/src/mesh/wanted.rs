@@ -345,6 +345,8 @@ mod tests {
         is_isolated: bool,
         listening: Listening,
         services: BTreeMap<Ipv4Addr, String>,
+        workers: BTreeSet<NodeId>,
+        lost_ports: BTreeSet<(&'static str, PublishedPort)>,
     }
 
     impl Cluster {
@@ -360,6 +362,8 @@ mod tests {
                 is_isolated: false,
                 listening: Listening::default(),
                 services: BTreeMap::new(),
+                workers: BTreeSet::new(),
+                lost_ports: BTreeSet::new(),
             }
         }
 
@@ -408,8 +412,8 @@ mod tests {
                 members,
                 restarting,
                 services,
-                workers: &BTreeSet::new(),
-                lost_ports: &BTreeSet::new(),
+                workers: &self.workers,
+                lost_ports: &self.lost_ports,
             }
             .config()
         }
@@ -458,6 +462,29 @@ mod tests {
         assert_eq!(cluster.config().lost, ["10.210.3.2:0".parse().unwrap()].into());
         cluster.endpoints.retain(|one| one.node != id(1) || one.task.as_deref() == Some(GATEWAY));
         assert_eq!(tasks(&cluster), ["10.210.2.2:0"], "better than none");
+    }
+
+    #[test]
+    fn port_of_two_services_leads_to_the_older_service_only() {
+        let mut cluster = Cluster::new();
+        for (n, id) in [(2, "older"), (3, "newer")] {
+            let service = Some(parse(json!({ "id": id, "name": id })));
+            cluster.endpoints.push(Endpoint { service, ..web(n, &format!("10.210.{n}.2/24")) });
+        }
+        cluster.lost_ports.insert(("newer", (Protocol::Tcp, 8080)));
+        assert_eq!(cluster.tasks(), ["10.210.2.2:80"]);
+    }
+
+    #[test]
+    fn task_of_a_node_without_its_agent_gets_connections_only_if_there_is_no_other_task() {
+        let mut cluster = Cluster::new();
+        for n in [2, 3] {
+            let labels = [(record::LABEL.to_owned(), String::new())].into();
+            cluster.endpoints.push(Endpoint { labels, ..web(n, &format!("10.210.{n}.2/24")) });
+        }
+        assert_eq!(cluster.tasks(), ["10.210.2.2:80", "10.210.3.2:80"]);
+        cluster.workers.insert(id(3));
+        assert_eq!(cluster.tasks(), ["10.210.3.2:80"]);
     }
 
     #[test]

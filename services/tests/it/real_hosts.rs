@@ -35,7 +35,7 @@ pub(crate) fn with_tools(tools: &[&str], test: impl FnOnce(&Path)) {
 }
 
 /// Starts the agents, and a task on the last host.
-fn start_mesh(cluster: &mut Cluster) {
+pub(crate) fn start_mesh(cluster: &mut Cluster) {
     cluster.hosts.iter_mut().for_each(Host::start_agent);
     cluster.hosts.last_mut().unwrap().start_task();
     cluster.wait_for_targets(1);
@@ -49,7 +49,7 @@ fn ask_at(from: &Namespace, address: &str, port: u16) -> Result<String, String> 
 
 /// Waits until a task answers the client through a host.
 #[track_caller]
-fn answer(cluster: &Cluster, host: usize) -> String {
+pub(crate) fn answer(cluster: &Cluster, host: usize) -> String {
     wait_for("an answer", || ask_at(&cluster.client, &hosts::v4(host), PORT))
 }
 

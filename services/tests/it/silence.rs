@@ -4,8 +4,9 @@ use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
 use crate::cluster::{Cluster, Host, Running, present_programs, unmet_requirement, wait_for};
+use crate::docker::start_ufw;
 use crate::engine::Engine;
-use crate::real_hosts::{remedy, with_tools};
+use crate::real_hosts::{answer, remedy, start_mesh, with_tools};
 use crate::skip::skip;
 use crate::three_hosts::{on_three_hosts, wait_for_replicas};
 
@@ -59,6 +60,63 @@ fn agent_notifies_the_watchdog_that_its_unit_asks_for() {
         wait_for("a notification", || systemd.recv(&mut message).map_err(|error| error.to_string()));
         assert!(message.starts_with(b"WATCHDOG=1"));
     }
+}
+
+#[test]
+fn client_is_told_that_gossipd_hangs_and_not_to_create_a_swarm() {
+    on_three_hosts(|cluster, _, swarm| {
+        let host = &cluster.hosts[0];
+        let stack = host.dir.join("stack.yaml");
+        std::fs::write(&stack, "version: '3.8'\nservices: {web: {image: small, deploy: {replicas: 0}}}").unwrap();
+        let deploy = format!("{} stack deploy -c {} shop", swarm[0].command(), stack.display());
+        let signal = |name| {
+            let daemon = host.daemon.as_ref().unwrap().0.id().to_string();
+            assert!(Command::new("kill").args(["-s", name, &daemon]).status().unwrap().success());
+        };
+        signal("STOP");
+        let refusal = host.namespace.sh(&deploy).unwrap_err();
+        signal("CONT");
+        assert!(refusal.contains("gossipd does not answer") && !refusal.contains("swarm init"), "{refusal}");
+        wait_for("the deployment", || host.namespace.sh(&deploy));
+    });
+}
+
+#[test]
+fn tunnel_that_ufw_closes_is_a_finding_until_its_port_is_open() {
+    with_tools(&["ufw version"], |dir| {
+        let mut cluster = Cluster::of(dir, present_programs(), 2);
+        start_mesh(&mut cluster);
+        let [first, second] = &cluster.hosts[..] else { unreachable!() };
+        cluster.hosts.iter().for_each(start_ufw);
+        second.namespace.sh("ufw delete allow in on eth1 to any app gossipd-overlay; conntrack -F").unwrap();
+        let advice =
+            wait_for("the finding", || remedy(first, "4789/udp passes no packet between this node and swarm2"));
+        let diagnosis = first.namespace.sh(&format!(
+            "{} --socket {} doctor 2>&1 || true",
+            first.program("gossipctl"),
+            first.socket()
+        ));
+        assert!(diagnosis.as_ref().unwrap().contains("4789/udp"), "{diagnosis:?}");
+        second.namespace.sh(&advice.split("with ufw: ").last().unwrap().replace("INTERFACE", "eth1")).unwrap();
+        wait_for_end(first, "tunnel");
+        assert_eq!(answer(&cluster, 1), "task2 10.130.0.9");
+    });
+}
+
+#[test]
+fn network_that_loses_large_packets_is_a_finding_until_the_interfaces_have_its_mtu() {
+    with_tools(&[], |dir| {
+        let mut cluster = Cluster::of(dir, present_programs(), 2);
+        start_mesh(&mut cluster);
+        let drop_large = "chain c { type filter hook forward priority 0; ip length > 1460 drop; }";
+        cluster.switch.sh(&format!("nft 'table bridge small {{ {drop_large}; }}'")).unwrap();
+        let first = &cluster.hosts[0];
+        let advice = wait_for("the finding", || remedy(first, "loses packets of 1450 bytes on their way to swarm2"));
+        let command = advice.split([':', ',']).nth(1).unwrap().replace("INTERFACE", "eth1").replace("BYTES", "1460");
+        cluster.hosts.iter().for_each(|host| _ = host.namespace.sh(&command).unwrap());
+        wait_for_end(first, "tunnel");
+        wait_for("the MTU of the tunnel", || first.namespace.sh("ip link show gossipdtun0 | grep 'mtu 1410'"));
+    });
 }
 
 #[test]

@@ -219,7 +219,7 @@ impl Drop for Host {
 pub struct Cluster {
     pub hosts: Vec<Host>,
     pub client: Namespace,
-    switch: Namespace,
+    pub switch: Namespace,
     _turn: Turn,
 }
 
