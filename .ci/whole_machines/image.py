@@ -8,7 +8,7 @@ from pathlib import Path
 PACKAGES = """linux-image-cloud-amd64 systemd-sysv systemd-resolved udev dbus kmod procps netplan.io cloud-init openssh-server
     ufw iptables nftables iproute2 conntrack wireguard-tools docker.io apparmor curl busybox-static
     nfs-kernel-server redis-server""".split()
-MACHINES = (1, 2)
+MACHINES = (1, 2, 3)
 
 
 def hardware_address(interface: int, machine: int) -> str:

@@ -1,4 +1,4 @@
-//! Join tokens, configuration files, files of the state directory, and queries to the DNS server.
+//! Join tokens, unlock keys, configuration files, files of the state directory, and queries to the DNS server.
 #![no_main]
 
 use gossipd::agent::fuzzing;

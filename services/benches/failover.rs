@@ -1,7 +1,7 @@
 //! How long the tasks of a vanished machine are missing, and what an idle agent costs.
 //!
 //! Hosts in network namespaces, each with a Docker Engine. A service has two tasks on each of three hosts. The network of one host
-//! goes down, and the benchmark waits until all tasks run on the others. Prints the figures of `docs/services.md`:
+//! goes down, and the benchmark waits until all tasks run on the others. Prints the figures of `docs/benchmarks.md`:
 //!
 //! ```console
 //! # cargo build --release --bins && cargo bench -p gossipd-services --bench failover

@@ -1,7 +1,7 @@
 //! Requests to published ports while tasks, agents, daemons and hosts end: how many fail, and how long the slowest takes.
 //!
 //! Three hosts in network namespaces, and a client outside that opens 200 connections a second and sends as many UDP requests,
-//! to all hosts in turn. Prints the table of `docs/mesh.md`:
+//! to all hosts in turn. Prints the table of `docs/benchmarks.md`:
 //!
 //! ```console
 //! # cargo build --release --bins && cargo bench -p gossipd-services

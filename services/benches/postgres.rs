@@ -2,7 +2,7 @@
 //! engines are restarted, its container is killed, and its machine loses power.
 //!
 //! Hosts in network namespaces, each with a Docker Engine. The data is in a folder that all hosts share, or in a named volume. Two clients write
-//! without a pause, and keep their connections as long as they can. Prints the figures of `docs/volumes.md`:
+//! without a pause, and keep their connections as long as they can. Prints the figures of `docs/benchmarks.md`:
 //!
 //! ```console
 //! # cargo test --workspace --bench postgres

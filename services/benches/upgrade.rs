@@ -1,6 +1,6 @@
 //! An upgrade from the released version to the present one, and back: failed requests, lost writes, and the time for each node.
 //!
-//! Three hosts in network namespaces, each with gossipd, the agent and a Docker Engine. `docs/operations.md` has the figures:
+//! Three hosts in network namespaces, each with gossipd, the agent and a Docker Engine. `docs/benchmarks.md` has the figures:
 //!
 //! ```console
 //! # cargo build --release --bins

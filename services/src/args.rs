@@ -7,7 +7,7 @@ use clap::{Parser, Subcommand};
 use tracing::level_filters::LevelFilter;
 
 use crate::host::logging::LogFormat;
-use crate::model::net::Pool;
+use crate::model::net::{DATA_PATH_PORT, Pool};
 
 const CREATE: &str = "\
 To create a service, use Docker's client:
@@ -81,7 +81,7 @@ pub(crate) enum VolumeCommand {
 #[derive(clap::Args, Debug, Clone)]
 pub(crate) struct AgentArgs {
     /// Addresses for the overlay subnets, one /24 for each node. All nodes need the same
-    #[arg(long, value_name = "SUBNET", default_value = "10.210.0.0/16")]
+    #[arg(long, value_name = "SUBNET", default_value_t = Pool::TASKS)]
     pub(crate) default_addr_pool: Pool,
     /// Addresses for services that containers reach by name. Another network of yours may not have them
     #[arg(long, value_name = "SUBNET", default_value_t = Pool::VIRTUAL)]
@@ -90,7 +90,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "NUMBER", default_value_t = 4210)]
     pub(crate) vxlan_id: u32,
     /// UDP port of the tunnels. All nodes need the same
-    #[arg(long, value_name = "PORT", default_value_t = 4789)]
+    #[arg(long, value_name = "PORT", default_value_t = DATA_PATH_PORT)]
     pub(crate) data_path_port: u16,
     /// Encrypt the traffic between tasks on different nodes with WireGuard. All nodes need the same
     #[arg(long)]

@@ -20,6 +20,7 @@ use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 use gossipd_core::wire::protocol::Protocol;
 
 use super::address_watch::ignored_addresses;
+use super::autolock::Autolock;
 use super::broken_links;
 use super::convert::manager_status;
 use super::daemon::Daemon;
@@ -30,6 +31,7 @@ use super::protocol_task::errors::Stopped;
 use super::protocol_task::messages::IdentityConflict;
 use super::refusals::{Refusals, list, name, shortened};
 use super::security::restored::Restore;
+use super::security::settings::Registers;
 use super::services_data;
 use super::time::{rfc3339, unix_ms};
 use super::versions::Versions;
@@ -74,7 +76,12 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::CertExpired
         | Code::CaUnknown => (Severity::Problem, true),
         Code::UdpBlocked | Code::Slow | Code::ClockSkew => (Severity::Warning, true),
-        Code::NoManager | Code::ManagersDown | Code::VersionSkew | Code::IdentityConflict => (Severity::Problem, false),
+        Code::NoManager
+        | Code::ManagersDown
+        | Code::VersionSkew
+        | Code::IdentityConflict
+        | Code::ManagerLocked
+        | Code::ManagerUnsealed => (Severity::Problem, false),
         Code::NotInCluster
         | Code::StoreLost
         | Code::CertExpiring
@@ -166,6 +173,7 @@ pub(super) struct MemberFacts {
     false_reporters: Vec<String>,
     /// Links to members that only other members reach.
     broken_links: Vec<String>,
+    autolock: Autolock,
     /// Another machine has this node's identity.
     conflict: Option<IdentityConflict>,
     /// How full the store for spec entries is.
@@ -242,6 +250,7 @@ struct CoreFacts {
     health: Health,
     clocks: Vec<(String, i64)>,
     cas: Authorities,
+    registers: Registers,
     contact: Option<SocketAddr>,
     false_reporters: Vec<NodeId>,
     spec_store_percent: usize,
@@ -258,6 +267,7 @@ impl CoreFacts {
             me: node.identity().id,
             health: node.health(),
             cas: node.authorities(),
+            registers: Registers::of(node),
             contact: node.contacts().first().copied(),
             false_reporters: false_reporters(node),
             spec_store_percent: node.spec_store_percent(),
@@ -348,6 +358,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         false_reporters: others().filter(is_false_reporter).map(name).collect(),
         conflict: membership.core.progress().conflict,
         broken_links: broken_links::links(&members, me),
+        autolock: Autolock::of(trust, &facts.registers, &members),
         spec_store_percent: facts.spec_store_percent,
         managers_up: managers(true),
         managers_down: managers(false),
@@ -493,6 +504,8 @@ impl MemberFacts {
             Code::LinkBroken if !self.health.reasons.contains(&Degraded::Isolated) => {
                 broken_links::report(&self.broken_links)
             }
+            Code::ManagerLocked => self.autolock.report_locked(),
+            Code::ManagerUnsealed => self.autolock.report_unsealed(),
             Code::CaChanging => self.ca_change.as_ref().map(CaRotation::report),
             Code::VersionSkew => self.check_versions(),
             // Findings of a node in no cluster, or of diagnostics.
@@ -653,7 +666,11 @@ impl MemberFacts {
     fn check_managers(&self, code: FindingCode) -> Option<(String, String)> {
         // With an unknown CA or an expired certificate, managers may run and only refuse this node.
         let is_refused = self.refusals.explain_missing_managers() || self.now_ms >= self.certificate_expires_at_ms;
-        if self.role == Role::Manager || !self.managers_up.is_empty() || is_refused {
+        if self.role == Role::Manager
+            || !self.managers_up.is_empty()
+            || is_refused
+            || self.autolock.has_locked_manager()
+        {
             return None;
         }
         let effect = "no node can join, and certificates are not renewed";
@@ -744,6 +761,7 @@ mod tests {
             restore: None,
             false_reporters: Vec::new(),
             broken_links: Vec::new(),
+            autolock: Autolock::default(),
             conflict: None,
             spec_store_percent: 79,
             failing_checks: Vec::new(),
@@ -812,6 +830,8 @@ mod tests {
             (Code::BackupOutdated, facts(|known| known.is_backup_outdated = true)),
             (Code::SettingsLost, facts(|known| known.restore = Some(Restore { has_old_ca: true, lost: Vec::new() }))),
             (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
+            (Code::ManagerLocked, facts(|known| known.autolock.is_locked_here = true)),
+            (Code::ManagerUnsealed, facts(|known| known.autolock.earlier = vec!["m2".to_owned()])),
         ]
     }
 

@@ -4,13 +4,17 @@ use super::config::Settings;
 use super::dns;
 use super::instance_data;
 use super::security::join_token::Token;
+use super::security::unlock_key::UnlockKey;
 use super::services_dir;
 use super::storage::state_dir;
 
-/// A join token, as an operator types it.
+/// A join token or an unlock key, as an operator types it.
 pub fn join_token(text: &str) {
     if let Ok(token) = text.parse::<Token>() {
         assert_eq!(token.to_string().parse(), Ok(token));
+    }
+    if let Ok(key) = text.parse::<UnlockKey>() {
+        assert_eq!(key.text().parse::<UnlockKey>().map(|again| again.id()), Ok(key.id()));
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::mutex::lock;
 use super::protocol_task::handle::CoreHandle;
 use super::security::token_rotation::finish_interrupted_rotations;
-use super::security::{Trust, ca_rotation, join};
+use super::security::{Trust, ca_rotation, join, settings};
 use super::storage::state_dir::SharedState;
 use super::time::{rfc3339, unix_ms};
 use super::{address_watch, metrics};
@@ -74,6 +74,9 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
         if trust.is_renewal_due(SystemTime::now()) || is_role_change_due(trust, core).await {
             renew_certificate(trust, core).await;
         }
+        if let Err(error) = settings::follow(trust, core).await {
+            tracing::warn!(%error, "this node cannot follow the settings of the cluster yet");
+        }
         if trust.role() == Role::Manager {
             let managers = core.query(Node::managers).await.unwrap_or_default();
             if (managers != synced_managers || run.is_multiple_of(MANAGER_SYNC_EVERY))
@@ -101,6 +104,9 @@ async fn is_role_change_due(trust: &Trust, core: &CoreHandle) -> bool {
     let me = trust.me;
     let Ok(Some(spec)) = core.query(move |node| node.node_spec(me).role.clone()).await else { return false };
     let certified = trust.credential().certified();
+    if certified.is_standby() {
+        return !trust.is_locked() || spec.value == SpecValue::Role(Role::Worker);
+    }
     spec.value != SpecValue::Role(certified.role) || certified.role_assigned_at < spec.timestamp.at
 }
 

@@ -29,8 +29,8 @@ pub(super) struct Membership {
     pub core: CoreHandle,
     /// The leader term that this node publishes.
     pub leadership: Arc<Leadership>,
-    /// Held from the comparison of a register's version until the new value is in force.
-    pub register_lock: tokio::sync::Mutex<()>,
+    /// Held until the new value of a register is in force. A write that compares versions holds it alone; others go to the disk together.
+    pub register_lock: tokio::sync::RwLock<()>,
     /// Held from the check that other managers have the secrets of a manager until it is none any more.
     pub handover_lock: tokio::sync::Mutex<()>,
     /// Endpoints that are tied to connections.

@@ -40,6 +40,7 @@
 //! before it is used.
 
 mod address_watch;
+mod autolock;
 mod boot;
 mod broken_links;
 pub mod config;

@@ -59,6 +59,12 @@ pub(super) async fn call(
     if connection.peer.id != node {
         return Err(unreachable("another node has its address".to_owned()));
     }
+    // Requests may have secrets.
+    if connection.is_locked() {
+        return Err(
+            ProblemKind::Refused.problem(format!("node {node} is a locked manager: run 'gossipctl unlock' there"))
+        );
+    }
     let (refusal, stream) = connection.call(&call.to_bytes()).await.map_err(|error| unreachable(error.to_string()))?;
     if !refusal.is_empty() {
         return Err(ProblemKind::Refused.problem(String::from_utf8_lossy(&refusal)));
@@ -73,7 +79,7 @@ pub(super) async fn answer(core: &CoreHandle, slots: &Semaphore, mut request: Re
     let opened = match (request.peer, slots.try_acquire(), ProgramCall::from_bytes(&body)) {
         (_, Err(_), _) => Err("too many calls at once; try again in a moment".to_owned()),
         (_, _, Err(error)) => Err(error.to_string()),
-        (Some(peer), Ok(slot), Ok(call)) if join::is_manager(core, peer).await => {
+        (Some(peer), Ok(slot), Ok(call)) if !request.is_locked && join::is_manager(core, peer).await => {
             call_program(core, call).await.map(|program| (slot, program))
         }
         _ => Err("only managers can call programs on other nodes".to_owned()),

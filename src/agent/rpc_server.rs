@@ -186,7 +186,7 @@ async fn handle(tcp: TcpStream, from: SocketAddr, service: &Service) -> bool {
     let reply = match (request.topic, request.peer) {
         (Topic::Join, peer) => {
             let advertise = lock(&service.addresses).advertise;
-            join::answer(&service.trust, &service.core, advertise, peer, &request.body).await
+            join::answer(&service.trust, &service.core, advertise, (peer, request.is_locked), &request.body).await
         }
         (Topic::Rpc, Some(peer)) => match service.core.request(peer, std::mem::take(&mut request.body)).await {
             Ok(Ok(reply)) => reply,

@@ -140,7 +140,9 @@ pub(super) async fn for_backup(membership: &Membership) -> Result<Part, Stopped>
     let Some(secrets) = membership.core.query(secrets).await? else { return Ok(Part::default()) };
     let members = membership.members().await?.members;
     let Some(own) = members.iter().find(|member| member.is_self) else { return Ok(Part::default()) };
-    let why = if own.role == Some(Role::Manager) {
+    let why = if membership.trust.is_locked() {
+        "this manager is locked; unlock it, and back up again"
+    } else if own.role == Some(Role::Manager) {
         match ask::<Offer>(membership, own, &json!({ "backup": null })).await {
             Ok((Offer { bytes, lacks }, rest)) => {
                 return Ok(Part { data: (bytes > 0).then(|| rest.take(bytes)), lacks });

@@ -8,6 +8,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -42,6 +43,12 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// Port of the web page, as for `gossipctl ui`.
 const UI_PORT: u16 = 7947;
 
+const DEFAULT_LOG: &str = "info";
+/// How long after the cluster has formed the nodes still log their start.
+const START_LOG: Duration = Duration::from_secs(2);
+/// The start is over. Its log would push the address of the page off the screen.
+static HAS_STARTED: AtomicBool = AtomicBool::new(false);
+
 /// Prefix of directory names. The process id follows.
 const PREFIX: &str = "gossipd-dev-";
 
@@ -54,8 +61,8 @@ pub(super) struct DevArgs {
     /// Port of all nodes; 0: chosen by the system for each
     #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
-    /// Log filter of the nodes
-    #[arg(long, value_name = "FILTER", default_value = "info")]
+    /// Log filter of the nodes. With the default, only warnings are shown until the cluster has formed
+    #[arg(long, value_name = "FILTER", default_value = DEFAULT_LOG)]
     log: String,
 }
 
@@ -159,13 +166,18 @@ async fn run(args: &DevArgs) -> anyhow::Result<()> {
     let mut nodes = Vec::new();
     let live = LiveSocket::new(Mutex::new(scratch.0.join("node1.sock")));
     let (url, mut requests) = serve_page(&live).await?;
-    print(&format!("Watch the cluster, and kill nodes, in a browser:\n\n  {url}\n"));
     let outcome = tokio::select! {
         outcome = start(args, &scratch.0, &mut nodes) => outcome,
         _ = interrupt.recv() => Ok(false),
         _ = terminate.recv() => Ok(false),
     };
     if let Ok(true) = outcome {
+        print(&format!("\nWatch the cluster, and kill nodes, in a browser:\n\n  {url}\n"));
+        print("Ctrl-C stops all nodes and removes everything.");
+        tokio::spawn(async {
+            sleep(START_LOG).await;
+            HAS_STARTED.store(true, Ordering::Relaxed);
+        });
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
@@ -221,7 +233,7 @@ async fn start(args: &DevArgs, scratch: &Path, nodes: &mut Vec<DevNode>) -> anyh
         }
     }
     let members = wait_until_formed(nodes).await?;
-    print(&format!("\n{} nodes, joined by token over TLS, with encrypted gossip:\n", nodes.len()));
+    print(&format!("{} nodes, joined by token over TLS, with encrypted gossip:\n", nodes.len()));
     print(&members_table(
         &members.members,
         TableStyle { colour: io::stdout().is_terminal(), width: terminal_width(), ..TableStyle::default() },
@@ -263,11 +275,13 @@ fn spawn(args: &DevArgs, scratch: &Path, number: u8) -> anyhow::Result<DevNode> 
     }
     let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
     if let Some(stderr) = child.stderr.take() {
-        let prefix = name.clone();
+        let (prefix, shows_all) = (name.clone(), args.log != DEFAULT_LOG);
         tokio::spawn(async move {
             let mut lines = BufReader::new(stderr).lines();
             while let Ok(Some(line)) = lines.next_line().await {
-                print(&format!("{prefix} | {line}"));
+                if shows_all || HAS_STARTED.load(Ordering::Relaxed) || !line.contains(" INFO ") {
+                    print(&format!("{prefix} | {line}"));
+                }
             }
         });
     }
@@ -325,7 +339,6 @@ fn usage_hints(nodes: &[DevNode]) -> String {
         let on = format!("{ctl} --socket {}", node.socket.display());
         lines.push(format!("  {on} members"));
         lines.push(format!("  {on} node inspect --pretty self"));
-        lines.push(format!("  {on} join-token worker"));
         lines.push(format!("  curl --unix-socket {} http://gossipd/v1/members", node.socket.display()));
     }
     if let Some(node) = nodes.last().filter(|_| nodes.len() > 1) {
@@ -334,7 +347,6 @@ fn usage_hints(nodes: &[DevNode]) -> String {
     if let Some((node, pid)) = nodes.get(1).and_then(|node| Some((node, node.child.id()?))) {
         lines.push(format!("  kill -9 {pid}    # and see {} go down in members", node.name));
     }
-    lines.push("\nCtrl-C stops all nodes and removes everything.".to_owned());
     lines.join("\n")
 }
 

@@ -107,8 +107,10 @@ fn dev_starts_three_nodes_and_ctrl_c_removes_all_files() {
     for (name, manager) in [("node1", "Reachable"), ("node2", ""), ("node3", "")] {
         let row = output.lines().find(|line| line.contains(&format!(" {name} ")) && line.contains(" 127.0.0."));
         assert!(row.is_some_and(|row| row.contains("Ready") && row.contains(manager)), "{name}: {output}");
-        assert!(output.contains(&format!("{name} | ")), "the log of {name}: {output}");
     }
+    let start = output.split("Ctrl-C").next().unwrap();
+    let is_quiet = !start.contains(" INFO ") && start.lines().filter(|line| !line.contains(" | ")).count() < 23;
+    assert!(is_quiet && start.contains("\n  http://127.0.0.1:"), "one screen: {output}");
 
     // The printed example command works.
     let hint = output.lines().find(|line| line.trim_end().ends_with(" members")).expect("an example command");
@@ -253,8 +255,9 @@ fn web_page_starts_nodes_while_no_daemon_answers() {
     let buttons =
         "[...$('nodes').querySelectorAll('button')].filter(one => one.offsetHeight).map(one => one.ariaLabel).join()";
     let click = |name: &str| format!("$('nodes').querySelector('[aria-label=\"{name}\"]').click()");
-    browser
-        .wait_until(&format!("{buttons} === 'Drain node1,Kill node1,Pause node1,Drain node2,Kill node2,Pause node2'"));
+    browser.wait_until(&format!(
+        "{buttons} === 'Drain node1,Kill node1,Freeze node1,Drain node2,Kill node2,Freeze node2'"
+    ));
     browser.eval(&click("Kill node1"));
     // Then the other daemon tells what happens.
     browser.wait_until("cluster.isLive && /node1 is down/.test($('timeline').innerText)");

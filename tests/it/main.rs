@@ -14,6 +14,7 @@
 
 mod addresses;
 mod api;
+mod autolock;
 mod backup;
 mod bad_days;
 mod boot;
@@ -29,6 +30,7 @@ mod doctor;
 mod far_apart;
 mod fleet;
 mod goodbyes;
+mod guides;
 mod harness;
 mod hostile;
 mod later_version;

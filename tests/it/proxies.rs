@@ -45,6 +45,13 @@ fn follows_the_cluster(template: &str) {
     let ip = unique_ip();
     let proxy = SocketAddr::from((ip, free_port(ip)));
     let (start, reload) = proxy_commands(template, dir.path(), &rendered, proxy);
+    if template == "haproxy" {
+        let advice = "option redispatch 1\n    retry-on all-retryable-errors\n";
+        assert!(include_str!("../../docs/discovery.md").contains(advice));
+        let config = std::fs::read_to_string(dir.path().join(template)).unwrap();
+        std::fs::write(dir.path().join(template), config.replace("mode http", &format!("mode http\n  {advice}")))
+            .unwrap();
+    }
     let once = ["render", "--template", template, "--service", "web", "--output", output];
     nodes[0].ctl(&[&once[..], &["--once"]].concat()).ok();
     let _proxy = Program::start(&start);
@@ -57,6 +64,9 @@ fn follows_the_cluster(template: &str) {
     expect(proxy, &["one", "three", "two"]);
     // A host goes.
     drop(servers.pop());
+    for _ in 0..12 {
+        ask(proxy).expect("the proxy tries another endpoint");
+    }
     nodes[2].signal(Signal::SIGKILL);
     wait_for("the file without the killed node", || {
         let text = std::fs::read_to_string(&rendered).map_err(|error| error.to_string())?;

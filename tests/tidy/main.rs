@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a panic fails the test")]
 
 mod imports;
+mod manual;
 mod records;
 mod rooms;
 
@@ -215,10 +216,12 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("instance_data", &[]),
     ("refusals", &["net", "protocol_task", "security"]),
     ("broken_links", &["refusals"]),
+    ("autolock", &["security"]),
     (
         "findings",
         &[
             "address_watch",
+            "autolock",
             "broken_links",
             "convert",
             "daemon",

@@ -67,7 +67,7 @@ fn model_and_planner_have_no_input_output_or_clock() {
 
 /// Where JSON is parsed or written: the files of the model that read a stored text, the engine, the readers of `ip -j` and `nft -j`, and
 /// the Docker API.
-const EDGES: [&str; 22] = [
+const EDGES: [&str; 23] = [
     "model/attached.rs",
     "model/document.rs",
     "model/equality.rs",
@@ -78,6 +78,7 @@ const EDGES: [&str; 22] = [
     "model/record.rs",
     "model/schema.rs",
     "model/service.rs",
+    "model/settings.rs",
     "model/stored.rs",
     "model/template/",
     "cluster/documents.rs",

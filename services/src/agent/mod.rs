@@ -24,7 +24,7 @@ use crate::engine::{Docker, watcher};
 use crate::host::local::Local;
 use crate::host::{logging, metrics};
 use crate::tasks::access::Access;
-use crate::tasks::{runner, volumes_file};
+use crate::tasks::{hidden_names, runner, volumes_file};
 use crate::{dns, mesh};
 
 /// Interval of looking whether gossipd answers.
@@ -90,12 +90,10 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     let client = connect(socket, &docker, tasks.as_ref()).await?;
     let (blobs, memory) = (Blobs::new(&args.state_dir), volumes_file::path(&args.state_dir));
     let api = Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone());
-    let new_api = |is_readonly| Api { vip_pool: args.vip_pool, is_readonly, ..api.clone() };
-    let tasks = sockets::serve_tasks(tasks, new_api(false));
-    let repairs = new_api(false);
-    let recorded = events::record(new_api(false));
+    let api = Api { vip_pool: args.vip_pool, pool: args.default_addr_pool, data_path_port: args.data_path_port, ..api };
+    let tasks = sockets::serve_tasks(tasks, api.clone());
     let serve = |path: Option<PathBuf>, is_readonly| {
-        let api = new_api(is_readonly);
+        let api = Api { is_readonly, ..api.clone() };
         let group = args.docker_api_group.clone();
         async move {
             match path {
@@ -104,7 +102,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
             }
         }
     };
-    let agents = docker_api::agents::serve(socket, new_api(false));
+    let agents = docker_api::agents::serve(socket, api.clone());
     let exchange = blobs::exchange::run(client.clone(), tables.clone(), blobs.clone());
     let keepers = blobs::keepers::watch(client.clone(), tables.clone(), blobs.clone());
     let (served, readonly) = (serve(args.docker_api.clone(), false), serve(args.docker_api_readonly.clone(), true));
@@ -126,11 +124,13 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names.0, names.1, names.2).await {} }) => done,
         never = runner::run(access, memory) => match never {},
+        never = hidden_names::keep_hidden(&client, &docker, &tables) => match never {},
         never = watcher::follow(&docker) => match never {},
         never = until_end => match never {},
-        never = recorded => match never {},
+        never = events::record(api.clone()) => match never {},
         never = api.attached.keep_endpoints(pools) => match never {},
-        never = repairs.keep_objects_whole() => match never {},
+        never = api.keep_objects_whole() => match never {},
+        never = api.blobs.keep_sealed(&client) => match never {},
         never = keepers => match never {},
         done = exchange => done,
         done = served => done,

@@ -159,7 +159,8 @@ impl OwnAttached {
         let address = held.address;
         self.lock().insert(id.clone(), Kept { held, is_starting: true, changed: Instant::now(), ended: None });
         let starting = Starting { own: self.clone(), id: id.clone() };
-        let set = vec![Attached { node, id, name, address, overlays: overlays.clone() }.endpoint()];
+        let hostname = container.config.hostname.clone();
+        let set = vec![Attached { node, id, name, hostname, address, overlays: overlays.clone() }.endpoint()];
         let request = EndpointsRequest { set, ..EndpointsRequest::default() };
         if let Err(error) = self.client.set_endpoints(NETWORK, &request, Some(MESH_WAIT)).await {
             // It is published again later.
@@ -244,7 +245,8 @@ impl OwnAttached {
         for one in &mut last.running {
             let is_due = one.set_up.is_none_or(|at| at.elapsed() >= namespace::INTERVAL);
             let routed = if is_due {
-                namespace::set_up(&one.container, &one.attached, subnet, destinations).await
+                let mtu = self.tables.snapshot().mtu(&one.attached.overlays.membership, &self.local);
+                namespace::set_up(&one.container, &one.attached, (subnet, mtu), destinations).await
             } else {
                 Ok(())
             };
@@ -344,7 +346,14 @@ impl Running {
         let own = container.network_settings.own()?;
         let (id, name, address) =
             (container.id.clone(), container.name().to_owned(), own.address().or_else(|| own.wanted_address())?);
-        let attached = Attached { node, id, name, address, overlays: container.overlays()? };
+        let attached = Attached {
+            node,
+            id,
+            name,
+            hostname: container.config.hostname.clone(),
+            address,
+            overlays: container.overlays()?,
+        };
         Some(Self { attached, is_restarting: container.state.status == Phase::Restarting, set_up: None, container })
     }
 

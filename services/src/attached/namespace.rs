@@ -2,7 +2,7 @@
 //!
 //! * **The name servers** of a container that was created without an overlay network, and connected later. It does not ask the agent, so it gets
 //!   a server [inside](crate::dns::inside).
-//! * **The default route** of a container in several networks. Routes lead to the tasks of all nodes.
+//! * **The default route** of a container in several networks. Routes lead to the tasks of all nodes, with the MTU of the tunnels.
 //! * **The hardware address** of a container that had to be connected anew.
 
 use std::collections::BTreeMap;
@@ -42,9 +42,10 @@ fn namespace(container: &Container) -> Option<&Path> {
 }
 
 /// The routes for `ip`. `destinations`: where tasks and services have their addresses.
-fn routes(container: &Container, subnet: Subnet, destinations: &[String]) -> String {
-    let routes = destinations.iter().filter(|_| container.network_settings.networks.len() > 1);
-    routes.map(|destination| format!("route replace {destination} via {}\n", subnet.gateway())).collect()
+fn routes(container: &Container, (subnet, mtu): (Subnet, Option<u64>), destinations: &[String]) -> String {
+    let routes = destinations.iter().filter(|_| container.network_settings.networks.len() > 1 || mtu.is_some());
+    let mtu = mtu.map(|mtu| format!(" mtu {mtu}")).unwrap_or_default();
+    routes.map(|destination| format!("route replace {destination} via {}{mtu}\n", subnet.gateway())).collect()
 }
 
 /// Gives the interface with an IP address this hardware address, in the namespace of this thread.
@@ -67,10 +68,10 @@ fn set_mac_address(address: IpAddr, wanted: &str) -> Result<()> {
 pub(super) async fn set_up(
     container: &Container,
     attached: &Attached,
-    subnet: Subnet,
+    place: (Subnet, Option<u64>),
     destinations: &[String],
 ) -> Result<()> {
-    let routes = Some(routes(container, subnet, destinations)).filter(|routes| !routes.is_empty());
+    let routes = Some(routes(container, place, destinations)).filter(|routes| !routes.is_empty());
     let (address, hardware) = (attached.address, attached.overlays.mac_address().map(str::to_owned));
     let namespace = namespace(container).filter(|_| routes.is_some() || hardware.is_some());
     let Some(namespace) = namespace.map(Path::to_owned) else { return Ok(()) };
@@ -148,7 +149,7 @@ mod tests {
     fn containers_in_several_networks_have_routes_to_all_tasks() {
         let routes = |networks: Value| {
             let container = Container::parse(&json!({ "NetworkSettings": { "Networks": networks } })).unwrap();
-            routes(&container, Subnet::EXAMPLE, &["10.210.0.0/16".to_owned()])
+            routes(&container, (Subnet::EXAMPLE, None), &["10.210.0.0/16".to_owned()])
         };
         assert_eq!(routes(json!({ "gossipd": {}, "bridge": {} })), "route replace 10.210.0.0/16 via 10.210.1.1\n");
         assert_eq!(routes(json!({ "gossipd": {} })), "");

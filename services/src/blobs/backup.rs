@@ -2,7 +2,7 @@
 //! archive, and brings it back after a restore.
 //!
 //! ```text
-//! key            the key of the machine. It comes before the secrets
+//! key            a key for this archive only, so that it opens no later secret. It comes first. With autolock: sealed-key
 //! secrets/HASH   the blob of a secret, encrypted with it
 //! configs/HASH   the blob of a config
 //! ```
@@ -13,12 +13,12 @@ use anyhow::{Context as _, Result, ensure};
 use zeroize::Zeroizing;
 
 use super::exchange::BLOB_BYTES_MAX;
+use super::key::{OPEN, SEALED};
 use super::{Blobs, Inventory, Kind};
 use crate::model::crypto;
 
 /// Longest archive, in bytes: the blobs of a cluster have 64 MiB, and each has a header.
 pub(crate) const BYTES_MAX: u64 = 128 << 20;
-const KEY: &str = "key";
 
 /// The archive with those blobs of the cluster that this node has, and the others.
 ///
@@ -41,8 +41,9 @@ pub(crate) fn pack(blobs: &Blobs, all: Inventory) -> Result<(Zeroizing<Vec<u8>>,
                 let key = match &key {
                     Some(key) => key,
                     None => {
-                        let key = key.insert(blobs.key()?);
-                        append(KEY, key)?;
+                        let key = key.insert(Zeroizing::new(crypto::random::<{ crypto::KEY_BYTES }>()?.to_vec()));
+                        let (name, stored) = blobs.key_file().stored_form(key)?;
+                        append(name, &stored)?;
                         key
                     }
                 };
@@ -69,8 +70,8 @@ pub(crate) fn unpack(blobs: &Blobs, archive: &[u8]) -> Result<()> {
             Some(("secrets", hash)) => {
                 crypto::open(&key, hash, &data).and_then(|blob| store(blobs, Kind::Secret, hash, &blob))
             }
-            None if path == KEY => {
-                key = data;
+            None if path == OPEN || path == SEALED => {
+                key = if path == OPEN { data } else { blobs.key_file().open(&data)? };
                 continue;
             }
             // A file of a later version.
@@ -97,6 +98,13 @@ mod tests {
 
     const BLOBS: [(Kind, &[u8]); 3] =
         [(Kind::Secret, b"correct horse"), (Kind::Secret, b"battery staple"), (Kind::Config, b"a config")];
+
+    #[test]
+    fn archive_lacks_the_key_of_its_machine() {
+        let (_dir, blobs) = machine();
+        let (archive, key) = (pack(&blobs, fill(&blobs)).unwrap().0, blobs.key().unwrap());
+        assert!(!archive.windows(key.len()).any(|bytes| bytes == key.as_slice()));
+    }
 
     fn machine() -> (tempfile::TempDir, Blobs) {
         let dir = tempfile::tempdir().unwrap();

@@ -29,6 +29,7 @@ use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::new_id;
 use crate::model::document::{Document, FileSpec, login_name};
 use crate::model::ids::fnv1a;
+use crate::model::placement;
 use crate::model::protocol::{NETWORK, Rules, WORKER};
 
 /// The endpoint of a node that lacks blobs.
@@ -186,7 +187,8 @@ pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
     let me = tables.own().map(|own| own.id);
     let needs = tables.network.endpoints().filter(|one| one.task.as_deref() == Some(NEEDS) && Some(one.node) != me);
     let mut found = Vec::new();
-    for endpoint in needs {
+    // gossipd sends nothing to a locked manager.
+    for endpoint in needs.filter(|one| !tables.members.get(one.node).is_some_and(placement::awaits_rights)) {
         let hashes = endpoint.labels.get(HASHES_LABEL).map(String::as_str).unwrap_or_default();
         for hash in hashes.split(',').take(NEEDS_MAX) {
             let has_hash =
@@ -207,7 +209,9 @@ pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
 /// The place of this manager in the order of those that serve a node; none: it is no manager.
 fn turn(tables: &Tables, node: NodeId) -> Option<u32> {
     let (own, workers) = (tables.own()?, tables.workers());
-    let is_manager = |one: &&gossipd::api::Member| one.role == Some(Role::Manager) && one.status.is_up();
+    let is_manager = |one: &&gossipd::api::Member| {
+        one.role == Some(Role::Manager) && one.status.is_up() && !placement::awaits_rights(one)
+    };
     let managers = tables.members.iter().filter(is_manager).map(|one| one.id);
     let managers: Vec<_> = managers.filter(|id| *id == own.id || workers.contains(id)).collect();
     let order = |id: NodeId| fnv1a(id.as_bytes().iter().chain(node.as_bytes()).copied());
@@ -267,6 +271,7 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
         let is_calm = is_published && missing.is_empty() && needs.is_empty();
         tokio::select! {
             Ok(()) = changes.changed() => {}
+            () = blobs.new_damage.notified() => {}
             Some(Ok(node)) = sending.join_next() => {
                 busy.remove(&node);
             }

@@ -199,7 +199,11 @@ pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) ->
     loop {
         let all = {
             let tables = tables.snapshot();
-            if tables.own().is_some_and(is_manager) { inventory(&tables) } else { Inventory::new() }
+            if tables.own().is_some_and(is_manager) && !blobs.is_locked() {
+                inventory(&tables)
+            } else {
+                Inventory::new()
+            }
         };
         let mut lacking = lacking_here(&blobs, &all, &mut checked);
         let (managers, behind) = {

@@ -4,7 +4,7 @@
 //! | blob of | who has it | where |
 //! |---|---|---|
 //! | a config | all agents: tasks move while no manager is there | a file |
-//! | a secret | managers | a file, encrypted with a key of the machine |
+//! | a secret | managers | a file, encrypted with a [`key`] of the machine |
 //! | a secret | other nodes with a task that uses it | a file in memory, below `/run` |
 //!
 //! The blob of a secret begins with [`SALT_BYTES`] random bytes. All nodes see its hash, and could guess a short password from it.
@@ -12,8 +12,10 @@
 pub(crate) mod backup;
 pub(crate) mod exchange;
 pub(crate) mod keepers;
+mod key;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::fs::{self};
 use std::io::{self};
 
@@ -22,14 +24,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use gossipd::client::Client;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
 
+use self::key::KeyFile;
 use crate::cluster::Tables;
+use crate::cluster::report::Report;
 use crate::host::files::{check_in_memory, write_file};
+use crate::host::tools::LastError;
 use crate::model::crypto;
-use crate::model::document::{Document, FileSpec, login_name};
+use crate::model::document::{Document, FileSpec, is_login_name, login_name};
 
 /// Random bytes before the data of a secret.
 pub(crate) const SALT_BYTES: usize = 32;
@@ -93,7 +99,9 @@ fn reference(document: &Document<FileSpec>) -> Option<Reference> {
 
 /// All blobs of the cluster.
 pub(crate) fn inventory(tables: &Tables) -> Inventory {
-    let logins: BTreeMap<_, _> = tables.services.all().map(|one| (login_name(&one.id), &one.name)).collect();
+    let has_logins = tables.secrets.all().any(|one| is_login_name(&one.name));
+    let services = tables.services.all().take_while(|_| has_logins);
+    let logins: BTreeMap<_, _> = services.map(|one| (login_name(&one.id), &one.name)).collect();
     let configs = tables.configs.all().map(|one| (one, Kind::Config, format!("config {}", one.name)));
     let secrets = tables.secrets.all().map(|one| {
         let login = logins.get(&one.name).map(|service| format!("the login of service {service}"));
@@ -122,10 +130,14 @@ pub(crate) fn names(blobs: &Inventory, chars_max: usize) -> String {
 pub(crate) struct Blobs {
     disk: PathBuf,
     memory: PathBuf,
+    key: Arc<Mutex<KeyFile>>,
+    /// Held while gossipd is asked about autolock.
+    asking: Arc<tokio::sync::Mutex<()>>,
     /// Since when no document has named a blob.
     unnamed: Arc<Mutex<BTreeMap<String, Instant>>>,
     /// Blobs whose files were found to be damaged.
     damaged: Arc<Mutex<BTreeSet<String>>>,
+    new_damage: Arc<tokio::sync::Notify>,
     /// Tells that a blob has arrived.
     arrivals: Arc<watch::Sender<()>>,
 }
@@ -147,7 +159,16 @@ impl Blobs {
     fn at(dir: &Path, memory: &Path) -> Self {
         let (disk, memory) = (dir.to_owned(), memory.to_owned());
         let arrivals = Arc::new(watch::Sender::new(()));
-        Self { disk, memory, unnamed: Arc::default(), damaged: Arc::default(), arrivals }
+        Self {
+            disk,
+            memory,
+            key: Arc::new(Mutex::new(KeyFile::new(dir))),
+            asking: Arc::default(),
+            unnamed: Arc::default(),
+            damaged: Arc::default(),
+            new_damage: Arc::default(),
+            arrivals,
+        }
     }
 
     fn damaged(&self) -> MutexGuard<'_, BTreeSet<String>> {
@@ -166,18 +187,46 @@ impl Blobs {
         self.disk.join("secrets").join(hash)
     }
 
-    /// The key of this machine. It is made with the first secret.
+    fn key_file(&self) -> MutexGuard<'_, KeyFile> {
+        self.key.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn key(&self) -> Result<Zeroizing<Vec<u8>>> {
-        // Two threads would make two keys.
-        static MAKING: Mutex<()> = Mutex::new(());
-        let _held = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
-        let path = self.disk.join("key");
-        if let Some(key) = read_file(&path)? {
-            return Ok(key);
+        self.key_file().get()
+    }
+
+    /// Whether this node is a manager that cannot read its secrets until it is unlocked.
+    pub(crate) fn is_locked(&self) -> bool {
+        self.key_file().is_locked
+    }
+
+    /// Asks gossipd whether autolock is on, and whether it is locked, and seals or opens the key accordingly. Nothing changes while gossipd
+    /// does not tell.
+    ///
+    /// # Errors
+    /// The key cannot be read or written.
+    pub(crate) async fn follow_lock(&self, client: &Client) -> Result<()> {
+        // An old answer must not follow a new one.
+        let _held = self.asking.lock().await;
+        let Ok(told) = client.data_key().await else { return Ok(()) };
+        let was_locked = self.is_locked();
+        let done = self.key_file().follow(&told).context("the key of the secrets does not follow autolock");
+        if was_locked && !told.locked {
+            self.arrivals.send_replace(());
         }
-        let key = Zeroizing::new(crypto::random::<{ crypto::KEY_BYTES }>()?);
-        write_file(&path, &*key)?;
-        Ok(Zeroizing::new(key.to_vec()))
+        done
+    }
+
+    /// Does that each second, until the future is dropped.
+    pub(crate) async fn keep_sealed(&self, client: &Client) -> Infallible {
+        let (mut last_error, mut report) = (LastError::default(), Report::new("autolock"));
+        loop {
+            let done = self.follow_lock(client).await;
+            last_error.record(&done);
+            let remedy = "the services agent tries again every second; correct what the message names";
+            report.tell(client, done.err().map(|error| (format!("{error:#}"), remedy.to_owned()))).await;
+            sleep(Duration::from_secs(1)).await;
+        }
     }
 
     /// Stores a blob. `is_manager`: this node keeps secrets for the cluster.
@@ -213,8 +262,11 @@ impl Blobs {
                 return Ok(Some(blob));
             }
         }
-        let sealed = read_file(&self.sealed(hash))?;
-        sealed.map(|sealed| crypto::open(&self.key()?, hash, &sealed)).transpose()
+        let sealed = read_file(&self.sealed(hash))?.filter(|_| !self.is_locked());
+        let Some(sealed) = sealed else { return Ok(None) };
+        let with_former =
+            |error| self.key_file().former().iter().find_map(|key| crypto::open(key, hash, &sealed).ok()).ok_or(error);
+        crypto::open(&self.key()?, hash, &sealed).or_else(with_former).map(Some)
     }
 
     /// Whether this node has a blob. A manager has to have its own copy of a secret.
@@ -229,8 +281,8 @@ impl Blobs {
     /// A blob that this node can read, and that has its hash. Otherwise the node does not [have](Self::has) it, and asks for it again.
     fn intact(&self, hash: &str) -> Option<Zeroizing<Vec<u8>>> {
         let blob = self.read(hash).transpose()?.ok().filter(|blob| crypto::sha256(blob) == hash);
-        if blob.is_none() {
-            self.damaged().insert(hash.to_owned());
+        if blob.is_none() && self.damaged().insert(hash.to_owned()) {
+            self.new_damage.notify_one();
         }
         blob
     }
@@ -253,20 +305,22 @@ impl Blobs {
         let mut arrivals = self.arrivals.subscribe();
         let arrived = timeout(limit, async {
             loop {
-                if let Some(blob) = self.read(&reference.hash)? {
-                    return Ok(blob);
+                if let Some(blob) = self.intact(&reference.hash) {
+                    return blob;
                 }
                 // The sender lives as long as `self`.
                 let _ = arrivals.changed().await;
             }
         });
-        arrived.await.with_context(|| format!("waits for a manager that has the data of {what}"))?
+        arrived.await.ok().with_context(|| format!("waits for a manager that has the data of {what}"))
     }
 
     /// Deletes the blobs that no document has named for a while. `is_wanted`: whether this node has to have a blob.
     pub(crate) fn forget(&self, is_wanted: impl Fn(&str) -> bool) {
         let places = [self.disk.join("configs"), self.disk.join("secrets"), self.memory.clone()];
-        let files = places.iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
+        // A locked manager may not know yet that it is a manager.
+        let places = places.iter().filter(|dir| !self.is_locked() || **dir != self.disk.join("secrets"));
+        let files = places.filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
         let files: Vec<_> =
             files.filter_map(|file| Some((file.file_name().to_str()?.to_owned(), file.path()))).collect();
         self.damaged().retain(|hash| files.iter().any(|(name, _)| name == hash));
@@ -287,6 +341,38 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
+
+    fn follow(blobs: &Blobs, sealed: bool, key: Option<u8>) {
+        let mut told = gossipd::api::DataKey::default();
+        (told.sealed, told.key) = (sealed, key.map(|byte| format!("{byte:02x}").repeat(32)));
+        blobs.key_file().follow(&told).unwrap();
+    }
+
+    #[test]
+    fn secret_whose_sealed_key_is_out_of_use_is_asked_for_and_readable_when_gossipd_has_its_key_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let (blobs, hash) = (Blobs::at(dir.path(), &dir.path().join("memory")), crypto::sha256(b"first"));
+        follow(&blobs, true, Some(1));
+        blobs.write(Kind::Secret, true, b"first").unwrap();
+        // A demotion, and the restore of another backup.
+        for key in [None, Some(2)] {
+            follow(&blobs, key.is_some(), key);
+            assert!(blobs.intact(&hash).is_none() && !blobs.has(Kind::Secret, false, &hash));
+        }
+        follow(&blobs, true, Some(1));
+        assert_eq!(blobs.intact(&hash).unwrap().as_slice(), b"first");
+    }
+
+    #[test]
+    fn key_that_an_earlier_agent_has_made_destroys_no_sealed_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::at(dir.path(), &dir.path().join("memory"));
+        follow(&blobs, true, Some(1));
+        blobs.write(Kind::Secret, true, b"first").unwrap();
+        fs::write(dir.path().join(key::OPEN), [7; crypto::KEY_BYTES]).unwrap();
+        follow(&blobs, false, Some(1));
+        assert_eq!(blobs.intact(&crypto::sha256(b"first")).unwrap().as_slice(), b"first");
+    }
 
     #[test]
     fn secret_of_a_manager_is_encrypted_on_its_disk() {

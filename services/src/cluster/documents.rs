@@ -15,12 +15,14 @@
 //! * The text of a network whose head has lost stays in its pieces. Readers [merge](Spec::merge) it into the network that has won.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
 use gossipd::api::SpecEntry;
 use gossipd::api::watch::Values;
 use gossipd::client::Update;
+use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -63,7 +65,7 @@ struct Head {
     /// The text is the one before a failed update.
     #[serde(default)]
     is_rollback: bool,
-    /// The version of the register with the first piece of the text. gossipd 0.3.0 does not write it.
+    /// The earliest version among the registers with the pieces of the text. gossipd 0.3.0 does not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     begun: Option<u64>,
     /// See [`Document::is_separated`].
@@ -103,12 +105,21 @@ pub(crate) struct Documents<T = ServiceSpec> {
     /// The values are shared between the snapshots of the tables.
     registers: BTreeMap<String, Arc<SpecEntry>>,
     documents: BTreeMap<String, Arc<Document<T>>>,
+    /// The same documents, by id.
+    by_id: BTreeMap<String, Arc<Document<T>>>,
+    /// The names with a head whose text has not been read: it is on its way, lost, or of a later version.
+    unread: BTreeSet<String>,
 }
 
 /// Whether the rest of a register's name, after that of a document, is that of a piece. Other registers there are those of users.
 fn is_piece(rest: &str) -> bool {
     let ["", writer, "a" | "b" | "c", number] = rest.split('/').collect::<Vec<_>>()[..] else { return false };
     writer.len() == 8 && number.parse::<usize>().is_ok()
+}
+
+/// What a node is called in the names of its pieces.
+fn writer_name(node: NodeId) -> String {
+    node.to_string().chars().take(8).collect()
 }
 
 /// The text in pieces, at boundaries of characters.
@@ -125,7 +136,13 @@ fn split(text: &str) -> Vec<&str> {
 
 impl<T: Spec> Documents<T> {
     pub(crate) const fn new(prefix: &'static str) -> Self {
-        Self { prefix, registers: BTreeMap::new(), documents: BTreeMap::new() }
+        Self {
+            prefix,
+            registers: BTreeMap::new(),
+            documents: BTreeMap::new(),
+            by_id: BTreeMap::new(),
+            unread: BTreeSet::new(),
+        }
     }
 
     /// Applies an update. Reads the documents again that it changes. Returns those that are gone.
@@ -140,7 +157,7 @@ impl<T: Spec> Documents<T> {
                 self.registers =
                     specs.iter().filter_map(|entry| Some((name(entry)?, Arc::new(entry.clone())))).collect();
                 let heads = self.registers.keys().filter(|name| !name.contains('/')).cloned();
-                let names: BTreeSet<_> = heads.chain(self.documents.keys().cloned()).collect();
+                let names: BTreeSet<_> = heads.chain(self.documents.keys().chain(&self.unread).cloned()).collect();
                 names.iter().filter_map(|name| self.read(name)).collect()
             }
             Update::Change(change) => {
@@ -201,22 +218,53 @@ impl<T: Spec> Documents<T> {
 
     /// The names whose heads have [lost](Documents::is_lost) their texts.
     pub(crate) fn lost(&self) -> impl Iterator<Item = &String> {
-        self.heads().filter(|name| !self.documents.contains_key(*name) && self.is_lost(name))
+        self.unread.iter().filter(|name| !self.documents.contains_key(*name) && self.is_lost(name))
+    }
+
+    /// The full names of the pieces that a node has written for names without a head: its write was refused or interrupted, or has lost
+    /// against a removal. Only that node knows that no head of its own is on its way.
+    pub(crate) fn stray_pieces(&self, node: NodeId) -> Vec<String> {
+        let own = writer_name(node);
+        let is_stray = |key: &str| {
+            let (name, rest) = key.split_at(key.find('/').unwrap_or(0));
+            let has_head = self.registers.get(name).is_some_and(|head| head.value.is_some());
+            !has_head && is_piece(rest) && rest.get(1..).is_some_and(|rest| rest.starts_with(&own))
+        };
+        let stray = self.registers.iter().filter(|(key, entry)| entry.value.is_some() && is_stray(key));
+        stray.map(|(key, _)| format!("{}{key}", self.prefix)).collect()
     }
 
     /// Reads a document from its registers. Returns the one that had the name before, if that is gone.
     fn read(&mut self, name: &str) -> Option<Arc<Document<T>>> {
-        let Some((head, entry)) = self.head(name).filter(|_| !self.is_lost(name)) else {
-            return self.documents.remove(name);
+        let document = self.parse(name).map(Arc::new);
+        if document.is_none() && self.registers.get(name).is_some_and(|head| head.value.is_some()) {
+            self.unread.insert(name.to_owned());
+        } else {
+            self.unread.remove(name);
+        }
+        let before = match &document {
+            Some(document) => self.documents.insert(name.to_owned(), Arc::clone(document)),
+            // Some pieces are on their way.
+            None if self.head(name).is_some() && !self.is_lost(name) => return None,
+            None => self.documents.remove(name),
         };
-        // Without it, some pieces are on their way.
+        if let Some(before) = before.as_ref().filter(|one| self.by_id.get(&one.id).is_some_and(|one| one.name == name))
+        {
+            self.by_id.remove(&before.id);
+        }
+        self.by_id.extend(document.iter().map(|one| (one.id.clone(), Arc::clone(one))));
+        before.filter(|before| document.is_none_or(|document| document.id != before.id))
+    }
+
+    fn parse(&self, name: &str) -> Option<Document<T>> {
+        let (head, entry) = self.head(name)?;
         let content = self.text(&head.text)?;
         let mut spec = T::parse(&content);
         if T::MERGES {
             self.other_texts(name, &head.text).iter().for_each(|other| spec.merge(other));
         }
         let is_as_created = head.previous.is_none() && Rules::of(head.text.rules) >= Rules::V3;
-        let document = Document {
+        Some(Document {
             is_separated: head.is_separated || is_as_created || Protections::of(&head.id).is_some(),
             name: name.to_owned(),
             index: entry.version,
@@ -229,29 +277,18 @@ impl<T: Spec> Documents<T> {
             spec,
             content,
             id: head.id,
-        };
-        let id = document.id.clone();
-        self.documents.insert(name.to_owned(), Arc::new(document)).filter(|before| before.id != id)
+        })
     }
 
-    /// The names of all documents, also of those that this version cannot read.
-    fn names(&self) -> impl Iterator<Item = &String> {
-        self.heads().filter(|name| self.has_name(name))
-    }
-
-    fn heads(&self) -> impl Iterator<Item = &String> {
-        let heads = self.registers.iter().filter(|(name, entry)| !name.contains('/') && entry.value.is_some());
-        heads.map(|(name, _)| name)
+    /// The name of a document with this id whose text has not been read.
+    fn unread_name(&self, id: &str) -> Option<&String> {
+        self.unread.iter().find(|name| self.has_name(name) && self.head(name).is_some_and(|(head, _)| head.id == id))
     }
 
     /// Whether there is a document with this id. One that this version cannot read is known by its name only.
     pub(crate) fn exists(&self, id: &str, name: &str) -> bool {
-        if self.documents.get(name).is_some_and(|one| one.id == id) {
-            return true;
-        }
-        let has_id = |name: &str| self.head(name).is_some_and(|(head, _)| head.id == id);
-        let is_named = self.has_name(name) && self.head(name).is_none_or(|(head, _)| head.id == id);
-        is_named || self.names().any(|name| has_id(name))
+        let is_named = || self.has_name(name) && self.head(name).is_none_or(|(head, _)| head.id == id);
+        self.by_id.contains_key(id) || is_named() || self.unread_name(id).is_some()
     }
 
     /// Whether a name is taken.
@@ -263,14 +300,14 @@ impl<T: Spec> Documents<T> {
     /// The name of a document, by name or id, also if this version cannot read it.
     pub(crate) fn name(&self, reference: &str) -> Option<String> {
         let found = self.find(reference).map(|document| document.name.clone());
-        let is_named =
-            |name: &&String| *name == reference || self.head(name).is_some_and(|(head, _)| head.id == reference);
-        found.or_else(|| self.names().find(is_named).cloned())
+        found
+            .or_else(|| self.has_name(reference).then(|| reference.to_owned()))
+            .or_else(|| self.unread_name(reference).cloned())
     }
 
     /// The names of documents that this version cannot read: a later one has written them, or a part has not arrived.
     pub(crate) fn unreadable(&self) -> impl Iterator<Item = &String> {
-        self.names().filter(|name| !self.documents.contains_key(*name))
+        self.unread.iter().filter(|name| !self.documents.contains_key(*name) && !self.is_lost(name))
     }
 
     /// All documents by name.
@@ -280,10 +317,23 @@ impl<T: Spec> Documents<T> {
 
     /// A document by name, id, or unique prefix of the id.
     pub(crate) fn find(&self, reference: &str) -> Option<&Arc<Document<T>>> {
-        let exact =
-            self.all().find(|one| one.name == reference || one.id == reference || one.spec.has_merged(reference));
-        let mut matching = self.all().filter(|one| one.id.starts_with(reference));
-        exact.or_else(|| matching.next().filter(|_| matching.next().is_none()))
+        let merged = || T::MERGES.then(|| self.all().find(|one| one.spec.has_merged(reference)))?;
+        let by_start = || {
+            let later = self.by_id.range::<str, _>((Bound::Included(reference), Bound::Unbounded));
+            let mut matching = later.take_while(|(id, _)| id.starts_with(reference)).map(|(_, one)| one);
+            matching.next().filter(|_| matching.next().is_none())
+        };
+        self.with_id(reference).or_else(|| self.documents.get(reference)).or_else(merged).or_else(by_start)
+    }
+
+    /// The document with exactly this id.
+    pub(crate) fn with_id(&self, id: &str) -> Option<&Arc<Document<T>>> {
+        self.by_id.get(id)
+    }
+
+    /// All documents, in the order of their ids.
+    pub(crate) fn by_id(&self) -> impl Iterator<Item = &Arc<Document<T>>> {
+        self.by_id.values()
     }
 
     /// Creates a document, or replaces its content.
@@ -310,7 +360,7 @@ impl<T: Spec> Documents<T> {
             "rpc error: code = Unknown desc = update out of sequence: {name} was changed meanwhile"
         );
         let before = known.map(|(head, _)| head).filter(|_| !self.is_lost(name));
-        let own = writer.me.to_string().chars().take(8).collect::<String>();
+        let own = writer_name(writer.me);
         let used = before.iter().flat_map(|head| std::iter::once(&head.text).chain(&head.previous)).map(|one| &one.at);
         let used: Vec<_> = used.collect();
         // Three places are enough: the present text and the previous one use two at most.
@@ -318,11 +368,8 @@ impl<T: Spec> Documents<T> {
             ["a", "b", "c"].map(|place| format!("{name}/{own}/{place}")).into_iter().find(|at| !used.contains(&at));
         let Some(at) = free else { bail!("no place for the text of {name}") };
         let pieces = split(&text);
-        let mut begun = None;
-        for (n, piece) in pieces.iter().enumerate() {
-            let version = writer.set(&format!("{}{at}/{n}", self.prefix), Some((*piece).to_owned())).await?;
-            begun.get_or_insert(version);
-        }
+        let register = |(n, piece): (usize, &&str)| (format!("{}{at}/{n}", self.prefix), Some((*piece).to_owned()));
+        let begun = writer.set_all(pieces.iter().enumerate().map(register).collect()).await?;
         // Tasks that run on keep the rules by which they were started.
         let rules = match &before {
             Some(head) if !replaces_tasks => head.text.rules,
@@ -354,10 +401,7 @@ impl<T: Spec> Documents<T> {
         // Another manager may just have given the name to a new document.
         let lost = self.registers.get(name).filter(|_| self.is_lost(name)).map(|entry| entry.version);
         writer.commit(&format!("{}{name}", self.prefix), None, lost).await?;
-        for key in self.pieces(name).collect::<Vec<_>>() {
-            writer.set(&format!("{}{key}", self.prefix), None).await?;
-        }
-        Ok(())
+        writer.set_all(self.pieces(name).map(|key| (format!("{}{key}", self.prefix), None)).collect()).await.map(drop)
     }
 }
 
@@ -365,7 +409,6 @@ impl<T: Spec> Documents<T> {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-    use gossipd::record::NodeId;
     use serde_json::json;
 
     use super::*;

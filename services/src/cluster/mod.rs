@@ -35,17 +35,25 @@ use tokio::sync::{Notify, watch};
 use self::completions::Completions;
 use self::documents::Documents;
 use self::virtual_addresses::VirtualAddresses;
+use crate::host::local::Local;
 use crate::model::attached::Attached;
 use crate::model::document::{Document, FileSpec};
 use crate::model::net::Subnet;
 use crate::model::network::{Membership, NetworkSpec};
-use crate::model::protocol::{AGENT_NUMBER, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, NETWORK, Rules, WORKER};
+use crate::model::protocol::{
+    AGENT_NUMBER, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, NETWORK, RESOURCES_LABEL, Rules, WORKER,
+};
 use crate::model::record::TaskRecord;
+use crate::model::resources::Amounts;
+use crate::model::settings::{self, Settings};
 use crate::model::volumes::known::KnownVolumes;
 use crate::model::volumes::machine::Machine;
 use crate::model::{equality, placement};
 use crate::planner::plan::Service;
 use crate::planner::service::{Version, planned_service};
+
+/// That of the interfaces of containers.
+const CONTAINER_MTU: u64 = 1_500;
 
 /// Members, endpoints and documents.
 #[derive(Debug, Clone)]
@@ -61,7 +69,7 @@ pub(crate) struct Tables {
     /// The same, and logins at registries. Their data is not in registers.
     pub(crate) secrets: Documents<FileSpec>,
     /// What clients store in the spec of the cluster.
-    pub(crate) cluster: Documents<()>,
+    pub(crate) cluster: Documents<Settings>,
     /// What jobs have done.
     pub(crate) completions: Completions,
     pub(crate) virtual_addresses: VirtualAddresses,
@@ -75,6 +83,8 @@ pub(crate) struct Tables {
     attached: OnceLock<Arc<[Attached]>>,
     /// See [`Tables::resyncs`].
     resyncs: u64,
+    /// How many updates have changed something else than a spec entry.
+    pub(crate) other_changes: u64,
     /// The event stream is interrupted, since this node is in no cluster, or gossipd does not answer.
     is_interrupted: bool,
 }
@@ -121,6 +131,7 @@ impl Tables {
             tasks: OnceLock::new(),
             attached: OnceLock::new(),
             resyncs: 0,
+            other_changes: 0,
             is_interrupted: false,
         }
     }
@@ -145,6 +156,8 @@ impl Tables {
         self.removed_services = removed;
 
         self.resyncs += u64::from(matches!(update, Update::Resync { .. }));
+        self.other_changes +=
+            u64::from(!matches!(update, Update::Change(change) if change.values.topic() == Some(Topic::Specs)));
         self.is_interrupted = false;
     }
 
@@ -196,10 +209,40 @@ impl Tables {
         self.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER)).map(|one| one.node).collect()
     }
 
+    /// The generic resources of the nodes that have any.
+    pub(crate) fn generic_resources(&self) -> BTreeMap<NodeId, Amounts> {
+        let workers = self.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER));
+        workers
+            .filter_map(|one| Some((one.node, serde_json::from_str(one.labels.get(RESOURCES_LABEL)?).ok()?)))
+            .collect()
+    }
+
+    /// The settings that are in force. The tasks of silent nodes wait longer only if the agents of all nodes let them.
+    pub(crate) fn settings(&self) -> Settings {
+        let stored = self.cluster.find(settings::DOCUMENT).map(|one| one.spec).unwrap_or_default();
+        Settings { silence_ms: stored.silence_ms.filter(|_| self.common_rules() >= Rules::V4), ..stored }
+    }
+
+    /// The address of a task that is about to end, if its node can have that address.
+    pub(crate) fn leaving_address(&self, task: &ListedTask) -> Option<IpAddr> {
+        task.record.leaving.filter(|address| self.subnet(task.node).is_some_and(|subnet| subnet.has(*address)))
+    }
+
+    /// The largest packet that a container of this node should send to other nodes. None: that of its interface.
+    pub(crate) fn mtu(&self, membership: &Membership, local: &Local) -> Option<u64> {
+        let of_networks = membership.networks().filter_map(|network| self.overlays.find(network)?.spec.mtu);
+        of_networks
+            .chain(local.tunnel_mtu())
+            .min()
+            .filter(|mtu| *mtu < CONTAINER_MTU && !membership.uses_host_network())
+    }
+
     /// Whether this node makes the writes for which one manager is enough. It has one of the latest agents, which know all specs.
     pub(crate) fn decides(&self, me: NodeId) -> bool {
         let workers = self.workers();
-        let is_manager = |member: &&Member| member.role == Some(Role::Manager) && member.status == Status::Ready;
+        let is_manager = |member: &&Member| {
+            member.role == Some(Role::Manager) && member.status == Status::Ready && !placement::awaits_rights(member)
+        };
         let managers = self.members.iter().filter(is_manager).filter(|one| one.id == me || workers.contains(&one.id));
         managers.min_by_key(|member| (Reverse(placement::agent(member)), member.id)).is_some_and(|one| one.id == me)
     }
@@ -246,11 +289,7 @@ impl Tables {
 
     /// The services that have such an address.
     pub(crate) fn virtual_services(&self) -> impl Iterator<Item = (Ipv4Addr, &Arc<Document>)> {
-        // Of two addresses, the first counts.
-        let all = self.virtual_addresses.all().rev();
-        let addresses: BTreeMap<_, _> = all.map(|(address, service)| (service, address)).collect();
-        let services = self.services.all().filter(|one| one.spec.wants_virtual_address());
-        services.filter_map(move |one| Some((*addresses.get(one.id.as_str())?, one)))
+        self.services.all().filter_map(|one| Some((self.virtual_address(one)?, one)))
     }
 
     /// Whether the subnet of a node has an address.

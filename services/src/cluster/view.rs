@@ -10,6 +10,7 @@ use super::Tables;
 use crate::host::clock::now_unix_ms;
 use crate::model::placement;
 use crate::model::protocol::Rules;
+use crate::model::resources::Resources;
 use crate::model::volumes::announcement::Ending;
 use crate::planner::arrivals::Arrivals;
 use crate::planner::failures;
@@ -37,7 +38,7 @@ fn failed_alone(tables: &Tables) -> BTreeSet<NodeId> {
 
 /// The members that have not left. `workers`: those that can run tasks. What is so, is so since `now_ms`.
 pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) -> BTreeMap<NodeId, Node> {
-    let alone = failed_alone(tables);
+    let (alone, generic) = (failed_alone(tables), tables.generic_resources());
     let node = |member: &Member| {
         let (is_down, is_worker) = (member.status == Status::Down, workers.contains(&member.id));
         let (has_announced, agent) = (tables.volumes.announcements.contains_key(&member.id), placement::agent(member));
@@ -51,7 +52,10 @@ pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) ->
             is_worker,
             has_announced,
             awaited_since_ms: (!is_down && !is_ready).then_some(now_ms),
-            capacity: placement::capacity(member),
+            capacity: Resources {
+                generic: generic.get(&member.id).cloned().unwrap_or_default(),
+                ..placement::capacity(member)
+            },
             agent,
         };
         (member.id, node)
@@ -65,13 +69,10 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     let is_heard = |node: &NodeId| nodes.get(node).is_some_and(|node| node.is_worker && node.down_since_ms.is_none());
     let heard = tables.volumes.announcements.iter().filter(|(node, _)| is_heard(node));
     ending.extend(heard.flat_map(|(_, announcement)| announcement.ending.iter().cloned()));
-    let known: BTreeSet<_> = tables.services.all().map(|service| &service.id).collect();
     let writers = tables.tasks().iter().filter(|task| task.record.state.is_live() && !task.record.data.is_none());
     // A service that this version cannot read exists all the same.
-    let orphans = writers.filter(|task| {
-        !known.contains(&task.service_id) && !tables.services.exists(&task.service_id, &task.service_name)
-    });
-    let departed = ending.iter().map(|one| &one.service).filter(|id| !known.contains(id));
+    let orphans = writers.filter(|task| !tables.services.exists(&task.service_id, &task.service_name));
+    let departed = ending.iter().map(|one| &one.service).filter(|id| tables.services.with_id(id).is_none());
     let removed = orphans.map(|task| &task.service_id).chain(departed).cloned().collect();
     Storage { machines: tables.volumes.machines.clone(), ending, removed, informed_since_ms: 0 }
 }
@@ -82,6 +83,7 @@ pub(crate) struct ViewData {
     nodes: BTreeMap<NodeId, Node>,
     tasks: Vec<Task>,
     rules: Rules,
+    silence_ms: Option<u64>,
     pub(crate) storage: Storage,
 }
 
@@ -90,13 +92,23 @@ impl ViewData {
         let nodes = nodes(tables, &tables.workers(), 0);
         let records = tables.tasks().iter().cloned().map(|task| (task.node, task.name, task.service_id, task.record));
         let (tasks, storage) = (Arrivals::default().update(0, records), storage(tables, &nodes, Vec::new()));
-        Self { nodes, tasks, rules: tables.common_rules(), storage }
+        Self { nodes, tasks, rules: tables.common_rules(), silence_ms: tables.settings().silence_ms, storage }
     }
 
     /// The view of no node in particular.
     pub(crate) fn view(&self) -> View<'_> {
-        let Self { nodes, tasks, rules, storage } = self;
+        let Self { nodes, tasks, rules, silence_ms, storage } = self;
         let me = NodeId::from_bytes([0; 16]);
-        View { me, now_ms: 0, nodes, membership_changed_ms: 0, is_complete: true, tasks, rules: *rules, storage }
+        View {
+            me,
+            now_ms: 0,
+            nodes,
+            membership_changed_ms: 0,
+            is_complete: true,
+            tasks,
+            rules: *rules,
+            silence_ms: *silence_ms,
+            storage,
+        }
     }
 }

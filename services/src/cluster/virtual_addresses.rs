@@ -9,6 +9,7 @@
 //! Users may have registers of the same form, such as the id of the node that has an address. Those of the agents have the reason [`REASON`].
 //! gossipd 0.3.0 writes none: its registers are known by naming a service that has existed.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
@@ -28,37 +29,51 @@ const REASON: &str = "gossipd-services";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct VirtualAddresses {
     services: BTreeMap<Ipv4Addr, String>,
-    /// Those whose registers have [`REASON`].
-    marked: BTreeSet<Ipv4Addr>,
+    /// The same, by service.
+    addresses: BTreeMap<String, BTreeSet<Ipv4Addr>>,
+    /// Those whose registers lack [`REASON`].
+    unmarked: BTreeSet<Ipv4Addr>,
 }
 
 impl VirtualAddresses {
     pub(crate) fn apply(&mut self, update: &Update) {
         if is_snapshot(update) {
-            self.services.clear();
-            self.marked.clear();
+            *self = Self::default();
         }
         each_entry(update, |name, value, entry| {
             let Some(address) = name.strip_prefix(PREFIX).and_then(|text| text.parse().ok()) else { return };
-            if value.is_some() && entry.reason.as_deref() == Some(REASON) {
-                self.marked.insert(address);
+            if value.is_some() && entry.reason.as_deref() != Some(REASON) {
+                self.unmarked.insert(address);
             } else {
-                self.marked.remove(&address);
+                self.unmarked.remove(&address);
             }
-            match value {
-                Some(service) => _ = self.services.insert(address, service.to_owned()),
-                None => _ = self.services.remove(&address),
+            if let Some(Entry::Occupied(mut own)) = self.services.remove(&address).map(|one| self.addresses.entry(one))
+            {
+                own.get_mut().remove(&address);
+                if own.get().is_empty() {
+                    own.remove();
+                }
+            }
+            if let Some(service) = value {
+                self.services.insert(address, service.to_owned());
+                self.addresses.entry(service.to_owned()).or_default().insert(address);
             }
         });
     }
 
     /// All addresses, with the ids of their services.
-    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = (Ipv4Addr, &str)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (Ipv4Addr, &str)> {
         self.services.iter().map(|(address, service)| (*address, service.as_str()))
     }
 
+    /// Of two addresses, the first counts.
     pub(crate) fn of(&self, service: &str) -> Option<Ipv4Addr> {
-        self.all().find(|(_, other)| *other == service).map(|(address, _)| address)
+        self.addresses.get(service)?.first().copied()
+    }
+
+    /// The values of the registers that users or agents of gossipd 0.3.0 have written.
+    pub(crate) fn unmarked(&self) -> impl Iterator<Item = &str> {
+        self.unmarked.iter().filter_map(|address| self.services.get(address)).map(String::as_str)
     }
 
     /// The registers that agents have written for services that are gone, by service. `known`: ids that services have had.
@@ -68,7 +83,7 @@ impl VirtualAddresses {
         known: &BTreeSet<String>,
     ) -> BTreeMap<String, Vec<String>> {
         let mut orphans = BTreeMap::<_, Vec<_>>::new();
-        let own = self.all().filter(|(address, service)| self.marked.contains(address) || known.contains(*service));
+        let own = self.all().filter(|(address, service)| !self.unmarked.contains(address) || known.contains(*service));
         for (address, service) in own.filter(|(_, service)| !exists(service)) {
             orphans.entry(service.to_owned()).or_default().push(format!("{PREFIX}{address}"));
         }

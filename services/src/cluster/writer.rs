@@ -1,6 +1,7 @@
 //! The one writer of a machine. Checks against the tables and the write that follows are one step while it is held.
 
 use anyhow::Result;
+use futures_util::future::join_all;
 use gossipd::api::RegisterRequest;
 use gossipd::record::{NodeId, Role, Status};
 
@@ -11,6 +12,8 @@ use super::daemon::{Daemon, Held};
 const WAIT: &str = "5s";
 /// So many managers never give two specs one version.
 const TURNS: u64 = 8;
+/// Writes that are under way together, at most.
+const AT_ONCE: usize = 8;
 
 pub(crate) struct Writer<'a> {
     pub(crate) daemon: &'a dyn Daemon,
@@ -38,11 +41,23 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes or deletes a register. Returns its version.
-    pub(super) async fn set(&self, name: &str, value: Option<String>) -> Result<u64> {
+    pub(crate) async fn set(&self, name: &str, value: Option<String>) -> Result<u64> {
         Ok(self.daemon.write_register(name, RegisterRequest { value, ..RegisterRequest::default() }).await?)
     }
 
-    /// The same for a head. Waits for the other nodes.
+    /// Writes or deletes registers, several at a time: gossipd stores them together. Returns the earliest of their versions.
+    pub(super) async fn set_all(&self, registers: Vec<(String, Option<String>)>) -> Result<Option<u64>> {
+        let mut versions = Vec::new();
+        for some in registers.chunks(AT_ONCE) {
+            // No write is left under way after an error: the next writer may fill the same pieces.
+            for version in join_all(some.iter().map(|(name, value)| self.set(name, value.clone()))).await {
+                versions.push(version?);
+            }
+        }
+        Ok(versions.into_iter().min())
+    }
+
+    /// Writes or deletes a head. Waits for the other nodes.
     pub(super) async fn commit(&self, name: &str, value: Option<String>, if_version: Option<u64>) -> Result<()> {
         let request = RegisterRequest { value, if_version, wait: Some(WAIT.to_owned()), reason: None };
         self.daemon.write_register(name, request).await?;

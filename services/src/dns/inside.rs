@@ -4,7 +4,7 @@
 //! Docker's own one: a rule in the container leads the queries here. It answers for the overlay networks, and passes all else on to Docker's server.
 //! Names in the container's local networks come first.
 //!
-//! The rule ends with the server. If the agent is killed, the rule ends by itself after [`TIMEOUT_S`].
+//! The rule ends with the server. If the agent is killed, the rule ends by itself after [a minute](crate::engine::namespace::RULE_TIMEOUT_S).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,18 +22,15 @@ use super::forward::{read_message, write_message};
 use super::names::Known;
 use super::{Reply, Server, Sockets, own_answer};
 use crate::cluster::SharedTables;
+use crate::engine::namespace::{ENGINE_SERVER as ENGINE, expiring_protocols, forget_queries};
 use crate::host::local::Local;
 use crate::host::netns;
 use crate::host::tools::{run, run_line};
 
-/// Docker's name server in each container.
-const ENGINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// This server. It asks Docker's from this address, too.
 const OWN: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 12);
 /// In the container. The agent of gossipd 0.3.0 replaces it by its own.
 const TABLE: &str = "gossipd_names";
-/// How long the rule holds unless it is written again, in seconds.
-const TIMEOUT_S: u32 = 60;
 /// How long Docker's server may take: it waits four seconds for each of three others.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(13);
 
@@ -88,12 +85,12 @@ pub(crate) struct Inside {
 /// The rules that lead queries to these ports. They come before those of the engine.
 fn rules(udp: u16, tcp: u16) -> String {
     let query = format!("ip saddr != {OWN} ip daddr {ENGINE} meta l4proto @protocols");
-    let elements = format!("tcp timeout {TIMEOUT_S}s, udp timeout {TIMEOUT_S}s");
+    let protocols = expiring_protocols();
     format!(
         "table ip {TABLE} {{}}
          delete table ip {TABLE}
          table ip {TABLE} {{
-           set protocols {{ type inet_proto; flags timeout; elements = {{ {elements} }}; }}
+           {protocols}
            chain output {{
              type nat hook output priority -110
              {query} udp dport 53 dnat to {OWN}:{udp}
@@ -102,12 +99,6 @@ fn rules(udp: u16, tcp: u16) -> String {
          }}
 "
     )
-}
-
-/// A program that keeps its socket, as nginx does, would go on asking the server before.
-fn forget_flows() {
-    // Fails if there is none.
-    let _ = run_line(&format!("conntrack -D -p udp --orig-dst {ENGINE} --orig-port-dst 53"));
 }
 
 impl Inside {
@@ -125,7 +116,7 @@ impl Inside {
             let until_dropped = async move { while known.changed().await.is_ok() {} };
             thread::Builder::new().spawn(move || runtime.block_on(server.serve(sockets, until_dropped)))?;
             run("nft", &["-f", "-"], &rules)?;
-            forget_flows();
+            forget_queries();
             Ok(rules)
         })?;
         Ok(Self { namespace: namespace.to_owned(), container, rules })
@@ -149,7 +140,7 @@ impl Drop for Inside {
         // The container may have ended.
         let _ = netns::inside(&self.namespace, || {
             run_line(&format!("nft delete table ip {TABLE}"))?;
-            forget_flows();
+            forget_queries();
             Ok(())
         });
     }

@@ -34,13 +34,14 @@ use tokio::time::{sleep, timeout};
 use self::answer::answer;
 use self::forward::{Forwarder, read_message, write_message};
 use self::names::{Found, Known};
-pub(crate) use self::names::{service_with_name, shared_names};
+pub(crate) use self::names::{hidden_names, service_with_name, shared_names};
 use crate::cluster::report::Report;
 use crate::cluster::{ListedTask, SharedTables};
 use crate::engine::process;
 use crate::host::local::Local;
 use crate::host::metrics::DNS_QUERIES;
 use crate::host::resolv_conf::{self, ResolvConf};
+use crate::host::socket_keeper::{self, Keeper};
 use crate::host::tools::LastError;
 use crate::host::{names_link, netns};
 use crate::model::network::Membership;
@@ -87,11 +88,18 @@ impl Sockets {
         Ok(Self(udp, tcp))
     }
 
-    /// Opens those for the containers on the bridge. Sets up the way to them, unless it is whole.
+    /// Lets the sockets outlast this process. None: queries are refused while the agent restarts.
+    fn keep(&self) -> Option<Keeper> {
+        let start = || Keeper::start(names_link::keeper(), [self.0.try_clone()?.into(), self.1.try_clone()?.into()]);
+        start().inspect_err(|error| tracing::warn!("names will fail while this agent restarts: {error:#}")).ok()
+    }
+
+    /// Opens those for the containers on the bridge, or takes those of the last process. Sets up the way to them, unless it is whole.
     fn for_bridge() -> Result<Self> {
         let bind = || netns::inside(&names_link::namespace(), || Self::bind(names_link::ADDRESS, 53));
+        let kept = socket_keeper::take_over(names_link::keeper()).map(|[udp, tcp]| Self(udp.into(), tcp.into()));
         if names_link::exists()
-            && let Ok(sockets) = bind()
+            && let Some(sockets) = kept.or_else(|| bind().ok())
         {
             return Ok(sockets);
         }
@@ -103,7 +111,7 @@ impl Sockets {
 /// Serves the containers of this node until the program ends.
 pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) -> Infallible {
     let mut changes = tables.changes();
-    // Until then, the names are not known, and the other servers of the containers answer.
+    // Until then, the names are not known. Queries wait in the sockets of the last process, or the other servers of the containers answer.
     while !has_subnet(&tables) && changes.changed().await.is_ok() {}
     let server = Server::new(tables, local, None);
     let (mut report, mut last_error) = (Report::new("names"), LastError::default());
@@ -116,7 +124,10 @@ pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) ->
                     sleep(RETRY).await;
                 }
             };
-            server.serve(sockets, while_linked).await
+            let keeper = sockets.keep();
+            let served = server.serve(sockets, while_linked).await;
+            keeper.into_iter().for_each(Keeper::release);
+            served
         };
         let served = served.await;
         last_error.record(&served);

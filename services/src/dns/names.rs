@@ -5,7 +5,8 @@
 //! | `redis`, `redis.NETWORK` | that service. Without a virtual address: its tasks that can take traffic; the nearest ones, if it prefers them |
 //! | `tasks.redis`, `tasks.redis.NETWORK` | its tasks, also those that are starting: clusters form before their members are healthy |
 //! | `redis.1.ID`, `redis.1.ID.NETWORK` | one task. The second is the name of its address |
-//! | the name, short id or alias of another container, also with `.NETWORK` | containers that users have [started](crate::model::attached) with it |
+//! | the host name or the short id of a task's container, also with `.NETWORK` | the tasks that have it, from their start to their end |
+//! | the name, host name, short id or alias of another container, also with `.NETWORK` | containers that users have [started](crate::model::attached) with it |
 //!
 //! All of them exist below [`DOMAIN`], too.
 
@@ -14,12 +15,13 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use gossipd::api::{Member, nearness};
-use gossipd::record::{Availability, Status};
+use gossipd::record::{Availability, NodeId, Status};
 use gossipd_core::dns::Data;
 
 use crate::cluster::{ListedTask, Tables};
 use crate::engine::name_servers::DOMAIN;
 use crate::host::local::Local;
+use crate::model::attached::SHORT_ID_CHARS;
 use crate::model::document::Document;
 use crate::model::net::only_v4;
 use crate::model::network::{DOCKER_NETWORK, Membership};
@@ -69,6 +71,49 @@ fn attached(tables: &Tables, name: &str, seen: &BTreeSet<&str>) -> Option<Vec<Ip
     (!addresses.is_empty()).then_some(addresses)
 }
 
+/// The addresses of the tasks in these networks whose containers have this host name or short id. Tasks of the stack come first, and tasks
+/// that are ending come last.
+fn by_host_name(tables: &Tables, name: &str, seen: &BTreeSet<&str>, stack: Option<&str>) -> Option<Vec<Ipv4Addr>> {
+    let has_name = |task: &&ListedTask| {
+        let short_id = task.record.container.as_ref().and_then(|id| id.get(..SHORT_ID_CHARS));
+        short_id
+            .into_iter()
+            .chain([task.record.hostname.as_str()])
+            .any(|one| !one.is_empty() && one.eq_ignore_ascii_case(name))
+    };
+    let found = |task: &ListedTask| {
+        let membership = &tables.services.find(&task.service_id)?.spec.membership;
+        let is_seen = !tables.networks(membership).is_disjoint(seen) && tables.members.get(task.node)?.status.is_up();
+        let serving = v4(task).next().filter(|_| task.record.state.has_begun());
+        let address = serving.or_else(|| only_v4(tables.leaving_address(task)?)).filter(|_| is_seen)?;
+        Some(((serving.is_none(), stack.is_none() || membership.stack.as_deref() != stack), address))
+    };
+    let all: Vec<_> = tables.tasks().iter().filter(has_name).filter_map(found).collect();
+    let best = all.iter().map(|(rank, _)| *rank).min()?;
+    Some(all.into_iter().filter(|(rank, _)| *rank == best).map(|(_, address)| address).collect())
+}
+
+/// The host names of the containers on a node that a container with this membership does not reach. The engine would answer them.
+pub(crate) fn hidden_names(tables: &Tables, node: NodeId, asking: &Membership) -> BTreeSet<String> {
+    let seen = tables.networks(asking);
+    let is_named = |task: &&ListedTask| {
+        task.node == node
+            && !task.record.hostname.is_empty()
+            && (task.record.state.is_live() || task.record.leaving.is_some())
+    };
+    let is_hidden = |task: &&ListedTask| {
+        tables.services.find(&task.service_id).is_none_or(|service| !is_visible(tables, service, &seen))
+    };
+    let of_tasks = tables.tasks().iter().filter(is_named).filter(is_hidden).map(|task| &task.record.hostname);
+    let attached = tables
+        .attached()
+        .iter()
+        .filter(|one| one.node == node && !one.is_in(&seen) && !one.id.starts_with(&one.hostname));
+    let is_plain = |name: &&String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    let names = of_tasks.chain(attached.map(|one| &one.hostname)).filter(is_plain);
+    names.flat_map(|name| [name.clone(), name.to_ascii_lowercase()]).collect()
+}
+
 /// The addresses that a name stands for, as a container in these networks sees it. None: nothing has the name.
 fn resolve(Known { tables, local }: Known<'_>, name: &str, asking: Option<&Membership>) -> Option<Vec<Ipv4Addr>> {
     let seen = asking.map(|spec| tables.networks(spec)).unwrap_or_default();
@@ -81,8 +126,11 @@ fn resolve(Known { tables, local }: Known<'_>, name: &str, asking: Option<&Membe
         let own = own.filter(|address| local.is_in_force(*address));
         Some(own.map_or_else(|| addresses(tables, service, has_starting), |address| vec![address]))
     };
-    let in_networks =
-        |name: &str, seen: &BTreeSet<&str>| of_service(name, seen).or_else(|| attached(tables, name, seen));
+    let in_networks = |name: &str, seen: &BTreeSet<&str>| {
+        of_service(name, seen)
+            .or_else(|| attached(tables, name, seen))
+            .or_else(|| by_host_name(tables, name, seen, stack))
+    };
     // The name of a network may follow, and both may have dots.
     let in_one_network = || {
         name.rmatch_indices('.').find_map(|(dot, _)| {
@@ -235,7 +283,6 @@ pub(super) mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
     use gossipd::client::Update;
-    use gossipd::record::NodeId;
     use gossipd::record::network::{EndpointId, NetworkId};
     use serde_json::{Value, json};
 

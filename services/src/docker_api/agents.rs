@@ -100,6 +100,10 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
     let mut request: Value = serde_json::from_str(&line)?;
     if let Some(asked) = request.get_mut("kept").map(Value::take) {
         let asked = serde_json::from_value(asked)?;
+        // An empty list would say that no secret goes with this node.
+        if api.blobs.follow_lock(&api.client).await.is_err() || api.blobs.is_locked() {
+            return write_line(&mut stream, &json!("locked")).await;
+        }
         let kept = spawn_blocking(move || keepers::kept(&api.blobs, asked)).await?;
         return write_line(&mut stream, &json!(kept)).await;
     }
@@ -141,6 +145,7 @@ async fn write_verdict(stream: &mut BufReader<UnixStream>, done: Result<()>) -> 
 async fn back_up(stream: &mut BufReader<UnixStream>, api: Api) -> Result<()> {
     let packed = async {
         api.manager().await?;
+        api.blobs.follow_lock(&api.client).await?;
         let (blobs, all) = (api.blobs.clone(), inventory(&api.tables.snapshot()));
         spawn_blocking(move || backup::pack(&blobs, all)).await?
     };

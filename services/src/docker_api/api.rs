@@ -19,7 +19,7 @@ use crate::cluster::documents::Documents;
 use crate::engine::Docker;
 use crate::host::local::Local;
 use crate::model::document::{Document, Spec};
-use crate::model::net::Pool;
+use crate::model::net::{DATA_PATH_PORT, Pool};
 
 /// How long a request waits until the tables are up to date.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,6 +40,9 @@ pub(crate) struct Api {
     pub(crate) attached: OwnAttached,
     /// Where the virtual addresses of new services come from.
     pub(crate) vip_pool: Pool,
+    /// The options of this agent for the addresses of tasks, and for the tunnels.
+    pub(crate) pool: Pool,
+    pub(crate) data_path_port: u16,
     /// Only lists of nodes, services and tasks, for Prometheus and proxies.
     pub(crate) is_readonly: bool,
 }
@@ -88,7 +91,20 @@ impl Api {
         let (daemon, local) = (Arc::new(client.clone()), Local::default());
         let attached = OwnAttached::new(client.clone(), docker.clone(), tables.clone(), local.clone());
         let (events, vip_pool, is_readonly) = (Events::default(), Pool::VIRTUAL, false);
-        Self { client, daemon, docker, tables, local, blobs, events, attached, vip_pool, is_readonly }
+        Self {
+            client,
+            daemon,
+            docker,
+            tables,
+            local,
+            blobs,
+            events,
+            attached,
+            vip_pool,
+            pool: Pool::TASKS,
+            data_path_port: DATA_PATH_PORT,
+            is_readonly,
+        }
     }
 
     /// Changes of the cluster need the caller's own right to write to gossipd.

@@ -25,6 +25,7 @@ use crate::model::fields::check_name;
 use crate::model::json::{entry, field, is_blank, labels, path, text};
 use crate::model::schema::FILE_SPEC;
 use crate::model::stored::{set_default, typed};
+use crate::model::{placement, template};
 use crate::status::time;
 
 /// Longest name, as in Docker: a SHA-256 in hexadecimal digits.
@@ -76,6 +77,12 @@ fn decode(data: &str) -> Result<Zeroizing<Vec<u8>>, Refusal> {
         // Programs look for these words of Docker's.
         refuse(400, format!("the data is no base64: illegal base64 data at input byte {at}"))
     })
+}
+
+/// Refuses a template with which no task could start.
+fn check_template(kind: Kind, name: &str, data: &[u8]) -> Result<(), Refusal> {
+    let text = std::str::from_utf8(data).map_err(|_| "a template has to be text in UTF-8".to_owned());
+    text.and_then(template::check_text).map_err(|reason| refuse(400, format!("{} {name}: {reason}", kind.word())))
 }
 
 fn reference(document: &Document<FileSpec>) -> Option<Reference> {
@@ -167,6 +174,9 @@ impl Api {
             let message = format!("rpc error: code = AlreadyExists desc = {word} {name} already exists");
             return Err(refuse(409, message));
         }
+        if !template.is_empty() {
+            check_template(kind, name, &decode(text(field(body, "Data")))?)?;
+        }
         let id = new_id()?;
         self.write_file(&writer, kind, (name, &id), body, 0).await?;
         Ok(json!({ "ID": id }))
@@ -206,6 +216,7 @@ impl Api {
             let tables = self.tables.snapshot();
             let workers = tables.workers();
             let managers = tables.members.iter().filter(|one| one.role == Some(Role::Manager) && one.status.is_up());
+            let managers = managers.filter(|one| !placement::awaits_rights(one));
             let managers: Vec<_> = managers.map(|one| one.id).filter(|id| *id != me && workers.contains(id)).collect();
             let blobs = tables.configs.all().chain(tables.secrets.all()).filter_map(|one| reference(one));
             (managers, blobs.map(|reference| reference.bytes).sum::<usize>())

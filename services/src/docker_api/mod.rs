@@ -41,5 +41,6 @@ mod routes;
 mod services;
 
 pub(crate) mod sockets;
+mod swarm;
 #[cfg(test)]
 mod tests;

@@ -2,22 +2,23 @@
 //! through the one network of the agents, which spans the cluster as well.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
 use super::api::Api;
 use super::http::Request;
-use super::refusal::{Reply, refuse};
+use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::documents::{Change, Documents};
 use crate::engine::escape;
 use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::document::{Document, Spec as _};
 use crate::model::fields::check_name;
 use crate::model::json::{entry, field, field_mut, is_blank, labels, list, path, text};
+use crate::model::net::Pool;
 use crate::model::network::DOCKER_NETWORK;
-use crate::model::network::{HOST_NETWORK, ID_FIELD, Membership, NetworkSpec};
+use crate::model::network::{HOST_NETWORK, ID_FIELD, MTU_OPTION, MTUS, Membership, NetworkSpec, parse_mtu};
 use crate::model::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL};
 use crate::model::schema::NETWORK;
 use crate::model::stored::typed;
@@ -35,22 +36,34 @@ const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// How long an answer about the cluster waits for the engine.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn network(document: &Document<NetworkSpec>) -> Value {
+/// The addresses of a network: first the pool, from which its containers have theirs. What the request has asked for follows, and an option
+/// says that it has no effect. Ansible would replace a network that lacks it.
+fn addresses(content: &Value, pool: Pool) -> Value {
+    let (pool, asked) = (json!({ "Subnet": pool.to_string() }), list(path(content, "IPAM.Config")));
+    let subnets = asked
+        .iter()
+        .map(|one| text(field(one, "Subnet")))
+        .filter(|one| !one.is_empty() && *field(&pool, "Subnet") != *one);
+    let unused: Vec<_> = subnets.chain((*field(content, "EnableIPv6") == true).then_some("IPv6")).collect();
+    let options = (!unused.is_empty()).then(|| json!({ "gossipd.without-effect": unused.join(", ") }));
+    let all: Vec<_> = std::iter::once(&pool).chain(asked.iter().filter(|one| **one != pool)).collect();
+    json!({ "Driver": "default", "Options": options, "Config": all })
+}
+
+fn network(document: &Document<NetworkSpec>, pool: Pool) -> Value {
     // Earlier versions have stored requests as they came.
     let (content, _) = typed(&document.content, &NETWORK);
     let NetworkSpec { protections, is_attachable, .. } = document.spec;
     let mut options =
         Some(field(&content, "Options")).filter(|options| !is_blank(options)).cloned().unwrap_or_default();
-    if document.spec.is_merged()
-        && protections.is_encrypted
+    if protections.is_encrypted
         && let Some(option) = entry(&mut options, ENCRYPTED).filter(|option| option.is_null())
     {
         *option = "".into();
     }
-    let (ipam, is_set) = (field(&content, "IPAM"), |name| *field(&content, name) == true);
     json!({
         "Name": document.name, "Id": document.id, "Created": time(document.created_ms), "Scope": "swarm", "Driver": "overlay",
-        "EnableIPv6": is_set("EnableIPv6"), "IPAM": { "Driver": "default", "Options": null, "Config": list(field(ipam, "Config")) },
+        "EnableIPv6": *field(&content, "EnableIPv6") == true, "IPAM": addresses(&content, pool),
         "Internal": protections.is_internal, "Attachable": is_attachable, "Ingress": false, "ConfigFrom": { "Network": "" },
         "ConfigOnly": false, "Containers": null, "Options": options, "Labels": labels(&content),
     })
@@ -58,18 +71,72 @@ fn network(document: &Document<NetworkSpec>) -> Value {
 
 /// What a request asks for, and networks of the agents do not have.
 fn warnings(body: &Value) -> impl Iterator<Item = &'static str> {
-    let options = field(body, "Options").as_object().into_iter().flatten().any(|(name, _)| name != ENCRYPTED);
+    let options = field(body, "Options")
+        .as_object()
+        .into_iter()
+        .flatten()
+        .any(|(name, _)| name != ENCRYPTED && name != MTU_OPTION);
     let ipam = path(body, "IPAM.Config");
     [
         (!list(ipam).is_empty(), "the subnet has no effect: tasks have addresses of --default-addr-pool of the agents"),
         (*field(body, "EnableIPv6") == true, "IPv6 has no effect: tasks have IPv4 addresses"),
-        (options, "options of the driver have no effect, other than encrypted"),
+        (options, "options of the driver have no effect, other than encrypted and the MTU"),
     ]
     .into_iter()
     .filter_map(|(is_asked, warning)| is_asked.then_some(warning))
 }
 
+/// Refuses a network whose containers would not get what it asks for.
+fn check_driver(body: &Value) -> Result<(), Refusal> {
+    let driver = text(field(body, "Driver"));
+    if !matches!(driver, "" | "overlay" | "bridge") || !is_blank(field(body, "ConfigFrom")) {
+        let what = if driver.is_empty() { "--config-from".to_owned() } else { format!("the driver {driver}") };
+        let instead = "use --driver overlay; a task has the addresses of its node with --network host";
+        return Err(refuse(501, format!("{what} is not supported with --scope swarm: {instead}")));
+    }
+    match field(body, "Options").get(MTU_OPTION).map(text) {
+        Some(mtu) if parse_mtu(mtu).is_none() => {
+            Err(refuse(400, format!("{MTU_OPTION}={mtu}: expected a number from {} to {}", MTUS.start(), MTUS.end())))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The time of the filter `until`, in milliseconds since the Unix epoch: a duration before now, a date, or seconds since the epoch.
+fn parse_until(text: &str) -> Option<u64> {
+    let of_date = || {
+        humantime::parse_rfc3339_weak(text).or_else(|_| humantime::parse_rfc3339_weak(&format!("{text}T00:00:00"))).ok()
+    };
+    let seconds = || Some(Duration::from_secs(text.split('.').next()?.parse().ok()?));
+    let ago = || Duration::from_millis(now_unix_ms()).checked_sub(humantime::parse_duration(text).ok()?);
+    u64::try_from(ago().or_else(|| of_date()?.duration_since(UNIX_EPOCH).ok()).or_else(seconds)?.as_millis()).ok()
+}
+
 impl Api {
+    /// Removes the unused networks of the local engine, and on a manager the unused overlay networks.
+    pub(super) async fn prune_networks(&self, request: &Request) -> Reply {
+        let filters = request.filters();
+        let until = filters.resolve("until", |text| Some(parse_until(text)?.to_string()));
+        // The engine knows more forms. No overlay network is older than a time that this agent cannot read.
+        let until_ms = until
+            .map_or(0, |times| times.into_iter().flatten().filter_map(|ms| ms.parse().ok()).min().unwrap_or(u64::MAX));
+        let pruned = self.docker.post(&format!("/networks/prune?{}", request.raw_query), &Value::Null).await?;
+        let mut deleted = list(field(&pruned, "NetworksDeleted")).to_vec();
+        let overlays = if self.manager().await.is_ok() { self.overlays().await } else { Documents::new("") };
+        for network in overlays.all().filter(|one| one.created_ms <= until_ms) {
+            let labels = labels(&network.content);
+            let is_spared = filters.is_set("label!") && filters.match_labels("label!", &labels);
+            // A network that is in use is refused.
+            if filters.match_labels("label", &labels)
+                && !is_spared
+                && matches!(self.remove_network(&network.id).await, Some(Ok(_)))
+            {
+                deleted.push(network.name.as_str().into());
+            }
+        }
+        Ok(json!({ "NetworksDeleted": deleted }))
+    }
+
     /// A field of a network of the local engine, by its name or id.
     async fn local_network_field(&self, reference: &str, name: &str) -> Option<String> {
         let found = timeout(ENGINE_TIMEOUT, self.docker.get(&format!("/networks/{}", escape(reference)))).await;
@@ -109,7 +176,7 @@ impl Api {
                 && filters.match_labels("label", &labels(&document.content))
         });
         if let Some(rows) = listed.as_array_mut() {
-            rows.extend(overlays.map(|one| network(one)));
+            rows.extend(overlays.map(|one| network(one, self.pool)));
         }
         Ok(listed)
     }
@@ -130,7 +197,7 @@ impl Api {
             }
         }
         if let Some(document) = self.overlays().await.find(reference) {
-            let mut shown = network(document);
+            let mut shown = network(document, self.pool);
             if let Some(containers) = field_mut(&mut shown, "Containers") {
                 *containers = self.containers_in(&document.id);
             }
@@ -203,6 +270,7 @@ impl Api {
         findings.check().map_err(|message| refuse(400, message))?;
         let (name, body) = (text(field(&body, "Name")), &body);
         check_name("network name", name, 63).map_err(|message| refuse(400, message))?;
+        check_driver(body)?;
         if self.tables.snapshot().overlays.has_name(name) {
             return Err(refuse(409, format!("network with name {name} already exists")));
         }

@@ -1,13 +1,12 @@
-//! `/info`, `/swarm` and `/nodes`: membership in Docker's words.
+//! `/info`, `/nodes`, and joining and leaving: membership in Docker's words.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd::api::{
-    InitRequest, JoinRequest, LeaveRequest, ManagerStatus, Member, NodeOptions, ProblemKind, RemoveRequest,
-    RotateCaRequest, RotateRequest, SelfInfo, UpdateRequest,
+    InitRequest, JoinRequest, LeaveRequest, ManagerStatus, Member, NodeOptions, ProblemKind, RemoveRequest, SelfInfo,
+    UpdateRequest,
 };
 use gossipd::client::ClientError;
 use gossipd::record::{Availability, NodeId, Role, Status};
@@ -17,14 +16,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::{Api, check_version, role, version_index};
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
-use crate::cluster::documents::Change;
 use crate::cluster::writer::Writer;
-use crate::host::clock::{new_id, now_unix_ms};
-use crate::model::document::Document;
-use crate::model::fields::{check_init, refuse_change};
-use crate::model::json::{field, is_blank, labels, path, path_mut};
+use crate::model::fields::check_init;
+use crate::model::json::{field, labels, path, path_mut};
 use crate::model::protocol::{ENGINE_LABEL, WORKER};
-use crate::model::schema::{CLUSTER, INIT};
+use crate::model::resources::Amounts;
+use crate::model::schema::INIT;
 use crate::model::stored::typed;
 
 /// How long a command waits until its change is in force everywhere.
@@ -48,13 +45,10 @@ const PLUGINS: [(&str, &str); 8] = [
     ("Network", "overlay"),
     ("Volume", "local"),
 ];
-/// The document with what clients store in the spec of the cluster.
-const CLUSTER_NAME: &str = "default";
-/// Field of `CAConfig`: another number asks for a new CA.
-const FORCE_ROTATE: &str = "ForceRotate";
+const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";
 const IN_SWARM: &str =
     "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
-const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
+pub(super) const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
 
 fn text(value: &Value) -> Option<String> {
     value.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
@@ -96,9 +90,13 @@ pub(crate) fn init_request(body: &Value) -> Result<InitRequest, Refusal> {
     findings.check().map_err(|message| refuse(400, message))?;
     let body = &body;
     check_init(body).map_err(|message| refuse(501, message))?;
-    let expiry = path(body, "Spec.CAConfig.NodeCertExpiry").as_u64().filter(|expiry| *expiry > 0);
-    let cert_expiry = expiry.map(|expiry| format!("{}s", Duration::from_nanos(expiry).as_secs()));
-    Ok(InitRequest { node: options(body)?, cert_expiry })
+    Ok(InitRequest { node: options(body)?, cert_expiry: cert_expiry(field(body, "Spec")) })
+}
+
+/// The validity of certificates that the spec of a cluster asks for.
+pub(super) fn cert_expiry(spec: &Value) -> Option<String> {
+    let expiry = path(spec, "CAConfig.NodeCertExpiry").as_u64().filter(|expiry| *expiry > 0)?;
+    Some(format!("{}s", Duration::from_nanos(expiry).as_secs()))
 }
 
 fn kind(error: &ClientError) -> Option<ProblemKind> {
@@ -120,7 +118,7 @@ fn leader(members: &[Member]) -> Option<&Member> {
         .min_by_key(|member| (member.manager_status != Some(ManagerStatus::Leader), &member.joined_at, member.id))
 }
 
-fn node(member: &Member, leads: bool, engine: Option<&String>) -> Value {
+fn node(member: &Member, leads: bool, engine: Option<&String>, generic: Option<&Amounts>) -> Value {
     let platform = member.platform.as_ref();
     let capacity = member.capacity.as_ref();
     let is_up = member.status.is_up();
@@ -144,6 +142,13 @@ fn node(member: &Member, leads: bool, engine: Option<&String>) -> Value {
         },
         "Status": { "State": if is_up { "ready" } else { "down" }, "Addr": member.address.ip() },
     });
+    if let Some((generic, shown)) =
+        generic.zip(path_mut(&mut node, "Description.Resources").and_then(Value::as_object_mut))
+    {
+        let amounts =
+            generic.iter().map(|(kind, amount)| json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": amount } }));
+        shown.insert("GenericResources".to_owned(), amounts.collect());
+    }
     if let (Some(status), Some(fields)) = (member.manager_status, node.as_object_mut()) {
         let reachability = if status == ManagerStatus::Unreachable { "unreachable" } else { "reachable" };
         fields.insert(
@@ -161,6 +166,9 @@ impl Api {
             let tables = self.tables.snapshot();
             (tables.own().map(|own| own.role), tables.is_interrupted())
         };
+        if self.blobs.is_locked() && self.is_locked().await {
+            return "locked".to_owned();
+        }
         if is_interrupted || own.is_none() {
             match timeout(STATE_TIMEOUT, self.client.self_info()).await {
                 Ok(Ok(daemon)) => own = daemon.cluster.map(|cluster| Some(cluster.role)),
@@ -183,6 +191,11 @@ impl Api {
         if daemon.cluster.is_none() { Err(refuse(503, NOT_IN_SWARM)) } else { Ok(daemon) }
     }
 
+    /// Whether this node is a manager that waits for its unlock key.
+    async fn is_locked(&self) -> bool {
+        timeout(STATE_TIMEOUT, self.client.settings()).await.is_ok_and(|settings| settings.is_ok_and(|one| one.locked))
+    }
+
     /// This node, which has to be a manager, as in a Swarm. The tables have all that it knows.
     pub(crate) async fn manager(&self) -> Result<SelfInfo, Refusal> {
         let daemon = self.daemon().await?;
@@ -191,6 +204,7 @@ impl Api {
                 self.catch_up(cluster.revision).await?;
                 Ok(daemon)
             }
+            _ if self.is_locked().await => Err(refuse(503, LOCKED)),
             _ => Err(refuse(
                 503,
                 "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
@@ -206,13 +220,13 @@ impl Api {
         Ok(writer)
     }
 
-    async fn members(&self) -> Result<Vec<Member>, Refusal> {
+    pub(super) async fn members(&self) -> Result<Vec<Member>, Refusal> {
         let listed = self.client.members(&gossipd::api::MemberFilter::default()).await?;
         Ok(listed.members.into_iter().filter(|member| member.status != Status::Left).collect())
     }
 
     /// The local engine is in a Swarm of its own. Two on one machine share ports.
-    async fn refuse_second_swarm(&self) -> Result<(), Refusal> {
+    pub(super) async fn refuse_second_swarm(&self) -> Result<(), Refusal> {
         let info = self.docker.get("/info").await?;
         match path(&info, "Swarm.LocalNodeState").as_str() {
             None | Some("" | "inactive") => Ok(()),
@@ -239,8 +253,9 @@ impl Api {
                 let managers: Vec<_> =
                     managers.map(|member| json!({ "NodeID": member.id, "Addr": member.address })).collect();
                 let is_manager = cluster.role == Role::Manager;
+                let state = if !is_manager && self.is_locked().await { "locked" } else { "active" };
                 json!({
-                    "NodeID": id, "NodeAddr": cluster.advertise_addr.ip(), "LocalNodeState": "active", "ControlAvailable": is_manager, "Error": "",
+                    "NodeID": id, "NodeAddr": cluster.advertise_addr.ip(), "LocalNodeState": state, "ControlAvailable": is_manager, "Error": "",
                     "RemoteManagers": managers, "Nodes": cluster.nodes, "Managers": cluster.managers,
                     "Cluster": if is_manager { self.cluster().await? } else { Value::Null },
                 })
@@ -264,73 +279,10 @@ impl Api {
         Ok(info)
     }
 
-    /// What clients have stored in the spec of the cluster.
-    fn cluster_document(&self) -> Option<Arc<Document<()>>> {
-        self.tables.snapshot().cluster.find(CLUSTER_NAME).cloned()
-    }
-
-    /// Stores the labels of the cluster, and the number by which clients ask for a new CA. `spec`: that of the request.
-    async fn write_cluster(&self, spec: &Value) -> Result<(), Refusal> {
-        let writer = self.writer().await?;
-        let content =
-            json!({ "Labels": labels(spec), (FORCE_ROTATE): path(spec, "CAConfig.ForceRotate").as_u64().unwrap_or(0) });
-        let (known, documents) = (self.cluster_document(), self.tables.snapshot().cluster.clone());
-        let id = new_id()?;
-        let (id, index, before) = known.map_or_else(
-            || (id, 0, json!({ "Labels": {}, (FORCE_ROTATE): 0 })),
-            |one| (one.id.clone(), one.index, one.content.clone()),
-        );
-        if content != before {
-            let change = Change::new(now_unix_ms());
-            documents.write(&writer, (CLUSTER_NAME, &id), (&content, index), change).await?;
-        }
-        Ok(())
-    }
-
-    async fn cluster(&self) -> Reply {
-        let daemon = self.manager().await?;
-        let cluster = daemon.cluster.ok_or_else(|| refuse(503, NOT_IN_SWARM))?;
-        let since = self.members().await?.into_iter().filter_map(|member| member.joined_at).min();
-        let (ca, stored) = (self.client.ca().await?, self.cluster_document());
-        let (index, content) = stored.map_or((1, Value::Null), |one| (version_index(one.index), one.content.clone()));
-        let rotations = field(&content, FORCE_ROTATE).as_u64().unwrap_or(0);
-        Ok(json!({
-            "ID": cluster.id, "Version": { "Index": index }, "CreatedAt": since, "UpdatedAt": since,
-            "Spec": {
-                "Name": "default", "Labels": labels(&content), "Orchestration": { "TaskHistoryRetentionLimit": 5 },
-                "Raft": { "SnapshotInterval": 10_000, "KeepOldSnapshots": 0, "LogEntriesForSlowFollowers": 500, "ElectionTick": 10, "HeartbeatTick": 1 },
-                "Dispatcher": { "HeartbeatPeriod": 5_000_000_000_u64 }, "CAConfig": { "NodeCertExpiry": 7_776_000_000_000_000_u64, (FORCE_ROTATE): rotations },
-                "TaskDefaults": {}, "EncryptionConfig": { "AutoLockManagers": false },
-            },
-            "TLSInfo": { "TrustRoot": ca.certificate }, "RootRotationInProgress": ca.change.is_some(),
-            "DataPathPort": 4789, "DefaultAddrPool": ["10.210.0.0/16"], "SubnetSize": 24,
-        }))
-    }
-
-    pub(super) async fn swarm(&self) -> Reply {
-        let mut cluster = self.cluster().await?;
-        let tokens = self.client.join_tokens().await?;
-        let token = |role| tokens.iter().find(|token| token.role == role).and_then(|token| token.token.clone());
-        if let Some(fields) = cluster.as_object_mut() {
-            let tokens = json!({ "Worker": token(Role::Worker), "Manager": token(Role::Manager) });
-            fields.insert("JoinTokens".to_owned(), tokens);
-        }
-        Ok(cluster)
-    }
-
     /// Refuses `init` and `join` on a member.
-    async fn refuse_member(&self) -> Result<(), Refusal> {
+    pub(super) async fn refuse_member(&self) -> Result<(), Refusal> {
         let is_member = self.client.self_info().await?.cluster.is_some();
         if is_member { Err(refuse(503, IN_SWARM)) } else { Ok(()) }
-    }
-
-    pub(super) async fn init(&self, body: &Value) -> Reply {
-        let request = init_request(body)?;
-        self.refuse_member().await?;
-        self.refuse_second_swarm().await?;
-        let id = self.client.init(&request).await?.node_id;
-        self.write_cluster(field(&typed(body, &INIT).0, "Spec")).await?;
-        Ok(json!(id))
     }
 
     pub(super) async fn join(&self, body: &Value) -> Reply {
@@ -367,54 +319,6 @@ impl Api {
         Ok(Value::Null)
     }
 
-    /// The key of a cluster with autolock. There is none.
-    pub(super) async fn unlock_key(&self) -> Reply {
-        self.manager().await?;
-        Ok(json!({ "UnlockKey": "" }))
-    }
-
-    pub(super) async fn update_swarm(&self, request: &Request) -> Reply {
-        let before = self.cluster().await?;
-        let (mut spec, findings) = typed(&request.body, &CLUSTER);
-        findings.check().map_err(|message| refuse(400, message))?;
-        let (stored, known) = (spec.clone(), path(&before, "Spec.CAConfig.ForceRotate"));
-        let rotations = path(&spec, "CAConfig.ForceRotate");
-        let rotates_ca = !is_blank(rotations) && rotations != known;
-        if let Some(config) = path_mut(&mut spec, "CAConfig").and_then(Value::as_object_mut) {
-            config.remove(FORCE_ROTATE);
-        }
-        let has_spec = spec.as_object_mut().is_some_and(|fields| {
-            let has_fields = !fields.is_empty();
-            fields.remove("Labels");
-            has_fields
-        });
-        // Clients leave out what they do not know.
-        let new = spec.as_object().into_iter().flatten().flat_map(|(key, value)| match value.as_object() {
-            Some(fields) => fields.iter().map(|(inner, value)| (format!("{key}.{inner}"), value)).collect(),
-            None => vec![(key.clone(), value)],
-        });
-        let changed =
-            new.into_iter().find(|(name, value)| !value.is_null() && path(&before, &format!("Spec.{name}")) != *value);
-        if let Some((name, _)) = changed {
-            return Err(refuse(501, refuse_change(&name)));
-        }
-        if has_spec {
-            check_version(request, path(&before, "Version.Index").as_u64().unwrap_or(1))?;
-        }
-        if rotates_ca {
-            self.client.rotate_ca(&RotateCaRequest::default()).await?;
-        }
-        if has_spec {
-            self.write_cluster(&stored).await?;
-        }
-        for (parameter, role) in [("rotateWorkerToken", Role::Worker), ("rotateManagerToken", Role::Manager)] {
-            if request.is_set(parameter) {
-                self.client.rotate_token(role, &RotateRequest::default()).await?;
-            }
-        }
-        Ok(Value::Null)
-    }
-
     /// A node, by id, name, or the start of its id.
     async fn member(&self, reference: &str) -> Result<Member, Refusal> {
         self.client.member(reference).await.map_err(|error| match kind(&error) {
@@ -437,9 +341,11 @@ impl Api {
                 && filters.match_labels("node.label", &member.labels)
                 && filters.match_labels("label", &member.daemon_labels)
         };
-        let engines = self.engine_versions();
+        let (engines, generic) = (self.engine_versions(), self.tables.snapshot().generic_resources());
         let listed = members.iter().filter(matches);
-        Ok(listed.map(|member| node(member, leader == Some(member.id), engines.get(&member.id))).collect())
+        Ok(listed
+            .map(|member| node(member, leader == Some(member.id), engines.get(&member.id), generic.get(&member.id)))
+            .collect())
     }
 
     pub(super) async fn node(&self, reference: &str) -> Reply {
@@ -448,7 +354,12 @@ impl Api {
         let member = self.member(&reference).await?;
         let members = self.members().await?;
         let leads = leader(&members).is_some_and(|leader| leader.id == member.id);
-        Ok(node(&member, leads, self.engine_versions().get(&member.id)))
+        Ok(node(
+            &member,
+            leads,
+            self.engine_versions().get(&member.id),
+            self.tables.snapshot().generic_resources().get(&member.id),
+        ))
     }
 
     pub(super) async fn update_node(&self, reference: &str, request: &Request) -> Reply {

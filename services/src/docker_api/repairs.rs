@@ -3,12 +3,15 @@
 //!
 //! * a separated service gets a virtual address again;
 //! * the removal of a document whose text is [lost](crate::cluster::documents) is completed.
+//!
+//! Each manager deletes the pieces that its own writes have left behind.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use gossipd::api::Degraded;
+use gossipd::record::Role;
 use tokio::time::sleep;
 
 use super::api::Api;
@@ -32,6 +35,14 @@ fn damaged(tables: &Tables) -> BTreeSet<String> {
     tables.services_without_address().map(|service| &service.id).chain(lost).cloned().collect()
 }
 
+fn stray_pieces(tables: &Tables) -> Vec<String> {
+    let Some(me) = tables.own().filter(|own| own.role == Some(Role::Manager)).map(|own| own.id) else {
+        return Vec::new();
+    };
+    let Tables { services, overlays, configs, secrets, .. } = tables;
+    [services.stray_pieces(me), overlays.stray_pieces(me), configs.stray_pieces(me), secrets.stray_pieces(me)].concat()
+}
+
 async fn remove_lost<T: Spec>(documents: &Documents<T>, writer: &Writer<'_>) -> Result<(), Refusal> {
     for name in documents.lost().collect::<Vec<_>>() {
         tracing::info!("{name} is removed: a removal has met another write");
@@ -50,7 +61,9 @@ impl Api {
             let (findings, damaged) = {
                 let tables = self.tables.snapshot();
                 let decides = tables.own().is_some_and(|own| tables.decides(own.id));
-                (conflicts::findings(&tables), if decides { damaged(&tables) } else { BTreeSet::new() })
+                let mut damaged = if decides { damaged(&tables) } else { BTreeSet::new() };
+                damaged.extend(stray_pieces(&tables));
+                (conflicts::findings(&tables), damaged)
             };
             reports.tell(&*self.daemon, findings.iter().filter(|one| found.contains(*one)).cloned().collect()).await;
             let due = &damaged & &were_damaged;
@@ -68,6 +81,12 @@ impl Api {
         }
         let writer = self.writer().await?;
         let tables = self.tables.snapshot();
+        for piece in stray_pieces(&tables).iter().filter(|piece| due.contains(*piece)) {
+            writer.set(piece, None).await?;
+        }
+        if !tables.decides(writer.me) {
+            return Ok(());
+        }
         remove_lost(&tables.services, &writer).await?;
         remove_lost(&tables.overlays, &writer).await?;
         remove_lost(&tables.configs, &writer).await?;

@@ -24,9 +24,8 @@ impl Api {
             ("POST", ["swarm", "leave"]) => self.leave(request).await,
             ("POST", ["swarm", "update"]) => self.update_swarm(request).await,
             ("GET", ["swarm", "unlockkey"]) => self.unlock_key().await,
-            (_, ["swarm", ..]) => {
-                Err(refuse(501, "autolock is not supported: gossipd's keys are protected by the state directory"))
-            }
+            ("POST", ["swarm", "unlock"]) => self.unlock(&request.body).await,
+            (_, ["swarm", ..]) => Err(refuse(404, "page not found")),
             ("GET", ["nodes"]) => self.nodes(request).await,
             ("GET", ["nodes", node]) => self.node(node).await,
             ("POST", ["nodes", node, "update"]) => self.update_node(node, request).await,
@@ -53,6 +52,7 @@ impl Api {
             ("DELETE", ["networks", network]) => self.remove_network(network).await?,
             ("POST", ["networks", network, "connect"]) => self.connect(network, &request.body).await?,
             ("POST", ["networks", network, "disconnect"]) => self.disconnect(network, &request.body).await?,
+            ("POST", ["networks", "prune"]) => self.prune_networks(request).await,
             ("POST", ["networks", "create"]) if is_overlay(&request.body) => self.create_network(&request.body).await,
             _ => return None,
         };

@@ -240,6 +240,13 @@ impl Api {
             );
             return Err(refuse(501, message));
         }
+        let earlier = self.tables.snapshot().nodes_before(Rules::V4).join(", ");
+        if !earlier.is_empty() && !typed.reserved.generic.is_empty() && before.reserved.generic.is_empty() {
+            return Err(refuse(
+                501,
+                format!("--generic-resource needs gossipd-services 0.4.0 on all nodes: upgrade {earlier}"),
+            ));
+        }
         let idle = typed.placement.idle_preferences().map(|key| {
             format!("placement preference {key:?} has no effect: expected node.labels.NAME or engine.labels.NAME")
         });

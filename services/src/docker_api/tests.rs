@@ -171,7 +171,9 @@ async fn id_from_an_answer_is_valid_in_the_next_request() {
         )
         .await;
     // Ansible replaces a network whose subnet is another one.
-    assert_eq!(agent.get(&format!("/networks/{net}")).await["IPAM"]["Config"], json!([{ "Subnet": "10.77.0.0/24" }]));
+    let addresses = &agent.get(&format!("/networks/{net}")).await["IPAM"];
+    assert_eq!(addresses["Config"], json!([{ "Subnet": "10.210.0.0/16" }, { "Subnet": "10.77.0.0/24" }]));
+    assert_eq!(addresses["Options"], json!({ "gossipd.without-effect": "10.77.0.0/24" }));
     assert_eq!(agent.ask("GET /networks/n?scope=local", &Value::Null).await.0, 404);
 }
 
@@ -515,7 +517,10 @@ async fn stored_values_that_a_client_cannot_read_are_in_no_list() {
     let change = crate::cluster::documents::Change::new(1);
     let overlays = agent.api.tables.snapshot().overlays.clone();
     overlays.write(&agent.api.writer().await.unwrap(), ("typo", "n1"), (&network, 0), change).await.unwrap();
-    assert_eq!(agent.get("/networks/typo").await["IPAM"]["Config"], json!([{ "Subnet": null, "Gateway": "10.9.0.1" }]));
+    assert_eq!(
+        agent.get("/networks/typo").await["IPAM"]["Config"][1],
+        json!({ "Subnet": null, "Gateway": "10.9.0.1" })
+    );
 
     let container =
         json!({ "Image": "nginx", "DNSConfig": { "Nameservers": ["dns.example", "10.0.0.1", "fe80::1%eth0"] } });
@@ -535,4 +540,18 @@ async fn change_of_the_mode_is_refused_and_an_unknown_label_of_gossipd_gets_a_wa
     let line = format!("POST /services/web/update?version={}", agent.get("/services/web").await["Version"]["Index"]);
     let (status, answer) = agent.ask(&line, &spec).await;
     assert!(status == 501 && answer["message"].as_str().unwrap().ends_with("service mode change is not allowed"));
+}
+
+#[tokio::test]
+async fn network_whose_containers_would_not_get_its_driver_or_its_mtu_is_refused() {
+    let agent = Agent::start_manager().await;
+    let mtu = json!({ "com.docker.network.driver.mtu": "large" });
+    for (network, status, reason) in [
+        (json!({ "Name": "n", "Driver": "macvlan", "Scope": "swarm" }), 501, "the driver macvlan is not supported"),
+        (json!({ "Name": "n", "Scope": "swarm", "ConfigFrom": { "Network": "lan" } }), 501, "is not supported"),
+        (json!({ "Name": "n", "Driver": "overlay", "Options": mtu }), 400, "mtu=large: expected a number"),
+    ] {
+        let (found, answer) = agent.ask("POST /networks/create", &network).await;
+        assert!(found == status && answer["message"].as_str().unwrap().contains(reason), "{found}: {answer}");
+    }
 }

@@ -1,7 +1,7 @@
 //! What the runner needs of an engine. [`Docker`] is the real one.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,10 +13,11 @@ use tokio::time::timeout;
 use super::containers::{Container, Listed};
 use super::request::NewContainer;
 use super::watcher::Happened;
-use super::{CHANGE_TIMEOUT, Docker, escape, processes};
+use super::{CHANGE_TIMEOUT, Docker, escape, namespace, processes};
 use crate::host::Pending;
 use crate::model::json::{field, list, text};
 use crate::model::net::Subnet;
+use crate::model::resources::Offer;
 
 /// An image, and who needs it.
 #[derive(Debug)]
@@ -35,6 +36,8 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     fn happened(&self) -> &Happened;
 
     fn version(&self) -> Pending<'_, Result<String>>;
+
+    fn generic_resources(&self) -> Pending<'_, Result<Offer>>;
 
     /// The containers that run, or all, with this label: `KEY` or `KEY=VALUE`.
     fn list<'a>(&'a self, label: &'a str, all: bool) -> Pending<'a, Result<Vec<Listed>>>;
@@ -60,6 +63,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     fn copy_files<'a>(&'a self, container: &'a str, archive: &'a [u8]) -> Pending<'a, Result<()>>;
 
     fn start<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>>;
+
+    /// Limits the size of the packets that a running container sends through the gateway.
+    fn limit_packets<'a>(&'a self, container: &'a str, gateway: Ipv4Addr, mtu: u64) -> Pending<'a, Result<()>>;
 
     /// Stops a container. It is killed after its own time limit. Returns whether it had ended before.
     fn stop<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>>;
@@ -89,6 +95,23 @@ impl Engine for Docker {
     fn version(&self) -> Pending<'_, Result<String>> {
         Box::pin(async {
             Ok(field(&self.get("/version").await?, "Version").as_str().context("no version")?.to_owned())
+        })
+    }
+
+    fn generic_resources(&self) -> Pending<'_, Result<Offer>> {
+        Box::pin(async {
+            let (info, mut offer) = (self.get("/info").await?, Offer::default());
+            for one in list(field(&info, "GenericResources")) {
+                let (named, discrete) = (field(one, "NamedResourceSpec"), field(one, "DiscreteResourceSpec"));
+                let kind = text(field(if named.is_null() { discrete } else { named }, "Kind"));
+                let amount = offer.amounts.entry(kind.to_owned()).or_default();
+                *amount =
+                    amount.saturating_add(field(discrete, "Value").as_u64().unwrap_or(u64::from(!named.is_null())));
+                if let Some(unit) = field(named, "Value").as_str() {
+                    offer.units.entry(kind.to_owned()).or_default().push(unit.to_owned());
+                }
+            }
+            Ok(offer)
         })
     }
 
@@ -146,6 +169,15 @@ impl Engine for Docker {
 
     fn start<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>> {
         Box::pin(async move { self.post(&format!("/containers/{container}/start"), &Value::Null).await.map(drop) })
+    }
+
+    fn limit_packets<'a>(&'a self, container: &'a str, gateway: Ipv4Addr, mtu: u64) -> Pending<'a, Result<()>> {
+        Box::pin(async move {
+            let found = self.container(container).await?;
+            let limited = namespace::limit_packets(found.network_settings.sandbox_key, gateway, mtu).await;
+            // A short task may have ended.
+            if limited.is_err() && !self.container(container).await?.state.running { Ok(()) } else { limited }
+        })
     }
 
     fn stop<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>> {

@@ -69,6 +69,7 @@ pub(crate) struct Progress {
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Config {
     pub(crate) stop_signal: Option<String>,
+    pub(crate) hostname: String,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

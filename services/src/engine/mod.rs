@@ -18,6 +18,7 @@ pub(crate) mod api;
 pub(crate) mod containers;
 pub(crate) mod images;
 pub(crate) mod name_servers;
+pub(crate) mod namespace;
 pub(crate) mod network;
 pub(crate) mod process;
 mod processes;

@@ -1,16 +1,18 @@
 //! The request for the container of a task. The fields of the spec that only the engine needs are passed on from its text.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv6Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use gossipd::api::{PUBLISH_ADDRESS_LABEL, Port};
+use gossipd::record::network::{Protocol, PublishMode};
 use serde_json::{Value, json};
 
 use super::name_servers::{find_services_with_any_option, name_servers};
-use crate::model::json::{field, field_mut, list, path, path_mut, text};
+use crate::model::json::{entry, field, field_mut, list, path, path_mut, text};
 use crate::model::net::Subnet;
 use crate::model::network::{DOCKER_NETWORK, HOST_NETWORK};
-use crate::model::service::ENGINE_SOCKETS;
+use crate::model::service::{ENGINE_SOCKETS, ServiceSpec};
 use crate::model::template::Expanded;
 
 /// The container of a task.
@@ -20,6 +22,10 @@ pub(crate) struct NewContainer<'a> {
     pub(crate) task: &'a Expanded,
     /// Beside those of the spec.
     pub(crate) labels: BTreeMap<String, String>,
+    /// The same for its variables.
+    pub(crate) variables: Vec<String>,
+    /// Host names of other containers that the engine must not answer for it.
+    pub(crate) hidden_names: BTreeSet<String>,
     /// Its address, in the subnet of this node. None: it has the network of the host.
     pub(crate) address: Option<(IpAddr, Subnet)>,
     /// Where it mounts the engine's socket, it gets the agent's.
@@ -37,13 +43,18 @@ impl NewContainer<'_> {
             Some((address, subnet)) => {
                 let servers = name_servers(subnet, &self.task.spec.membership);
                 let mut request = body(self.task, DOCKER_NETWORK, &servers, &self.labels);
-                let endpoint = json!({ "IPAMConfig": { "IPv4Address": address } });
+                let links: Vec<_> = self.hidden_names.iter().map(|name| hiding_link(name)).collect();
+                let endpoint = json!({ "IPAMConfig": { "IPv4Address": address }, "Links": links });
                 let networks = json!({ "EndpointsConfig": { DOCKER_NETWORK: endpoint } });
                 request.as_object_mut().map(|fields| fields.insert("NetworkingConfig".to_owned(), networks));
                 find_services_with_any_option(&mut request);
+                relay_ipv6(&mut request, &self.task.spec);
                 request
             }
         };
+        if let Some(all) = field_mut(&mut request, "Env").filter(|_| !self.variables.is_empty()) {
+            *all = list(all).iter().cloned().chain(self.variables.iter().map(|one| one.as_str().into())).collect();
+        }
         let Some(mounts) = path_mut(&mut request, "HostConfig.Mounts") else { return request };
         match agent_socket {
             _ if !self.has_agent_socket => {}
@@ -55,6 +66,37 @@ impl NewContainer<'_> {
             *mounts = list(mounts).iter().cloned().chain(self.files.iter().map(file)).collect();
         }
         request
+    }
+}
+
+/// A link to a container that does not exist. The engine then passes queries for the name on to the next server.
+pub(crate) fn hiding_link(name: &str) -> String {
+    format!("gossipd-hidden-name:{name}")
+}
+
+/// Lets the engine's proxy take IPv6 connections for the ports with the mode `host`, as in a Swarm. The mesh has those of IPv4. A port
+/// stays with a process that has it, and has no IPv6 if it is restricted to some addresses.
+fn relay_ipv6(request: &mut Value, spec: &ServiceSpec) {
+    let is_free = |port: &&Port| match port.protocol {
+        Protocol::Udp => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, port.published)).is_ok(),
+        _ => TcpListener::bind((Ipv6Addr::UNSPECIFIED, port.published)).is_ok(),
+    };
+    let has_ipv6 = || UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
+    let is_open = !spec.labels.contains_key(PUBLISH_ADDRESS_LABEL);
+    let mut bindings = BTreeMap::<_, Vec<_>>::new();
+    for port in spec.ports.iter().filter(|port| port.mode == PublishMode::Host && is_open && has_ipv6()).filter(is_free)
+    {
+        let binding = json!({ "HostIp": "::", "HostPort": port.published.to_string() });
+        bindings.entry(format!("{}/{}", port.target, port.protocol)).or_default().push(binding);
+    }
+    if bindings.is_empty() {
+        return;
+    }
+    if let Some(exposed) = entry(request, "ExposedPorts") {
+        *exposed = bindings.keys().map(|port| (port.clone(), json!({}))).collect();
+    }
+    if let Some(bound) = field_mut(request, "HostConfig").and_then(|config| entry(config, "PortBindings")) {
+        *bound = json!(bindings);
     }
 }
 

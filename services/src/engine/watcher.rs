@@ -15,7 +15,7 @@ use super::{Docker, read_status};
 use crate::model::record::LABEL;
 
 const FILTERS: &str = r#"{"type":["container","network","volume"]}"#;
-/// Time limit of opening the stream.
+/// Time limit of a request.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before it is opened again.
 const RETRY: Duration = Duration::from_millis(100);
@@ -29,11 +29,15 @@ pub(crate) struct Happened {
     pub(crate) volumes: Notify,
     /// To the state, the name or the networks of any container.
     pub(crate) attached: Notify,
+    /// The engine may have restarted.
+    pub(crate) restart: Notify,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Actor {
+    #[serde(rename = "ID")]
+    id: String,
     /// Those of a container include its labels.
     attributes: Option<BTreeMap<String, String>>,
 }
@@ -49,7 +53,7 @@ struct Event {
 impl Happened {
     /// Events may be missing.
     pub(crate) fn anything(&self) {
-        [&self.tasks, &self.volumes, &self.attached].into_iter().for_each(Notify::notify_one);
+        [&self.tasks, &self.volumes, &self.attached, &self.restart].into_iter().for_each(Notify::notify_one);
     }
 
     fn tell(&self, Event { r#type, action, actor }: &Event) {
@@ -64,6 +68,12 @@ impl Happened {
     }
 }
 
+/// The engine tells of a container's end before its list has it. It answers about that container only when the list has it.
+async fn tell_when_listed(docker: Docker, event: Event) {
+    let _ = timeout(OPEN_TIMEOUT, docker.container(&event.actor.id)).await;
+    docker.happened.tell(&event);
+}
+
 /// Reads the events until the program ends.
 pub(crate) async fn follow(docker: &Docker) -> Infallible {
     let open = async || -> Result<_> {
@@ -75,8 +85,14 @@ pub(crate) async fn follow(docker: &Docker) -> Infallible {
         if let Ok(Ok(mut lines)) = timeout(OPEN_TIMEOUT, open()).await {
             docker.happened.anything();
             while let Ok(Some(line)) = lines.next_line().await {
-                serde_json::from_str(&line)
-                    .map_or_else(|_| docker.happened.anything(), |event| docker.happened.tell(&event));
+                let Ok(event) = serde_json::from_str(&line) else {
+                    docker.happened.anything();
+                    continue;
+                };
+                docker.happened.tell(&event);
+                if event.action == "die" {
+                    tokio::spawn(tell_when_listed(docker.clone(), event));
+                }
             }
             docker.happened.anything();
         }

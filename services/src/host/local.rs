@@ -15,6 +15,7 @@ pub(crate) struct Local {
     /// The virtual addresses to which containers can connect. None: those of the last process.
     in_force: watch::Sender<Option<BTreeSet<Ipv4Addr>>>,
     leaves_until: watch::Sender<Option<Instant>>,
+    tunnel_mtu: watch::Sender<Option<u64>>,
 }
 
 impl Local {
@@ -26,6 +27,15 @@ impl Local {
     /// Whether containers can connect to a virtual address.
     pub(crate) fn is_in_force(&self, address: Ipv4Addr) -> bool {
         self.in_force.borrow().as_ref().is_none_or(|known| known.contains(&address))
+    }
+
+    pub(crate) fn set_tunnel_mtu(&self, mtu: u64) {
+        self.tunnel_mtu.send_replace(Some(mtu));
+    }
+
+    /// The largest packet that all tunnels of this node take. None: the mesh has not set them up yet.
+    pub(crate) fn tunnel_mtu(&self) -> Option<u64> {
+        *self.tunnel_mtu.borrow()
     }
 
     /// Until this time, the node counts as one that is about to leave its cluster.

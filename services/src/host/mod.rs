@@ -21,6 +21,7 @@ pub(crate) mod metrics;
 pub(crate) mod names_link;
 pub(crate) mod netns;
 pub(crate) mod resolv_conf;
+pub(crate) mod socket_keeper;
 pub(crate) mod tools;
 
 /// The answer of another program, from a method of a trait.

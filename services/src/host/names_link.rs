@@ -3,7 +3,8 @@
 //! Containers ask port 53 of the bridge's address. The server has a network namespace of its own, and a rule leads the queries there. So another
 //! program may have port 53 of this machine, and no chain for incoming packets sees the queries.
 //!
-//! The namespace stays when the agent ends, and its kernel refuses queries at once: Docker asks the next server of the container then. The rule is
+//! The namespace stays when the agent ends. The sockets [stay for a moment](super::socket_keeper), so queries wait for the next agent.
+//! Then the kernel refuses queries at once, and Docker asks the next server of the container. The rule is
 //! in the table that the agent of gossipd 0.3.0 replaces, as that agent listens on the bridge itself.
 
 use std::fs;
@@ -12,8 +13,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::tools::run_line;
-use super::tools::{batch, run};
+use super::socket_keeper;
+use super::tools::{batch, run, run_line};
 
 /// The address of the name server. No container sees it.
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 210, 53);
@@ -26,6 +27,11 @@ const HARDWARE: &str = "02:67:64:00:00:35";
 /// Where the namespace is mounted.
 pub(crate) fn namespace() -> PathBuf {
     Path::new("/run/netns").join(NAMESPACE)
+}
+
+/// The file with the id of the process that keeps the sockets.
+pub(crate) fn keeper() -> &'static Path {
+    Path::new("/run/gossipd-names.pid")
 }
 
 /// Whether this machine has its route to the namespace. The route is the last step of [`create`], and goes with the link.
@@ -50,6 +56,7 @@ pub(crate) fn create() -> Result<()> {
 
 /// Removes the link and the namespace. Returns what was there.
 pub(crate) fn remove() -> Vec<String> {
+    socket_keeper::take_over(keeper());
     let parts = [("link", LINK), ("netns", NAMESPACE)].into_iter();
     let removed = parts.filter(|(kind, name)| run_line(&format!("ip {kind} del {name}")).is_ok());
     removed.map(|(kind, name)| format!("{kind} {name}")).collect()

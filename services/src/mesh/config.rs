@@ -109,6 +109,8 @@ pub(crate) struct NetworkConfig {
     pub(crate) secured: BTreeSet<Subnet>,
     /// UDP port of the tunnels.
     pub(crate) data_path_port: u16,
+    /// The smallest MTU that an overlay network has as its option. It says what the network between the nodes carries, so it holds for all.
+    pub(crate) mtu_max: Option<u64>,
     /// The other nodes' subnets, and their tunnel endpoints.
     pub(crate) remotes: BTreeMap<Subnet, Remote>,
     /// Nodes without a tunnel to this one: only one of both encrypts.
@@ -164,6 +166,7 @@ impl NetworkConfig {
             && self.remotes == other.remotes
             && self.has_secure_link == other.has_secure_link
             && self.secured == other.secured
+            && self.mtu_max == other.mtu_max
     }
 
     /// The devices through which packets of other nodes come. Routes move to the first one that has them.

@@ -199,13 +199,13 @@ pub(crate) fn ensure_bridge(subnet: Subnet) -> Result<String> {
     Ok(hardware)
 }
 
-/// Creates or updates the devices that lead to other nodes.
+/// Creates or updates the devices that lead to other nodes. Returns the largest packet that all of them take.
 ///
 /// # Errors
 /// `ip` fails, or a device of another program has the name.
-pub(crate) fn ensure_tunnels(config: &NetworkConfig, vxlan_id: u32, subnet: Subnet, underlay: Underlay) -> Result<()> {
+pub(crate) fn ensure_tunnels(config: &NetworkConfig, vxlan_id: u32, subnet: Subnet, underlay: Underlay) -> Result<u64> {
     let (id, is_encrypted) = (vxlan_id, config.is_encrypted);
-    let mtu = tunnel_mtu(underlay, is_encrypted);
+    let mtu = tunnel_mtu(underlay, is_encrypted).min(config.mtu_max.unwrap_or(u64::MAX));
     if is_encrypted {
         wireguard::ensure(TUNNEL)?;
     } else {
@@ -215,18 +215,21 @@ pub(crate) fn ensure_tunnels(config: &NetworkConfig, vxlan_id: u32, subnet: Subn
         Vxlan { name: TUNNEL, id, port: config.data_path_port, local: underlay.source }.ensure(subnet)?;
     }
     set_up(TUNNEL, subnet, mtu)?;
+    let mut inner_mtu = mtu;
     if is_encrypted {
+        inner_mtu = mtu.saturating_sub(VXLAN_OVERHEAD);
         Vxlan { name: CLIENTS, id, port: config.clients_port(), local: subnet.tunnel().into() }.ensure(subnet)?;
-        set_up(CLIENTS, subnet, mtu.saturating_sub(VXLAN_OVERHEAD))?;
+        set_up(CLIENTS, subnet, inner_mtu)?;
     } else if config.has_secure_link {
+        inner_mtu = mtu.saturating_sub(wireguard::overhead(true));
         wireguard::ensure(SECURE)?;
-        set_up(SECURE, subnet, mtu.saturating_sub(wireguard::overhead(true)))?;
+        set_up(SECURE, subnet, inner_mtu)?;
     }
     if let [first, second] = config.tunnels() {
         // Packets may come through the one, and the route to their source lead to the other.
         [first, second].into_iter().try_for_each(|link| set_option(link, "rp_filter", "2"))?;
     }
-    Ok(())
+    Ok(inner_mtu)
 }
 
 /// Sets up a device through which packets of other nodes come.

@@ -106,6 +106,8 @@ use crate::model::protocol::{ADDRESSES_LABEL, AGENT_NUMBER, GATEWAY, KEY_LABEL, 
 
 /// Changes within this time are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// Time from a pass to the next one if only registers have changed. No node waits for such a pass, and a stack writes many registers.
+const REGISTERS_DELAY: Duration = Duration::from_millis(500);
 /// Delay of the next attempt after a failed command.
 const RETRY: Duration = Duration::from_secs(2);
 /// Interval of checks without changes in the stream.
@@ -157,7 +159,9 @@ struct Agent {
     applied: Option<NetworkConfig>,
     ruleset: Ruleset,
     veths: watch::Receiver<Veths>,
-    /// That of the bridge.
+    /// The interfaces of this machine when all ports of the bridge last had the mode hairpin.
+    with_hairpin: Option<(BTreeSet<String>, Veths)>,
+    /// The hardware address of the bridge.
     hardware: String,
     /// The number of all rules of nftables at the last comparison.
     generation: Option<u32>,
@@ -204,7 +208,7 @@ pub(crate) async fn run_agent(
     let mut agent = Agent::new(client, (tables, local), args, veths);
     let mut due = Instant::now() + CHECK_INTERVAL;
     let mut last_error = LastError::default();
-    let mut end = std::pin::pin!(end);
+    let (mut end, mut checked) = (std::pin::pin!(end), (Instant::now(), 0));
     loop {
         let is_due = due <= Instant::now();
         if is_due {
@@ -212,7 +216,9 @@ pub(crate) async fn run_agent(
         }
         // Without a snapshot, this node is in no cluster yet.
         if is_due && agent.tables.snapshot().is_synced() {
+            let other_changes = agent.tables.snapshot().other_changes;
             let done = agent.check().await;
+            checked = (Instant::now(), other_changes);
             MESH_PASSES.count(if done.is_ok() { "done" } else { "failed" });
             if last_error.record(&done) {
                 due = Instant::now() + RETRY;
@@ -229,7 +235,7 @@ pub(crate) async fn run_agent(
                 let is_read = agent.listening_due <= Instant::now();
                 let needs_look = agent.needs_firewall_look() || agent.lost_tasks.is_due();
                 let waits = agent.applied.as_ref().is_some_and(NetworkConfig::waits_for_answers);
-                let has_other_listeners = is_read && listeners::read().is_some_and(|found| found != agent.listening);
+                let has_other_listeners = is_read && agent.has_ports() && listeners::read().is_some_and(|found| found != agent.listening);
                 if waits || isolated != agent.is_isolated || needs_look || has_other_listeners {
                     due = Instant::now();
                 }
@@ -245,7 +251,9 @@ pub(crate) async fn run_agent(
             ended = &mut end => return ended,
         };
         if changed.is_ok() {
-            due = due.min(Instant::now() + BATCH_DELAY);
+            let (soon, (at, other_changes)) = (Instant::now() + BATCH_DELAY, checked);
+            let is_urgent = agent.tables.snapshot().other_changes != other_changes;
+            due = due.min(if is_urgent { soon } else { soon.max(at + REGISTERS_DELAY) });
         }
     }
 }
@@ -283,6 +291,7 @@ impl Agent {
             applied: None,
             ruleset: Ruleset::default(),
             veths,
+            with_hairpin: None,
             hardware: String::new(),
             generation: None,
             is_iptables_legacy: iptables::is_legacy(),
@@ -291,6 +300,11 @@ impl Agent {
             has_problem: true,
             comparison_due: Instant::now(),
         }
+    }
+
+    /// Whether any endpoint publishes a port. Otherwise it does not matter where processes of this machine listen.
+    fn has_ports(&self) -> bool {
+        self.tables.snapshot().network.endpoints().any(|endpoint| !endpoint.ports.is_empty())
     }
 
     /// One pass.
@@ -315,7 +329,8 @@ impl Agent {
         }
         self.find_restarting_daemons().await;
         // Without a list, the ports of other processes stay theirs.
-        if let Some(listening) = listeners::read() {
+        let has_ports = self.has_ports();
+        if let Some(listening) = has_ports.then(listeners::read).flatten() {
             self.listening = listening;
         }
         let now = Instant::now();
@@ -327,8 +342,9 @@ impl Agent {
         }
         self.secure_link.update(&self.tables);
         let labels = self.labels(me)?;
-        // The lists may be incomplete again. The next check follows at once.
-        let Some(Wanted { is_attached, is_told, subnets, mut config, revision }) = self.wanted(me, &labels) else {
+        // The lists may be incomplete again, or have their first port. The next check follows at once.
+        let wanted = self.wanted(me, &labels).filter(|wanted| has_ports || wanted.config.published.is_empty());
+        let Some(Wanted { is_attached, is_told, subnets, mut config, revision }) = wanted else {
             return Ok(());
         };
         // A node that has left and rejoined is not attached any more.
@@ -382,6 +398,7 @@ impl Agent {
         };
         let (subnets, mut config) = (inputs.subnets(), inputs.config());
         let is_container = |address| subnets.values().any(|subnet| subnet.contains(address));
+        config.mtu_max = tables.overlays.all().filter_map(|network| network.spec.mtu).min();
         config.separation = separation::separate(&tables, &self.local.addresses, me, is_container);
         Some(Wanted {
             is_attached: inputs.ingress().is_some(),
@@ -491,7 +508,8 @@ impl Agent {
     fn apply_links(&mut self, config: &NetworkConfig, own: (Subnet, IpAddr)) -> Result<()> {
         let mut done = links::ensure_bridge(own.0).map(|hardware| self.hardware = hardware);
         let underlay = Underlay::find(own.1, self.daemon);
-        done = done.and(underlay.and_then(|found| links::ensure_tunnels(config, self.args.vxlan_id, own.0, found)));
+        let tunnels = underlay.and_then(|found| links::ensure_tunnels(config, self.args.vxlan_id, own.0, found));
+        done = done.and(tunnels.map(|mtu| self.local.set_tunnel_mtu(mtu)));
         if config.is_encrypted {
             done = done.and(wireguard::set_peers(config, TUNNEL));
         } else if config.has_secure_link {
@@ -570,7 +588,13 @@ impl Agent {
         if is_due || is_changed || self.other_firewalls.is_due() {
             self.other_firewalls.look(is_changed);
         }
-        Ok(done.and(links::allow_hairpin()).err())
+        let interfaces = (veths::interfaces(), self.veths.borrow().clone());
+        if are_links_due || self.with_hairpin.as_ref() != Some(&interfaces) {
+            let allowed = links::allow_hairpin();
+            self.with_hairpin = allowed.is_ok().then_some(interfaces);
+            done = done.and(allowed);
+        }
+        Ok(done.err())
     }
 }
 

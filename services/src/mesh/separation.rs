@@ -40,12 +40,16 @@ pub(super) fn separate(
     let services: BTreeMap<_, _> = tables
         .services
         .all()
+        .chain(&tables.removed_services)
         .map(|one| (one.id.as_str(), (networks(&one.spec.membership), tables.is_separated(one))))
         .collect();
     let mut all = BTreeMap::new();
-    for task in tables.tasks() {
+    // The address of a task that has taken its place counts.
+    let leaving = tables.tasks().iter().filter_map(|task| Some((task, tables.leaving_address(task)?)));
+    let serving = tables.tasks().iter().flat_map(|task| task.addresses().map(move |address| (task, address)));
+    for (task, address) in leaving.chain(serving) {
         let Some((networks, is_separated)) = services.get(task.service_id.as_str()) else { continue };
-        for address in task.addresses().filter_map(only_v4).filter(|address| is_container(*address)) {
+        if let Some(address) = only_v4(address).filter(|address| is_container(*address)) {
             all.insert(address, (task.node, networks.clone(), *is_separated));
         }
     }

@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The names of all interfaces.
-fn interfaces() -> BTreeSet<String> {
+pub(super) fn interfaces() -> BTreeSet<String> {
     let listed = fs::read_to_string("/proc/net/dev").unwrap_or_default();
     listed.lines().filter_map(|line| Some(line.split_once(':')?.0.trim().to_owned())).collect()
 }
@@ -87,6 +87,7 @@ pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::S
     let mut changes = tables.changes();
     let (mut search, mut known) = (Search::default(), Veths::new());
     loop {
+        let seen = tables.snapshot().other_changes;
         if search.is_due(interfaces(), Instant::now()) {
             // The engine may not answer.
             if find(&docker, &mut known).await.unwrap_or_default() {
@@ -99,7 +100,7 @@ pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::S
             });
         }
         tokio::select! {
-            _ = changes.changed() => {}
+            () = async { drop(changes.wait_for(|tables| tables.other_changes != seen).await) } => {}
             () = sleep(INTERVAL) => {}
         }
     }

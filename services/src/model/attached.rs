@@ -57,6 +57,8 @@ pub(crate) struct Attached {
     pub(crate) node: NodeId,
     pub(crate) id: String,
     pub(crate) name: String,
+    /// gossipd 0.3.0 does not tell it.
+    pub(crate) hostname: String,
     pub(crate) address: IpAddr,
     pub(crate) overlays: Overlays,
 }
@@ -68,10 +70,12 @@ impl Attached {
         let fields = spec.as_object_mut()?;
         let mut word = |name| Some(text(&fields.remove(name)?).to_owned());
         let (id, name) = (word("ID")?, word("Name")?);
+        let hostname = word("Hostname").unwrap_or_default();
         Some(Self {
             node: endpoint.node,
             id,
             name,
+            hostname,
             address: endpoint.cidrs().next()?.addr,
             overlays: Overlays::new(spec),
         })
@@ -82,7 +86,8 @@ impl Attached {
         let mut text = self.overlays.text.clone();
         if let Some(fields) = text.as_object_mut() {
             fields.extend(
-                [("ID", &self.id), ("Name", &self.name)].map(|(key, value)| (key.to_owned(), value.as_str().into())),
+                [("ID", &self.id), ("Name", &self.name), ("Hostname", &self.hostname)]
+                    .map(|(key, value)| (key.to_owned(), value.as_str().into())),
             );
         }
         EndpointSpec {
@@ -107,7 +112,7 @@ impl Attached {
     pub(crate) fn has_name(&self, name: &str, networks: &BTreeSet<&str>) -> bool {
         let is_own = |one: &str| one.eq_ignore_ascii_case(name);
         let is_alias = |(network, alias)| networks.contains(network) && is_own(alias);
-        let has_fixed_name = is_own(&self.name) || is_own(self.short_id());
+        let has_fixed_name = is_own(&self.name) || is_own(&self.hostname) || is_own(self.short_id());
         self.overlays.membership.aliases().any(is_alias) || has_fixed_name && self.is_in(networks)
     }
 
@@ -133,7 +138,14 @@ mod tests {
                 json!({ "Networks": [{ "Target": "n1", "Aliases": ["tool"] }, { "Target": "n2", "Aliases": [] }] });
             let (node, id, address) =
                 (NodeId::from_bytes([1; 16]), "0123456789abcdef".to_owned(), IpAddr::from([10, 210, 1, 5]));
-            let container = Attached { node, id, name: name.to_owned(), address, overlays: Overlays::new(spec) };
+            let container = Attached {
+                node,
+                id,
+                name: name.to_owned(),
+                hostname: "box".to_owned(),
+                address,
+                overlays: Overlays::new(spec),
+            };
             let mut written = serde_json::to_value(container.endpoint()).unwrap();
             let more = json!({ "id": EndpointId::from_bytes([1; 16]), "network": NetworkId::from_bytes([2; 16]), "node": node });
             written.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());

@@ -343,9 +343,22 @@ fn every_option_of_swarm_init_has_an_effect_or_is_refused() {
         .extend([("Availability".to_owned(), json!("drain")), ("AutoLockManagers".to_owned(), json!(true))]);
     let (all, plain) = (leaves(&request, ""), init_request(&json!({})).unwrap());
     assert!(all.len() > 20, "{all:?}");
-    // They are stored in the spec of the cluster.
-    let stored = ["/Spec/Labels/key", "/Spec/CAConfig/ForceRotate"];
-    for leaf in all.iter().filter(|leaf| !stored.contains(&leaf.as_str())) {
+    // They take effect after gossipd's `init`. `tests/it/settings.rs` looks at their effects.
+    let later = [
+        "Spec.Labels.key",
+        "Spec.CAConfig.ForceRotate",
+        "ForceNewCluster",
+        "AutoLockManagers",
+        "Spec.EncryptionConfig.AutoLockManagers",
+    ];
+    let settings = crate::model::settings::FIELDS.map(|(name, _)| format!("Spec.{name}"));
+    let later: Vec<_> = later
+        .iter()
+        .copied()
+        .chain(settings.iter().map(String::as_str))
+        .map(|name| format!("/{}", name.replace('.', "/")))
+        .collect();
+    for leaf in all.iter().filter(|leaf| !later.contains(leaf)) {
         let others = all.iter().rev().filter(|other| *other != leaf);
         let alone = others.fold(request.clone(), |request, other| without(&request, other));
         match init_request(&alone) {

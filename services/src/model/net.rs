@@ -14,6 +14,8 @@ use gossipd::record::network::{Cidr, Protocol};
 
 /// Prefix length of a subnet.
 const SUBNET_PREFIX: u8 = 24;
+/// The default for the UDP port of the tunnels.
+pub(crate) const DATA_PATH_PORT: u16 = 4789;
 
 /// Protocol and number of a published port.
 pub(crate) type PublishedPort = (Protocol, u16);
@@ -63,6 +65,8 @@ impl fmt::Display for Pool {
 impl Pool {
     /// For virtual addresses, unless the agent is told another one.
     pub(crate) const VIRTUAL: Self = Self { first: Ipv4Addr::new(10, 211, 0, 0).to_bits(), prefix: 16 };
+    /// The default for the subnets of nodes.
+    pub(crate) const TASKS: Self = Self { first: Ipv4Addr::new(10, 210, 0, 0).to_bits(), prefix: 16 };
 
     pub(crate) const fn first(self) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.first)

@@ -1,6 +1,7 @@
 //! Overlay networks, and the place of a container in them.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 use serde_json::Value;
 
@@ -16,12 +17,22 @@ pub(crate) const DOCKER_NETWORK: &str = "gossipd";
 /// The field of a network's stored text with its id. The text stays if the head of another network replaces its head.
 pub(crate) const ID_FIELD: &str = "Id";
 
+/// The option of a network's driver for [`NetworkSpec::mtu`], and its values.
+pub(crate) const MTU_OPTION: &str = "com.docker.network.driver.mtu";
+pub(crate) const MTUS: RangeInclusive<u64> = 576..=65_535;
+
+pub(crate) fn parse_mtu(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|mtu| MTUS.contains(mtu))
+}
+
 /// An overlay network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NetworkSpec {
     pub(crate) protections: Protections,
     /// Users may start containers in it.
     pub(crate) is_attachable: bool,
+    /// The largest packet that its containers send to other nodes.
+    pub(crate) mtu: Option<u64>,
     /// The ids of other networks that were created with its name at the same time.
     merged: Vec<String>,
 }
@@ -41,12 +52,14 @@ impl Spec for NetworkSpec {
             is_internal: *field(content, "Internal") == true,
             is_encrypted: !path(content, "Options.encrypted").is_null(),
         };
-        Self { protections, is_attachable: *field(content, "Attachable") == true, merged: Vec::new() }
+        let mtu = field(content, "Options").get(MTU_OPTION).and_then(|mtu| parse_mtu(text(mtu)));
+        Self { protections, is_attachable: *field(content, "Attachable") == true, mtu, merged: Vec::new() }
     }
 
     /// The stricter options count.
     fn merge(&mut self, other: &Value) {
-        let Self { protections, is_attachable, .. } = Self::parse(other);
+        let Self { protections, is_attachable, mtu, .. } = Self::parse(other);
+        self.mtu = self.mtu.into_iter().chain(mtu).min();
         self.protections = self.protections.or(protections);
         self.is_attachable &= is_attachable;
         self.merged.extend(field(other, ID_FIELD).as_str().map(str::to_owned));

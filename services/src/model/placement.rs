@@ -5,12 +5,13 @@ use std::net::IpAddr;
 
 use gossipd::api::{Capacity, Member};
 use gossipd::record::NodeId;
+use gossipd::record::Role;
 use gossipd::record::network::Cidr;
 use serde_json::Value;
 
 use super::json::{count, field, list, path, text};
 use super::protocol::Rules;
-use super::task::Resources;
+use super::resources::Resources;
 
 /// Labels that managers have signed.
 const NODE_LABELS: &str = "node.labels.";
@@ -186,9 +187,18 @@ impl Placement {
     }
 }
 
+/// Whether a manager acts as a worker: it is locked, or has just been promoted.
+pub(crate) fn awaits_rights(member: &Member) -> bool {
+    member.role == Some(Role::Manager) && member.manager_status.is_none()
+}
+
 /// What the machine of a member has. A node that has not told it yet gets no reservations.
 pub(crate) fn capacity(member: &Member) -> Resources {
-    let of = |one: &Capacity| Resources { nano_cpus: u64::from(one.cpus) * NANO, memory_bytes: one.memory_bytes };
+    let of = |one: &Capacity| Resources {
+        nano_cpus: u64::from(one.cpus) * NANO,
+        memory_bytes: one.memory_bytes,
+        ..Resources::default()
+    };
     member.capacity.as_ref().map(of).unwrap_or_default()
 }
 
@@ -245,8 +255,8 @@ mod tests {
     fn constraints_compare_as_those_of_docker() {
         let labels = json!({ "Disk": "ssd" });
         let mut members = [member(1, &labels, &json!({}), Some(3)), member(2, &json!({}), &json!({}), Some(3))];
-        members[0].role = Some(gossipd::record::Role::Manager);
-        members[1].role = Some(gossipd::record::Role::Worker);
+        members[0].role = Some(Role::Manager);
+        members[1].role = Some(Role::Worker);
         members[1].address = "10.131.0.2:7946".parse().unwrap();
         // constraint, nodes that meet it, whether earlier agents know it
         for (constraint, expected, is_early) in [

@@ -89,6 +89,9 @@ pub(crate) const WORKER: &str = "worker";
 /// Label of [`WORKER`]: the version of the node's Docker Engine.
 pub(crate) const ENGINE_LABEL: &str = "gossipd.docker.version";
 
+/// Label of [`WORKER`]: the [amounts](crate::model::resources::Amounts) of the engine's generic resources, as JSON.
+pub(crate) const RESOURCES_LABEL: &str = "gossipd.docker.resources";
+
 /// What gossipd sends to the agent of its node before it leaves the cluster.
 pub(crate) const LEAVE_REQUEST: &str = r#"{"leave":true}"#;
 

@@ -12,22 +12,22 @@
 //! is taken, and its container runs until it ends by itself.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::data::Data;
-use super::task::{Resources, State, TaskName};
+use super::resources::{Resources, Units};
+use super::task::{State, TaskName};
 
 /// How long a task has to run until its earlier failures are forgotten, in milliseconds, unless its service says something else.
 pub(crate) const STABLE_RUN_MS: u64 = 60_000;
 
-/// Ended tasks that a node keeps in one slot, as Docker keeps them.
-const HISTORY_MAX: usize = 5;
-/// Ended tasks of one service that a node keeps. It keeps the last one of each slot in any case: the next one waits as long as failures
-/// ask for.
-const SERVICE_HISTORY_MAX: usize = 10;
+/// A node keeps the history of so many slots of a service. It keeps the last task of each slot in any case, and the last that has ended by
+/// itself: restarts and updates depend on failures.
+const HISTORY_SLOTS: usize = 2;
 
 /// The label of an endpoint that is a task.
 pub(crate) const LABEL: &str = "gossipd.task";
@@ -67,6 +67,15 @@ pub(crate) struct TaskRecord {
     pub(crate) runs: Option<u64>,
     #[serde(default, skip_serializing_if = "Resources::is_none")]
     pub(crate) reserved: Resources,
+    /// The generic resources with names that belong to it.
+    #[serde(default, skip_serializing_if = "Units::is_empty")]
+    pub(crate) units: Units,
+    /// The one that its spec gives it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) hostname: String,
+    /// Its address, from the moment when it takes no more traffic until its container has ended. Its peers still reach it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) leaving: Option<IpAddr>,
     /// Agents of 0.3.0 do not write it.
     #[serde(default, skip_serializing_if = "Data::is_none")]
     pub(crate) data: Data,
@@ -101,6 +110,9 @@ impl TaskRecord {
             is_ready: false,
             runs: None,
             reserved: Resources::default(),
+            units: Units::new(),
+            hostname: String::new(),
+            leaving: None,
             data: Data::default(),
             image,
             container,
@@ -166,26 +178,35 @@ impl TaskRecord {
 }
 
 /// The ended tasks of a node that it no longer keeps: of each one the service, the record and the id. `exists`: whether there still is a
-/// service with this id.
+/// service with this id. `history`: the tasks that a slot keeps, with its live task.
 pub(crate) fn outdated<'a>(
     tasks: impl Iterator<Item = (&'a str, &'a TaskRecord, &'a str)>,
     exists: impl Fn(&str) -> bool,
+    history: usize,
 ) -> Vec<String> {
-    let mut ended = BTreeMap::<_, Vec<_>>::new();
-    for (service, record, id) in tasks.filter(|(_, record, _)| !record.state.is_live()) {
-        ended.entry((service, record.slot)).or_default().push((Reverse(record.at_ms), id));
+    let (mut ended, mut live) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+    for (service, record, id) in tasks {
+        if record.state.is_live() {
+            live.insert((service, record.slot));
+        } else {
+            ended.entry((service, record.slot)).or_default().push((Reverse(record.at_ms), id, record.state));
+        }
     }
-    let mut services = BTreeMap::<_, Vec<_>>::new();
-    for ((service, _), mut tasks) in ended {
-        tasks.sort_unstable();
-        let aged = tasks.into_iter().enumerate().map(|(age, (at, id))| (age, at, id));
+    let (mut services, mut outdated) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    for (place @ (service, _), mut tasks) in ended {
+        tasks.sort_unstable_by_key(|(at, id, _)| (*at, *id));
+        let kept = history.saturating_sub(live.contains(&place).into());
+        if kept == 0 && live.contains(&place) && tasks.first().is_some_and(|(.., state)| *state == State::Shutdown) {
+            outdated.extend(tasks.into_iter().map(|(_, id, _)| id.to_owned()));
+            continue;
+        }
+        let aged = tasks.into_iter().enumerate().map(|(age, (at, id, _))| (age, at, age < kept, id));
         services.entry(service).or_default().extend(aged);
     }
-    let mut outdated = Vec::new();
     for (service, mut tasks) in services {
         tasks.sort_unstable();
-        let is_kept = |(n, (age, ..)): &(usize, (usize, Reverse<u64>, &str))| {
-            exists(service) && (*age == 0 || *age < HISTORY_MAX && *n < SERVICE_HISTORY_MAX)
+        let is_kept = |(n, (age, _, has_room, _)): &(usize, (usize, Reverse<u64>, bool, &str))| {
+            exists(service) && (*age == 0 || *has_room && *n < HISTORY_SLOTS * history)
         };
         outdated.extend(tasks.into_iter().enumerate().filter(|one| !is_kept(one)).map(|(_, (.., id))| id.to_owned()));
     }

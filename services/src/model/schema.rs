@@ -293,15 +293,15 @@ const CONTAINER: Shape = Object(&[
 ]);
 
 const GENERIC_RESOURCE: Shape = Object(&[
-    field("NamedResourceSpec", Object(&[field("Kind", Text), field("Value", Text)])),
-    field("DiscreteResourceSpec", Object(&[field("Kind", Text), field("Value", Number)])),
+    field("NamedResourceSpec", Object(&[field("Kind", Text), field("Value", Text)]))
+        .instead("a service reserves an amount, such as --generic-resource gpu=1"),
+    used("DiscreteResourceSpec", Object(&[field("Kind", Text), field("Value", Number).of(U32)])),
 ]);
 
 const RESERVATIONS: Shape = Object(&[
     used("NanoCPUs", Number),
     used("MemoryBytes", Number),
-    field("GenericResources", List(&GENERIC_RESOURCE))
-        .instead("give the nodes that have them a label, and use --constraint and --replicas-max-per-node"),
+    field("GenericResources", List(&GENERIC_RESOURCE)).unordered(),
 ]);
 
 const RESOURCES: Shape = Object(&[
@@ -448,18 +448,16 @@ pub(crate) const NETWORK: Shape = Object(&[
     field("Labels", Map),
 ]);
 
-const NO_AUTOLOCK: &str = "gossipd's keys are protected by the state directory; leave --autolock out";
-
 const RAFT: Shape = Object(&[
-    field("SnapshotInterval", Number),
-    field("KeepOldSnapshots", Number),
+    used("SnapshotInterval", Number).of(U64),
+    used("KeepOldSnapshots", Number).of(U64),
     field("LogEntriesForSlowFollowers", Number),
     field("ElectionTick", Number),
     field("HeartbeatTick", Number),
 ]);
 
 const CA: Shape = Object(&[
-    used("NodeCertExpiry", Number).instead("certificates keep the lifetime that 'docker swarm init --cert-expiry' got"),
+    used("NodeCertExpiry", Number),
     field(
         "ExternalCAs",
         List(&Object(&[field("Protocol", Text), field("URL", Text), field("Options", Map), field("CACert", Text)])),
@@ -473,14 +471,12 @@ const CA: Shape = Object(&[
 pub(crate) const CLUSTER: Shape = Object(&[
     field("Name", Text).or_text("default", Fill::Nowhere),
     used("Labels", Map),
-    field("Orchestration", Object(&[field("TaskHistoryRetentionLimit", Number).or_number(5, Fill::Nowhere)]))
-        .instead("five ended tasks are kept in each slot; leave --task-history-limit out"),
-    field("Raft", RAFT).instead("there is no Raft log; leave --snapshot-interval and --max-snapshots out"),
-    field("Dispatcher", Object(&[field("HeartbeatPeriod", Number)]))
-        .instead("there is no dispatcher; leave --dispatcher-heartbeat out"),
+    field("Orchestration", Object(&[used("TaskHistoryRetentionLimit", Number)])),
+    field("Raft", RAFT).instead("there is no Raft log; leave it out"),
+    field("Dispatcher", Object(&[used("HeartbeatPeriod", Number).of(U64)])),
     field("CAConfig", CA).instead("the cluster has a CA of its own, see 'gossipctl ca'; leave --external-ca out"),
     field("TaskDefaults", Object(&[field("LogDriver", DRIVER)])).instead("use --log-driver with each service"),
-    field("EncryptionConfig", Object(&[field("AutoLockManagers", Flag)])).instead(NO_AUTOLOCK),
+    field("EncryptionConfig", Object(&[used("AutoLockManagers", Flag)])),
 ]);
 
 /// `POST /swarm/init`.
@@ -489,9 +485,9 @@ pub(crate) const INIT: Shape = Object(&[
     used("AdvertiseAddr", Text),
     used("DataPathAddr", Text),
     field("DataPathPort", Number).instead("start the agents of all nodes with --data-path-port"),
-    field("ForceNewCluster", Flag).instead("use 'gossipctl init --force-new-cluster'"),
+    used("ForceNewCluster", Flag),
     field("Spec", CLUSTER),
-    field("AutoLockManagers", Flag).instead(NO_AUTOLOCK),
+    used("AutoLockManagers", Flag),
     used("Availability", Text),
     field("DefaultAddrPool", TEXTS).instead("start the agents of all nodes with --default-addr-pool"),
     field("SubnetSize", Number)

@@ -14,9 +14,11 @@ use super::fields::{REBALANCE_LABEL, SOCKET_LABEL};
 use super::json::{count, field, labels, list, path, text};
 use super::network::Membership;
 use super::placement::Placement;
+use super::protocol::Rules;
+use super::resources::{Amounts, Resources};
 use super::schema::defaults;
 use super::tar::{File, PATH_BYTES_MAX};
-use super::task::{Resources, State};
+use super::task::State;
 use super::{fields, template};
 
 /// Where programs find the Docker Engine.
@@ -185,6 +187,18 @@ fn parse_port(port: &Value) -> Option<Port> {
     })
 }
 
+fn parse_reservations(reservations: &Value) -> Resources {
+    let number = |name| field(reservations, name).as_u64().unwrap_or(0);
+    let mut generic = Amounts::new();
+    for one in list(field(reservations, "GenericResources")).iter().map(|one| field(one, "DiscreteResourceSpec")) {
+        if let Some(amount) = field(one, "Value").as_u64().filter(|amount| *amount > 0) {
+            let sum = generic.entry(text(field(one, "Kind")).to_owned()).or_default();
+            *sum = sum.saturating_add(amount);
+        }
+    }
+    Resources { nano_cpus: number("NanoCPUs"), memory_bytes: number("MemoryBytes"), generic }
+}
+
 impl Restart {
     fn parse(policy: &Value, is_job: bool) -> Self {
         let condition = Some(text(field(policy, "Condition"))).filter(|condition| !condition.is_empty());
@@ -199,6 +213,11 @@ impl Restart {
 }
 
 impl UpdateConfig {
+    /// Whether new tasks are watched for longer than by default.
+    pub(crate) const fn has_long_monitor(&self) -> bool {
+        self.monitor_ms > defaults::MONITOR_NS / 1_000_000
+    }
+
     fn parse(config: &Value) -> Self {
         let ratio = field(config, "MaxFailureRatio").as_f64().unwrap_or(0.0).clamp(0.0, 1.0);
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 100")]
@@ -274,7 +293,6 @@ impl Spec for ServiceSpec {
         let container = |name| field(field(template, "ContainerSpec"), name);
         let word = |name| text(container(name)).to_owned();
         let files = |name, id| list(container(name)).iter().map(|one| FileReference::parse(one, id)).collect();
-        let reserved = |name| field(path(template, "Resources.Reservations"), name).as_u64().unwrap_or(0);
         let (mode, job_concurrency) = parse_mode(field(content, "Mode"));
         let spec = Self {
             name: text(field(content, "Name")).to_owned(),
@@ -299,8 +317,8 @@ impl Spec for ServiceSpec {
             restart: Restart::parse(field(template, "RestartPolicy"), job_concurrency.is_some()),
             stable_run_ms: Some(milliseconds(path(template, "RestartPolicy.Window"), 0)).filter(|window| *window > 0),
             placement: Placement::parse(field(template, "Placement")),
-            reserved: Resources { nano_cpus: reserved("NanoCPUs"), memory_bytes: reserved("MemoryBytes") },
-            agent_min: fields::agent_min(content),
+            reserved: parse_reservations(path(template, "Resources.Reservations")),
+            agent_min: fields::agent_min(content).max(if template::are_basic(content) { 0 } else { Rules::V4 as u16 }),
             problem: None,
         };
         Self { problem: spec.check(content).err(), ..spec }

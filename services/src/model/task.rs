@@ -1,4 +1,4 @@
-//! What all parts say about a task: its name, its state, and what it reserves.
+//! What all parts say about a task: its name and its state.
 
 use std::fmt;
 
@@ -83,32 +83,6 @@ impl State {
     /// Whether the container of the task may run.
     pub(crate) const fn has_begun(self) -> bool {
         matches!(self, Self::Starting | Self::Running)
-    }
-}
-
-/// CPUs and memory: what a machine has, or a task reserves.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Resources {
-    pub(crate) nano_cpus: u64,
-    pub(crate) memory_bytes: u64,
-}
-
-impl Resources {
-    pub(crate) fn is_none(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// What is left beside tasks that reserve so much.
-    pub(crate) fn without(self, reserved: impl Iterator<Item = Self>) -> Self {
-        reserved.fold(self, |left, one| Self {
-            nano_cpus: left.nano_cpus.saturating_sub(one.nano_cpus),
-            memory_bytes: left.memory_bytes.saturating_sub(one.memory_bytes),
-        })
-    }
-
-    /// Whether this much is there for a task that reserves `wanted`.
-    pub(crate) const fn have(&self, wanted: &Self) -> bool {
-        self.nano_cpus >= wanted.nano_cpus && self.memory_bytes >= wanted.memory_bytes
     }
 }
 

@@ -17,6 +17,11 @@ fn is_socket(path: &str) -> bool {
 }
 
 impl Mount {
+    /// Whether a task can write data there.
+    pub(crate) fn may_keep_data(&self) -> bool {
+        self.is_written && !(self.kind == MountKind::Bind && is_socket(&self.source))
+    }
+
     /// Whether it is a volume of the task's node. By the first rules, each volume is.
     fn is_of_node(&self, rules: Rules) -> bool {
         self.kind == MountKind::Volume || self.kind == MountKind::RemoteVolume && rules.pin_remote_volumes()
@@ -51,7 +56,7 @@ impl ServiceSpec {
 
     /// The folders and files of the host that a task can write, if another task of its slot can write them, too.
     fn shared_files(&self) -> impl Iterator<Item = &str> {
-        self.sources(|mount| mount.kind == MountKind::Bind && mount.is_written && !is_socket(&mount.source))
+        self.sources(|mount| mount.kind == MountKind::Bind && mount.may_keep_data())
     }
 
     /// Whether the user says that the volumes are caches.
@@ -72,6 +77,17 @@ impl ServiceSpec {
         }
     }
 
+    /// Whether two tasks of a slot would have one host name.
+    pub(crate) fn has_fixed_name(&self) -> bool {
+        !self.hostname.is_empty() && !is_unique(&self.hostname)
+    }
+
+    /// Whether a task may serve on beside the task that has replaced it on another node, for proxies in its overlay networks.
+    pub(crate) fn may_linger(&self) -> bool {
+        let is_harmless = !self.is_job() && !self.has_fixed_name() && !self.mounts.iter().any(Mount::may_keep_data);
+        is_harmless && self.reserved.generic.is_empty() && self.membership.networks().next().is_some()
+    }
+
     /// Whether the user wants two tasks of a slot for a moment.
     fn asks_for_two(&self, is_rollback: bool) -> bool {
         self.update_config(is_rollback).order == Some(Order::StartFirst)
@@ -80,9 +96,8 @@ impl ServiceSpec {
     /// Whether a second task of a slot may run on the node of the first one. Otherwise both could write the same files, take the same port, or
     /// have the same name.
     pub(crate) fn allows_two_on_node(&self, is_rollback: bool) -> bool {
-        let has_fixed_name = !self.hostname.is_empty() && !is_unique(&self.hostname);
         let is_one_for_each_node = self.mode == Mode::Global || self.placement.per_node_max.is_some();
-        let may_meet = is_one_for_each_node || has_fixed_name || self.shared_files().next().is_some();
+        let may_meet = is_one_for_each_node || self.has_fixed_name() || self.shared_files().next().is_some();
         self.mounts.iter().all(|mount| mount.kind == MountKind::Bind)
             && !self.is_job()
             && !self.has_host_port()

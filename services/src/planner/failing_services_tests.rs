@@ -10,8 +10,9 @@ use super::homes::Storage;
 use super::plan::{Action, Node, Service, View, plan};
 use crate::model::protocol::{AGENT_NUMBER, Rules};
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
+use crate::model::resources::Resources;
 use crate::model::service::{Mode, Restart};
-use crate::model::task::{Resources, State};
+use crate::model::task::State;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 /// Time between two looks at the nodes while something happens, and while nothing does.
@@ -68,7 +69,7 @@ impl Month {
             capacity: Resources::default(),
             agent: AGENT_NUMBER,
         };
-        nodes.update(self.now_ms, [1, 2, 3].map(|n| (node(n), present)));
+        nodes.update(self.now_ms, [1, 2, 3].map(|n| (node(n), present.clone())));
         let view = View {
             me,
             now_ms: self.now_ms,
@@ -78,6 +79,7 @@ impl Month {
             tasks: &tasks,
             rules: Rules::V3,
             storage: &Storage::default(),
+            silence_ms: None,
         };
         let actions = plan(view, service);
         let is_idle = actions.is_empty() && starting.is_empty();
@@ -100,7 +102,7 @@ impl Month {
             }
         }
         let own = self.tasks.get_mut(&me).unwrap();
-        let old = outdated(own.iter().map(|(id, record)| ("web", record, id.as_str())), |_| true);
+        let old = outdated(own.iter().map(|(id, record)| ("web", record, id.as_str())), |_| true, 5);
         old.iter().for_each(|id| _ = own.remove(id));
         self.ended_max = self.ended_max.max(own.values().filter(|one| !one.state.is_live()).count());
         !is_idle

@@ -9,7 +9,7 @@ use super::homes::Volumes;
 use super::plan::{Job, Service};
 use crate::model::document::Document;
 use crate::model::protocol::Rules;
-use crate::model::service::{Mode, ServiceSpec};
+use crate::model::service::{Mode, Mount, ServiceSpec};
 use crate::model::task::ServiceRef;
 
 /// Whether a running task stays on its node, as it has a volume there.
@@ -88,16 +88,19 @@ pub(crate) fn planned_service<'a>(
     let members = members.filter(|member| !is_global_job || has_joined_before(member, number));
     let eligible: Vec<_> = members.filter(|member| spec.placement.allows(member, rules)).collect();
     let update = spec.update_config(is_rollback);
+    let has_data = spec.mounts.iter().any(Mount::may_keep_data);
+    let watches_all = has_data || update.has_long_monitor();
     Service {
         id: id.to_owned(),
         version: number,
         mode: spec.mode,
         groups: spec.placement.groups(&eligible),
-        reserved: spec.reserved,
+        reserved: spec.reserved.clone(),
         eligible: eligible.into_iter().map(|member| member.id).collect(),
         per_node_max: if spec.has_host_port() { Some(1) } else { spec.placement.per_node_max },
         parallelism: update.parallelism,
         update_pause_ms: update.delay_ms.max(update.monitor_ms),
+        later_pause_ms: if watches_all { update.delay_ms.max(update.monitor_ms) } else { update.delay_ms },
         on_failure: update.on_failure,
         failures_percent_max: update.failures_percent_max,
         restart: spec.restart,

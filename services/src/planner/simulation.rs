@@ -23,8 +23,9 @@ use super::homes::Storage;
 use super::plan::{Action, BROKEN_RULE, Node, Service, Task, View, obstacles, orphans, plan};
 use crate::model::protocol::Rules;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord};
+use crate::model::resources::Resources;
 use crate::model::service::{Mode, Restart};
-use crate::model::task::{Resources, State};
+use crate::model::task::State;
 use crate::model::volumes::announcement::Announcement;
 
 const MS: u64 = 1_000;
@@ -33,7 +34,7 @@ const TICK_MS: u64 = 50;
 /// Difference between the clocks of two hosts.
 const CLOCK_OFFSET_MS: u64 = 3_600_000;
 /// What each machine has.
-const CAPACITY: Resources = Resources { nano_cpus: 2_000_000_000, memory_bytes: 4 << 30 };
+const CAPACITY: Resources = Resources { nano_cpus: 2_000_000_000, memory_bytes: 4 << 30, generic: BTreeMap::new() };
 /// Label of the endpoint with the service: version and replicas.
 const SERVICE_LABEL: &str = "service";
 
@@ -143,7 +144,12 @@ fn service((version, replicas): (u64, u32), core: &Core) -> Service {
     let ids = core.members().into_iter().map(|member| member.swim.identity.id);
     let eligible = ids.chain([core.identity().id]).collect();
     let service = Service::sample(&service_id(version), version, Mode::Replicated(replicas), eligible);
-    Service { update_pause_ms: 1_000, restart: Restart { delay_ms: 1_000, ..service.restart }, ..service }
+    Service {
+        update_pause_ms: 1_000,
+        later_pause_ms: 1_000,
+        restart: Restart { delay_ms: 1_000, ..service.restart },
+        ..service
+    }
 }
 
 impl Cluster {
@@ -375,6 +381,7 @@ impl Cluster {
             tasks: &tasks,
             rules: self.rules,
             storage: &Storage::default(),
+            silence_ms: None,
         };
         let present = service_id(wanted.0);
         let looked = self.data.as_mut().map(|run| run.look((host, &mut agent.process), view, (&heard, &present)));
@@ -383,7 +390,7 @@ impl Cluster {
         let mut actions = orphans(view, &(wanted.0 > 0).then_some(present).into_iter().collect());
         let mut notes = Vec::new();
         if wanted.0 > 0 {
-            let (groups, reserved, is_exclusive) = (self.groups.clone(), self.reserved, self.is_exclusive);
+            let (groups, reserved, is_exclusive) = (self.groups.clone(), self.reserved.clone(), self.is_exclusive);
             let runs = self.contents.of(host, wanted.0);
             let service = Service { groups, reserved, is_exclusive, runs, ..service(wanted, core) };
             let service = jobs::service(self.job.as_ref(), core, service);
@@ -407,7 +414,7 @@ impl Cluster {
         match action {
             Action::Claim { slot, rank, is_move } => {
                 let record = TaskRecord::new(slot, (version, rank), State::Claimed);
-                self.begin(host, TaskRecord { is_move, reserved: self.reserved, ..record });
+                self.begin(host, TaskRecord { is_move, reserved: self.reserved.clone(), ..record });
             }
             Action::Prepare { task } => {
                 self.agents.get_mut(&host).unwrap().records.get_mut(&task).unwrap().is_ready = true;
@@ -426,7 +433,7 @@ impl Cluster {
             Action::Update { task } => {
                 let old = tasks.iter().find(|one| one.id == task).unwrap();
                 let record = TaskRecord::new(old.slot, (version, old.rank), State::Starting);
-                let id = self.begin(host, TaskRecord { reserved: self.reserved, ..record });
+                let id = self.begin(host, TaskRecord { reserved: self.reserved.clone(), ..record });
                 let begins_ms = if self.is_exclusive { self.stop_container(host, &task) } else { self.now_ms() };
                 self.start_container(host, &id, begins_ms);
             }
@@ -739,7 +746,7 @@ fn tasks_spread_among_groups_and_then_stay() {
 #[test]
 fn machine_gets_no_more_tasks_than_it_has_room_for() {
     let mut cluster = Cluster::new(1, 5);
-    cluster.reserved = Resources { nano_cpus: 900_000_000, memory_bytes: 0 };
+    cluster.reserved = Resources { nano_cpus: 900_000_000, ..Resources::default() };
     cluster.want(1, 12);
     let most = |cluster: &Cluster| cluster.agents.values().map(|agent| agent.containers.len()).max().unwrap();
     for _ in 0..100 {
@@ -842,7 +849,7 @@ fn cluster_that_is_split_in_half_starts_tasks_that_share_data_only_beside_most_m
 fn task_that_shares_data_stops_only_if_another_node_has_room() {
     let mut cluster = Cluster::new(1, 3);
     cluster.is_exclusive = true;
-    cluster.reserved = Resources { nano_cpus: 1_500_000_000, memory_bytes: 0 };
+    cluster.reserved = Resources { nano_cpus: 1_500_000_000, ..Resources::default() };
     cluster.want(1, 3);
     cluster.run_for(10_000);
     assert_each_slot_has_one_task(&cluster);

@@ -204,6 +204,16 @@ fn without_open_nodes(mut answer: Value) -> Value {
     answer
 }
 
+/// Versions before 0.4.0 did not show the subnet from which the containers of a network have their addresses.
+fn without_pool(mut answer: Value) -> Value {
+    let networks =
+        if let Value::Array(all) = &mut answer { all.as_mut_slice() } else { std::slice::from_mut(&mut answer) };
+    for subnets in networks.iter_mut().filter_map(|one| one.pointer_mut("/IPAM/Config")?.as_array_mut()) {
+        assert_eq!(subnets.remove(0)["Subnet"], "10.210.0.0/16");
+    }
+    answer
+}
+
 /// 0.1.0 and 0.2.0 said the name of a network where a stack has it. The client looks for its id, so it could not take a service out of one.
 fn with_network_ids(mut recorded: Value, networks: &Documents<NetworkSpec>) -> Value {
     for one in recorded.as_array_mut().into_iter().flatten() {
@@ -258,6 +268,15 @@ async fn docker_api_answers_as_released_versions_do() {
                 answer = without_open_nodes(answer);
                 // They numbered the versions of an object in another way, and named no containers of a network.
                 changing = &["Index", "Containers"];
+            }
+            if is_before(&version, "0.4.0") {
+                answer = without_pool(answer);
+                // They did not show that a network is encrypted.
+                if recorded.get("Options").is_some_and(Value::is_null)
+                    && answer["Options"] == json!({ "encrypted": "" })
+                {
+                    recorded["Options"] = answer["Options"].clone();
+                }
             }
             assert_eq!(lost(&recorded, &answer, changing), [""; 0], "{request}");
         }

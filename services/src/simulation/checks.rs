@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::gossip::node_id;
 use super::{MACHINES, Shared, World};
 use crate::cluster::Tables;
 use crate::model::service::Mode;
@@ -44,6 +45,9 @@ impl World {
         let ghost = tables.services.unreadable().chain(tables.services.lost()).next();
         if ghost.is_some() || indexes(&tables) != indexes(&first) {
             return Some(format!("broken object: node{machine} has {:?}, and cannot read {ghost:?}", indexes(&tables)));
+        }
+        if let Some(piece) = tables.services.stray_pieces(node_id(machine)).first() {
+            return Some(format!("stray piece: {piece}"));
         }
         let without_address = tables.services.all().find(|one| tables.virtual_addresses.of(&one.id).is_none());
         without_address.map(|service| format!("no address: {} on node{machine}", service.name))

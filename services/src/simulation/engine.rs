@@ -1,7 +1,7 @@
 //! A stand-in for the Docker Engine of each machine. It can hang, die, and answer late. Its containers run on meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::engine::watcher::Happened;
 use crate::host::Pending;
 use crate::model::net::Subnet;
 use crate::model::network::DOCKER_NETWORK;
+use crate::model::resources::Offer;
 use crate::model::service::{Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 
@@ -175,6 +176,14 @@ impl Engine for Socket {
         self.ask(|_| Ok("28.0.0".to_owned()))
     }
 
+    fn generic_resources(&self) -> Pending<'_, Result<Offer>> {
+        Box::pin(async { Ok(Offer::default()) })
+    }
+
+    fn limit_packets<'a>(&'a self, _: &'a str, _: Ipv4Addr, _: u64) -> Pending<'a, Result<()>> {
+        Box::pin(self.pass())
+    }
+
     fn list<'a>(&'a self, label: &'a str, all: bool) -> Pending<'a, Result<Vec<Listed>>> {
         let has_label = move |one: &&Program| {
             one.labels.iter().any(|(key, value)| label == key || label == format!("{key}={value}"))
@@ -205,6 +214,7 @@ impl Engine for Socket {
         self.ask(|engine| {
             let (one, mut found) = (engine.find(container)?, Container::default());
             (found.state.running, found.state.exit_code) = (one.phase.lives(), Some(one.exit_code));
+            found.state.status = one.phase;
             found.state.health.status = if one.is_unhealthy { Health::Unhealthy } else { Health::Healthy };
             Ok(found)
         })

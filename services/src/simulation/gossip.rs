@@ -78,7 +78,7 @@ impl Gossipd {
     pub(super) fn new(me: usize) -> Self {
         let member = |n: usize| {
             let member = json!({ "id": node_id(n), "hostname": format!("node{n}"), "address": format!("10.130.0.{}:7946", n + 1),
-                "status": "ready", "since": "", "availability": "active", "role": "manager", "incarnation": 0, "self": n == me,
+                "status": "ready", "since": "", "availability": "active", "role": "manager", "manager_status": "reachable", "incarnation": 0, "self": n == me,
                 "generation": 1, "labels": {}, "degraded": [], "services_agent": AGENT_NUMBER });
             serde_json::from_value(member).unwrap()
         };

@@ -6,6 +6,8 @@ use gossipd::api::RegisterRequest;
 use serde_json::json;
 use tokio::time::sleep;
 
+use super::engine::{Condition, Program};
+use super::gossip::node_id;
 use super::life::Fault;
 use super::operator::{Operator, spec};
 use super::{MACHINES, Shared, run};
@@ -120,6 +122,45 @@ fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_serv
         BROKEN_RULE.set(mutant);
         assert!(broken_by(story).is_some_and(|broken| broken.starts_with("two writers")), "{mutant}");
     }
+}
+
+#[test]
+fn pieces_of_an_update_that_has_lost_against_a_removal_are_deleted() {
+    holds(async |world, first, last| {
+        first.deploy(&spec("web", 1, 1)).await.unwrap();
+        world.calm().await;
+        let writes = async {
+            last.deploy(&spec("web", 2, 1)).await.unwrap();
+            first.remove("web").await.unwrap();
+            world.lock().machines[MACHINES - 1].is_cut_off = false;
+            sleep(Duration::from_secs(1)).await;
+            assert_ne!(world.lock().tables(0).services.stray_pieces(node_id(MACHINES - 1)), [""; 0]);
+        };
+        world.apart(writes).await;
+    });
+}
+
+#[test]
+fn engine_that_dies_while_a_task_starts_does_not_pause_the_update() {
+    let story = async |world: &Shared, first: Operator, _| {
+        let pausing = |stamp| {
+            let mut web = spec("web", stamp, 3);
+            web["UpdateConfig"]["FailureAction"] = "pause".into();
+            web
+        };
+        first.deploy(&pausing(1)).await.unwrap();
+        world.calm().await;
+        first.deploy(&pausing(2)).await.unwrap();
+        let is_new = |one: &Program| one.spec.image == "life:2";
+        let starting = || world.lock().machines.iter().position(|machine| machine.dockerd.programs.iter().any(is_new));
+        while starting().is_none() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        world.clone().suffer(starting().unwrap(), Fault::Engine(Condition::IsDead), 2).await;
+    };
+    holds(story);
+    BROKEN_RULE.set("lost engine");
+    assert!(broken_by(story).unwrap().starts_with("wrong tasks"));
 }
 
 #[test]
@@ -293,6 +334,24 @@ fn job_whose_task_ends_with_its_machine_does_that_work_again() {
         }
         world.clone().suffer(worker().unwrap(), Fault::PowerCut, 1).await;
     });
+}
+
+#[test]
+fn job_with_data_whose_container_was_only_created_before_a_power_cut_does_that_work_later() {
+    let story = async |world: &Shared, first: Operator, _| {
+        let mut job = spec("job", 1, 0);
+        job["TaskTemplate"]["ContainerSpec"]["Mounts"] =
+            json!([{ "Type": "bind", "Source": "/srv", "Target": "/data" }]);
+        first.deploy(&job).await.unwrap();
+        let worker = || world.lock().machines.iter().position(|machine| !machine.dockerd.programs.is_empty());
+        while worker().is_none() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        world.clone().suffer(worker().unwrap(), Fault::PowerCut, 1).await;
+    };
+    holds(story);
+    BROKEN_RULE.set("created");
+    assert!(broken_by(story).unwrap().starts_with("job is not done"));
 }
 
 #[test]

@@ -18,7 +18,7 @@
 //! 6. Then each node has a finding for a port that two services have, or for a network that is gone. Otherwise it has no such finding.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep` runs other seeds, with 100 steps each. Such a life takes
-//! about a second on one core.
+//! about a second on one core. `100..200:25` asks for 25 steps.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
 mod checks;
@@ -205,8 +205,9 @@ fn run(seed: u64, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<Stri
 #[test]
 fn lives_keep_the_rules() {
     let asked = std::env::var("GOSSIPD_LIVES").ok().map(|range| {
+        let (range, steps) = range.split_once(':').unwrap_or((&range, "100"));
         let (first, end) = range.split_once("..").unwrap();
-        (first.parse().unwrap()..end.parse().unwrap(), 100)
+        (first.parse().unwrap()..end.parse().unwrap(), steps.parse().unwrap())
     });
     let (seeds, steps) = asked.unwrap_or((1..4, 30));
     let broken_by = |seed| {

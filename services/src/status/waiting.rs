@@ -9,7 +9,7 @@ use crate::cluster::ListedTask;
 use crate::model::document::Document;
 use crate::model::service::Mode;
 use crate::model::task::State;
-use crate::planner::plan::{Refusal, Service, Unplaced, refusal_of, unplaced};
+use crate::planner::plan::{EXCLUSIVE_GRACE_MS, Refusal, Service, Unplaced, refusal_of, unplaced};
 
 /// Why a task waits whose spec earlier agents refuse.
 fn needs_upgrade(service: &Service) -> String {
@@ -79,9 +79,18 @@ impl Listing {
             return reason;
         }
         let own = || self.recorded(document).filter(|task| task.record.slot == slot);
-        if service.is_exclusive && !service.has_homes() && own().any(|task| task.record.state.is_live()) {
-            let what = if service.job.is_some() { "run" } else { "write to the same folder" };
-            return format!("waits 15 s for its node, which may still {what}");
+        let view = self.planner.view();
+        if !service.has_homes() && own().any(|task| task.record.state.is_live()) {
+            if service.is_exclusive {
+                let what = if service.job.is_some() { "run" } else { "write to the same folder" };
+                return format!(
+                    "waits {} s for its node, which may still {what}",
+                    view.grace_ms(EXCLUSIVE_GRACE_MS) / 1_000
+                );
+            }
+            if let Some(silence_ms) = view.silence_ms {
+                return format!("waits {} s for its node: three times --dispatcher-heartbeat", silence_ms / 1_000);
+            }
         }
         let last = own().filter(|task| !task.record.is_move).max_by_key(|task| task.record.at_ms);
         // Clients show the first 75 characters.

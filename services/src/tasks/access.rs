@@ -2,14 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
 use crate::cluster::daemon::Daemon;
 use crate::engine::api::Engine;
 use crate::host::local::Local;
+use crate::model::resources::Offer;
+use crate::planner::plan::is_broken;
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Access {
@@ -18,6 +24,8 @@ pub(crate) struct Access {
     pub(super) tables: SharedTables,
     pub(super) local: Local,
     pub(super) blobs: Blobs,
+    /// The generic resources that this node has told the others.
+    pub(super) offer: watch::Sender<Offer>,
     is_engine_away: AtomicBool,
     engine_went: Notify,
 }
@@ -30,7 +38,16 @@ impl Access {
         local: Local,
         blobs: Blobs,
     ) -> Self {
-        Self { daemon, engine, tables, local, blobs, is_engine_away: false.into(), engine_went: Notify::new() }
+        Self {
+            daemon,
+            engine,
+            tables,
+            local,
+            blobs,
+            offer: watch::Sender::default(),
+            is_engine_away: false.into(),
+            engine_went: Notify::new(),
+        }
     }
 
     /// Whether the engine has not listed its containers for so long that this node takes no tasks.
@@ -41,6 +58,12 @@ impl Access {
     pub(super) fn set_engine_away(&self, is_away: bool) {
         self.is_engine_away.store(is_away, Ordering::SeqCst);
         self.engine_went.notify_waiters();
+    }
+
+    /// Whether the engine answers at this moment.
+    pub(super) async fn engine_answers(&self) -> bool {
+        is_broken("lost engine")
+            || timeout(ANSWER_TIMEOUT, self.engine.version()).await.is_ok_and(|version| version.is_ok())
     }
 
     /// Returns when the engine is away.

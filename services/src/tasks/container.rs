@@ -4,6 +4,7 @@
 //! * A task is ready when its container is healthy, and its published TCP ports accept connections. Then it enters the mesh. It
 //!   counts as running when the agents of all nodes have that.
 //! * A task that stops leaves the mesh first. Its container stops when the agents of all nodes have that.
+//! * A task that stops keeps its networks and its host name until its container has ended: clusters hand their data over.
 //! * A task with data counts as ended only when its container is known to have ended. Without the engine, its processes tell.
 //!
 //! # Endpoint of a task that starts
@@ -36,18 +37,22 @@ use super::files::ReadyFiles;
 use super::mounted_files;
 use crate::blobs::{Reference, SALT_BYTES};
 use crate::cluster::ListedTask;
+use crate::dns::hidden_names;
 use crate::engine::api::{Engine, Image};
-use crate::engine::containers::{Container, Health};
+use crate::engine::containers::{Container, Health, Phase};
 use crate::engine::request::NewContainer;
 use crate::host::addresses::Held;
 use crate::model::net::Subnet;
 use crate::model::record::LABEL;
 use crate::model::record::{EXIT_ERROR, TaskRecord};
+use crate::model::resources::variables;
 use crate::model::tar::archive;
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::{Expanded, Names};
 use crate::planner::plan::is_broken;
 
+/// Twice the interval in which Traefik reads the tasks of a Swarm.
+const LINGER: Duration = Duration::from_secs(30);
 /// How long a step waits for the agents of all nodes.
 const MESH_WAIT: Duration = Duration::from_secs(5);
 /// How long a task may take until its published ports accept connections.
@@ -121,6 +126,8 @@ pub(crate) struct TaskContainer {
     pub(crate) name: String,
     pub(crate) service: ServiceRef,
     pub(crate) record: TaskRecord,
+    /// That of its container in the subnet of this node, until the container has ended.
+    pub(crate) address: Option<IpAddr>,
     /// It keeps data on this node.
     pub(crate) is_pinned: bool,
     /// It writes data that a second task could harm.
@@ -150,7 +157,8 @@ impl TaskContainer {
         let ServiceRef { id, name } = self.service.clone();
         let stays = self.is_pinned.then(|| (STAYS_LABEL.to_owned(), "its volume is on this node".to_owned()));
         let boot = boot_id().filter(|_| is_enabled).map(|boot| (BOOT_LABEL.to_owned(), boot.to_owned()));
-        let labels = self.traffic_labels.clone().into_iter().chain([self.record.label()]).chain(stays).chain(boot);
+        let record = TaskRecord { leaving: self.address.filter(|_| address.is_none()), ..self.record.clone() };
+        let labels = self.traffic_labels.clone().into_iter().chain([record.label()]).chain(stays).chain(boot);
         let endpoint = EndpointSpec {
             service: Some(ServiceName { id: Some(id), name, vip_v4: None, vip_v6: None }),
             task: Some(self.name.clone()),
@@ -178,10 +186,30 @@ impl TaskContainer {
     /// # Errors
     /// The engine has not stopped it.
     pub(crate) async fn stop(&self) -> Result<Stopped> {
+        self.leave_mesh().await;
+        self.stop_container().await
+    }
+
+    async fn leave_mesh(&self) {
         if let Err(error) = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await {
             tracing::warn!("task {}: {error:#}", self.name);
         }
-        self.stop_container().await
+    }
+
+    /// Takes the task out of the mesh and of the list of running tasks, and lets it serve on for [`LINGER`]: proxies that poll that list
+    /// still send it requests. Returns earlier when its service changes or its node ends its tasks.
+    pub(crate) async fn linger(&self) {
+        self.leave_mesh().await;
+        let is_wanted = || {
+            let tables = self.access.tables.snapshot();
+            let is_present =
+                tables.services.find(&self.service.id).is_some_and(|one| one.version == self.record.version);
+            is_present && !tables.is_shutting_down() && !self.access.local.is_leaving()
+        };
+        let end = Instant::now() + LINGER;
+        while Instant::now() < end && is_wanted() {
+            sleep(READY_INTERVAL).await;
+        }
     }
 
     async fn stop_container(&self) -> Result<Stopped> {
@@ -234,10 +262,10 @@ impl TaskContainer {
         2 * told >= members().count() && !has_rival && !is_gone(&self.service.id)
     }
 
-    /// The exit code of a container that has stopped.
+    /// The exit code of a container that has stopped. The engine gives the code 0 to a container that has never started.
     async fn exit_code(&self, container: &str) -> Option<i64> {
         let found = timeout(EXIT_TIMEOUT, self.access.engine.inspect(container)).await;
-        exit_of(&found.ok()?.ok()?).code
+        exit_of(&found.ok()?.ok().filter(|found| found.state.status != Phase::Created || is_broken("created"))?).code
     }
 
     /// Stops what is left of earlier tasks of the slot: the engine or the agent may have been away when they had to stop.
@@ -291,6 +319,8 @@ impl TaskContainer {
             name: &self.name,
             task,
             labels: self.labels(place.node),
+            variables: variables(&task.spec.reserved.generic, &self.record.units),
+            hidden_names: hidden_names(&self.access.tables.snapshot(), place.node, &task.spec.membership),
             address: (!task.spec.membership.uses_host_network()).then_some((address, place.subnet)),
             has_agent_socket: place.has_agent_socket,
             files: if secret.is_empty() { Vec::new() } else { mounted_files::write(&self.name, &secret)? },
@@ -312,13 +342,19 @@ impl TaskContainer {
         if self.is_alone {
             self.stop_earlier().await?;
         }
+        self.record.container = Some(container.clone());
         if self.has_data {
             self.record.data.signal = self.access.engine.inspect(&container).await?.config.stop_signal;
-            // The next process of the agent may have to find it without the engine.
-            self.record.container = Some(container.clone());
+            // The next process of the agent may have to find the container without the engine.
             self.publish(Some(address), false, Vec::new(), None).await?;
         }
         let started = self.access.engine.start(&container).await;
+        let mtu = self.access.tables.snapshot().mtu(&task.spec.membership, &self.access.local);
+        if let Some(mtu) = mtu.filter(|_| started.is_ok())
+            && let Err(error) = self.access.engine.limit_packets(&container, place.subnet.gateway(), mtu).await
+        {
+            tracing::warn!("task {}: its packets may be too large for the tunnels: {error:#}", self.name);
+        }
         self.follow(container, (address, chosen), task.spec.ports.clone(), started).await
     }
 

@@ -12,6 +12,7 @@
 pub(crate) mod access;
 pub(crate) mod container;
 pub(crate) mod files;
+pub(crate) mod hidden_names;
 pub(crate) mod mounted_files;
 pub(crate) mod runner;
 pub(crate) mod start_failures;

@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::cluster::unmet_requirement;
 use crate::skip::skip;
 
-const MANUAL: &str = include_str!("../../../docs/services.md");
+const MANUAL: &str = include_str!("../../../docs/swarm-differences.md");
 const SCENARIOS: [&str; 5] = [
     include_str!("beside_swarm/jobs.rs"),
     include_str!("beside_swarm/network.rs"),
@@ -67,5 +67,16 @@ fn options_that_work_as_in_a_docker_swarm_are_compared_with_one() {
             options(command).into_iter().filter(|option| !is_used(option) && !names(command, option).any(differs));
         let missing: Vec<_> = missing.collect();
         assert!(missing.is_empty(), "docker {command}: {missing:?}");
+    }
+}
+
+#[test]
+fn manual_lists_every_option_of_the_agent() {
+    let help = Command::new(crate::cluster::AGENT).args(["agent", "--help"]).output().unwrap();
+    let help = String::from_utf8(help.stdout).unwrap();
+    let options: Vec<_> = help.lines().filter_map(|line| line.strip_prefix("      --")?.split(' ').next()).collect();
+    assert!(options.len() > 10, "{help}");
+    for option in options {
+        assert!(include_str!("../../../docs/agent.md").contains(&format!("`--{option}`")), "--{option}");
     }
 }

@@ -25,6 +25,9 @@
 //! | `upgrade` | an upgrade from the released programs and back, node by node |
 //! | `package` | the Debian package |
 //! | `virtual_addresses` | services that keep one address |
+//! | `names` | host names, packet sizes and tasks that stop, seen from other nodes |
+//! | `etcd` | a real cluster whose members know each other by host names |
+//! | `settings` | the options of `docker swarm update`, autolock, generic resources |
 //! | `silence` | findings about an agent that hangs, and about the address pool |
 //! | `watching` | why a slot waits, metrics, the log |
 //! | `documents` | the manual's tables of options |
@@ -38,11 +41,13 @@ mod cluster;
 mod docker;
 mod documents;
 mod encryption;
+mod etcd;
 mod faults;
 mod host;
 mod jobs;
 mod keeping;
 mod mesh;
+mod names;
 mod near;
 mod package;
 mod real_hosts;
@@ -50,6 +55,7 @@ mod released;
 mod rolling;
 mod secrets;
 mod separation;
+mod settings;
 mod silence;
 mod stacks;
 mod tasks;

@@ -27,6 +27,8 @@ use crate::agent::mutex::lock;
 use crate::agent::net::refused::{Cause, Refused, Side, rejoin_here};
 use crate::agent::net::tcp::{Connection, StreamError, TIMEOUT_MAX};
 use crate::agent::security::Trust;
+use crate::agent::security::seal::LOCKED;
+use crate::agent::security::settings::{Registers, autolock_off, cert_expiry_change};
 use crate::agent::security::token_rotation::{TokenTerms, rotate_token};
 use crate::agent::storage::database::{DatabaseWrite, InSlot};
 
@@ -53,11 +55,22 @@ impl Daemon {
         let is_manager = |member: &&Member| member.role == Some(Role::Manager) && member.status != Status::Left;
         let (own, others): (Vec<_>, Vec<_>) = listed.iter().filter(is_manager).partition(|member| member.is_self);
         if !force {
+            if membership.trust.is_locked() {
+                let lost = "its sealed secrets are lost for ever";
+                return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {FORCE}; {lost}")));
+            }
             refuse_if_managed(!own.is_empty(), &others)?;
             refuse_if_answered(membership, &listed).await?;
         }
         self.take_over(membership, &others, cert_expiry).await?;
         let (trust, core) = (&membership.trust, &membership.core);
+        // Without the unlock key, autolock ends: nobody has a key for the new CA's manager.
+        let has_lost_key = trust.unlock_key().is_none() && core.query(Registers::of).await?.key_id().is_some();
+        let changes: Vec<_> =
+            has_lost_key.then(autolock_off).into_iter().chain(cert_expiry.map(cert_expiry_change)).collect();
+        if !changes.is_empty() {
+            core.change_specs(changes).await?;
+        }
         for role in Role::ALL {
             rotate_token(trust, core, *role, TokenTerms::default()).await.map_err(|problem| {
                 Problem::internal(format!(

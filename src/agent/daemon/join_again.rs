@@ -31,6 +31,7 @@ use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::security::join::{self, JoinError, Joined, announce_certificate};
 use crate::agent::security::join_token::Token;
 use crate::agent::security::restored::take_settings;
+use crate::agent::security::seal::LOCKED;
 use crate::agent::security::{NewMembership, Trust};
 use crate::agent::storage::state_dir::StoredCluster;
 use crate::agent::time::unix_ms;
@@ -49,6 +50,10 @@ impl Daemon {
         request: JoinRequest,
     ) -> Result<JoinResponse, Problem> {
         let JoinRequest { token, remotes, node: options } = request;
+        if membership.trust.is_locked() {
+            let otherwise = "Without the unlock key, run 'gossipctl leave --force', and join as a new node";
+            return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {otherwise}")));
+        }
         let stored = membership.trust.stored();
         let (before, options) = (stored.options.known(), with_addresses(&stored, options)?);
         if options != before && token.is_empty() && self.names_only_itself(membership, &remotes).await {
@@ -123,9 +128,9 @@ impl Daemon {
         trust.note_options(options)?;
         announce(membership, Command::Maintenance(ADDRESS_CHANGE_S), RESTART_NOTICE_DEADLINE).await;
         self.stop_membership(membership).await;
-        if let Err(error) = self.resume_locked().await {
+        if let Err(error) = self.resume_locked(trust.unlock_key()).await {
             trust.note_options(before)?;
-            self.resume_locked().await.map_err(Problem::internal)?;
+            self.resume_locked(trust.unlock_key()).await.map_err(Problem::internal)?;
             return Err(kept(error.to_string()));
         }
         self.member()

@@ -49,6 +49,8 @@ use super::protocol_task::{self, TaskEnv};
 use super::rpc_server::{self, Service};
 use super::security::join::{self, JoinError, Joined};
 use super::security::join_token::{Token, TokenError};
+use super::security::seal::LOCKED;
+use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
 use super::services_data;
 use super::storage::files::StateError;
@@ -262,11 +264,11 @@ impl Daemon {
     /// [`ResumeError`].
     pub(super) async fn resume(&self) -> Result<(), ResumeError> {
         let _held = self.membership_lock.lock().await;
-        self.resume_locked().await
+        self.resume_locked(None).await
     }
 
     /// [`Daemon::resume`] for a caller that holds `membership_lock`.
-    async fn resume_locked(&self) -> Result<(), ResumeError> {
+    async fn resume_locked(&self, unlock_key: Option<UnlockKey>) -> Result<(), ResumeError> {
         let Some(mut stored) = lock(&self.state).cluster()? else {
             self.settings.warn_of_addresses(&interface_addrs());
             return Ok(());
@@ -282,6 +284,9 @@ impl Daemon {
         let path = lock(&self.state).cluster_path();
         let trust = Trust::load(self.me(), Arc::clone(&self.state), stored, SystemTime::now())
             .map_err(|source| ResumeError::Membership { path, source: Box::new(source) })?;
+        if let Some(Err(error)) = unlock_key.map(|key| trust.unlock(key, SystemTime::now())) {
+            tracing::warn!(%error, "this manager stays locked");
+        }
         let start = self.load_start_state_of_member().await?;
         if let Some(file) = lock(&self.state).lost_database() {
             tracing::error!(
@@ -586,7 +591,7 @@ impl Daemon {
         }
         tracing::info!(%addr, advertise = %addresses.advertise, data_path = %addresses.data_path, generation, role = %stored.role, "gossip listens");
         let membership = Arc::new(Membership {
-            register_lock: tokio::sync::Mutex::default(),
+            register_lock: tokio::sync::RwLock::default(),
             handover_lock: tokio::sync::Mutex::default(),
             trust,
             core,
@@ -613,6 +618,10 @@ impl Daemon {
     pub(super) async fn leave(&self, force: bool) -> Result<LeaveResponse, Problem> {
         let _held = self.membership_lock.lock().await;
         let membership = self.member()?;
+        if membership.trust.is_locked() && !force {
+            let otherwise = "With --force it leaves anyway, and the secrets that only it has are lost";
+            return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {otherwise}")));
+        }
         let mut has_held_ca_key = false;
         if membership.trust.role() == Role::Manager {
             let others = membership.core.query(|node| node.managers().len()).await.map_err(Problem::internal)?;
@@ -782,6 +791,6 @@ fn join_problem(error: JoinError, mut failures: Vec<String>) -> Problem {
     }
 }
 
-fn parse_cert_expiry(text: &str) -> Result<Duration, Problem> {
+pub(super) fn parse_cert_expiry(text: &str) -> Result<Duration, Problem> {
     parse_duration("cert expiry", text, CERT_EXPIRY_MIN..=CERT_EXPIRY_MAX, "from 1h to 20 years, such as 2160h")
 }

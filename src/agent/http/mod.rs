@@ -27,6 +27,7 @@ mod routes;
 mod schema_rules;
 mod seen;
 mod server;
+mod settings;
 mod status;
 mod stream_body;
 pub(super) mod unix_socket;
@@ -62,6 +63,7 @@ fn api() -> Routes {
         .merge(registers::routes())
         .merge(join_tokens::routes())
         .merge(ca::routes())
+        .merge(settings::routes())
         .merge(networks::routes())
         .merge(endpoints::routes())
         .merge(endpoint_writes::routes())

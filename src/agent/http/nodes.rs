@@ -6,7 +6,7 @@ use axum::extract::State;
 use gossipd_client::api::{
     Member, Problem, ProblemKind, RemoveRequest, RemoveResponse, Specs, UpdateRequest, UpdateResponse,
 };
-use gossipd_core::node::SpecChange;
+use gossipd_core::node::{self as core_node, SpecChange};
 use gossipd_core::record::spec::{SpecValue, Subject};
 use gossipd_core::record::{NodeId, Role};
 use gossipd_core::wire::signed_spec::{SignedSpec, SpecVersion};
@@ -21,6 +21,8 @@ use crate::agent::membership::Membership;
 use crate::agent::protocol_task::errors::AckError;
 use crate::agent::protocol_task::messages::AckTarget;
 use crate::agent::security::ca_rotation::new_ca;
+use crate::agent::security::seal::LOCKED;
+use crate::agent::security::settings::{Registers, has_earlier_version};
 use crate::agent::services_data::check_handover;
 use crate::agent::time::unix_ms;
 
@@ -87,6 +89,17 @@ async fn update(membership: &Membership, reference: &str, request: UpdateRequest
         return Err(
             ProblemKind::BadRequest.problem("nothing to change: give availability, role, labels_add or labels_rm")
         );
+    }
+    if membership.trust.is_locked() && (role.is_some() || !listed.is_self) {
+        return Err(ProblemKind::NotManager.problem(LOCKED));
+    }
+    let would_be_open = move |known: &core_node::Node| {
+        let is_earlier = |one: &core_node::Member| one.swim.identity.id == node && has_earlier_version(one);
+        Registers::of(known).key_id().is_some() && known.members().iter().any(is_earlier)
+    };
+    if role == Some(Role::Manager) && membership.core.query(would_be_open).await? {
+        let reason = "with autolock, managers need version 0.4.0 of gossipd and gossipd-services";
+        return Err(ProblemKind::Conflict.problem(format!("{reason}: upgrade {reference} first")));
     }
     let change = |value| SpecChange { subject: Subject::Node(node), value, reason: reason.clone(), deadline_ms };
     let changes = values.into_iter().map(change).collect();

@@ -53,7 +53,8 @@ async fn set_register(
 async fn set(membership: &Membership, name: String, request: RegisterRequest) -> Result<RegisterResponse, Problem> {
     let RegisterRequest { value, if_version, reason, wait } = request;
     let wait = parse_wait(wait.as_deref())?;
-    let held = membership.register_lock.lock().await;
+    let lock = &membership.register_lock;
+    let held = if if_version.is_some() { (Some(lock.write().await), None) } else { (None, Some(lock.read().await)) };
     if let Some(expected) = if_version {
         let present = entry(membership, &name).await?.filter(|entry| entry.value.is_some());
         let found = present.as_ref().map_or(0, |entry| entry.version);

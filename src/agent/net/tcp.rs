@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::tls::{WRONG_CA, peer_of};
+use super::tls::{WRONG_CA, is_standby, peer_of};
 
 /// Time limit of the TCP handshake.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -278,6 +278,11 @@ impl Connection {
         Ok(Self { peer: peer.ok_or(StreamError::NoPeer)?, local, ends, stream })
     }
 
+    /// Whether the other node is a locked manager.
+    pub(crate) fn is_locked(&self) -> bool {
+        is_standby(self.stream.get_ref().1.peer_certificates())
+    }
+
     /// The certificate with this digest in the other side's chain.
     pub(crate) fn certificate(&self, digest: &[u8; 32]) -> Option<Vec<u8>> {
         let chain = self.stream.get_ref().1.peer_certificates()?;
@@ -344,6 +349,8 @@ pub(crate) struct Request {
     stream: server::TlsStream<TcpStream>,
     /// The authenticated member; `None`: the client has no certificate.
     pub peer: Option<Peer>,
+    /// That member is a locked manager.
+    pub is_locked: bool,
     /// Its protocol.
     pub topic: Topic,
     /// The encoded request.
@@ -369,8 +376,9 @@ impl Request {
             Some(_) => (REQUEST_BYTES_MAX, MESSAGE_DEADLINE),
             None => (JOINER_BYTES_MAX, JOINER_DEADLINE),
         };
+        let is_locked = is_standby(stream.get_ref().1.peer_certificates());
         let (topic, body) = read_message(&mut stream, cap, deadline).await?;
-        Ok(Self { stream, peer, topic, body })
+        Ok(Self { stream, peer, is_locked, topic, body })
     }
 
     /// Sends an empty reply. Returns the connection, for a stream that follows.

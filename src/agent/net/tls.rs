@@ -107,6 +107,11 @@ pub(crate) fn peer_of(certificate: &CertificateDer<'_>) -> Option<Peer> {
     certificate::certified_member(certificate).map(|Certified { id, role, .. }| Peer { id, role })
 }
 
+/// Whether a verified chain is that of a locked manager.
+pub(crate) fn is_standby(chain: Option<&[CertificateDer<'_>]>) -> bool {
+    chain.and_then(<[_]>::first).and_then(|own| certificate::certified_member(own)).is_some_and(|one| one.is_standby())
+}
+
 /// A private key in rustls' type.
 fn private_key(der: &[u8]) -> PrivateKeyDer<'static> {
     PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(der.to_vec()))

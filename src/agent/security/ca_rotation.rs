@@ -66,6 +66,10 @@ pub(crate) async fn follow(
         *followed = None;
         return Ok(false);
     };
+    // The sealed certificate of a locked manager is one of the old CA. So the rotation waits until the manager is unlocked.
+    if trust.is_locked() {
+        return Ok(false);
+    }
     let tag = ca_tag(latest);
     let (in_use, reserve) = trust.ca_tags();
     if in_use != tag && (reserve != tag || trust.is_reserve_due(now)) {

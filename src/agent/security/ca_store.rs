@@ -37,7 +37,7 @@ impl Trust {
         let mut inner = lock(&self.inner);
         let mut stored = inner.stored.clone();
         let made = time_of_new_ca(&stored, now);
-        let manager = stored.manager.as_mut().ok_or(TrustError::NotManager)?;
+        let manager = stored.manager.as_mut().ok_or_else(|| inner.no_manager())?;
         let (certificate, key, _) = Authority::create(stored.cluster_id, NodeKey::generate()?, made)?;
         manager.cas.retain(|ca| stored.trusted.iter().any(|anchor| anchor.certificate == ca.certificate));
         manager.cas.push(StoredCa { certificate: certificate.clone(), key });
@@ -78,8 +78,8 @@ impl Trust {
         let NewMembership(mut new) = new;
         let mut inner = lock(&self.inner);
         let old = inner.stored.clone();
-        if let Some(manager) = &mut new.manager {
-            manager.backup_ca = old.manager.and_then(|former| former.backup_ca);
+        if let Some((manager, former)) = new.manager.as_mut().zip(old.manager) {
+            (manager.backup_ca, manager.data_key) = (former.backup_ca, former.data_key);
         }
         let stored = StoredCluster {
             cluster_id: old.cluster_id,

@@ -12,7 +12,7 @@ use gossipd_core::ca::{IssuedCertificate, NodeKey};
 use gossipd_core::node::{Command, Node, Peer, RpcError, SpecChange};
 use gossipd_core::record::spec::{SpecField, SpecKey, SpecValue, Subject, TokenLimits};
 use gossipd_core::record::{NodeId, Role};
-use gossipd_core::wire::certificate::{Credential, ca_digest};
+use gossipd_core::wire::certificate::{Certified, Credential, ca_digest};
 use gossipd_core::wire::join_rpc::{FormerMember, Joiner, ManagerSecrets, Reply, Request, key_proof_text, rejoin_text};
 use gossipd_core::wire::rpc::Liveness;
 use rustls::ClientConfig;
@@ -43,13 +43,13 @@ const REMOTES_MAX: usize = 64;
 
 // ---- server side ----------------------------------------------------------------------------------------------------
 
-/// Answers a request. `peer` is the authenticated member; `None` for a client without a certificate. `me` is this
-/// node's advertised address.
+/// Answers a request. `peer` is the authenticated member; `None` for a client without a certificate. `is_locked`: it is a
+/// locked manager. `me` is this node's advertised address.
 pub(crate) async fn answer(
     trust: &Arc<Trust>,
     core: &CoreHandle,
     me: SocketAddr,
-    peer: Option<Peer>,
+    (peer, is_locked): (Option<Peer>, bool),
     body: &[u8],
 ) -> Vec<u8> {
     let reply = match Request::from_bytes(body) {
@@ -72,11 +72,11 @@ pub(crate) async fn answer(
             None => Reply::Refused("only a member can renew a certificate".to_owned()),
             Some(peer) => {
                 let request = RenewalRequest { member: peer.id, ca: &ca, public_key, proof: &proof };
-                renew_for(trust, core, &request, peer.role).await
+                renew_for(trust, core, &request, peer.role, is_locked).await
             }
         },
         Ok(Request::ManagerSync { tokens }) => match peer {
-            Some(peer) if is_manager(core, peer).await => match trust.merge_tokens(tokens) {
+            Some(peer) if !is_locked && is_manager(core, peer).await => match trust.merge_tokens(tokens) {
                 Ok(tokens) => Reply::Secrets { tokens, cas: trust.ca_secrets() },
                 Err(error) => Reply::Refused(error.to_string()),
             },
@@ -102,7 +102,14 @@ pub(crate) async fn is_manager(core: &CoreHandle, Peer { id, role }: Peer) -> bo
 }
 
 /// Issues a new certificate for a member, with the role in its spec. Without one, the member keeps its `present` role.
-async fn renew_for(trust: &Trust, core: &CoreHandle, request: &RenewalRequest<'_>, present: Role) -> Reply {
+/// A locked manager gets a standby certificate again.
+async fn renew_for(
+    trust: &Trust,
+    core: &CoreHandle,
+    request: &RenewalRequest<'_>,
+    present: Role,
+    is_locked: bool,
+) -> Reply {
     let member = request.member;
     let asked = core.query(move |node| (node.removal(member).is_some(), node.node_spec(member)));
     let Ok((is_removed, decided)) = asked.await else {
@@ -113,6 +120,8 @@ async fn renew_for(trust: &Trust, core: &CoreHandle, request: &RenewalRequest<'_
     }
     let decided_at = decided.role.as_ref().map(|spec| spec.timestamp.at).unwrap_or_default();
     let role = decided.role().unwrap_or(present);
+    let stays_locked = is_locked && decided.role() != Some(Role::Worker);
+    let (role, decided_at) = if stays_locked { (Role::Worker, Certified::STANDBY) } else { (role, decided_at) };
     match trust.renew(request, role, decided_at, SystemTime::now()) {
         Ok((IssuedCertificate { certificate, expires_at_ms }, manager)) => {
             Reply::Renewed { certificate, expires_at_ms, manager }

@@ -7,13 +7,16 @@ mod ca_store;
 pub(super) mod join;
 pub(super) mod join_token;
 pub(super) mod restored;
+pub(super) mod seal;
+pub(super) mod settings;
 pub(super) mod token_rotation;
+pub(super) mod unlock_key;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use gossipd_client::api::{NodeOptions, Problem, ProblemKind};
+use gossipd_client::api::{DataKey, NodeOptions, Problem, ProblemKind};
 use gossipd_core::ca::{Authority, CaError, IssuedCertificate, NodeKey, random, verify};
 use gossipd_core::node::Peer;
 use gossipd_core::record::spec::Hlc;
@@ -28,13 +31,14 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use self::join_token::{Refusal, Token, Tokens, secret_digest, shown_secret};
 use self::restored::forget_restore;
+use self::unlock_key::UnlockKey;
 use super::mutex::lock;
 use super::net::addresses::InterfaceAddr;
 use super::net::refused::{Cause, Own, Refused};
 use super::net::tls::{self, Configs, peer_of};
 use super::storage::files::StateError;
 use super::storage::state_dir::{
-    SharedState, StoredAnchor, StoredCa, StoredCluster, StoredManager, StoredOptions, Unknown,
+    SharedState, StoredAnchor, StoredCa, StoredCluster, StoredManager, StoredOptions, Unknown, no_key,
 };
 use super::time::unix_ms;
 
@@ -109,6 +113,8 @@ struct Inner {
     anchors: Anchors,
     /// The CAs whose keys this manager has, in the order of [`StoredManager::cas`].
     authorities: Vec<Authority>,
+    /// With autolock, on an unlocked manager.
+    unlock_key: Option<UnlockKey>,
     /// The node has left. Nothing may be stored any more: the node would be a member again after a restart.
     has_left: bool,
 }
@@ -118,12 +124,23 @@ impl Inner {
         if self.has_left {
             return Err(TrustError::NotMember);
         }
-        Ok(lock(state).save_cluster(stored)?)
+        let key = self.unlock_key.as_ref().filter(|_| stored.manager.is_some());
+        let sealed = key.map(|key| seal::sealed(stored, key, SystemTime::now())).transpose()?;
+        Ok(lock(state).save_cluster(sealed.as_ref().unwrap_or(stored))?)
+    }
+
+    /// Why this node has no secrets of a manager.
+    fn no_manager(&self) -> TrustError {
+        if self.stored.sealed.is_empty() {
+            TrustError::NotManager
+        } else {
+            TrustError::Refused(seal::LOCKED.to_owned())
+        }
     }
 
     /// The private key of the CA in use, and the tokens.
     fn tokens(&self) -> Result<(&[u8], Tokens), TrustError> {
-        let manager = self.stored.manager.as_ref().ok_or(TrustError::NotManager)?;
+        let manager = self.stored.manager.as_ref().ok_or_else(|| self.no_manager())?;
         let in_use = manager.cas.iter().find(|ca| ca.certificate == self.stored.ca_certificate);
         let ca = in_use.ok_or_else(|| TrustError::Refused(NO_CA_KEY.to_owned()))?;
         Ok((&ca.key, Tokens::new(manager.tokens.clone())))
@@ -164,6 +181,8 @@ pub(super) struct Trust {
     configs: watch::Sender<Arc<Configs>>,
     /// Held while the set of trusted CAs is changed and stored.
     pub ca_change_lock: AsyncMutex<()>,
+    /// Held while the [`settings`] are applied.
+    settings_lock: AsyncMutex<()>,
     /// The error of the last renewal of this node's certificate; `None` if it succeeded or there was none.
     renewal_error: Mutex<Option<String>>,
 }
@@ -244,8 +263,10 @@ fn first_manager(
             cert_expiry_s: cert_expiry.as_secs(),
             backup_ca: None,
             restore: None,
+            data_key: no_key(),
             unknown: Unknown::new(),
         }),
+        sealed: Vec::new(),
         unknown: Unknown::new(),
     }))
 }
@@ -277,6 +298,7 @@ pub(super) fn admitted(
         data_path: None,
         interfaces: Vec::new(),
         manager: manager.clone().map(stored_manager),
+        sealed: Vec::new(),
         unknown: Unknown::new(),
     })
 }
@@ -305,6 +327,7 @@ fn stored_manager(ManagerSecrets { cas, tokens, cert_expiry_s }: ManagerSecrets)
         cert_expiry_s,
         backup_ca: None,
         restore: None,
+        data_key: no_key(),
         unknown: Unknown::new(),
     }
 }
@@ -336,13 +359,14 @@ impl Trust {
         }
         let credential = Credential::new(&stored.certificate, &stored.private_key)?;
         let anchors = anchors(&stored)?;
-        let inner = Mutex::new(Inner { stored, credential, anchors, authorities, has_left: false });
+        let inner = Mutex::new(Inner { stored, credential, anchors, authorities, unlock_key: None, has_left: false });
         Ok(Self {
             me,
             state,
             inner,
             configs: watch::Sender::new(Arc::new(configs)),
             ca_change_lock: AsyncMutex::default(),
+            settings_lock: AsyncMutex::default(),
             renewal_error: Mutex::default(),
         })
     }
@@ -458,6 +482,20 @@ impl Trust {
     /// The role in this node's certificate.
     pub(super) fn role(&self) -> Role {
         lock(&self.inner).stored.role
+    }
+
+    /// The validity of the certificates that this node issues, in seconds. None: it is no manager.
+    pub(super) fn cert_expiry_s(&self) -> Option<u64> {
+        lock(&self.inner).stored.manager.as_ref().map(|manager| manager.cert_expiry_s)
+    }
+
+    /// The key for the data of this manager's programs.
+    pub(super) fn data_key(&self) -> DataKey {
+        let (inner, mut shown) = (lock(&self.inner), DataKey::default());
+        let key = inner.stored.manager.as_ref().map(|manager| &manager.data_key).filter(|key| !key.is_empty());
+        (shown.locked, shown.sealed) = (!inner.stored.sealed.is_empty(), inner.unlock_key.is_some());
+        shown.key = key.map(|key| hex::encode(&**key));
+        shown
     }
 
     /// SHA-256 of the certificate of the CA in use.
@@ -583,12 +621,16 @@ impl Trust {
         now: SystemTime,
     ) -> Result<(), TrustError> {
         let mut inner = lock(&self.inner);
-        let Certified { id, role, .. } = Credential::new(&issued.certificate, key.der())?.certified();
+        let certified @ Certified { id, role, .. } = Credential::new(&issued.certificate, key.der())?.certified();
+        let is_standby = certified.is_standby();
         if id != self.me {
             return Err(TrustError::Foreign(self.me));
         }
         if ca != inner.stored.ca_certificate {
             return Err(TrustError::Refused("another CA has come into use meanwhile".to_owned()));
+        }
+        if !inner.stored.sealed.is_empty() && role == Role::Manager || inner.unlock_key.is_some() && is_standby {
+            return Err(TrustError::Refused("this manager is locked, or has just been unlocked".to_owned()));
         }
         let held = inner.stored.manager.clone().or(secrets.map(stored_manager)).filter(|_| role == Role::Manager);
         let stored = StoredCluster {
@@ -610,6 +652,7 @@ impl Trust {
         let credential = Credential::new(&stored.certificate, &stored.private_key)?;
         let (configs, authorities, anchors) = (configs(&stored)?, authorities(&stored, now)?, anchors(&stored)?);
         inner.save(&self.state, &stored)?;
+        inner.unlock_key = inner.unlock_key.take().filter(|_| stored.manager.is_some());
         inner.stored = stored;
         inner.credential = credential;
         inner.anchors = anchors;
@@ -641,7 +684,7 @@ impl Trust {
     /// [`TrustError::NotManager`].
     pub(super) fn tokens(&self) -> Result<Tokens, TrustError> {
         let inner = lock(&self.inner);
-        let manager = inner.stored.manager.as_ref().ok_or(TrustError::NotManager)?;
+        let manager = inner.stored.manager.as_ref().ok_or_else(|| inner.no_manager())?;
         Ok(Tokens::new(manager.tokens.clone()))
     }
 

@@ -64,7 +64,7 @@ impl Trust {
         })
     }
 
-    fn change_manager(&self, change: impl FnOnce(&mut StoredManager)) -> Result<(), TrustError> {
+    pub(super) fn change_manager(&self, change: impl FnOnce(&mut StoredManager)) -> Result<(), TrustError> {
         let mut inner = lock(&self.inner);
         let mut manager = inner.stored.manager.clone().ok_or(TrustError::NotManager)?;
         change(&mut manager);

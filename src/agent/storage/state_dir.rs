@@ -62,7 +62,7 @@ const FILES: [&str; 5] = [NODE_FILE, CLUSTER_FILE, CONTACTS_FILE, METADATA_FILE,
 const FORMAT: u32 = 1;
 /// Memory reserved for the content of a file. A file with private keys is smaller, so its buffer does not move and leaves no
 /// copy behind.
-const FILE_BYTES: usize = 64 * 1024;
+pub(crate) const FILE_BYTES: usize = 64 * 1024;
 /// The remedy for a damaged file.
 const FILE_REMEDY: &str = "restore it from a backup, or remove it and join again";
 
@@ -102,6 +102,22 @@ struct NodeFile {
 /// Without random numbers, the key is empty, and no entry of the database counts as verified.
 fn new_key() -> PrivateKey {
     random::<32>().map(Vec::from).unwrap_or_default().into()
+}
+
+pub(crate) fn no_key() -> PrivateKey {
+    Vec::new().into()
+}
+
+/// A file that is about to be replaced.
+pub(crate) struct Former(io::Result<File>);
+
+impl Former {
+    /// Overwrites its blocks, after it has been replaced.
+    pub(crate) fn overwrite(self) {
+        if let Err(error) = self.0.and_then(fill_with_zeros) {
+            tracing::warn!(%error, "the former file with the private keys is not overwritten on the disk");
+        }
+    }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -250,6 +266,9 @@ pub(crate) struct StoredManager {
     /// Set if this manager was restored from a backup that was older than the CA of the other nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<StoredRestore>,
+    /// What programs of this manager seal their data with. Empty until autolock is on for the first time.
+    #[serde(default = "no_key", with = "hex_key", skip_serializing_if = "<[u8]>::is_empty")]
+    pub data_key: PrivateKey,
     /// See [`Unknown`].
     #[serde(flatten)]
     pub unknown: Unknown,
@@ -294,6 +313,9 @@ pub(crate) struct StoredCluster {
     pub interfaces: Vec<InterfaceAddr>,
     /// Only on managers.
     pub manager: Option<StoredManager>,
+    /// On a locked manager: its membership as a manager, encrypted with the unlock key. Otherwise empty.
+    #[serde(default, with = "hex", skip_serializing_if = "Vec::is_empty")]
+    pub sealed: Vec<u8>,
     /// See [`Unknown`].
     #[serde(flatten)]
     pub unknown: Unknown,
@@ -465,6 +487,11 @@ impl StateDir {
     /// Path of the stored membership.
     pub(crate) fn cluster_path(&self) -> PathBuf {
         self.path.join(CLUSTER_FILE)
+    }
+
+    /// The present file of the membership.
+    pub(crate) fn cluster_file(&self) -> Former {
+        Former(open_no_link(&self.cluster_path(), OpenOptions::new().write(true)))
     }
 
     /// The membership, if this node is in a cluster.
@@ -661,10 +688,14 @@ fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<(), StateErro
 
 /// Replaces the content of a file by zeros, in place. File systems that copy on write, and SSDs, may keep the old content.
 fn overwrite(path: &Path) -> io::Result<()> {
-    let mut file = match open_no_link(path, OpenOptions::new().write(true)) {
+    let file = match open_no_link(path, OpenOptions::new().write(true)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         opened => opened?,
     };
+    fill_with_zeros(file)
+}
+
+fn fill_with_zeros(mut file: File) -> io::Result<()> {
     let bytes = file.metadata()?.len();
     io::copy(&mut io::repeat(0).take(bytes), &mut file)?;
     file.sync_all()

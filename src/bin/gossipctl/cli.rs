@@ -17,7 +17,7 @@ use gossipd::cli::without_empty_variables;
 use crate::api::{DEFAULT_SOCKET, shorten};
 use crate::commands::{
     backup, ca, completions, doctor, endpoint, init, join, join_token, leave, members, metadata, network, node, render,
-    status, ui, version, watch,
+    status, ui, unlock, update, version, watch,
 };
 use crate::output::{Exit, Failure, Outcome};
 
@@ -48,6 +48,12 @@ enum Command {
     JoinToken(join_token::JoinTokenArgs),
     /// Show or rotate the cluster's CA
     Ca(ca::CaArgs),
+    /// Change settings of the cluster
+    Update(update::UpdateArgs),
+    /// Unlock this manager after its start
+    Unlock(unlock::UnlockArgs),
+    /// Show or rotate the key that unlocks managers
+    UnlockKey(unlock::UnlockKeyArgs),
     /// List the nodes in the cluster
     Members(members::MembersArgs),
     /// Manage nodes
@@ -92,6 +98,9 @@ pub(crate) async fn run(cli: Cli) -> Outcome {
         Command::Leave(args) => leave::run(socket, &args).await,
         Command::JoinToken(args) => join_token::run(socket, args).await,
         Command::Ca(args) => ca::run(socket, args).await,
+        Command::Update(args) => update::run(socket, args).await,
+        Command::Unlock(args) => unlock::run(socket, args).await,
+        Command::UnlockKey(args) => unlock::run_key(socket, args).await,
         Command::Members(args) => members::run(socket, &args).await,
         Command::Node(command) => node::run(socket, command).await,
         Command::Network(command) => network::run(socket, command).await,
@@ -213,16 +222,19 @@ mod tests {
     }
 
     #[test]
-    fn commands_in_the_deployment_guide_are_valid() {
-        let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/README.md")).unwrap();
+    fn commands_in_the_manual_are_valid() {
+        let pages = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/docs")).unwrap();
+        let text: String = pages.filter_map(|page| std::fs::read_to_string(page.unwrap().path()).ok()).collect();
+        let lines = text.lines().filter_map(|line| line.split_once(":~# gossipctl ")).map(|(_, line)| line);
         let mut commands = 0;
-        for line in text.lines().filter_map(|line| line.split_once(":~# gossipctl ")).map(|(_, line)| line) {
-            let line = line.split(" | ").next().unwrap_or_default();
-            let parsed = Cli::try_parse_from(std::iter::once("gossipctl").chain(line.split(' ')));
+        // The services agent has the command `service`.
+        for line in lines.filter(|line| !line.starts_with("service ") && !line.contains('\'')) {
+            let words = line.split_whitespace().take_while(|word| !["|", "#", "&&"].contains(word));
+            let parsed = Cli::try_parse_from(std::iter::once("gossipctl").chain(words));
             assert!(parsed.is_ok(), "gossipctl {line}: {}", parsed.unwrap_err());
             commands += 1;
         }
-        assert!(commands > 10);
+        assert!(commands > 30);
     }
 
     #[test]

@@ -113,7 +113,7 @@ function nodeRow() {
     setText(row.cells[3], node.self ? "this node" : rtt && status === "ready" ? `${(rtt / 1000).toFixed(2)} ms` : "");
     label(drain, availability === "drain" ? "Activate" : "Drain", availability && status !== "left");
     label(run, process === "ended" ? "Start" : "Kill", process);
-    label(pause, process === "paused" ? "Resume" : "Pause", process && process !== "ended");
+    label(pause, process === "paused" ? "Resume" : "Freeze", process && process !== "ended");
   });
   const [showName, showStatus, showAvailability] = ["strong", "span", "span"].map((name, place) => value(row.cells[place], name));
   const buttons = element("div", "", "buttons");

@@ -18,6 +18,7 @@ mod problem;
 mod publish;
 #[cfg(feature = "schema")]
 pub mod schema;
+mod settings;
 mod spec;
 mod status;
 pub mod watch;
@@ -48,6 +49,7 @@ pub use self::network::{
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::publish::check_publish_agents;
+pub use self::settings::{ClusterSettings, DataKey, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{
     LeaderLine, LeaderRequest, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse, SpecEntry, Specs,
     UpdateRequest, UpdateResponse,

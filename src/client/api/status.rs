@@ -250,6 +250,10 @@ finding_codes! {
     RegionSlow = "region-slow" by "doctor",
     /// This node does not reach members that others reach: the link between their regions is broken.
     LinkBroken = "link-broken" by "status",
+    /// A manager waits for its unlock key.
+    ManagerLocked = "manager-locked" by "status",
+    /// Autolock is on, but a manager has not sealed its secrets.
+    ManagerUnsealed = "manager-unsealed" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until

@@ -15,6 +15,7 @@ mod manual {}
 mod error;
 mod lead;
 mod networks;
+mod settings;
 mod standing;
 #[cfg(test)]
 mod tests;

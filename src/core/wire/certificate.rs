@@ -71,6 +71,14 @@ pub struct Certified {
 }
 
 impl Certified {
+    /// [`Certified::role_assigned_at`] of a standby certificate: no promotion is later.
+    pub const STANDBY: Hlc = Hlc::from_bits(u64::MAX);
+
+    /// Whether a locked manager has this certificate on its disk. It proves a worker, whatever role the spec gives the member.
+    pub fn is_standby(&self) -> bool {
+        self.role_assigned_at == Self::STANDBY
+    }
+
     /// The subject alternative name with this identity.
     pub fn dns_name(&self) -> String {
         let Self { id, role, role_assigned_at } = self;

@@ -1,9 +1,13 @@
-//! Templates in the spec of a service, such as `{{.Node.Hostname}}` ([`language`]).
+//! Templates in the spec of a service, such as `{{.Node.Hostname}}` ([`syntax`]), and in configs and secrets.
 //!
 //! In specs, they stand in the values of environment variables, in the host name, and in mounts. The node that runs a task expands them, once: a
 //! `{{` in a value stays as it is.
 
-mod language;
+mod expansion;
+mod functions;
+mod syntax;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -11,7 +15,8 @@ use gossipd::api::Member;
 use gossipd::record::NodeId;
 use serde_json::{Map, Value, json};
 
-use self::language::{FUNCTIONS, expand};
+use self::expansion::expand;
+use self::functions::OF_FILES;
 use super::document::Spec as _;
 use super::json::{field, field_mut, path, path_mut};
 use super::service::ServiceSpec;
@@ -56,7 +61,7 @@ impl Names {
         let mut names = self.0.clone();
         if let Some(names) = names.as_object_mut() {
             let functions = json!({ "env": variables, "config": configs, "secret": secrets });
-            names.insert(FUNCTIONS.to_owned(), functions);
+            names.insert(OF_FILES.to_owned(), functions);
         }
         Self(names)
     }
@@ -93,6 +98,21 @@ pub(super) fn check(spec: &Value, labels: &Labels) -> Result<(), String> {
     if is_used(spec) { expand_spec(spec, &Names::samples(labels)).map(drop) } else { Ok(()) }
 }
 
+/// Checks the syntax of a config's or a secret's text. Its values are known when a task starts.
+///
+/// # Errors
+/// The first invalid template, and why.
+pub(crate) fn check_text(text: &str) -> Result<(), String> {
+    syntax::parse(text).map(drop)
+}
+
+/// Whether the agent of gossipd 0.3.0 knows all templates of a spec.
+pub(super) fn are_basic(spec: &Value) -> bool {
+    let is_basic =
+        |text: &str| syntax::parse(text).is_ok_and(|one| one.is_basic).then(String::new).ok_or_else(String::new);
+    !is_used(spec) || replace_texts(spec, &is_basic).is_ok()
+}
+
 /// The spec of one task: with its values in the place of templates.
 #[derive(Debug)]
 pub(crate) struct Expanded {
@@ -110,18 +130,23 @@ impl Expanded {
 }
 
 fn expand_spec(spec: &Value, names: &Names) -> Result<Value, String> {
+    replace_texts(spec, &|text| names.expand(text))
+}
+
+/// Replaces each text that may have templates.
+fn replace_texts(spec: &Value, expand: &dyn Fn(&str) -> Result<String, String>) -> Result<Value, String> {
     let mut spec = spec.clone();
     let Some(container) = path_mut(&mut spec, "TaskTemplate.ContainerSpec") else { return Ok(spec) };
     let replace = |value: &mut Value| {
         if let Value::String(text) = value {
-            *text = expand(text, &names.0)?;
+            *text = expand(text)?;
         }
         Ok::<_, String>(())
     };
     field_mut(container, "Hostname").map_or(Ok(()), replace)?;
     for variable in elements(field_mut(container, "Env")) {
         if let Some((name, value)) = variable.as_str().and_then(|text| text.split_once('=')) {
-            *variable = format!("{name}={}", expand(value, &names.0)?).into();
+            *variable = format!("{name}={}", expand(value)?).into();
         }
     }
     for mount in elements(field_mut(container, "Mounts")) {
@@ -138,36 +163,4 @@ fn expand_spec(spec: &Value, names: &Names) -> Result<Value, String> {
 
 fn elements(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
     list.and_then(Value::as_array_mut).into_iter().flatten()
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
-    use super::*;
-
-    #[test]
-    fn only_texts_of_the_container_are_expanded() {
-        let member = serde_json::from_value(
-            json!({ "id": NodeId::from_bytes([1; 16]), "address": "10.130.0.1:7946", "status": "ready", "since": "",
-            "incarnation": 0, "self": false, "generation": 0, "labels": {}, "degraded": [], "hostname": "swarm1",
-            "platform": { "os": "linux", "arch": "x86_64" } }),
-        );
-        let container = json!({
-            "Env": ["NODE={{.Node.Hostname}}/{{.Node.Platform.OS}}", "{{.Node.ID}}", "A=b=c"], "hostname": "h{{.Task.Slot}}",
-            "Args": ["{{.Task.Slot}}"],
-            "Mounts": [{ "Source": "{{.Service.Name}}-{{.Task.Slot}}", "Target": "/data",
-                "VolumeOptions": { "Labels": { "l": "{{.Task.ID}}" }, "DriverConfig": { "Options": { "o": "{{.Node.Hostname}}" } } } }],
-        });
-        let spec = json!({ "Name": "my.web", "TaskTemplate": { "ContainerSpec": container } });
-        assert!(is_used(&spec) && check(&spec, &Labels::new()).is_ok());
-        let names = Names::new(&ServiceSpec::parse(&spec), "s1", &member.unwrap(), "my.web.2.k94o");
-        let expanded = expand_spec(&spec, &names).unwrap();
-        let expected = json!({
-            "Env": ["NODE=swarm1/linux", "{{.Node.ID}}", "A=b=c"], "hostname": "h2", "Args": ["{{.Task.Slot}}"],
-            "Mounts": [{ "Source": "my.web-2", "Target": "/data",
-                "VolumeOptions": { "Labels": { "l": "k94o" }, "DriverConfig": { "Options": { "o": "swarm1" } } } }],
-        });
-        assert_eq!(path(&expanded, "TaskTemplate.ContainerSpec"), &expected);
-    }
 }

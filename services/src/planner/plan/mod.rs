@@ -11,7 +11,8 @@
 //!    A substitute gives way to the original when its node is back.
 //! 3. **Drain**: a task stops when another node serves its slot. So does one whose node no longer meets the constraints. If no node
 //!    meets them, it stops at once, but not because of an update: a mistake in a new spec costs no running task.
-//! 4. **Rolling update**: slot *k* may begin when fewer than `parallelism` slots before it are unfinished. A slot whose node dies
+//! 4. **Rolling update**: slot *k* may begin when fewer than `parallelism` slots before it are unfinished. Only the first batch is
+//!    watched before the next one begins ([`Service::later_pause_ms`]). A slot whose node dies
 //!    starts elsewhere with the new version, so an update never waits for a dead node. Too many failures pause it. A task that ends
 //!    without an error is a failure only if the service wants it to run on.
 //! 5. **Rebalancing**, one task at a time, when two nodes, or two groups, differ by more than one. A node where tasks of the service have failed is
@@ -56,10 +57,12 @@ use super::homes::{Home, Storage, Volumes};
 use crate::model::data::Data;
 use crate::model::ids::fnv1a;
 use crate::model::protocol::Rules;
+use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure, Restart};
-use crate::model::task::{Resources, State};
+use crate::model::task::State;
 
-/// Time from a claim to the start of its task, in milliseconds. Other nodes see the claim meanwhile.
+/// Time from a claim to the start of its task, in milliseconds. Other nodes see the claim meanwhile. A task without data does not wait
+/// if no other node can claim its place.
 const CLAIM_MS: u64 = 100;
 /// How long membership has to be still before a node fills slots of others, in milliseconds.
 /// With half of it, a side of a partition that is too small sometimes starts tasks before it knows that.
@@ -136,6 +139,8 @@ pub(crate) struct Service {
     pub(crate) parallelism: u32,
     /// How long a task of a new version has to run until the next slot follows, in milliseconds.
     pub(crate) update_pause_ms: u64,
+    /// The same after the first batch, which has shown that the version works.
+    pub(crate) later_pause_ms: u64,
     pub(crate) on_failure: OnFailure,
     /// Failed slots that an update tolerates, in percent.
     pub(crate) failures_percent_max: u32,
@@ -172,6 +177,7 @@ impl Service {
             per_node_max: None,
             parallelism: 1,
             update_pause_ms: 0,
+            later_pause_ms: 0,
             on_failure: OnFailure::Pause,
             failures_percent_max: 0,
             restart: Restart { after_failure: true, after_success: true, delay_ms: 0, attempts_max: None },
@@ -224,7 +230,7 @@ pub(crate) struct Task {
 }
 
 /// A member of the cluster that has not left.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
     /// Since when it is down; none: it is up.
     pub(crate) down_since_ms: Option<u64>,
@@ -258,6 +264,8 @@ pub(crate) struct View<'a> {
     pub(crate) tasks: &'a [Task],
     /// The rules that the agents of all nodes know.
     pub(crate) rules: Rules,
+    /// See [`Settings::silence_ms`](crate::model::settings::Settings::silence_ms).
+    pub(crate) silence_ms: Option<u64>,
     pub(crate) storage: &'a Storage,
 }
 
@@ -318,6 +326,11 @@ impl View<'_> {
         self.nodes.get(&node).is_some_and(|node| node.down_since_ms.is_none_or(is_recent))
     }
 
+    /// How long tasks stay with a silent node, if they need so long at least.
+    pub(crate) fn grace_ms(&self, least_ms: u64) -> u64 {
+        self.silence_ms.unwrap_or(0).max(least_ms)
+    }
+
     /// Whether a live task occupies its slot. No other one can take the place of a task with data on its node.
     fn counts(&self, task: &Task, service: &Service) -> bool {
         let is_bound = if self.rules.keep_homes() {
@@ -327,7 +340,7 @@ impl View<'_> {
             service.is_pinned
         };
         let is_exclusive = service.is_exclusive && self.rules.claim_before_stop();
-        let grace_ms = if is_exclusive { EXCLUSIVE_GRACE_MS } else { DOWN_GRACE_MS };
+        let grace_ms = self.grace_ms(if is_exclusive { EXCLUSIVE_GRACE_MS } else { DOWN_GRACE_MS });
         let may_write =
             task.state != State::Claimed && (service.has_data() || service.is_pinned || !task.data.is_none());
         self.was_up(task.node, if is_bound { u64::MAX } else { grace_ms })
@@ -337,7 +350,8 @@ impl View<'_> {
     /// Whether a node is up, but its agent has been dead or hanging for a while. Nothing starts its claims, or sees its containers end.
     fn is_unmanaged(&self, node: NodeId) -> bool {
         let since_ms = self.nodes.get(&node).filter(|node| !node.is_worker).and_then(|node| node.awaited_since_ms);
-        let is_over = since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > AGENT_GRACE_MS);
+        let is_over =
+            since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > self.grace_ms(AGENT_GRACE_MS));
         is_over && self.rules.replace_unmanaged_tasks()
     }
 
@@ -448,7 +462,8 @@ pub(crate) fn done(view: View<'_>, service: &Service) -> BTreeSet<u32> {
 pub(crate) fn is_updating(view: View<'_>, service: &Service, has_begun: bool) -> bool {
     let planner = Planner::new(view, service);
     let runs_earlier = planner.live.iter().any(|task| task.version < service.version);
-    runs_earlier || has_begun && !planner.places().into_iter().all(|place| planner.is_updated(place))
+    runs_earlier
+        || has_begun && !planner.places().into_iter().all(|place| planner.is_updated(place, service.update_pause_ms))
 }
 
 /// Whether more slots have failed with the present version than its update tolerates.
@@ -554,10 +569,10 @@ impl<'a> Planner<'a> {
 
     /// What a node has beside the reservations of its tasks. `but`: a task that ends.
     fn left(&self, node: NodeId, but: Option<&Task>) -> Resources {
-        let capacity = self.view.nodes.get(&node).map(|node| node.capacity).unwrap_or_default();
+        let capacity = self.view.nodes.get(&node).map(|node| node.capacity.clone()).unwrap_or_default();
         let own = self.view.tasks.iter().filter(|task| task.node == node && task.state.is_live());
         let own = own.filter(|task| but.is_none_or(|but| but.id != task.id));
-        capacity.without(own.map(|task| task.reserved))
+        capacity.without(own.map(|task| &task.reserved))
     }
 
     /// Whether a node has what another task of the service reserves.
@@ -592,6 +607,10 @@ impl<'a> Planner<'a> {
     /// Rule 1.
     fn fill(&mut self) {
         let Self { view, service, .. } = *self;
+        let open = self.open_slots();
+        if open.is_empty() {
+            return;
+        }
         let mut loads = BTreeMap::<NodeId, ([u32; 3], Resources)>::new();
         for node in view.nodes.keys().filter(|node| view.may_start(service, **node)) {
             let count = |tasks: &mut dyn Iterator<Item = &Task>| {
@@ -606,7 +625,7 @@ impl<'a> Planner<'a> {
         let mut groups = self.groups();
         let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some())
             || view.tasks.iter().any(|task| task.state.is_live() && view.is_unmanaged(task.node));
-        for slot in self.open_slots() {
+        for slot in open {
             let home = self.home(slot);
             let free = loads.iter_mut().filter(|(node, ([_, of_service, _], left))| {
                 service.refusal(*of_service, left).is_none() && home.allows(**node)
@@ -618,7 +637,7 @@ impl<'a> Planner<'a> {
             });
             let Some((node, ([_, of_service, all], left))) = chosen else { continue };
             (*of_service, *all) = (*of_service + 1, *all + 1);
-            *left = left.without(std::iter::once(service.reserved));
+            *left = std::mem::take(left).without(std::iter::once(&service.reserved));
             groups.add(*node);
             if *node == view.me {
                 self.actions.push(Action::Claim { slot, rank: i32::from(has_lost_nodes), is_move: false });
@@ -729,7 +748,9 @@ impl<'a> Planner<'a> {
             return stop(task, Reason::ClaimLost);
         }
         let may_create = home.is_some_and(|home| !matches!(home, Home::Own(_)));
-        if self.age_ms(task) < if may_create { VOLUME_CLAIM_MS } else { CLAIM_MS } {
+        let has_no_rival = service.mode == Mode::Global || service.eligible.len() == 1;
+        let must_wait = !has_no_rival || service.has_data() || service.is_pinned || service.is_exclusive;
+        if must_wait && self.age_ms(task) < if may_create { VOLUME_CLAIM_MS } else { CLAIM_MS } {
             return None;
         }
         let id = task.id.clone();
@@ -843,15 +864,15 @@ impl<'a> Planner<'a> {
         failures * 100 > places.len() * self.service.failures_percent_max as usize
     }
 
-    /// Whether the update of a slot has ended.
-    fn is_updated(&self, place: Place) -> bool {
+    /// Whether the update of a slot has ended. `pause_ms`: how long its new task has to run.
+    fn is_updated(&self, place: Place, pause_ms: u64) -> bool {
         let service = self.service;
         // The agent of an earlier version keeps its tasks as they are.
         let knows_service = |node| self.view.nodes.get(&node).is_none_or(|node| node.agent >= service.agent_min);
         // "Updated" only becomes true. So old news delays an update, and never lets two slots go where one may.
         let is_new = |task: &&&Task| task.version == service.version && place.has(task) && self.serves(task);
         let mut new = self.live.iter().filter(is_new);
-        new.any(|task| self.age_ms(task) >= service.update_pause_ms)
+        new.any(|task| self.age_ms(task) >= pause_ms)
             || self.is_complete(place)
             || self.live.iter().any(|task| place.has(task) && !knows_service(task.node))
             || self.has_failed(place) && (service.on_failure == OnFailure::Continue || !self.has_failed_update())
@@ -865,7 +886,8 @@ impl<'a> Planner<'a> {
             return false;
         }
         let before = places.iter().take_while(|place| !place.has(task));
-        let unfinished = before.filter(|place| !self.is_updated(**place)).count();
+        let pause_ms = |n| if n < service.parallelism { service.update_pause_ms } else { service.later_pause_ms };
+        let unfinished = before.zip(0..).filter(|(place, n)| !self.is_updated(**place, pause_ms(*n))).count();
         // Its own slot may wait for a restart of the new version.
         let place = Place { slot: task.slot, node: (service.mode == Mode::Global).then_some(task.node) };
         let is_due = self.is_due(self.ended.iter().filter(|task| place.has(task)));
@@ -985,10 +1007,20 @@ mod tests {
             data: Data::default(),
         };
         let service = Service::sample("s1", 5, mode, eligible.iter().copied().collect());
-        let nodes = others.iter().copied().chain([(ME, node(Availability::Active, true))]).collect();
+        let nodes = others.iter().cloned().chain([(ME, node(Availability::Active, true))]).collect();
         let (now_ms, membership_changed_ms, is_complete, rules) = (60_000, 0, true, Rules::V3);
         let (tasks, storage) = (&[task], &Storage::default());
-        let view = View { me: ME, now_ms, nodes: &nodes, membership_changed_ms, is_complete, tasks, rules, storage };
+        let view = View {
+            me: ME,
+            now_ms,
+            nodes: &nodes,
+            membership_changed_ms,
+            is_complete,
+            tasks,
+            rules,
+            silence_ms: None,
+            storage,
+        };
         call(view, &service)
     }
 

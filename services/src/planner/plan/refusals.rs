@@ -3,7 +3,7 @@
 use gossipd::record::NodeId;
 
 use super::{Planner, Service, View};
-use crate::model::task::Resources;
+use crate::model::resources::Resources;
 
 /// Why a node takes no further task of a service. A node with a later reason has passed the earlier conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,8 +15,8 @@ use crate::cluster::{ListedTask, Tables, view};
 use crate::model::document::Document;
 use crate::model::problem::Problem;
 use crate::model::protocol::Rules;
-use crate::model::service::OnFailure;
-use crate::model::task::Resources;
+use crate::model::resources::Resources;
+use crate::model::service::{Mode, OnFailure};
 use crate::model::volumes::announcement::Ending;
 use crate::planner::advice;
 use crate::planner::arrivals::{Arrivals, Nodes};
@@ -75,7 +75,7 @@ impl Decisions {
 
     /// What the machine of a node has.
     pub(super) fn capacity(&self, node: Option<NodeId>) -> Resources {
-        node.and_then(|node| self.nodes.all.get(&node)).map(|node| node.capacity).unwrap_or_default()
+        node.and_then(|node| self.nodes.all.get(&node)).map(|node| node.capacity.clone()).unwrap_or_default()
     }
 
     fn now_ms(&self) -> u64 {
@@ -124,12 +124,16 @@ impl Decisions {
             is_complete: self.is_complete,
             tasks: &tasks,
             rules: tables.common_rules(),
+            silence_ms: tables.settings().silence_ms,
             storage: &storage,
         };
         let mut problems = self.problems.is_none().then(|| Vec::from_iter(unprotected(&tables)));
         let (mut decided, decides) = (Decided::default(), tables.decides(me));
         let mut updating = BTreeSet::new();
-        for (id, document) in valid_services(&tables) {
+        let with_tasks: BTreeSet<_> = tasks.iter().map(|task| &task.service).collect();
+        let needs_plan = |one: &&Arc<Document>| one.spec.mode != Mode::Replicated(0) || with_tasks.contains(&one.id);
+        for document in tables.services.by_id().filter(needs_plan).filter(|one| is_valid(one)) {
+            let id = &document.id;
             let service = tables.planned(document, members.iter().copied());
             let mut service = self.registers.follow(&tables, view, service, decides);
             let is_outdated = |own: &OwnTask| own.service.id == *id && own.record.version < document.version;
@@ -182,8 +186,7 @@ fn problems_of(view: View<'_>, service: &Service, name: &str) -> Vec<Problem> {
     waiting.chain(left.iter().map(|(copy, home)| advice::of_left_behind(machines, name, copy, *home))).collect()
 }
 
-/// The services by id, without those of another program that this one cannot run.
-fn valid_services(tables: &Tables) -> BTreeMap<&String, &Arc<Document>> {
-    let is_valid = |document: &&Arc<Document>| document.spec.problem.is_none() && document.spec.name == document.name;
-    tables.services.all().filter(is_valid).map(|document| (&document.id, document)).collect()
+/// Another program may have written a service that this one cannot run.
+fn is_valid(document: &Document) -> bool {
+    document.spec.problem.is_none() && document.spec.name == document.name
 }

@@ -352,12 +352,18 @@ impl Runner {
                 if !own.is_busy && reason == Reason::ClaimLost && own.record.container.is_none() {
                     return self.own.remove(&task).await;
                 }
+                if own.is_busy || self.own.has_data(&task) {
+                    self.stop(&task);
+                    return Ok(());
+                }
+                // No user has asked for its end.
+                let is_moved = |one: &Document| reason == Reason::Duplicate && one.version == own.record.version;
+                let lingers = document.as_ref().is_some_and(|one| is_moved(one) && one.spec.may_linger());
                 // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
-                let may_meet = document.is_none_or(|one| !one.spec.allows_two_on_node(one.is_rollback));
-                if !own.is_busy && !may_meet && !self.own.has_data(&task) {
+                if document.is_some_and(|one| one.spec.allows_two_on_node(one.is_rollback)) {
                     self.own.set_state(&task, State::Shutdown, None);
                 }
-                self.stop(&task);
+                self.steps.stop_after(&mut self.own, &task, lingers);
             }
             (None, _) => {}
         }
@@ -372,6 +378,10 @@ impl Runner {
         first_stops: Option<String>,
         is_shared: bool,
     ) -> Result<()> {
+        if let Err(error) = self.own.assign_units(id, document, first_stops.as_deref()).await {
+            self.start_failed(id, Exit { state: State::Failed, error: Some(format!("{error:#}")), code: None });
+            return self.own.publish(id).await;
+        }
         let is_new_home = self.volumes.mount(&self.own, id, document);
         if self.own.has_data(id) {
             self.volumes.publish(&self.own, self.decisions.ending()).await?;

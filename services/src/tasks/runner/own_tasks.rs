@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use gossipd::api::{EndpointsRequest, Port, check_traffic_labels};
 
 use gossipd::record::NodeId;
@@ -20,13 +20,16 @@ use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::data::Data;
 use crate::model::document::{Document, login_name};
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
+use crate::model::resources::Resources;
 use crate::model::service::Mode;
-use crate::model::task::{Resources, ServiceRef, State, TaskName};
+use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
 use crate::planner::plan::is_broken;
 use crate::planner::service::{Version, is_pinned};
 use crate::tasks::access::Access;
 use crate::tasks::container::{Exit, Stopped, TaskContainer};
+
+const HOSTNAME_BYTES_MAX: usize = 64;
 
 /// A task of this node.
 #[derive(Debug, Clone)]
@@ -89,8 +92,13 @@ impl OwnTasks {
             // Nor does 0.3.0 write that.
             let document = tables.services.find(&service.id).filter(|_| record.data.is_none());
             record.data = document.and_then(|one| self.data(&tables, &task.name, one)).unwrap_or(record.data);
-            let is_unpublished =
-                record.state == State::Running && record.data != task.record.data && !record.data.is_none();
+            if let Some(present) = present.filter(|_| record.hostname.is_empty()) {
+                record.hostname = self.hostname(&tables, &task.name, present);
+            }
+            let is_completed =
+                record.data != task.record.data && !record.data.is_none() || record.hostname != task.record.hostname;
+            // The container of a task that was leaving may have ended.
+            let is_unpublished = record.state == State::Running && is_completed || record.leaving.take().is_some();
             let address = task.addresses().next();
             let held = address.zip(tables.services.find(&task.service_id));
             let held = held.map(|(address, service)| {
@@ -149,6 +157,14 @@ impl OwnTasks {
         Some(Names::new(&document.spec, &document.id, tables.members.get(self.me?)?, id))
     }
 
+    fn hostname(&self, tables: &Tables, id: &str, document: &Document) -> String {
+        let named =
+            Some(&document.spec).filter(|spec| !spec.hostname.is_empty() && !spec.membership.uses_host_network());
+        let hostname = named.and_then(|spec| self.names(tables, id, document)?.expand(&spec.hostname).ok());
+        // The engine refuses to start a container with a longer one.
+        hostname.filter(|hostname| hostname.len() <= HOSTNAME_BYTES_MAX).unwrap_or_default()
+    }
+
     /// Where a task with this spec writes.
     fn data(&self, tables: &Tables, id: &str, document: &Document) -> Option<Data> {
         let rules = Version::of(document, tables.common_rules()).rules;
@@ -163,18 +179,19 @@ impl OwnTasks {
 
     /// Whether this node has what another task of a service reserves. `capacity`: what its machine has.
     pub(super) fn has_room(&self, document: &Document, capacity: Resources) -> bool {
-        let reserved = document.spec.reserved;
-        let own = self.tasks.values().filter(|own| own.record.state.is_live()).map(|own| own.record.reserved);
-        reserved.is_none() || capacity.without(own).have(&reserved)
+        let reserved = &document.spec.reserved;
+        let own = self.tasks.values().filter(|own| own.record.state.is_live()).map(|own| &own.record.reserved);
+        reserved.is_none() || capacity.without(own).have(reserved)
     }
 
     /// The ended tasks that are no longer kept: those of services that are gone, and all but the last ones. `is_complete`: the tables
     /// have all services.
     pub(super) fn outdated(&self, is_complete: bool) -> Vec<String> {
-        let services = self.present_services(&self.access.tables.snapshot());
-        let idle = self.tasks.iter().filter(|(_, own)| !own.is_busy);
+        let tables = self.access.tables.snapshot();
+        let services = self.present_services(&tables);
+        let idle = self.tasks.iter().filter(|(_, own)| !own.is_busy || own.record.state.is_live());
         let tasks = idle.map(|(id, own)| (own.service.id.as_str(), &own.record, id.as_str()));
-        outdated(tasks, |service| services.contains(service) || !is_complete)
+        outdated(tasks, |service| services.contains(service) || !is_complete, tables.settings().history)
     }
 
     // ---- changes -----------------------------------------------------------------------------------------------------
@@ -187,7 +204,8 @@ impl OwnTasks {
         self.count_failures(document, &mut record);
         (record.at_ms, record.created_ms) = (now_unix_ms(), now_unix_ms());
         record.image.clone_from(&document.spec.image);
-        record.reserved = document.spec.reserved;
+        record.reserved = document.spec.reserved.clone();
+        record.hostname = self.hostname(&self.access.tables.snapshot(), &name, document);
         record.data = self.data(&self.access.tables.snapshot(), &name, document).unwrap_or_default();
         let service = document.service();
         self.tasks.insert(name.clone(), OwnTask::new(record, service, None));
@@ -282,10 +300,34 @@ impl OwnTasks {
     /// The task starts with this spec.
     pub(super) fn set_runs(&mut self, id: &str, document: &Document) {
         let tables = self.access.tables.snapshot();
-        let data = self.data(&tables, id, document).unwrap_or_default();
+        let (data, hostname) =
+            (self.data(&tables, id, document).unwrap_or_default(), self.hostname(&tables, id, document));
         if let Some(own) = self.tasks.get_mut(id) {
+            own.record.hostname = hostname;
             (own.record.runs, own.record.data) = (Some(tables.fingerprint(document)), data);
         }
+    }
+
+    /// Gives a task the generic resources that it reserves. `but`: a task that ends before this one starts.
+    ///
+    /// # Errors
+    /// Too few are free, or gossipd does not answer.
+    pub(super) async fn assign_units(&mut self, id: &str, document: &Document, but: Option<&str>) -> Result<()> {
+        let wanted = &document.spec.reserved.generic;
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let others = self
+            .tasks
+            .iter()
+            .filter(|(other, own)| ![Some(id), but].contains(&Some(other.as_str())) && own.record.state.is_live());
+        let taken: Vec<_> = others.map(|(_, own)| &own.record.units).collect();
+        let units = self.access.offer.borrow().assign(wanted, &taken);
+        let units = units.map_err(|kind| anyhow!("this node has too few free generic resources of the kind {kind}"))?;
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.record.units = units;
+        }
+        self.publish(id).await
     }
 
     /// The task runs what this version of the service wants.
@@ -375,6 +417,8 @@ impl OwnTasks {
     pub(super) fn container(&self, id: &str) -> TaskContainer {
         let (own, has_data) = (self.tasks.get(id).cloned(), self.has_data(id));
         let record = own.as_ref().map_or_else(|| TaskRecord::new(0, (0, 0), State::Shutdown), |own| own.record.clone());
+        let may_run = own.as_ref().filter(|own| own.is_busy || own.record.state.is_live());
+        let address = may_run.and_then(|own| own.held.as_ref()).map(|held| held.address);
         let (service, cancelled) = own.map(|own| (own.service, own.cancelled)).unwrap_or_default();
         let tables = self.access.tables.snapshot();
         let document = tables.services.find(&service.id);
@@ -387,6 +431,7 @@ impl OwnTasks {
             name: id.to_owned(),
             service,
             record,
+            address,
             is_pinned,
             has_data,
             is_alone,

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::cluster::Tables;
 use crate::planner::plan::{Service, View, done};
 
-/// Time between two writes about a job.
+/// Time between two writes about a job, and between two searches for registers of services that are gone.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a service has to be gone until its registers are deleted: its spec may arrive later than they do.
 const ORPHAN_GRACE: Duration = Duration::from_secs(5);
@@ -24,8 +24,10 @@ pub(super) struct Registers {
     written: BTreeMap<String, Instant>,
     /// Since when there are registers of services that are gone.
     orphans: BTreeMap<String, Instant>,
-    /// The services that this process has seen, as long as they have a virtual address.
+    /// The services that this process has seen with a virtual address of gossipd 0.3.0, as long as they have it.
     with_address: BTreeSet<String>,
+    /// When this node has last looked for such registers.
+    searched: Option<Instant>,
     /// Registers to write, with their values. What fails is due again later.
     pub(super) due: Vec<(String, Option<String>)>,
 }
@@ -51,13 +53,15 @@ impl Registers {
 
     /// Forgets services that are gone. `decides`: this node deletes their registers, too.
     pub(super) fn clean_up(&mut self, tables: &Tables, decides: bool) {
-        let exists = |id: &str| tables.services.all().any(|service| service.id == id);
+        let exists = |id: &str| tables.services.with_id(id).is_some();
         self.known.retain(|service, _| exists(service));
         self.written.retain(|service, _| exists(service));
-        let addressed: BTreeSet<_> = tables.virtual_addresses.all().map(|(_, service)| service).collect();
-        self.with_address.retain(|service| addressed.contains(service.as_str()));
-        let present = tables.services.all().map(|service| &service.id);
-        self.with_address.extend(present.filter(|id| addressed.contains(id.as_str())).cloned());
+        self.with_address.retain(|service| tables.virtual_addresses.of(service).is_some());
+        self.with_address.extend(tables.virtual_addresses.unmarked().filter(|id| exists(id)).map(str::to_owned));
+        if self.searched.is_some_and(|at| at.elapsed() < INTERVAL) {
+            return;
+        }
+        self.searched = Some(Instant::now());
         // A service that this version cannot read may be one of them.
         let may_delete = decides && tables.services.unreadable().next().is_none();
         let mut orphans = BTreeMap::<_, Vec<_>>::new();

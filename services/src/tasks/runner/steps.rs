@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use gossipd::api::RegisterRequest;
+use gossipd::client::ClientError;
 use gossipd::record::NodeId;
 use gossipd::record::network::PublishMode;
 use tokio::sync::mpsc;
@@ -95,9 +96,17 @@ impl Steps {
 
     /// Takes a task out of the mesh, then stops its container.
     pub(super) fn stop(&self, own: &mut OwnTasks, id: &str) {
+        self.stop_after(own, id, false);
+    }
+
+    /// The same. `lingers`: the task [serves on](TaskContainer::linger) for a while.
+    pub(super) fn stop_after(&self, own: &mut OwnTasks, id: &str, lingers: bool) {
         own.set_busy(id);
         let (task, id) = (own.container(id), id.to_owned());
         self.spawn(async move {
+            if lingers {
+                task.linger().await;
+            }
             match task.stop().await {
                 Ok(how) => Some(Done::Stopped { id, how }),
                 Err(error) => {
@@ -161,12 +170,18 @@ impl Steps {
                 };
                 let _ = results.send(done).await;
             }
-            Some(match prepared {
-                Ok(Some(((spec, files), _))) => {
-                    Done::Started { id, container: task.start(&spec, files, &needs.place).await }
-                }
-                Ok(None) => Done::Stopped { id, how: Stopped::default() },
-                Err(error) => Done::Started { id, container: Err(error) },
+            let container = match prepared {
+                Ok(Some(((spec, files), _))) => task.start(&spec, files, &needs.place).await,
+                Ok(None) => return Some(Done::Stopped { id, how: Stopped::default() }),
+                Err(error) => Err(error),
+            };
+            Some(match container {
+                // The spec is not to blame: it would pause an update, and be a finding until this node starts such a task.
+                Err(error) if is_daemon_away(&error) || !task.access.engine_answers().await => Done::Ended {
+                    id,
+                    exit: Exit { state: State::Shutdown, error: Some(format!("{error:#}")), code: None },
+                },
+                container => Done::Started { id, container },
             })
         });
     }
@@ -264,6 +279,10 @@ impl Steps {
             None
         });
     }
+}
+
+fn is_daemon_away(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<ClientError>().is_some_and(|error| !matches!(error, ClientError::Problem(_)))
 }
 
 /// What a task needs before its container starts.

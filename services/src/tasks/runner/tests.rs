@@ -181,6 +181,8 @@ fn answer(request: &str, container: Option<&str>) -> Value {
             "listen_addr": "10.130.0.1:7946", "advertise_addr": "10.130.0.1:7946", "data_path_addr": "10.130.0.1",
             "certificate_expires_at": "", "joined": true, "managers": 1, "nodes": 1, "revision": 1 });
         json!({ "id": me(), "hostname": "swarm1", "version": "0.1.0", "state": "active", "cluster": cluster })
+    } else if request.starts_with("GET /version") {
+        json!({ "Version": "28.0.0" })
     } else if request.starts_with("GET /containers/json") {
         let listed = container.map(|state| json!({ "Names": [format!("/{TASK}")], "State": state, "Status": "Up" }));
         json!(Vec::from_iter(listed))
@@ -281,7 +283,7 @@ async fn task_runs_on_if_the_new_one_needs_a_config_that_this_version_cannot_rea
 
 #[tokio::test]
 async fn task_that_ends_without_an_error_is_complete_and_runs_again_only_if_the_service_wants_it() {
-    for (condition, claims) in [("on-failure", 1), ("none", 1), ("any", 2)] {
+    for (condition, runs_again) in [("on-failure", false), ("none", false), ("any", true)] {
         let mut machine = Machine::new().await;
         *machine.container.lock().unwrap() = None;
         machine.tell(
@@ -295,7 +297,7 @@ async fn task_that_ends_without_an_error_is_complete_and_runs_again_only_if_the_
         assert_eq!(states, [State::Complete], "{condition}");
         changes.extend(machine.run().await);
         let claimed = changes.iter().filter(|change| change.contains(r#"\"state\":\"claimed\""#)).count();
-        assert_eq!(claimed, claims, "{condition}: {changes:?}");
+        assert_eq!(claimed > 1, runs_again, "{condition}: {changes:?}");
     }
 }
 

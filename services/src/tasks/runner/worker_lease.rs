@@ -9,7 +9,9 @@ use gossipd::record::network::EndpointState;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::model::protocol::{ENGINE_LABEL, LEAVE_REQUEST, NETWORK, PING_REQUEST, WORKER, socket_path};
+use crate::model::protocol::{
+    ENGINE_LABEL, LEAVE_REQUEST, NETWORK, PING_REQUEST, RESOURCES_LABEL, WORKER, socket_path,
+};
 use crate::tasks::access::Access;
 
 /// How long this node counts as one that can run tasks after its agent has ended.
@@ -47,7 +49,7 @@ impl Drop for WorkerLease {
 async fn hold(access: Arc<Access>) {
     let socket = (SOCKET_LABEL.to_owned(), socket_path(access.daemon.socket()).display().to_string());
     loop {
-        let version = access.engine.version().await.ok().map(|text| (ENGINE_LABEL.to_owned(), text));
+        let of_engine = engine_labels(&access).await.unwrap_or_default();
         let worker = EndpointSpec {
             task: Some(WORKER.to_owned()),
             state: EndpointState::Disabled,
@@ -57,14 +59,32 @@ async fn hold(access: Arc<Access>) {
                 (PING_LABEL.to_owned(), PING_REQUEST.to_owned()),
             ]
             .into_iter()
-            .chain(version)
+            .chain(of_engine.clone())
             .collect(),
             ..EndpointSpec::default()
         };
         let grace = Some(format!("{}s", AGENT_GRACE.as_secs()));
         let request = LeaseRequest { network: NETWORK.to_owned(), endpoints: vec![worker], grace };
-        // It ends when gossipd is restarted, and after this program has hung.
-        let _ = access.daemon.hold(request).await;
-        sleep(RETRY).await;
+        let has_changed = async {
+            access.engine.happened().restart.notified().await;
+            while engine_labels(&access).await.is_none_or(|labels| labels == of_engine) {
+                access.engine.happened().restart.notified().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            // It ends when gossipd is restarted, and after this program has hung.
+            _ = access.daemon.hold(request) => sleep(RETRY).await,
+            () = has_changed => {}
+        }
     }
+}
+
+/// The version and the generic resources of the engine. None: it does not answer.
+async fn engine_labels(access: &Access) -> Option<Vec<(String, String)>> {
+    let (version, offer) = (access.engine.version().await.ok()?, access.engine.generic_resources().await.ok()?);
+    let amounts = serde_json::to_string(&offer.amounts).ok().filter(|_| !offer.amounts.is_empty());
+    access.offer.send_replace(offer);
+    let resources = amounts.map(|amounts| (RESOURCES_LABEL.to_owned(), amounts));
+    Some(resources.into_iter().chain([(ENGINE_LABEL.to_owned(), version)]).collect())
 }

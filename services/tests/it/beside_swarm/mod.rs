@@ -34,7 +34,7 @@ use self::lab::{Lab, Scenario};
 use crate::cluster::unmet_requirement;
 use crate::skip::skip;
 
-const MANUAL: &str = include_str!("../../../../docs/services.md");
+const MANUAL: &str = include_str!("../../../../docs/swarm-differences.md");
 
 /// Runs a scenario on gossipd and compares its result, or runs it on a Swarm and records its result.
 fn compare(name: &str, lab: fn() -> Arc<Lab>, scenario: Scenario, difference: Option<(&str, &str)>) {
@@ -50,7 +50,7 @@ fn compare(name: &str, lab: fn() -> Arc<Lab>, scenario: Scenario, difference: Op
     if let Some((of_gossipd, sentence)) = difference {
         assert_ne!(of_gossipd, of_swarm, "gossipd does not differ from a Swarm");
         let manual = MANUAL.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(manual.contains(sentence), "docs/services.md does not say {sentence:?}");
+        assert!(manual.contains(sentence), "docs/swarm-differences.md does not say {sentence:?}");
     }
     let expected = difference.map_or(of_swarm.as_str(), |(of_gossipd, _)| of_gossipd);
     let changed = result.lines().zip(expected.lines()).find(|(found, expected)| found != expected);

@@ -15,15 +15,17 @@ scenarios! {
     shared;
     options_reach_spec_and_container_through_update_and_rollback: options;
     options_of_later_docker_engines_are_stored: later_options;
-    credential_specs_and_generic_resources_are_refused: refused_options,
-        "refused, refused", "| refused | `--credential-spec`, `--generic-resource` |";
+    credential_specs_are_refused_and_generic_resources_are_stored: refused_options,
+        "refused, created", "| refused | `--credential-spec` |";
+    templates_of_configs_have_the_results_of_go: templates;
     program_that_fails_is_restarted_as_often_as_allowed: restarts;
     constraints_of_any_case_and_with_an_address_place_a_task: constraints;
 }
 
-// It moves the tasks of all services.
+// They change the networks or the tasks of all services.
 scenarios! {
     own;
+    prune_removes_the_overlay_networks_that_no_service_uses: prune;
     task_that_no_other_node_can_take_runs_on_through_options_of_its_node: node,
         "pause: 1, drain: 1, active: 1, label: same container, role: refused",
         "A task that no other node can take runs on";
@@ -152,8 +154,8 @@ fn later_options(side: &Side<'_>) -> String {
 }
 
 fn refused_options(side: &Side<'_>) -> String {
-    let options = ["--credential-spec file://x", "--generic-resource gpu=1"];
-    let result = |options| if create_empty(side, "other", options).is_ok() { "created" } else { "refused" };
+    let options = [("windows", "--credential-spec file://x"), ("gpu", "--generic-resource gpu=1")];
+    let result = |(name, options)| if create_empty(side, name, options).is_ok() { "created" } else { "refused" };
     options.map(result).join(", ")
 }
 
@@ -211,4 +213,36 @@ fn constraints(side: &Side<'_>) -> String {
         format!("{name}: {count}")
     });
     placed.join(", ")
+}
+
+const TEMPLATES: &str = r#"{{ if eq (env "A") "1" }}on{{ else }}off{{ end }}
+{{ if ne (env "B") "" }}b{{ else if lt (env "A") "2" }}less{{ else }}more{{ end }}
+a {{- " b " -}} c {{/* a comment */}} d
+{{ with env "A" }}<{{ . }}>{{ end }}{{ with env "B" }}x{{ else }}empty{{ end }}
+{{ range $key, $value := .Service.Labels }}{{ $key }}={{ $value }};{{ else }}none{{ end }}
+{{ $n := len .Service.Name }}{{ if and (gt $n 3) (not (ge $n 99)) }}{{ $n }}{{ end }} {{ or (env "B") "default" }}
+{{ index .Service.Labels "b" }} {{ .Service.Labels.a }} {{ env "A" | printf "%q %s" "x" }} {{ print 1 2 "x" 3 }}
+{{ eq (env "A") "0" "1" }} {{ printf "%03d %-3s|%v" 7 "a" true }} {{ `raw\n` }} {{ .Task.Slot }} {{ join "x" "y" }}
+"#;
+
+fn templates(side: &Side<'_>) -> String {
+    let file = side.write("conditions", TEMPLATES);
+    side.docker(&format!("config create --template-driver golang conditions {}", file.display()));
+    side.create("conditions", 1, &format!("--env A=1 --label b=2 --label a=1 --config conditions {RUN}"));
+    let text = side.exec("conditions", "/bin/busybox cat /conditions").unwrap();
+    side.docker("service rm conditions");
+    text
+}
+
+fn prune(side: &Side<'_>) -> String {
+    for options in ["used", "--label keep=1 kept", "--opt encrypted unused"] {
+        side.docker(&format!("network create --driver overlay {options}"));
+    }
+    let is_shown = side.docker("network inspect --format '{{json .Options}}' unused").contains("encrypted");
+    side.create("user", 1, &format!("--network used {RUN}"));
+    let left = |filter: &str| {
+        side.docker(&format!("network prune --force {filter}"));
+        side.docker("network ls --filter driver=overlay --format {{.Name}} | grep -vx ingress | sort | xargs")
+    };
+    format!("encrypted is shown: {is_shown}\n{}\n{}", left("--filter label!=keep"), left(""))
 }

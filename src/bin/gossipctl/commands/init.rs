@@ -7,8 +7,10 @@ use clap::Args;
 use gossipd::cli::table::{UNKNOWN, printable};
 
 use super::join_token::{SECRET_TOKEN, join_command};
+use super::unlock::key_output;
 use crate::api::{
     ForceClusterRequest, ForceClusterResponse, InitRequest, InitResponse, Member, MemberFilter, NamedNode,
+    SettingsRequest,
 };
 use crate::client::Client;
 use crate::options::{NodeArgs, duration};
@@ -37,6 +39,10 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     cert_expiry: Option<String>,
 
+    /// Lock managers after each start, until somebody enters the unlock key there. Prints the key
+    #[arg(long, conflicts_with = "force_new_cluster")]
+    autolock: bool,
+
     /// Make this member the only manager of its cluster, after all managers were lost. Creates a new CA. Members,
     /// labels, networks and endpoints stay. Prints the 'join' command for the other members
     #[arg(long, conflicts_with_all = ["advertise_addr", "listen_addr", "data_path_addr", "availability"])]
@@ -49,7 +55,7 @@ pub(crate) struct InitArgs {
 
 /// Runs `init`.
 pub(crate) async fn run(socket: &Path, args: InitArgs) -> Result<Outcome, Failure> {
-    let InitArgs { node, cert_expiry, force_new_cluster, force } = args;
+    let InitArgs { node, cert_expiry, autolock, force_new_cluster, force } = args;
     if force_new_cluster {
         let client = Client::connect(socket).await?;
         let members = client.members(&MemberFilter::default()).await?.members;
@@ -67,8 +73,13 @@ pub(crate) async fn run(socket: &Path, args: InitArgs) -> Result<Outcome, Failur
         return Ok(Outcome::data(cluster_forced(&answer)));
     }
     let request = InitRequest { node: node.into(), cert_expiry };
-    let answer = Client::connect(socket).await?.init(&request).await?;
-    Ok(Outcome { hints: vec![SECRET_TOKEN.to_owned()], ..Outcome::data(initialized(&answer)) })
+    let client = Client::connect(socket).await?;
+    let mut output = initialized(&client.init(&request).await?);
+    if autolock {
+        client.change_settings(&SettingsRequest::new(None, Some(true))).await?;
+        output = format!("{output}\n{}", key_output(&client.unlock_key().await?)?);
+    }
+    Ok(Outcome { hints: vec![SECRET_TOKEN.to_owned()], ..Outcome::data(output) })
 }
 
 fn is_other_manager(member: &Member) -> bool {

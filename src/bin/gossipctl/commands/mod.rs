@@ -19,5 +19,7 @@ pub(crate) mod node;
 pub(crate) mod render;
 pub(crate) mod status;
 pub(crate) mod ui;
+pub(crate) mod unlock;
+pub(crate) mod update;
 pub(crate) mod version;
 pub(crate) mod watch;

@@ -87,12 +87,13 @@ impl<'a> Engine<'a> {
     fn start_daemon(host: &Host) -> Running {
         let dir = host.dir.join("docker");
         fs::create_dir_all(&dir).unwrap();
-        // dockerd refuses /dev/null.
-        fs::write(dir.join("empty.json"), "{}").unwrap();
+        if !dir.join("daemon.json").exists() {
+            fs::write(dir.join("daemon.json"), "{}").unwrap();
+        }
         let dir = dir.display();
         let line = format!(
             "dockerd --data-root {dir}/root --exec-root {dir}/exec -H unix://{dir}/sock --pidfile {dir}/pid \
-             --config-file {dir}/empty.json --insecure-registry {REGISTRY}"
+             --config-file {dir}/daemon.json --insecure-registry {REGISTRY}"
         );
         let words: Vec<_> = line.split(' ').collect();
         Running::start(&host.namespace, &host.log("dockerd.log"), &words, &[])

@@ -1,5 +1,5 @@
 //! A cluster with services of containers is upgraded from the released programs to the present ones and back, node by node, as
-//! `docs/operations.md` says. Meanwhile there are requests to published ports, and writes.
+//! `docs/upgrading.md` says. Meanwhile there are requests to published ports, and writes.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,0 +1,179 @@
+//! The same requests to a Docker Swarm of one node and to three nodes of gossipd, in alternating rounds. All tasks run on one engine on
+//! each side, and the times are read from that engine. Then: what a request and an idle agent cost with many services.
+//!
+//! ```console
+//! # cargo build --release --bins && cargo bench -p gossipd-services --bench swarm [-- times | costs]
+//! ```
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "benchmark")]
+
+mod common;
+
+use std::collections::BTreeSet;
+use std::io::{Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use common::present_programs;
+use serde_json::{Value, json};
+use testkit::hosts;
+use testkit::services::cluster::{Cluster, unmet_requirement, wait_for};
+use testkit::services::engine::{Engine, Swarm, pack};
+
+const ROUNDS: usize = 3;
+/// Services that are created for one figure.
+const BATCH: usize = 100;
+const POLL: Duration = Duration::from_millis(20);
+/// Time over which the CPU time of an idle agent is measured.
+const IDLE: Duration = Duration::from_secs(30);
+
+/// A request of Docker's API. With HTTP/1.0, the answer has no chunks.
+fn call(socket: &Path, method: &str, path: &str, body: &Value) -> Value {
+    let (mut stream, mut answer) = (UnixStream::connect(socket).unwrap(), String::new());
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let head = format!("{method} /v1.41{path} HTTP/1.0\r\nContent-Type: application/json\r\nConnection: close");
+    stream.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes()).unwrap();
+    stream.read_to_string(&mut answer).unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    assert!(head[9..].starts_with('2'), "{method} {path}: {answer}");
+    serde_json::from_str(body).unwrap_or_default()
+}
+
+/// A manager, and the engine of the node that runs the tasks.
+struct Side {
+    api: PathBuf,
+    engine: PathBuf,
+    node: &'static str,
+}
+
+impl Side {
+    fn create(&self, name: &str, replicas: u32) {
+        let command = ["/bin/busybox", "sh", "-c", "trap exit TERM; /bin/busybox sleep 9999 & wait"];
+        let task = json!({
+            "ContainerSpec": { "Image": "small:latest", "Command": command },
+            "Placement": { "Constraints": [format!("node.hostname=={}", self.node)] },
+            "RestartPolicy": { "Condition": "on-failure", "Delay": 0 },
+        });
+        let (mode, update) =
+            (json!({ "Replicated": { "Replicas": replicas } }), json!({ "Parallelism": 1, "Order": "stop-first" }));
+        let spec = json!({ "Name": name, "Mode": mode, "TaskTemplate": task, "UpdateConfig": update });
+        call(&self.api, "POST", "/services/create", &spec);
+    }
+
+    fn update(&self, name: &str, change: impl FnOnce(&mut Value)) {
+        let mut service = call(&self.api, "GET", &format!("/services/{name}"), &Value::Null);
+        change(&mut service["Spec"]);
+        let path = format!("/services/{name}/update?version={}", service["Version"]["Index"]);
+        call(&self.api, "POST", &path, &service["Spec"]);
+    }
+
+    fn remove(&self, name: &str) {
+        call(&self.api, "DELETE", &format!("/services/{name}"), &Value::Null);
+    }
+
+    fn running(&self) -> BTreeSet<String> {
+        let listed = call(&self.engine, "GET", "/containers/json", &Value::Null);
+        listed.as_array().unwrap().iter().map(|one| one["Id"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// The seconds from an action until so many containers run that did not run before.
+    fn measure(&self, new: usize, act: impl FnOnce(&BTreeSet<String>)) -> f64 {
+        thread::sleep(Duration::from_secs(1));
+        let (before, begun) = (self.running(), Instant::now());
+        act(&before);
+        while new > 0 && self.running().difference(&before).count() < new {
+            assert!(begun.elapsed() < Duration::from_secs(180), "{}: the tasks do not run", self.node);
+            thread::sleep(POLL);
+        }
+        begun.elapsed().as_secs_f64()
+    }
+
+    fn round(&self, round: usize) -> [(&'static str, f64); 6] {
+        let name = &format!("web{round}");
+        let kill = |running: &BTreeSet<String>| {
+            call(&self.engine, "POST", &format!("/containers/{}/kill", running.first().unwrap()), &Value::Null);
+        };
+        let create = self.measure(1, |_| self.create(name, 1));
+        let restart = self.measure(1, kill);
+        let scale = self.measure(9, |_| self.update(name, |spec| spec["Mode"]["Replicated"]["Replicas"] = 10.into()));
+        let update = self.measure(10, |_| self.update(name, |spec| spec["TaskTemplate"]["ForceUpdate"] = 1.into()));
+        self.remove(name);
+        wait_for("the end of the tasks", || {
+            let all = call(&self.engine, "GET", "/containers/json?all=1", &Value::Null);
+            if all == json!([]) { Ok(()) } else { Err(all.to_string()) }
+        });
+        let names = || (0..BATCH).map(|n| format!("empty{round}-{n}"));
+        [
+            ("create, until the first task runs", create),
+            ("a task is killed, until the next task runs", restart),
+            ("scale from 1 to 10", scale),
+            ("rolling update of 10 tasks", update),
+            ("create 100 services without tasks", self.measure(0, |_| names().for_each(|name| self.create(&name, 0)))),
+            ("remove them", self.measure(0, |_| names().for_each(|name| self.remove(&name)))),
+        ]
+    }
+}
+
+fn compare(sides: [&Side; 2]) {
+    let rounds: Vec<_> = (0..ROUNDS).map(|round| sides.map(|side| side.round(round))).collect();
+    println!("| seconds, medians of {ROUNDS} | Swarm | gossipd | ratio |\n|---|---|---|---|");
+    for (row, (name, _)) in rounds[0][0].iter().enumerate() {
+        let [swarm, ours] = [0, 1].map(|side| {
+            let mut times: Vec<_> = rounds.iter().map(|round| round[side][row].1).collect();
+            times.sort_by(f64::total_cmp);
+            times[ROUNDS / 2]
+        });
+        println!("| {name} | {swarm:.2} | {ours:.2} | {:.1} |", ours / swarm);
+    }
+}
+
+/// What the manager's agent needs, with the programs that it starts.
+fn print_costs(side: &Side, agent: u32) {
+    println!("| services | CPU time of a create, ms | idle agent, % of a core | memory, MB |\n|---|---|---|---|");
+    let mut created = 0;
+    for count in [100, 1_000] {
+        let mut grow_to = |count| {
+            (created..count).for_each(|n| side.create(&format!("many{n}"), 0));
+            created = count;
+            // Until all that follows from the requests is done.
+            thread::sleep(Duration::from_secs(6));
+            common::usage(agent).0
+        };
+        let (before, after) = (grow_to(count - BATCH / 2), grow_to(count + BATCH / 2));
+        thread::sleep(IDLE);
+        let (idle, resident) = common::usage(agent);
+        let (create_ms, idle_percent) =
+            ((after - before) as f64 / BATCH as f64, (idle - after) as f64 / IDLE.as_secs_f64() / 10.0);
+        println!("| {count} | {create_ms:.1} | {idle_percent:.1} | {resident} |");
+    }
+}
+
+fn main() {
+    if let Some(reason) = unmet_requirement(present_programs(), &["dockerd --version", "busybox true"]) {
+        return println!("skipped: {reason}");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new(dir.path(), present_programs());
+    let of_swarm = cluster.add_bare_host(dir.path(), 4);
+    let engines: Vec<_> = cluster.hosts.iter().chain([&of_swarm]).map(Engine::start).collect();
+    let archive = pack("/bin/busybox".as_ref(), &dir.path().join("image"));
+    engines.iter().for_each(|engine| drop(engine.run(&format!("import {archive} small"))));
+    let agents: Vec<_> = engines[..3].iter().map(Swarm::start).collect();
+    engines[3].run(&format!("swarm init --advertise-addr {0} --listen-addr {0}", hosts::v4(4)));
+    wait_for("three nodes with engines", || {
+        let engines = agents[0].docker("node ls --format {{.EngineVersion}}");
+        if engines.split_whitespace().count() == 3 { Ok(()) } else { Err(engines) }
+    });
+    thread::sleep(Duration::from_secs(3));
+    let (first, engine) = (&cluster.hosts[0].dir, of_swarm.dir.join("docker/sock"));
+    let swarm = Side { api: engine.clone(), engine, node: "swarm4" };
+    let ours = Side { api: first.join("api"), engine: first.join("docker/sock"), node: "swarm1" };
+    let is_asked = |name: &str| std::env::args().any(|argument| argument == name);
+    if !is_asked("costs") {
+        compare([&swarm, &ours]);
+    }
+    if !is_asked("times") {
+        print_costs(&ours, agents[0].agent.as_ref().unwrap().0.id());
+    }
+}

@@ -1,0 +1,121 @@
+//! The key with which a manager encrypts secrets on its disk. It is made with the first secret.
+//!
+//! With autolock, the file [`SEALED`] takes the place of [`OPEN`]: it is encrypted with a key that gossipd tells only while it is unlocked.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use gossipd::api::DataKey;
+use zeroize::Zeroizing;
+
+use super::read_file;
+use crate::host::files::write_file;
+use crate::model::crypto;
+
+/// The names of the files, also in a backup.
+pub(super) const OPEN: &str = "key";
+pub(super) const SEALED: &str = "sealed-key";
+/// The folder with sealed keys that are out of use. The secrets on the disk may need them again.
+const FORMER: &str = "former-keys";
+const LOCKED: &str = "this manager is locked: run 'gossipctl unlock' here";
+
+type Key = Zeroizing<Vec<u8>>;
+
+pub(super) struct KeyFile {
+    dir: PathBuf,
+    /// The key that gossipd tells.
+    data_key: Option<Key>,
+    /// Autolock is on.
+    is_sealed: bool,
+    /// gossipd is locked, or has not answered yet while the key is sealed.
+    pub(super) is_locked: bool,
+}
+
+impl std::fmt::Debug for KeyFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeyFile").finish_non_exhaustive()
+    }
+}
+
+fn from_hex(text: &str) -> Option<Key> {
+    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect::<Option<_>>().map(Zeroizing::new)
+}
+
+impl KeyFile {
+    pub(super) fn new(dir: &Path) -> Self {
+        let is_sealed = dir.join(SEALED).exists();
+        Self { dir: dir.to_owned(), data_key: None, is_sealed, is_locked: is_sealed }
+    }
+
+    /// Decrypts a sealed key.
+    pub(super) fn open(&self, sealed: &[u8]) -> Result<Key> {
+        crypto::open(self.data_key.as_ref().context(LOCKED)?, SEALED, sealed)
+    }
+
+    /// The name and the content of the file for a key.
+    pub(super) fn stored_form(&self, key: &[u8]) -> Result<(&'static str, Key)> {
+        if !self.is_sealed {
+            return Ok((OPEN, key.to_vec().into()));
+        }
+        Ok((SEALED, crypto::seal(self.data_key.as_ref().context(LOCKED)?, SEALED, key)?.into()))
+    }
+
+    fn read(&self) -> Result<Option<Key>> {
+        let sealed = || read_file(&self.dir.join(SEALED))?.map(|sealed| self.open(&sealed)).transpose();
+        read_file(&self.dir.join(OPEN))?.map_or_else(sealed, |key| Ok(Some(key)))
+    }
+
+    /// Stores a key, and then overwrites and deletes its other form.
+    fn write(&self, key: &[u8]) -> Result<()> {
+        let (name, content) = self.stored_form(key)?;
+        write_file(&self.dir.join(name), &content)?;
+        let other = self.dir.join(if name == OPEN { SEALED } else { OPEN });
+        let mut file = match OpenOptions::new().write(true).open(&other) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened?,
+        };
+        // In this order: after a crash, a file of zeros would count as the key.
+        fs::remove_file(&other)?;
+        fs::File::open(&self.dir)?.sync_all()?;
+        file.write_all(&[0; crypto::KEY_BYTES])?;
+        Ok(file.sync_all()?)
+    }
+
+    pub(super) fn get(&self) -> Result<Key> {
+        ensure!(!self.is_locked, LOCKED);
+        if let Some(key) = self.read()? {
+            return Ok(key);
+        }
+        let key = Zeroizing::new(crypto::random::<{ crypto::KEY_BYTES }>()?.to_vec());
+        self.write(&key).map(|()| key)
+    }
+
+    /// Seals or opens the key, as gossipd has done with its own secrets.
+    pub(super) fn follow(&mut self, told: &DataKey) -> Result<()> {
+        (self.is_locked, self.is_sealed) = (told.locked, told.sealed || told.locked);
+        self.data_key = told.key.as_deref().and_then(from_hex);
+        if self.is_locked {
+            return Ok(());
+        }
+        // gossipd no longer has the key for this file, or an agent of 0.3.0 has made another key beside it.
+        let (open, sealed) = (read_file(&self.dir.join(OPEN))?, read_file(&self.dir.join(SEALED))?);
+        let is_in_use =
+            |sealed: &[u8]| self.open(sealed).is_ok_and(|key| open.as_ref().is_none_or(|open| *open == key));
+        if let Some(sealed) = sealed.filter(|sealed| !is_in_use(sealed)) {
+            tracing::warn!("the sealed key of the secrets on this node's disk is out of use");
+            write_file(&self.dir.join(FORMER).join(crypto::sha256(&sealed)), &sealed)?;
+            fs::remove_file(self.dir.join(SEALED))?;
+        }
+        let has_other_form = self.dir.join(if self.is_sealed { OPEN } else { SEALED }).exists();
+        self.read()?.filter(|_| has_other_form).map_or(Ok(()), |key| self.write(&key))
+    }
+
+    /// The keys that are out of use, as far as gossipd has the key for them.
+    pub(super) fn former(&self) -> Vec<Key> {
+        let files = fs::read_dir(self.dir.join(FORMER)).into_iter().flatten().flatten();
+        files.filter_map(|file| self.open(&fs::read(file.path()).ok()?).ok()).collect()
+    }
+}

@@ -1,0 +1,70 @@
+//! What the agent changes in the network namespace of a task's container, as the engine has one network for all tasks of a node.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use tokio::task::spawn_blocking;
+
+use crate::host::netns;
+use crate::host::tools::{run, run_line};
+
+/// Docker's name server in each container.
+pub(crate) const ENGINE_SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+/// How long a rule that leads queries to the agent holds unless it is written again, in seconds. So it ends with the agent.
+pub(crate) const RULE_TIMEOUT_S: u32 = 60;
+
+/// Limits the packets that a container sends to other nodes. Its interface keeps its MTU: a smaller one would drop the large packets of
+/// earlier containers and of clients, without telling them.
+pub(super) async fn limit_packets(namespace: PathBuf, gateway: Ipv4Addr, mtu: u64) -> Result<()> {
+    let limit = move || run_line(&format!("ip route replace default via {gateway} mtu {mtu}")).map(drop);
+    spawn_blocking(move || netns::inside(&namespace, limit)).await?
+}
+
+/// A set with the protocols of queries, which becomes empty after [`RULE_TIMEOUT_S`].
+pub(crate) fn expiring_protocols() -> String {
+    let elements = format!("tcp timeout {RULE_TIMEOUT_S}s, udp timeout {RULE_TIMEOUT_S}s");
+    format!("set protocols {{ type inet_proto; flags timeout; elements = {{ {elements} }}; }}")
+}
+
+/// A program that keeps its socket, as nginx does, would go on asking the server before. Call it in the namespace.
+pub(crate) fn forget_queries() {
+    // Fails if there is none.
+    let _ = run_line(&format!("conntrack -D -p udp --orig-dst {ENGINE_SERVER} --orig-port-dst 53"));
+}
+
+/// Leads the queries of a container past Docker's name server, to the agent at the gateway. `is_first`: they went to Docker's until now.
+pub(crate) async fn bypass_engine_server(namespace: PathBuf, gateway: Ipv4Addr, is_first: bool) -> Result<()> {
+    let (table, protocols) = ("ip gossipd_hidden", expiring_protocols());
+    let rules = format!(
+        "table {table} {{}}
+         delete table {table}
+         table {table} {{
+           {protocols}
+           chain output {{
+             type nat hook output priority -110
+             ip daddr {ENGINE_SERVER} meta l4proto @protocols th dport 53 dnat to {gateway}
+           }}
+           chain source {{
+             type nat hook postrouting priority 90
+             ip saddr 127.0.0.0/8 ip daddr {gateway} masquerade
+           }}
+           chain loopback {{
+             type filter hook prerouting priority -300
+             iifname != \"lo\" ip daddr 127.0.0.0/8 drop
+           }}
+         }}
+"
+    );
+    let bypass = move || {
+        // The queries come from a loopback address. The last chain keeps neighbours from using that.
+        run("nft", &["-f", "-"], &rules)?;
+        fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1")?;
+        if is_first {
+            forget_queries();
+        }
+        Ok(())
+    };
+    spawn_blocking(move || netns::inside(&namespace, bypass)).await?
+}

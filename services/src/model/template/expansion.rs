@@ -1,0 +1,183 @@
+//! Runs a [template](crate::model::template::syntax). Its time and its memory are bounded.
+
+use serde_json::Value;
+
+use super::functions::{self, is_true, shown};
+use super::syntax::{self, Keyword, Node, Operand, Pipeline, invalid};
+
+/// Longest result, in bytes: a config may have templates.
+const BYTES_MAX: usize = 2 << 20;
+/// The bytes of all values that one text computes, at most. Each step counts as [`STEP_BYTES`] more.
+const WORK_MAX: usize = 32 << 20;
+const STEP_BYTES: usize = 100;
+
+/// Replaces the templates in a text by the values of these names.
+///
+/// # Errors
+/// The first invalid template, and why.
+pub(super) fn expand(text: &str, names: &Value) -> Result<String, String> {
+    if !text.contains("{{") {
+        return Ok(text.to_owned());
+    }
+    let mut expansion = Expansion { names, variables: Vec::new(), work: 0, out: String::new() };
+    expansion.run(&syntax::parse(text)?.nodes, names)?;
+    Ok(expansion.out)
+}
+
+/// How a list of nodes has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Flow {
+    Next,
+    Break,
+    Continue,
+}
+
+struct Expansion<'a> {
+    names: &'a Value,
+    /// The innermost variable is the last one.
+    variables: Vec<(&'a str, Value)>,
+    work: usize,
+    out: String,
+}
+
+fn bytes(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len(),
+        Value::Object(fields) => fields.iter().map(|(key, value)| STEP_BYTES + key.len() + bytes(value)).sum(),
+        _ => 0,
+    }
+}
+
+impl<'a> Expansion<'a> {
+    fn count(&mut self, bytes: usize) -> Result<(), String> {
+        self.work = self.work.saturating_add(STEP_BYTES).saturating_add(bytes);
+        if self.work > WORK_MAX { Err("the templates of the text compute too much".to_owned()) } else { Ok(()) }
+    }
+
+    fn run(&mut self, nodes: &[Node<'a>], dot: &Value) -> Result<Flow, String> {
+        let (declared, mut flow) = (self.variables.len(), Flow::Next);
+        for node in nodes {
+            match node {
+                Node::Text(text) => self.out += text,
+                Node::Action(pipeline) => {
+                    let value = self.evaluate(pipeline, dot)?;
+                    if pipeline.variables.is_empty() {
+                        self.out += &shown(&value).map_err(|reason| invalid(pipeline.source, &reason))?;
+                    }
+                    self.set(pipeline, [value]);
+                }
+                Node::Block(branches, otherwise) => flow = self.block(branches, otherwise, dot)?,
+                Node::Break => flow = Flow::Break,
+                Node::Continue => flow = Flow::Continue,
+            }
+            self.count(0)?;
+            if self.out.len() > BYTES_MAX {
+                return Err(format!("a text with templates has up to {BYTES_MAX} bytes"));
+            }
+            if flow != Flow::Next {
+                break;
+            }
+        }
+        self.variables.truncate(declared);
+        Ok(flow)
+    }
+
+    fn block(
+        &mut self,
+        branches: &[(Keyword, Pipeline<'a>, Vec<Node<'a>>)],
+        otherwise: &[Node<'a>],
+        dot: &Value,
+    ) -> Result<Flow, String> {
+        let (declared, mut flow) = (self.variables.len(), None);
+        for (keyword, pipeline, nodes) in branches {
+            let value = self.evaluate(pipeline, dot)?;
+            self.set(pipeline, [Value::Null, value.clone()]);
+            flow = match keyword {
+                Keyword::Range => self.range(pipeline, nodes, value)?.then_some(Flow::Next),
+                _ if !is_true(&value) => None,
+                Keyword::If => Some(self.run(nodes, dot)?),
+                Keyword::With => Some(self.run(nodes, &value)?),
+            };
+            if flow.is_some() {
+                break;
+            }
+        }
+        let flow = flow.map_or_else(|| self.run(otherwise, dot), Ok);
+        self.variables.truncate(declared);
+        flow
+    }
+
+    /// Runs the nodes for each label, or for each number below a count. Returns whether there was any.
+    fn range(&mut self, pipeline: &Pipeline<'a>, nodes: &[Node<'a>], value: Value) -> Result<bool, String> {
+        let elements: Box<dyn Iterator<Item = [Value; 2]>> = match value {
+            Value::Object(labels) => Box::new(labels.into_iter().map(|(key, value)| [key.into(), value])),
+            Value::Number(count) => Box::new((0..count.as_u64().unwrap_or(0)).map(|n| [n.into(), n.into()])),
+            _ => return Err(invalid(pipeline.source, "range needs labels or a number")),
+        };
+        let (declared, mut has_run) = (self.variables.len(), false);
+        for [key, element] in elements {
+            has_run = true;
+            self.variables.truncate(declared);
+            self.set(pipeline, [key, element.clone()]);
+            if self.run(nodes, &element)? == Flow::Break {
+                break;
+            }
+        }
+        Ok(has_run)
+    }
+
+    /// Gives the variables of a pipeline the last ones of these values.
+    fn set<const N: usize>(&mut self, pipeline: &Pipeline<'a>, values: [Value; N]) {
+        for (name, value) in pipeline.variables.iter().rev().zip(values.into_iter().rev()) {
+            match self.variables.iter_mut().rev().filter(|_| pipeline.assigns).find(|(known, _)| known == name) {
+                Some((_, known)) => *known = value,
+                None => self.variables.push((name, value)),
+            }
+        }
+    }
+
+    fn evaluate(&mut self, pipeline: &Pipeline<'a>, dot: &Value) -> Result<Value, String> {
+        self.value(&pipeline.value, dot).map_err(|reason| invalid(pipeline.source, &reason))
+    }
+
+    fn value(&mut self, operand: &Operand<'a>, dot: &Value) -> Result<Value, String> {
+        let value = match operand {
+            Operand::Literal(value) => value.clone(),
+            Operand::Path(variable, fields) => {
+                self.count(self.variables.len())?;
+                self.field(variable, fields, dot)?.clone()
+            }
+            Operand::Call(function @ ("and" | "or"), arguments) => {
+                let mut last = Err(format!("{function} needs a value"));
+                for argument in arguments {
+                    last = Ok(self.value(argument, dot)?);
+                    if last.as_ref().is_ok_and(is_true) == (*function == "or") {
+                        break;
+                    }
+                }
+                last?
+            }
+            Operand::Call(function, arguments) => {
+                let values: Vec<_> = arguments.iter().map(|one| self.value(one, dot)).collect::<Result<_, _>>()?;
+                // `join` repeats its first argument.
+                self.count(
+                    values.first().filter(|_| *function == "join").map_or(0, bytes).saturating_mul(values.len()),
+                )?;
+                functions::call(function, &values, self.names)?
+            }
+        };
+        self.count(bytes(&value)).map(|()| value)
+    }
+
+    fn field<'b>(&'b self, variable: &str, fields: &[&str], dot: &'b Value) -> Result<&'b Value, String> {
+        let known = self.variables.iter().rev().find(|(name, _)| *name == variable).map(|(_, value)| value);
+        let mut value = if variable.is_empty() { dot } else { known.unwrap_or(self.names) };
+        for key in fields {
+            let known = || value.as_object().into_iter().flatten().map(|(key, _)| key.as_str()).collect::<Vec<_>>();
+            let missing =
+                || format!("{variable}.{} has no {key:?}; there are: {}", fields.join("."), known().join(", "));
+            value = value.get(key).ok_or_else(missing)?;
+        }
+        Ok(value)
+    }
+}

@@ -1,0 +1,56 @@
+//! The findings `manager-locked` and `manager-unsealed`. Pure.
+
+use gossipd_core::node::Member;
+
+use super::security::Trust;
+use super::security::settings::{Registers, earlier_managers};
+
+/// What this node knows of autolock.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Autolock {
+    pub is_locked_here: bool,
+    /// Host names of other managers.
+    pub locked: Vec<String>,
+    /// With autolock, this manager has not sealed its secrets.
+    pub is_open_here: bool,
+    /// With autolock, managers whose version does not know it.
+    pub earlier: Vec<String>,
+}
+
+impl Autolock {
+    pub(super) fn of(trust: &Trust, registers: &Registers, members: &[Member]) -> Self {
+        let locked = members.iter().filter(|one| one.swim.identity.id != trust.me && registers.is_locked(one));
+        let is_on = registers.key_id().is_some();
+        Self {
+            is_locked_here: trust.is_locked(),
+            locked: locked.filter_map(|one| Some(one.meta.as_ref()?.hostname.clone())).collect(),
+            is_open_here: is_on && trust.cert_expiry_s().is_some() && trust.unlock_key().is_none(),
+            earlier: if is_on { earlier_managers(members) } else { Vec::new() },
+        }
+    }
+
+    pub(super) fn has_locked_manager(&self) -> bool {
+        self.is_locked_here || !self.locked.is_empty()
+    }
+
+    pub(super) fn report_locked(&self) -> Option<(String, String)> {
+        let own = self.is_locked_here.then(|| "this node".to_owned());
+        let names = own.into_iter().chain(self.locked.iter().cloned()).collect::<Vec<_>>().join(", ");
+        self.has_locked_manager().then(|| {
+            let what = format!("locked managers act as workers, and get no secrets for tasks: {names}");
+            (what, format!("on {names}: run 'gossipctl unlock' or 'docker swarm unlock', and enter the unlock key"))
+        })
+    }
+
+    pub(super) fn report_unsealed(&self) -> Option<(String, String)> {
+        if !self.earlier.is_empty() {
+            let names = self.earlier.join(", ");
+            let what = format!("autolock protects no manager while these managers have an earlier version: {names}");
+            return Some((what, format!("upgrade gossipd and gossipd-services on {names}, or demote these nodes")));
+        }
+        self.is_open_here.then(|| {
+            let what = "autolock is on, but the secrets of this manager are not sealed: it has not got the unlock key";
+            (what.to_owned(), "unlock another manager, or run 'gossipctl unlock-key --rotate' here".to_owned())
+        })
+    }
+}

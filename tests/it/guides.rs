@@ -1,0 +1,63 @@
+//! The commands of the manual's guides, run as they stand there. `.ci/machines --tutorial` runs the tutorial.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use crate::harness::{GOSSIPCTL, GOSSIPD, Node, Output, command, is_root, unique_ip};
+use crate::sandbox::has_programs;
+
+/// The blocks of code of a page in a language, as one text.
+fn blocks(page: &str, language: &str) -> String {
+    let text = fs::read_to_string(format!("{}/docs/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    text.split(&format!("```{language}\n")).skip(1).map(|rest| rest.split_once("```").unwrap().0).collect()
+}
+
+#[test]
+fn requests_of_the_guide_for_schedulers_work() {
+    if !has_programs(&["curl"]) {
+        return;
+    }
+    let node = Node::started("one");
+    node.init();
+    let script = blocks("scheduler.md", "sh").replace("/run/gossipd/gossipd.sock", node.socket().to_str().unwrap());
+    let output = Output::of(command("sh").args(["-ec", &script]));
+    assert_eq!(output.code, 0, "{output:?}");
+    assert!(output.stdout.contains(r#""seen":{"#) && output.stdout.contains(r#""unconfirmed":[]"#), "{output:?}");
+    assert_eq!(node.get("/v1/registers/wanted.shop").json()["value"], "replicas=3");
+    let tasks = node.ctl(&["endpoint", "ls"]).ok();
+    assert!(!tasks.contains("shop.1") && tasks.contains("shop.2"), "{tasks}");
+}
+
+/// Runs the guide for users without root as such a user, and another command before its last line. Returns the last line of the output,
+/// and the address of the node.
+fn run_without_root(more: &str) -> (String, String) {
+    let (home, ip) = (tempfile::tempdir().unwrap(), unique_ip().to_string());
+    fs::set_permissions(home.path(), fs::Permissions::from_mode(0o777)).unwrap();
+    // The folder of the build may be closed to other users.
+    Output::of(command("install").arg("-Dt").arg(home.path().join("bin")).args([GOSSIPD, GOSSIPCTL])).ok();
+    let session = blocks("without-root.md", "console").replace("127.0.0.1", &ip);
+    let mut lines: Vec<_> = session.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
+    lines.insert(lines.len() - 1, more);
+    let script = format!("PATH=$HOME/bin:$PATH; trap 'kill $! 2>/dev/null || true' EXIT\n{}", lines.join("\n"));
+    let user: &[_] = if is_root() { &["--reuid=65534", "--regid=65534", "--clear-groups"] } else { &[] };
+    let output = Output::of(command("setpriv").args(user).args(["sh", "-ec", &script]).env("HOME", home.path()));
+    assert_eq!(output.code, 0, "{output:?}");
+    (output.stdout.lines().last().unwrap().to_owned(), ip)
+}
+
+#[test]
+fn commands_of_the_guide_for_users_without_root_work() {
+    if has_programs(&["dig", "setpriv"]) {
+        let (answer, ip) = run_without_root("");
+        assert_eq!(answer, ip);
+    }
+}
+
+#[test]
+fn user_of_the_daemon_cannot_read_its_memory() {
+    if has_programs(&["dig", "setpriv"]) {
+        let readable =
+            "for pid in $$ $!; do cat /proc/$pid/environ >/dev/null 2>&1 && printf 'open ' || printf closed; done";
+        assert_eq!(run_without_root(readable).0, "open closed");
+    }
+}

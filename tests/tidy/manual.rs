@@ -1,0 +1,94 @@
+//! Rules of the manual: its links lead somewhere, its promises name their tests, and its references are complete.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::{code_without_tests, name, read, root, rust_files};
+
+/// A paragraph, a list item or a row with one of these is a promise.
+const PROMISES: [&str; 4] = [" never ", " always ", " no request fails ", " no request to "];
+/// They describe the code or past versions, or their rows are compared with the code.
+const WITHOUT_PROMISES: [&str; 5] =
+    ["ARCHITECTURE.md", "CHANGELOG.md", "docs/design.md", "docs/benchmarks.md", "docs/monitoring.md"];
+
+fn pages() -> Vec<PathBuf> {
+    let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let others = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "deploy/README.md"].map(|page| root().join(page));
+    docs.filter(|path| path.extension().is_some_and(|kind| kind == "md")).chain(others).collect()
+}
+
+/// A page without its blocks of code.
+fn prose(page: &Path) -> String {
+    read(page).split("```").step_by(2).collect()
+}
+
+fn anchors(page: &Path) -> BTreeSet<String> {
+    let anchor = |heading: &str| {
+        let kept = heading.chars().filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter));
+        kept.collect::<String>().trim().to_lowercase().replace(' ', "-")
+    };
+    prose(page).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+}
+
+#[test]
+fn links_lead_to_files_and_headings() {
+    let mut broken = Vec::new();
+    for page in pages() {
+        let text = prose(&page);
+        for link in
+            text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).filter(|one| !one.contains("://"))
+        {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { page.parent().unwrap().join(file) };
+            if !target.exists() || !anchor.is_empty() && !anchors(&target).contains(anchor) {
+                broken.push(format!("{}: {link}", name(&page)));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn promise_names_a_test_that_exists() {
+    let folders = ["src", "services/src", "services/tests", "sim/tests", "tests"];
+    let code: String = folders.into_iter().flat_map(rust_files).map(read).collect();
+    let mut faults = Vec::new();
+    for page in pages().into_iter().filter(|page| !WITHOUT_PROMISES.contains(&name(page).as_str())) {
+        let text = prose(&page).replace("\n- ", "\n\n").replace("\n|", "\n\n");
+        for part in text.split("\n\n") {
+            let words = format!(" {} ", part.to_lowercase().replace(['\n', '.', ',', ':'], " "));
+            if PROMISES.iter().any(|promise| words.contains(promise)) && !part.contains("<!-- test: ") {
+                faults.push(format!("{}: no <!-- test: NAME --> in: {part}", name(&page)));
+            }
+        }
+        let named = text.split("<!-- test: ").skip(1).flat_map(|rest| rest.split(" -->").next().unwrap().split(", "));
+        let missing = named.filter(|test| !code.contains(&format!("fn {test}(")));
+        faults.extend(missing.map(|test| format!("{}: there is no test {test}", name(&page))));
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn reference_has_each_label_of_the_code() {
+    let (reference, mut count) = (read("docs/labels.md"), 0);
+    for file in ["src", "services/src"].into_iter().flat_map(rust_files) {
+        let code = code_without_tests(&file);
+        let labels = code.lines().filter_map(|line| line.split_once(": &str = \"gossipd.")?.1.strip_suffix("\";"));
+        for label in labels.filter(|label| !label.contains('/')) {
+            assert!(reference.contains(&format!("`gossipd.{label}")), "docs/labels.md lacks gossipd.{label}");
+            count += 1;
+        }
+    }
+    assert!(count > 30, "{count}");
+}
+
+#[test]
+fn notes_on_earlier_versions_are_on_the_page_about_upgrading() {
+    let others = ["ARCHITECTURE.md", "CHANGELOG.md", "docs/benchmarks.md", "docs/design.md", "docs/upgrading.md"];
+    for page in pages().into_iter().filter(|page| !others.contains(&name(page).as_str())) {
+        let text = prose(&page);
+        let found = [" 0.1.0", " 0.2.0", " 0.3.0"].into_iter().find(|version| text.contains(version));
+        assert_eq!(found, None, "{}", name(&page));
+    }
+}
