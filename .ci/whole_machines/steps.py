@@ -1,12 +1,15 @@
 """What happens to the two machines, in this order. Each step leaves the cluster as the next one needs it."""
 
 import itertools
+import re
+import shlex
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 from clients import datagrams, get, no_request_fails, redis, repeating
+from image import run
 from machine import Failure, Machine, eventually, on_each
 
 DOCKER = "docker --host unix:///run/gossipd-docker.sock"
@@ -75,25 +78,45 @@ def walk_through(lab: Lab) -> None:
     )
 
 
+def boot_with_user_data(lab: Lab, machine: Machine, files: list[Path], **variables: str) -> None:
+    """The files are in /mnt. Each variable is named without GOSSIPD_."""
+    seed = machine.folder / "seed"
+    seed.mkdir()
+    text = (lab.source / "deploy/cloud-init/user-data.yaml").read_text()
+    for name, value in {"PACKAGE": "/mnt/gossipd.deb", **variables}.items():
+        text = re.sub(f" GOSSIPD_{name}=.*", f" GOSSIPD_{name}={shlex.quote(value)}", text, count=1)
+    (seed / "user-data").write_text(text)
+    (seed / "meta-data").write_text(f"instance-id: {machine.name}\nlocal-hostname: {machine.name}\n")
+    (seed / "vendor-data").write_text("#cloud-config\nbootcmd: [mount -o ro LABEL=CIDATA /mnt]\n")
+    for file in [*lab.packages.glob("*.deb"), *files]:
+        shutil.copy(file, seed / re.sub(r"_.*\.deb$", ".deb", file.name))
+    machine.switch_on(seed)
+    machine.expect("cat /var/log/cloud-init-output.log", "gossipd-droplet: this node is in a cluster:")
+
+
+def group(lab: Lab) -> None:
+    """two managers with the same user data form a cluster, and run a service"""
+    run("dpkg-deb", "-x", next(lab.packages.glob("gossipd_*.deb")), lab.work / "package")
+    run(lab.work / "package/usr/bin/gossipctl", "prepare", lab.work / "tokens")
+    variables = {
+        "SERVICES_PACKAGE": "/mnt/gossipd-services.deb",
+        "SEEDS_COMMAND": f"echo {lab.one.address} {lab.two.address}",
+        "JOIN_TOKEN_FILE": "/mnt/founder-token",
+        "CONFIG_LINES": 'forget_after = "10m"',
+        "SERVICES_LINES": 'service = [{ name = "ssh", port = 22 }]',
+    }
+    on_each(lab.both, lambda machine: boot_with_user_data(lab, machine, [lab.work / "tokens/founder-token"], **variables))
+    on_each(lab.both, lambda machine: machine.sh(IMAGE))
+    eventually(lambda: lab.one.expect("getent ahostsv4 ssh.service.gossip.internal", lab.two.address))
+    lab.one.sh(f"{CREATE} --name far --constraint node.hostname==swarm2 --publish 8081:80 tools serve far")
+    eventually(lambda: get(lab.one, PORTS["far"], "page of far"))
+    on_each(lab.both, lambda machine: eventually(lambda: machine.expect("gossipctl status", "2 of 2 reachable")))
+
+
 def cloud_init(lab: Lab) -> None:
     """swarm2 joins by cloud-init/user-data.yaml"""
-    seed = lab.work / "seed"
-    seed.mkdir()
-    variables = {
-        "GOSSIPD_PACKAGE=": "GOSSIPD_PACKAGE=/mnt/gossipd.deb",
-        'GOSSIPD_SEEDS=""': f"GOSSIPD_SEEDS={lab.one.address}",
-        "GOSSIPD_JOIN_TOKEN=": f"GOSSIPD_JOIN_TOKEN={lab.one.sh('gossipctl join-token -q worker')}",
-        'GOSSIPD_UFW_OPTIONS=""': "GOSSIPD_UFW_OPTIONS=--overlay",
-    }
-    text = (lab.source / "deploy/cloud-init/user-data.yaml").read_text()
-    for empty, filled in variables.items():
-        text = text.replace(f" {empty}\n", f" {filled}\n", 1)
-    (seed / "user-data").write_text(text)
-    (seed / "meta-data").write_text(f"instance-id: {lab.two.name}\nlocal-hostname: {lab.two.name}\n")
-    (seed / "vendor-data").write_text("#cloud-config\nbootcmd: [mount -o ro LABEL=CIDATA /mnt]\n")
-    shutil.copy(next(lab.packages.glob("gossipd_*.deb")), seed / "gossipd.deb")
-    lab.two.switch_on(seed)
-    lab.two.expect("cat /var/log/cloud-init-output.log", "gossipd-droplet: this node is in a cluster:")
+    token = lab.one.sh("gossipctl join-token -q worker")
+    boot_with_user_data(lab, lab.two, [], SEEDS=lab.one.address, JOIN_TOKEN=token, UFW_OPTIONS="--overlay")
     # Later boots are faster without it.
     lab.two.expect("touch /etc/cloud/cloud-init.disabled; ufw status", "gossipd on eth1")
     eventually(lambda: lab.one.expect("getent hosts swarm2.node.gossip.internal", lab.two.address))
@@ -264,3 +287,5 @@ STEPS = [
     upgrade,
     option_encrypted,
 ]
+# These begin with empty machines, too.
+GROUP_STEPS = [group]

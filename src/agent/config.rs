@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
-use std::{fs, io};
+use std::{fmt, fs, io};
 
 use gossipd_client::api::{DEFAULT_PORT, DEFAULT_SOCKET};
 use gossipd_core::node::{Config as Protocol, DATAGRAM_BYTES_CEILING, DATAGRAM_BYTES_FLOOR};
@@ -19,6 +19,7 @@ use serde::Deserialize;
 
 use super::logging::LogFormat;
 use super::net::addresses::{AddrError, AddrSpec, Addresses, InterfaceAddr, Remote, ip_of};
+use super::net::seeds::file_of;
 
 /// The default state directory.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/gossipd";
@@ -61,7 +62,9 @@ pub enum ConfigError {
         reason: String,
     },
     /// One of two keys that need each other is missing.
-    #[error("{missing} is missing: join.remotes and join.token_file go together")]
+    #[error(
+        "{missing} is missing: join.remotes and join.token_file go together (--seed, and --token-file or GOSSIPD_JOIN_TOKEN)"
+    )]
     Missing {
         /// The missing key.
         missing: &'static str,
@@ -142,6 +145,7 @@ struct File {
     availability: Option<String>,
     on_terminate: Option<String>,
     restart_grace: Option<String>,
+    forget_after: Option<String>,
     labels: BTreeMap<String, String>,
     instance_data: Option<PathBuf>,
     api: ApiTable,
@@ -168,6 +172,33 @@ struct ApiTable {
 struct JoinTable {
     remotes: Vec<String>,
     token_file: Option<PathBuf>,
+}
+
+impl JoinTable {
+    /// The seeds and the token.
+    fn with(self, overrides: &Overrides) -> Result<(Vec<String>, Option<TokenSource>), ConfigError> {
+        let given = overrides.seeds.iter().flat_map(|seeds| seeds.split([',', ' '])).filter(|seed| !seed.is_empty());
+        let seeds = if overrides.seeds.is_empty() { self.remotes } else { given.map(str::to_owned).collect() };
+        let file = overrides.token_file.clone().or(self.token_file);
+        let names = seeds.iter().map(String::as_str).chain(file.as_deref().and_then(Path::to_str));
+        if names.into_iter().any(|name| name.starts_with("GDTKN-")) {
+            return Err(value(
+                "join",
+                "GDTKN-…",
+                "a token is neither a seed nor a path: put it into a file, or into GOSSIPD_JOIN_TOKEN",
+            ));
+        }
+        for seed in seeds.iter().filter(|seed| file_of(seed).is_none()) {
+            seed.parse::<Remote>().map_err(|error| value("join.remotes", seed, error))?;
+        }
+        // Without seeds, the variable is meant for `gossipctl join`.
+        let variable = overrides.token.clone().filter(|_| !seeds.is_empty()).map(TokenSource::Variable);
+        match (seeds.is_empty(), file.map(TokenSource::File).or(variable)) {
+            (true, Some(_)) => Err(ConfigError::Missing { missing: "join.remotes" }),
+            (false, None) => Err(ConfigError::Missing { missing: "join.token_file" }),
+            (_, token) => Ok((seeds, token)),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -297,6 +328,35 @@ pub struct Overrides {
     pub log_filter: Option<String>,
     /// Overrides `log.format`.
     pub log_format: Option<String>,
+    /// Overrides `forget_after`.
+    pub forget_after: Option<String>,
+    /// Overrides `join.remotes`, unless it is empty.
+    pub seeds: Vec<String>,
+    /// Overrides `join.token_file`.
+    pub token_file: Option<PathBuf>,
+    /// The token, if there are seeds and no token file.
+    pub token: Option<Secret>,
+    /// `KEY=VALUE`, in addition to `labels`.
+    pub labels: Vec<String>,
+}
+
+/// A text that no log shows.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(…)")
+    }
+}
+
+/// Where the token of the unattended join is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TokenSource {
+    /// In a file, which is read at each try.
+    File(PathBuf),
+    /// In the environment.
+    Variable(Secret),
 }
 
 /// Where cloud-init stores what the provider tells of a machine.
@@ -339,8 +399,8 @@ pub struct Settings {
     pub write_gids: Vec<u32>,
     /// Members for the unattended join.
     pub join_remotes: Vec<String>,
-    /// The file with its join token.
-    pub join_token_file: Option<PathBuf>,
+    /// Its token.
+    pub join_token: Option<TokenSource>,
     /// The log filter.
     pub log_filter: String,
     /// The format of log lines.
@@ -407,6 +467,7 @@ impl Settings {
     }
 
     fn build(file: File, overrides: Overrides) -> Result<Self, ConfigError> {
+        let (join_remotes, join_token) = file.join.with(&overrides)?;
         let profile = Given::new("profile", "--profile", overrides.profile, file.profile);
         let profile = profile.parsed()?.unwrap_or(Profile::Lan);
         let filter = Given::new("log.filter", "--log", overrides.log_filter, file.log.filter);
@@ -419,14 +480,7 @@ impl Settings {
         let restart_grace = Given::new("restart_grace", "--restart-grace", overrides.restart_grace, file.restart_grace);
         let dns_listen = Given::new("dns.listen", "--dns-listen", overrides.dns_listen, file.dns.listen);
         let log_format = Given::new("log.format", "--log-format", overrides.log_format, file.log.format);
-        match (file.join.remotes.is_empty(), file.join.token_file.is_none()) {
-            (true, false) => return Err(ConfigError::Missing { missing: "join.remotes" }),
-            (false, true) => return Err(ConfigError::Missing { missing: "join.token_file" }),
-            _ => {}
-        }
-        for remote in &file.join.remotes {
-            remote.parse::<Remote>().map_err(|error| value("join.remotes", remote, error))?;
-        }
+        let forget_after = Given::new("forget_after", "--forget-after", overrides.forget_after, file.forget_after);
         Ok(Self {
             state_dir: overrides.state_dir.or(file.state_dir).unwrap_or_else(|| DEFAULT_STATE_DIR.into()),
             hostname: hostname.checked(checked_hostname)?.map_or_else(system_hostname, Ok)?,
@@ -437,15 +491,15 @@ impl Settings {
             availability: Given::in_file("availability", file.availability).parsed()?.unwrap_or_default(),
             on_terminate: on_terminate.parsed()?.unwrap_or(OnTerminate::Stop),
             restart_grace_s: restart_grace.checked(restart_grace_s)?.unwrap_or(RESTART_GRACE_S_DEFAULT),
-            labels: checked_labels(file.labels)?,
+            labels: checked_labels(file.labels, &overrides.labels)?,
             instance_data: file.instance_data.unwrap_or_else(|| INSTANCE_DATA.into()),
             socket: overrides.socket.or(file.api.socket).unwrap_or_else(|| DEFAULT_SOCKET.into()),
             socket_group: file.api.group,
             socket_mode: file.api.mode.map_or(Ok(0o660), |mode| socket_mode(&mode))?,
             write_uids: file.api.write_uids,
             write_gids: file.api.write_gids,
-            join_remotes: file.join.remotes,
-            join_token_file: file.join.token_file,
+            join_remotes,
+            join_token,
             log_filter: filter.unwrap_or_else(|| "info".to_owned()),
             log_format: log_format.parsed()?.unwrap_or(LogFormat::Text),
             metrics_listen: Given::in_file("metrics.listen", file.metrics.listen).parsed()?,
@@ -455,7 +509,10 @@ impl Settings {
                 .checked(dns_domain)?
                 .unwrap_or_else(|| DNS_DOMAIN.to_owned()),
             dns_address_limit: file.dns.address_limit.filter(|limit| *limit > 0),
-            protocol: file.protocol.over(profile)?,
+            protocol: Protocol {
+                forget_after: forget_after.checked(retention)?.flatten(),
+                ..file.protocol.over(profile)?
+            },
         })
     }
 }
@@ -506,7 +563,21 @@ impl Given {
     }
 }
 
-fn checked_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ConfigError> {
+/// Parses `forget_after`. Zero turns it off.
+fn retention(text: &str) -> Result<Option<Duration>, String> {
+    let time = humantime::parse_duration(text).map_err(|error| format!("{error}; expected for example 10m, or 0s"))?;
+    Ok(Some(time).filter(|time| !time.is_zero()))
+}
+
+fn checked_labels(
+    mut labels: BTreeMap<String, String>,
+    more: &[String],
+) -> Result<BTreeMap<String, String>, ConfigError> {
+    for label in more {
+        let pair = |text: &str| text.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.to_owned()));
+        let given = Given::new("labels", "--label", Some(label.clone()), None);
+        labels.extend(given.checked(|text| pair(text).ok_or("expected KEY=VALUE"))?);
+    }
     let details = Details { labels, ..Details::default() };
     match details.validate() {
         Ok(()) => Ok(details.labels),

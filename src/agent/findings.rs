@@ -16,20 +16,24 @@ use gossipd_client::api::{
 };
 use gossipd_core::node::{Authorities, CaChange, Degraded, Health, Member, Node};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, EndpointState};
+use gossipd_core::record::spec::Timestamp;
 use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 use gossipd_core::wire::protocol::Protocol;
 
 use super::address_watch::ignored_addresses;
 use super::autolock::Autolock;
+use super::autoscaling::{self, Autoscaling};
 use super::broken_links;
 use super::convert::manager_status;
 use super::daemon::Daemon;
+use super::daemon::unattended::SeedState;
 use super::membership::Membership;
 use super::mutex::lock;
 use super::net::refused::{WRONG_CLOCK, differs_from, rejoin_here};
 use super::protocol_task::errors::Stopped;
 use super::protocol_task::messages::IdentityConflict;
 use super::refusals::{Refusals, list, name, shortened};
+use super::security::lost_managers;
 use super::security::restored::Restore;
 use super::security::settings::Registers;
 use super::services_data;
@@ -74,6 +78,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::Storage
         | Code::AddressMissing
         | Code::CertExpired
+        | Code::TokenOutdated
         | Code::CaUnknown => (Severity::Problem, true),
         Code::UdpBlocked | Code::Slow | Code::ClockSkew => (Severity::Warning, true),
         Code::NoManager
@@ -95,6 +100,9 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::BackupOutdated
         | Code::SettingsLost
         | Code::LinkBroken
+        | Code::FounderAlone
+        | Code::ManagerForgotten
+        | Code::TokenLost
         | Code::ListenFailed => (Severity::Warning, false),
         // Those of `doctor`, as a test says.
         _ => return None,
@@ -114,6 +122,8 @@ pub(super) enum Facts {
     Outside {
         /// How it was removed from its last cluster; `None` if it was not.
         removed: Option<String>,
+        /// How its unattended join goes.
+        seeds: SeedState,
     },
     /// This node is a member.
     Inside(Box<MemberFacts>),
@@ -174,6 +184,7 @@ pub(super) struct MemberFacts {
     /// Links to members that only other members reach.
     broken_links: Vec<String>,
     autolock: Autolock,
+    autoscaling: Autoscaling,
     /// Another machine has this node's identity.
     conflict: Option<IdentityConflict>,
     /// How full the store for spec entries is.
@@ -239,7 +250,7 @@ pub(super) async fn gather(daemon: &Daemon) -> Result<Facts, Stopped> {
 }
 
 fn outside(daemon: &Daemon) -> Facts {
-    Facts::Outside { removed: daemon.removed_by() }
+    Facts::Outside { removed: daemon.removed_by(), seeds: daemon.seed_state() }
 }
 
 /// The protocol core's part of [`MemberFacts`].
@@ -251,6 +262,8 @@ struct CoreFacts {
     clocks: Vec<(String, i64)>,
     cas: Authorities,
     registers: Registers,
+    forgotten: Vec<String>,
+    orphaned_rotations: Vec<(Role, Timestamp)>,
     contact: Option<SocketAddr>,
     false_reporters: Vec<NodeId>,
     spec_store_percent: usize,
@@ -259,14 +272,16 @@ struct CoreFacts {
 
 impl CoreFacts {
     fn of(node: &Node) -> Self {
-        let members = node.members();
+        let (members, cas) = (node.members(), node.authorities());
         Self {
+            forgotten: lost_managers::forgotten(node, &cas.trusted, &members),
+            orphaned_rotations: autoscaling::orphaned_rotations(node, &members),
             versions: Versions::of(node, &members),
             clocks: differing_clocks(node, &members),
             members,
             me: node.identity().id,
             health: node.health(),
-            cas: node.authorities(),
+            cas,
             registers: Registers::of(node),
             contact: node.contacts().first().copied(),
             false_reporters: false_reporters(node),
@@ -326,6 +341,8 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
     let down = others_listed.iter().filter(is_down);
     let down = down.map(|member| (member.swim.identity.id, name(member))).collect();
     let is_false_reporter = |member: &&Member| false_reporters.contains(&member.swim.identity.id);
+    let lacks = |role, made| trust.tokens().is_ok_and(|own| own.get(role).is_none_or(|token| token.decided < made));
+    let lost_token = facts.orphaned_rotations.into_iter().find_map(|(role, made)| lacks(role, made).then_some(role));
     Ok(MemberFacts {
         now_ms: unix_ms(now),
         cluster: stored.cluster_id,
@@ -359,6 +376,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         conflict: membership.core.progress().conflict,
         broken_links: broken_links::links(&members, me),
         autolock: Autolock::of(trust, &facts.registers, &members),
+        autoscaling: Autoscaling { seeds: daemon.seed_state(), forgotten: facts.forgotten, lost_token },
         spec_store_percent: facts.spec_store_percent,
         managers_up: managers(true),
         managers_down: managers(false),
@@ -405,13 +423,10 @@ impl Facts {
     fn check(&self, code: FindingCode) -> Option<(String, String)> {
         match (self, code) {
             (Self::Inside(known), _) => known.check(code),
-            (Self::Outside { removed: Some(how) }, FindingCode::Removed) => {
+            (Self::Outside { removed: Some(how), .. }, FindingCode::Removed) => {
                 report(how.clone(), "run 'gossipctl join' to join a cluster as a new node")
             }
-            (Self::Outside { removed: None }, FindingCode::NotInCluster) => report(
-                "this node is in no cluster",
-                "run 'gossipctl init' to make a new one, or 'gossipctl join' as 'gossipctl join-token worker' prints it on a manager",
-            ),
+            (Self::Outside { removed: None, seeds }, _) => autoscaling::report_outside(seeds, code),
             (Self::Outside { .. }, _) => None,
         }
     }
@@ -504,10 +519,25 @@ impl MemberFacts {
             Code::LinkBroken if !self.health.reasons.contains(&Degraded::Isolated) => {
                 broken_links::report(&self.broken_links)
             }
+            Code::VersionSkew => self.check_versions(),
+            _ => self.check_keys(code),
+        }
+    }
+
+    /// The CA, join tokens and autolock.
+    fn check_keys(&self, code: FindingCode) -> Option<(String, String)> {
+        use FindingCode as Code;
+        match code {
             Code::ManagerLocked => self.autolock.report_locked(),
             Code::ManagerUnsealed => self.autolock.report_unsealed(),
             Code::CaChanging => self.ca_change.as_ref().map(CaRotation::report),
-            Code::VersionSkew => self.check_versions(),
+            // A member that has missed a change of the CA keeps its state when it joins again.
+            Code::TokenOutdated if self.check(Code::CaUnknown).is_none() => self.autoscaling.report_outdated(),
+            Code::FounderAlone if self.managers_up.is_empty() => self.autoscaling.report_alone(),
+            Code::ManagerForgotten if self.role == Role::Manager && self.ca_change.is_none() => {
+                self.autoscaling.report_forgotten()
+            }
+            Code::TokenLost => self.autoscaling.report_lost_token(),
             // Findings of a node in no cluster, or of diagnostics.
             _ => None,
         }
@@ -596,7 +626,7 @@ impl MemberFacts {
             FindingCode::UdpBlocked => (
                 Degraded::UdpBlocked,
                 "this node reaches other members over TCP only",
-                "check that the firewall of this machine lets in gossip over UDP (7946/udp)",
+                "check that the firewall of this machine lets in gossip over UDP (7946/udp); in a container, publish that port too, and run 'conntrack -D -p udp --dport 7946' on its host",
             ),
             FindingCode::Slow => (
                 Degraded::Slow,
@@ -762,6 +792,7 @@ mod tests {
             false_reporters: Vec::new(),
             broken_links: Vec::new(),
             autolock: Autolock::default(),
+            autoscaling: Autoscaling::default(),
             conflict: None,
             spec_store_percent: 79,
             failing_checks: Vec::new(),
@@ -792,12 +823,22 @@ mod tests {
         })
     }
 
+    fn only_manager(change: impl FnOnce(&mut Autoscaling)) -> Facts {
+        facts(|known| {
+            (known.role, known.managers_up) = (Role::Manager, Vec::new());
+            change(&mut known.autoscaling);
+        })
+    }
+
     /// Each local finding with facts that cause it. The test below fails for a missing code.
     fn cases() -> Vec<(FindingCode, Facts)> {
         use FindingCode as Code;
         vec![
-            (Code::Removed, Facts::Outside { removed: Some("this node was removed".to_owned()) }),
-            (Code::NotInCluster, Facts::Outside { removed: None }),
+            (
+                Code::Removed,
+                Facts::Outside { removed: Some("this node was removed".to_owned()), seeds: SeedState::default() },
+            ),
+            (Code::NotInCluster, Facts::Outside { removed: None, seeds: SeedState::default() }),
             (Code::NotSynced, facts(|known| known.is_joined = false)),
             (Code::Isolated, sick(Degraded::Isolated)),
             (Code::UdpBlocked, sick(Degraded::UdpBlocked)),
@@ -832,6 +873,10 @@ mod tests {
             (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
             (Code::ManagerLocked, facts(|known| known.autolock.is_locked_here = true)),
             (Code::ManagerUnsealed, facts(|known| known.autolock.earlier = vec!["m2".to_owned()])),
+            (Code::TokenOutdated, facts(|known| known.autoscaling.seeds.newer_ca = known.contact)),
+            (Code::FounderAlone, only_manager(|known| known.seeds.unmet = vec!["m2".to_owned()])),
+            (Code::ManagerForgotten, only_manager(|known| known.forgotten = vec!["m3".to_owned()])),
+            (Code::TokenLost, only_manager(|known| known.lost_token = Some(Role::Worker))),
         ]
     }
 

@@ -3,6 +3,8 @@
 use super::config::Settings;
 use super::dns;
 use super::instance_data;
+use super::net::seeds;
+use super::security::founder::FounderToken;
 use super::security::join_token::Token;
 use super::security::unlock_key::UnlockKey;
 use super::services_dir;
@@ -13,15 +15,19 @@ pub fn join_token(text: &str) {
     if let Ok(token) = text.parse::<Token>() {
         assert_eq!(token.to_string().parse(), Ok(token));
     }
+    if let Ok(token) = text.parse::<FounderToken>() {
+        assert!(token.text().parse() == Ok(token));
+    }
     if let Ok(key) = text.parse::<UnlockKey>() {
         assert_eq!(key.text().parse::<UnlockKey>().map(|again| again.id()), Ok(key.id()));
     }
 }
 
-/// The configuration file, and a file that registers services.
+/// The configuration file, a file that registers services, and a file of seeds.
 pub fn configuration(text: &str) {
     let _ = Settings::parse(text).is_ok();
     let _ = services_dir::is_valid(text);
+    assert!(seeds::parse_file(text).flatten().all(|host| !host.contains(char::is_whitespace)));
 }
 
 /// Files of the state directory, and what cloud-init stores.

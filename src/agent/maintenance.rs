@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::mutex::lock;
 use super::protocol_task::handle::CoreHandle;
 use super::security::token_rotation::finish_interrupted_rotations;
-use super::security::{Trust, ca_rotation, join, settings};
+use super::security::{Trust, ca_rotation, join, lost_managers, settings};
 use super::storage::state_dir::SharedState;
 use super::time::{rfc3339, unix_ms};
 use super::{address_watch, metrics};
@@ -78,6 +78,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
             tracing::warn!(%error, "this node cannot follow the settings of the cluster yet");
         }
         if trust.role() == Role::Manager {
+            note_lost_managers(core).await;
             let managers = core.query(Node::managers).await.unwrap_or_default();
             if (managers != synced_managers || run.is_multiple_of(MANAGER_SYNC_EVERY))
                 && join::sync_managers(trust, core).await.is_empty()
@@ -85,6 +86,16 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
                 synced_managers = managers;
             }
         }
+    }
+}
+
+async fn note_lost_managers(core: &CoreHandle) {
+    // Before its first sync, this node would replace entries that it has not seen.
+    let to_note = |node: &Node| (node.forgets_early() && node.is_joined()).then(|| lost_managers::to_note(node));
+    if let Ok(Some(Some(change))) = core.query(to_note).await
+        && let Err(error) = core.change_specs(vec![change]).await
+    {
+        tracing::warn!(%error, "a manager that is down is not noted yet");
     }
 }
 

@@ -28,6 +28,7 @@
 //! | `versions` | versions of gossipd among the members |
 //! | `refusals` | who has to do what if certificates are refused |
 //! | `broken_links` | ready members that this node does not reach itself |
+//! | `autolock`, `autoscaling` | the findings about locked managers; about seeds, founders and forgotten managers |
 //! | `findings`, `systemd` | what is wrong with this node and its cluster; the watchdog |
 //! | `http` | the local API |
 //! | `listeners` | addresses for DNS and metrics |
@@ -41,6 +42,7 @@
 
 mod address_watch;
 mod autolock;
+mod autoscaling;
 mod boot;
 mod broken_links;
 pub mod config;
@@ -80,9 +82,10 @@ mod versions;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use gossipd_core::record::{NodeId, dns_problem};
+use gossipd_core::ca::CERT_EXPIRY_DEFAULT;
+use gossipd_core::record::{NodeId, Role, dns_problem};
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
@@ -95,6 +98,7 @@ use self::config::{ConfigError, OnTerminate, Overrides, Settings};
 use self::daemon::{Daemon, ResumeError};
 use self::http::unix_socket::{ApiSocket, SocketError};
 use self::listeners::FirstTry;
+use self::security::founder::FounderToken;
 use self::storage::files::StateError;
 use self::storage::state_dir::StateDir;
 
@@ -211,6 +215,17 @@ pub fn run(overrides: &Overrides) -> Result<(), RunError> {
     outcome
 }
 
+/// Makes the founder's token and the worker's token of a new cluster, without a daemon.
+///
+/// # Errors
+/// `cert_expiry` is not valid, or the system has no randomness.
+pub fn prepare(cert_expiry: Option<&str>) -> Result<[String; 2], String> {
+    let validity =
+        cert_expiry.map_or(Ok(CERT_EXPIRY_DEFAULT), daemon::parse_cert_expiry).map_err(|error| error.detail)?;
+    let founder = FounderToken::generate(validity, SystemTime::now()).map_err(|error| error.to_string())?;
+    Ok([founder.text(), founder.join_token(Role::Worker).ok_or("a new cluster has no token")?.to_string()])
+}
+
 /// Logs why users and programs will not find this node by its name.
 fn warn_of_name(hostname: &str) {
     if let Some(why) = dns_problem(hostname) {
@@ -269,7 +284,7 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
     }
     let reloads = tokio::sync::watch::Sender::new(0_u64);
     tokio::spawn(services_dir::run(Arc::clone(&daemon), reloads.subscribe(), stopped.clone()));
-    tokio::spawn(Arc::clone(&daemon).join_unattended(stopped.clone()));
+    tokio::spawn(Arc::clone(&daemon).follow_seeds(stopped.clone()));
     after_first_sync(&daemon, systemd::run(Arc::clone(&daemon), stopped));
     let reason = loop {
         tokio::select! {

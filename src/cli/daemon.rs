@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 use super::dev::{self, DevArgs};
 use super::generate::GenerateArgs;
 use super::variables::without_empty_variables;
-use crate::agent::config::Overrides;
+use crate::agent::config::{Overrides, Secret};
 use crate::agent::{self, RunError};
 
 const EXIT_CODES: &str = "\
@@ -42,8 +42,8 @@ struct Cli {
 enum Command {
     /// Run the daemon
     ///
-    /// If the node is not in a cluster, the daemon waits for `gossipctl init` or `gossipctl join`. A member rejoins its
-    /// cluster automatically.
+    /// If the node is not in a cluster, the daemon joins through its seeds, or waits for `gossipctl init` or
+    /// `gossipctl join`. A member rejoins its cluster automatically.
     #[command(after_help = EXIT_CODES)]
     Run(Box<RunArgs>),
     /// Run a test cluster on loopback addresses
@@ -93,6 +93,19 @@ struct RunArgs {
     /// [default: 10s]
     #[arg(long, value_name = "DURATION", env = "GOSSIPD_RESTART_GRACE")]
     restart_grace: Option<String>,
+    /// Forget nodes that are down after this time, in a group whose machines come and go [default: off]
+    #[arg(long, value_name = "DURATION", env = "GOSSIPD_FORGET_AFTER")]
+    forget_after: Option<String>,
+    /// Members to join through, comma-separated: HOST, HOST:PORT or file:PATH. Needs --token-file, or the token in the
+    /// variable GOSSIPD_JOIN_TOKEN
+    #[arg(long, value_name = "SEED", env = "GOSSIPD_SEEDS")]
+    seed: Vec<String>,
+    /// File with a join token or a founder's token
+    #[arg(long, value_name = "FILE", env = "GOSSIPD_JOIN_TOKEN_FILE")]
+    token_file: Option<PathBuf>,
+    /// Daemon labels, comma-separated, in addition to those of the configuration file
+    #[arg(long, value_name = "KEY=VALUE", env = "GOSSIPD_LABELS", value_delimiter = ',')]
+    label: Vec<String>,
     /// Address of the DNS server for programs on this machine, such as 127.0.0.1:8600 [default: none]
     #[arg(long, value_name = "ADDR:PORT", env = "GOSSIPD_DNS_LISTEN")]
     dns_listen: Option<String>,
@@ -140,6 +153,10 @@ fn run(args: RunArgs) -> ExitCode {
         dns_listen,
         log,
         log_format,
+        forget_after,
+        seed,
+        token_file,
+        label,
         stop_at_end_of_stdin,
     } = args;
     if stop_at_end_of_stdin {
@@ -164,6 +181,12 @@ fn run(args: RunArgs) -> ExitCode {
         dns_listen,
         log_filter: log,
         log_format,
+        forget_after,
+        seeds: seed,
+        token_file,
+        // No flag: all users see the arguments of a process.
+        token: std::env::var("GOSSIPD_JOIN_TOKEN").ok().filter(|token| !token.is_empty()).map(Secret),
+        labels: label,
     };
     match agent::run(&overrides) {
         Ok(()) => ExitCode::SUCCESS,

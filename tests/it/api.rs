@@ -227,6 +227,7 @@ fn openapi_document_lists_all_routes() {
         "/v1/watch/usable",
         "/v1/cluster/init",
         "/v1/cluster/force",
+        "/v1/cluster/founder-token",
         "/v1/cluster/join",
         "/v1/cluster/leave",
         "/v1/cluster/settings",

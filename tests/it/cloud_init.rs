@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use gossipd::record::Status;
 
-use crate::harness::{Node, Output, command, wait_for};
+use crate::harness::{GOSSIPCTL, Node, Output, command, wait_for};
 use crate::package::{CHANGED_DIRS, PACKAGE, PROGRAMS};
 use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs};
 
@@ -164,4 +164,34 @@ fn first_droplet_creates_the_cluster() {
     assert!(droplet.sandbox.sh("ss -Hlun src 127.0.0.1:8600").ok().contains("8600"), "no DNS");
     let token = droplet.sandbox.sh("gossipctl join-token -q worker").ok();
     assert!(token.starts_with("GDTKN-1-"), "{token}");
+}
+
+#[test]
+fn founder_token_in_the_user_data_needs_its_own_variable_and_drains_the_manager() {
+    if !can_use_namespaces(&[PROGRAMS, &["ufw", "apt-get"]].concat()) {
+        return;
+    }
+    let (droplet, tokens) = (Droplet::new(), tempfile::tempdir().unwrap());
+    Output::of(command(GOSSIPCTL).arg("prepare").arg(tokens.path())).ok();
+    let token = fs::read_to_string(tokens.path().join("founder-token")).unwrap();
+    let (token, open) = (token.trim(), "GOSSIPD_FOUNDER_TOKEN_READABLE_BY_ALL_PROGRAMS");
+    droplet.set("GOSSIPD_PACKAGE", PACKAGE.1.to_str().unwrap());
+    droplet.set("GOSSIPD_SEEDS", "10.130.27.207");
+    droplet.set("GOSSIPD_JOIN_TOKEN", token);
+    assert!(!droplet.run().fails(1, &[open]).contains(token));
+    droplet.set("GOSSIPD_JOIN_TOKEN", "");
+    droplet.set(open, token);
+    droplet.set("GOSSIPD_CONFIG_LINES", "availability = 'active'");
+    droplet.run().fails(1, &["leave availability out"]);
+    droplet.set("GOSSIPD_CONFIG_LINES", "hostname = 'first'");
+    droplet.set("GOSSIPD_SERVICES_LINES", "service = [{ name = 'web', port = 80 }]");
+    let output = droplet.run();
+    assert_eq!(output.code, 0, "{output:#?}");
+    let status = droplet.sandbox.sh("gossipctl status").stdout;
+    assert!(status.contains("first (") && status.contains("manager, drain"), "{status}");
+    wait_for("the service", || {
+        let listed = droplet.sandbox.sh("gossipctl endpoint ls").stdout;
+        if listed.contains("web") { Ok(()) } else { Err(listed) }
+    });
+    assert!(!fs::read_to_string(&droplet.env).unwrap().contains(token));
 }

@@ -15,6 +15,7 @@
 mod addresses;
 mod api;
 mod autolock;
+mod autoscaling;
 mod backup;
 mod bad_days;
 mod boot;
@@ -23,6 +24,7 @@ mod ca;
 mod clocks;
 mod cloud_init;
 mod cluster;
+mod container;
 mod dev;
 mod discovery;
 mod dns;

@@ -217,11 +217,13 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("refusals", &["net", "protocol_task", "security"]),
     ("broken_links", &["refusals"]),
     ("autolock", &["security"]),
+    ("autoscaling", &["daemon", "refusals", "security"]),
     (
         "findings",
         &[
             "address_watch",
             "autolock",
+            "autoscaling",
             "broken_links",
             "convert",
             "daemon",
@@ -264,7 +266,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("listeners", &["daemon"]),
     ("dns", &["daemon", "endpoints", "event_log", "mutex"]),
     ("services_dir", &["daemon", "endpoints", "membership"]),
-    ("fuzzing", &["config", "dns", "instance_data", "security", "services_dir", "storage"]),
+    ("fuzzing", &["config", "dns", "instance_data", "net", "security", "services_dir", "storage"]),
 ];
 
 /// The first path segments after each `prefix` in `text`: `super::{a, b::C}` has `a` and `b`.

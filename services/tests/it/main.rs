@@ -16,6 +16,7 @@
 //! | `three_hosts` | three hosts with Docker Engines, and the state of services |
 //! | `jobs` | services whose tasks end, while nodes vanish |
 //! | `attached` | containers that users start in overlay networks |
+//! | `autoscaling` | groups that were founded apart; machines that are replaced or forgotten |
 //! | `separation` | overlay networks: which containers reach each other |
 //! | `secrets` | secrets, large configs, logins at registries |
 //! | `keeping` | secrets through backups and changes of managers; the registers of users |
@@ -36,6 +37,7 @@
 
 mod article;
 mod attached;
+mod autoscaling;
 mod beside_swarm;
 mod cluster;
 mod docker;

@@ -351,6 +351,9 @@ pub struct File {
     pub about: String,
     /// The generator: `random-faults` or `exhaustive-partitions`.
     pub generate: Option<String>,
+    /// With `random-faults`: in some runs, new managers found the cluster apart from each other.
+    #[serde(default)]
+    pub founders: bool,
     /// Regions with names.
     #[serde(default)]
     pub region: Vec<RegionFile>,

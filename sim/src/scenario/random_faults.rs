@@ -39,6 +39,29 @@ pub(super) fn faults(rng: RngStreams, nodes: usize) -> Vec<Fault> {
     (0..count).map(|n| fault(FIRST_ID + n, &mut rng, nodes)).collect()
 }
 
+/// In one run of three, two or more managers are replaced at once. Each new manager starts with an empty disk and reaches no other node
+/// for a while, as a founder does that has issued its own certificate.
+pub(super) fn founders(rng: RngStreams, nodes: usize, managers: usize) -> Vec<Fault> {
+    let mut rng = rng.named(Purpose::RandomFaults, "founders");
+    if managers < 2 || rng.random_range(0..3_u32) != 0 {
+        return Vec::new();
+    }
+    let (at_us, mut faults) = (rng.random_range(FROM_US..TO_US - 70 * SECOND_US), Vec::new());
+    for host in 0..rng.random_range(2..=managers) {
+        let start_us = at_us + rng.random_range(SECOND_US..10 * SECOND_US);
+        let met_us = start_us + rng.random_range(0..60 * SECOND_US);
+        let to = (0..nodes).filter(|other| *other != host).collect();
+        let apart =
+            What::Net { path: Path { from: vec![host], to, both: true, ..Path::default() }, effect: Effect::Cut };
+        let replaced = What::Kill { disk: Disk::Wiped, new_address: false, announce_s: None };
+        for (until_us, what) in [(start_us, replaced), (met_us, apart)] {
+            let id = FIRST_ID + FAULTS.end() + faults.len() as u64;
+            faults.push(Fault { id, at_us, until_us: Some(until_us), hosts: vec![host], flap: None, what });
+        }
+    }
+    faults
+}
+
 /// Spec changes: mostly by managers, and some by nodes about themselves.
 pub(super) fn operator_actions(rng: RngStreams, nodes: usize, managers: usize) -> Vec<OperatorAction> {
     let [name, _] = STREAMS;

@@ -242,7 +242,7 @@ impl Baseline {
             | Command::DataPath(_)
             | Command::TestReachability { .. } => {}
             Command::Maintenance(_) => self.emit(Event::LeaveDone { acknowledged: false }),
-            Command::AddContacts(contacts) => {
+            Command::AddContacts(contacts) | Command::Seeds(contacts) => {
                 let me = self.foca.identity().addr;
                 self.contacts.extend(contacts.into_iter().filter(|contact| *contact != me));
             }

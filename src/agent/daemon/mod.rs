@@ -7,10 +7,11 @@
 mod force_new_cluster;
 mod join_again;
 mod node_meta;
+pub(super) mod unattended;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
@@ -22,10 +23,11 @@ use gossipd_core::ca::{CERT_EXPIRY_DEFAULT, CERT_EXPIRY_MAX, CERT_EXPIRY_MIN, Ca
 use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, StoredTable, Write};
 use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
-use gossipd_core::record::{ClusterId, NodeId, Role, decode_text, mistyped};
+use gossipd_core::record::{ClusterId, NodeId, Role, mistyped};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
+use self::unattended::SeedState;
 use super::address_watch::{AddressConfig, AddressWatch};
 use super::boot;
 use super::config::{OnTerminate, Settings};
@@ -39,6 +41,7 @@ use super::mutex::lock;
 use super::net::addresses::{
     AddrError, AddrSpec, Addresses, InterfaceAddr, Remote, SharedAddresses, interface_addrs, is_local,
 };
+use super::net::seeds;
 use super::net::sockets::{BindError, Sockets};
 use super::net::tcp::Connection;
 use super::program_calls::{self, CALLS_MAX};
@@ -47,6 +50,7 @@ use super::protocol_task::clock::Clock;
 use super::protocol_task::messages::CoreProgress;
 use super::protocol_task::{self, TaskEnv};
 use super::rpc_server::{self, Service};
+use super::security::founder::FounderToken;
 use super::security::join::{self, JoinError, Joined};
 use super::security::join_token::{Token, TokenError};
 use super::security::seal::LOCKED;
@@ -54,7 +58,7 @@ use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
 use super::services_data;
 use super::storage::files::StateError;
-use super::storage::state_dir::{SharedState, StateDir};
+use super::storage::state_dir::{Mark, SharedState, StateDir};
 use super::time::{parse_duration, rfc3339};
 
 /// How long a join, and a start of a member, wait for the first full-state sync. After that time they succeed without one.
@@ -67,8 +71,6 @@ const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
 const RESTART_NOTICE_DEADLINE: Duration = Duration::from_secs(1);
 /// Pause before a start whose generation is not stored. The next start then has a later one, because it is in a later second.
 const UNSTORED_START_PAUSE: Duration = Duration::from_secs(1);
-/// Longest pause between two unattended joins.
-const UNATTENDED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Bound sockets of a new member.
 struct BoundSockets {
@@ -141,6 +143,8 @@ pub(super) struct Daemon {
     removed: mpsc::Sender<Arc<SpecEntry>>,
     /// How this node was removed from its last cluster; `None` if that did not happen since the daemon started.
     removal: Mutex<Option<String>>,
+    /// What the last look at the seeds has found.
+    seed_state: Mutex<SeedState>,
 }
 
 /// Each membership gets a new node id. So spec entries about the machine's former membership, such as its removal, do
@@ -169,6 +173,7 @@ impl Daemon {
             settings,
             removed,
             removal: Mutex::new(None),
+            seed_state: Mutex::default(),
             recorder,
             state: Arc::new(Mutex::new(state)),
             membership: RwLock::new(None),
@@ -194,6 +199,9 @@ impl Daemon {
         self.membership().ok_or_else(|| {
             ProblemKind::NotInCluster.problem(match self.removed_by() {
                 Some(how) => format!("{how}; use 'gossipctl join' to join one as a new node"),
+                None if self.seed_state().join_error.is_some() => {
+                    "this node is in no cluster yet; 'gossipctl status' tells why its join fails".to_owned()
+                }
                 None => {
                     "this node is in no cluster; use 'gossipctl init' to create one or 'gossipctl join' to join one"
                         .to_owned()
@@ -252,6 +260,7 @@ impl Daemon {
         if membership.is_some() {
             *lock(&self.removal) = None;
         }
+        *lock(&self.seed_state) = SeedState::default();
         *self.membership.write().unwrap_or_else(PoisonError::into_inner) = membership;
         self.memberships.send_modify(|count| *count += 1);
     }
@@ -294,11 +303,8 @@ impl Daemon {
                 "the database was missing or empty: this node's networks and endpoints are lost; attach it and register them again. Spec entries come back from the other nodes"
             );
         }
-        // Configured addresses first, because the protocol core keeps a limited number.
-        let mut contacts = self.resolve(&self.settings.join_remotes).await.0;
         let had_contacts = trust.role() == Role::Worker || lock(&self.state).had_contacts();
-        let (found, members) = lock(&self.state).contacts();
-        contacts.extend(found);
+        let (contacts, members) = lock(&self.state).contacts();
         let start = StartState { members, had_contacts, ..start };
         self.start(trust, sockets, addresses, contacts, start);
         Ok(())
@@ -484,21 +490,7 @@ impl Daemon {
 
     /// Resolves `HOST` and `HOST:PORT`. Returns each address once, and the remotes that could not be resolved.
     async fn resolve(&self, remotes: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
-        let mut found = Vec::new();
-        let mut failures = Vec::new();
-        for remote in remotes {
-            match resolve_one(remote, self.settings.remote_port()).await {
-                Ok(addresses) => {
-                    for addr in addresses {
-                        if !found.contains(&addr) {
-                            found.push(addr);
-                        }
-                    }
-                }
-                Err(reason) => failures.push(format!("{remote} ({reason})")),
-            }
-        }
-        (found, failures)
+        seeds::resolve(remotes, self.settings.remote_port()).await
     }
 
     /// Creates the protocol core, with the changes that each start makes.
@@ -662,6 +654,9 @@ impl Daemon {
         membership.stop(CloseReason::Removed).await;
         self.set_membership(None);
         *lock(&self.removal) = Some(how);
+        if let Err(error) = lock(&self.state).set_mark(membership.trust.me, Mark::Removed) {
+            tracing::error!(%error, "the removal is not stored: delete the founder's token, if this machine has it");
+        }
         if let Err(error) = membership.trust.retire() {
             tracing::error!(%error, "cannot delete the membership: remove the state directory by hand");
         }
@@ -698,34 +693,6 @@ impl Daemon {
         membership.stop(CloseReason::Shutdown).await;
         self.set_membership(None);
     }
-
-    // ---- unattended -------------------------------------------------------------------------------------------------
-
-    /// Joins with the configured remotes and token file. Tries until it succeeds, or until an operator has created or
-    /// joined a cluster.
-    pub(super) async fn join_unattended(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
-        let Some(token_file) = self.settings.join_token_file.clone() else { return };
-        let mut pause = Duration::from_secs(1);
-        while self.membership().is_none() {
-            let attempt = async {
-                let token = read_token(&token_file)?;
-                let remotes = self.settings.join_remotes.clone();
-                self.join(JoinRequest { token, remotes, node: NodeOptions::default() }).await
-            };
-            match attempt.await {
-                Ok(_) => return,
-                Err(problem) if problem.known_kind() == Some(ProblemKind::AlreadyInCluster) => return,
-                Err(problem) => {
-                    tracing::warn!(error = %problem, retry_in = ?pause, "unattended join failed");
-                }
-            }
-            tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
-                () = sleep(pause) => {}
-            }
-            pause = (pause * 2).min(UNATTENDED_PAUSE_MAX);
-        }
-    }
 }
 
 /// Attaches this node to the built-in network `host`. After a restart it is attached already.
@@ -734,13 +701,6 @@ fn attach_host_network(node: &mut Node, now: Now, vtep: IpAddr) {
     if let Err(error) = node.handle_write(now, attach) {
         tracing::error!(%error, "this node is not attached to network host");
     }
-}
-
-fn read_token(path: &Path) -> Result<String, Problem> {
-    let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| decode_text(&bytes));
-    let text =
-        text.map_err(|error| Problem::internal(format!("cannot read join.token_file {}: {error}", path.display())))?;
-    Ok(text.trim().to_owned())
 }
 
 /// Announces a leave or a restart. Returns whether another member has acknowledged it within `deadline`.
@@ -752,12 +712,12 @@ async fn announce(membership: &Membership, command: Command, deadline: Duration)
     timeout(deadline, acknowledged).await.ok().flatten().unwrap_or(false)
 }
 
-async fn resolve_one(remote: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
-    let remote: Remote = remote.parse().map_err(|error: AddrError| error.to_string())?;
-    remote.resolve(default_port).await
-}
-
 fn parse_token(text: &str) -> Result<Token, Problem> {
+    if text.parse::<FounderToken>().is_ok() {
+        return Err(ProblemKind::BadRequest.problem(
+            "this is a founder's token, for join.token_file of the daemon; to join by hand, take the token of 'gossipctl join-token manager'",
+        ));
+    }
     if let Some(mistyped) = mistyped(text) {
         return Err(ProblemKind::BadRequest.problem(format!("the join token was copied wrongly: {mistyped}")));
     }

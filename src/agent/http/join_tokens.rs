@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
-use gossipd_client::api::{JoinToken, Problem, ProblemKind, RotateRequest};
+use gossipd_client::api::{FounderToken, JoinToken, Problem, ProblemKind, RotateRequest};
 use gossipd_core::record::{NodeId, RecordError, Role};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference};
@@ -21,6 +21,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!("/v1/join-tokens", get(list_tokens)))
         .routes(routes!("/v1/join-tokens/{role}", get(get_token)))
         .routes(routes!("/v1/join-tokens/{role}/rotate", post(rotate_token)))
+        .routes(routes!("/v1/cluster/founder-token", get(get_founder_token)))
 }
 
 /// Both join tokens. Managers only, and only for callers that may write.
@@ -40,6 +41,20 @@ async fn list_tokens(State(daemon): App, _: MayWrite) -> Answer<Vec<JoinToken>> 
     responses((status = 200, description = "The token.", body = JoinToken), openapi::OfToken)))]
 async fn get_token(State(daemon): App, _: MayWrite, Reference(role): Reference) -> Answer<JoinToken> {
     api_token(&*daemon.member()?, parse_role(&role)?, Vec::new()).await.map(Json)
+}
+
+/// The founder's token. It contains the key of the CA. Managers only, and only for callers that may write.
+#[cfg_attr(test, utoipa::path(get, path = "/v1/cluster/founder-token",
+    responses((status = 200, description = "The token.", body = FounderToken), openapi::OfTokens)))]
+async fn get_founder_token(State(daemon): App, _: MayWrite) -> Answer<FounderToken> {
+    let membership = daemon.member()?;
+    let JoinToken { token, expires_at, uses_left, .. } = api_token(&membership, Role::Manager, Vec::new()).await?;
+    if token.is_none() || expires_at.is_some() || uses_left.is_some() {
+        return Err(ProblemKind::Conflict.problem(
+            "founders join with the manager join token, which is revoked or limited: run 'gossipctl join-token --rotate manager' first",
+        ));
+    }
+    Ok(Json(FounderToken { token: membership.trust.founder_token()?.text() }))
 }
 
 /// Replace or revoke a join token. Members are not affected.

@@ -5,6 +5,7 @@
 pub(super) mod addresses;
 mod presence;
 pub(super) mod refused;
+pub(super) mod seeds;
 pub(super) mod sockets;
 pub(super) mod tcp;
 pub(super) mod tls;

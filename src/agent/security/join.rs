@@ -19,7 +19,7 @@ use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use super::join_token::{Refusal, Token};
 use super::restored::settings;
@@ -158,6 +158,9 @@ async fn join(trust: &Arc<Trust>, core: &CoreHandle, request: &Joiner) -> Reply 
         Ok(known) => known,
         Err(error) => return refused(joiner, error),
     };
+    if let Some(deadline) = trust.admits_from {
+        let _ = timeout_at(deadline, core.wait(|progress| progress.joined)).await;
+    }
     let now = core.clock.now();
     let asked = core.query(move |node| {
         let is_managers_id = node.node_spec(joiner).role() == Some(Role::Manager);

@@ -4,8 +4,10 @@
 
 pub(super) mod ca_rotation;
 mod ca_store;
+pub(super) mod founder;
 pub(super) mod join;
 pub(super) mod join_token;
+pub(super) mod lost_managers;
 pub(super) mod restored;
 pub(super) mod seal;
 pub(super) mod settings;
@@ -185,6 +187,8 @@ pub(super) struct Trust {
     settings_lock: AsyncMutex<()>,
     /// The error of the last renewal of this node's certificate; `None` if it succeeded or there was none.
     renewal_error: Mutex<Option<String>>,
+    /// This founder admits no node before its first sync, or before that time: the members may know that a token is revoked.
+    pub admits_from: Option<tokio::time::Instant>,
 }
 
 /// A membership that is not stored yet.
@@ -368,6 +372,7 @@ impl Trust {
             ca_change_lock: AsyncMutex::default(),
             settings_lock: AsyncMutex::default(),
             renewal_error: Mutex::default(),
+            admits_from: None,
         })
     }
 

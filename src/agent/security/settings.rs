@@ -38,10 +38,7 @@ pub(crate) struct Registers {
 
 impl Registers {
     pub(crate) fn of(node: &Node) -> Self {
-        let value = |name: &str| {
-            let key = SpecKey { subject: Subject::Cluster, field: SpecField::Register(name.to_owned()) };
-            if let SpecValue::Register(_, value) = &node.spec(&key)?.value { value.clone() } else { None }
-        };
+        let value = |name| register_value(node, name);
         let cert_expiry_s = value(CERT_EXPIRY).and_then(|text| text.parse().ok());
         Self { cert_expiry_s, autolock: value(AUTOLOCK), wrapped: value(WRAPPED) }
     }
@@ -82,7 +79,12 @@ pub(crate) fn earlier_managers(members: &[Member]) -> Vec<String> {
         .collect()
 }
 
-fn register(name: &str, value: String) -> SpecChange {
+pub(super) fn register_value(node: &Node, name: &str) -> Option<String> {
+    let key = SpecKey { subject: Subject::Cluster, field: SpecField::Register(name.to_owned()) };
+    if let SpecValue::Register(_, value) = &node.spec(&key)?.value { value.clone() } else { None }
+}
+
+pub(super) fn register(name: &str, value: String) -> SpecChange {
     let value = SpecValue::Register(name.to_owned(), Some(value));
     SpecChange { subject: Subject::Cluster, value, reason: None, deadline_ms: None }
 }

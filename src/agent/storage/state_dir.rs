@@ -95,8 +95,26 @@ struct NodeFile {
     /// See [`Database`]. A new one is stored with the next generation.
     #[serde(default = "new_key", with = "hex_key")]
     database_key: PrivateKey,
+    /// With the id that it is about: the version before keeps the field when it takes a new id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mark: Option<(NodeId, Mark)>,
     #[serde(flatten)]
     unknown: Unknown,
+}
+
+/// How the present or last membership has begun or ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Mark {
+    /// This node has issued its own certificate with a founder's token, and has met no other manager.
+    LoneFounder,
+    /// The same, after it has met another manager.
+    Founder,
+    /// An operator has removed this node.
+    Removed,
+    /// A mark of a later version.
+    #[serde(other)]
+    Other,
 }
 
 /// Without random numbers, the key is empty, and no entry of the database counts as verified.
@@ -368,6 +386,7 @@ impl StateDir {
                     id: new_id,
                     generation: 0,
                     database_key: new_key(),
+                    mark: None,
                     unknown: Unknown::new(),
                 };
                 write(path, NODE_FILE, &node)?;
@@ -437,7 +456,22 @@ impl StateDir {
     /// # Errors
     /// [`StateError`]; the old id stays.
     pub(crate) fn take_id(&mut self, id: NodeId) -> Result<(), StateError> {
-        let node = NodeFile { id, ..self.node.clone() };
+        self.save_node(NodeFile { id, ..self.node.clone() })
+    }
+
+    pub(crate) fn mark(&self) -> Option<Mark> {
+        self.node.mark.filter(|(id, _)| *id == self.node.id).map(|(_, mark)| mark)
+    }
+
+    /// Stores the mark of the membership with this node id.
+    ///
+    /// # Errors
+    /// [`StateError`]; the old mark stays.
+    pub(crate) fn set_mark(&mut self, id: NodeId, mark: Mark) -> Result<(), StateError> {
+        self.save_node(NodeFile { mark: Some((id, mark)), ..self.node.clone() })
+    }
+
+    fn save_node(&mut self, node: NodeFile) -> Result<(), StateError> {
         write(&self.path, NODE_FILE, &node)?;
         self.node = node;
         Ok(())
@@ -478,10 +512,7 @@ impl StateDir {
         if generation <= self.node.generation {
             return Ok(());
         }
-        let node = NodeFile { generation, ..self.node.clone() };
-        write(&self.path, NODE_FILE, &node)?;
-        self.node = node;
-        Ok(())
+        self.save_node(NodeFile { generation, ..self.node.clone() })
     }
 
     /// Path of the stored membership.

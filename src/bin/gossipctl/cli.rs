@@ -40,6 +40,9 @@ pub(crate) struct Cli {
 enum Command {
     /// Create a cluster, with this node as its first manager
     Init(init::InitArgs),
+    /// Make the tokens of a new cluster whose machines start by themselves
+    #[cfg(feature = "agent")]
+    Prepare(crate::commands::prepare::PrepareArgs),
     /// Join a cluster
     Join(join::JoinArgs),
     /// Leave the cluster
@@ -94,6 +97,8 @@ pub(crate) async fn run(cli: Cli) -> Outcome {
     let socket = socket.as_path();
     let done = match command {
         Command::Init(args) => init::run(socket, args).await,
+        #[cfg(feature = "agent")]
+        Command::Prepare(args) => crate::commands::prepare::run(&args),
         Command::Join(args) => join::run(socket, args).await,
         Command::Leave(args) => leave::run(socket, &args).await,
         Command::JoinToken(args) => join_token::run(socket, args).await,

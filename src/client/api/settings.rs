@@ -76,6 +76,14 @@ pub struct DataKey {
     pub key: Option<String>,
 }
 
+/// Response of `GET /v1/cluster/founder-token`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct FounderToken {
+    /// With this token, a machine becomes a manager without another node. It contains the key of the CA.
+    pub token: String,
+}
+
 macro_rules! secret_debug {
     ($($name:ident),*) => {$(
         impl fmt::Debug for $name {
@@ -86,4 +94,4 @@ macro_rules! secret_debug {
     )*};
 }
 
-secret_debug!(UnlockKey, UnlockRequest, DataKey);
+secret_debug!(UnlockKey, UnlockRequest, DataKey, FounderToken);

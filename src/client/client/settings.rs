@@ -1,7 +1,7 @@
 //! Requests about the cluster's settings, and about autolock.
 
 use super::{Client, ClientError};
-use crate::api::{ClusterSettings, DataKey, SettingsRequest, UnlockKey, UnlockRequest};
+use crate::api::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 
 impl Client {
     /// Returns the settings of the cluster, and whether this node is locked.
@@ -18,6 +18,14 @@ impl Client {
     /// A problem `bad-request`, `not-manager`, `not-in-cluster`, `forbidden`, `conflict` (a manager has an earlier version).
     pub async fn change_settings(&self, request: &SettingsRequest) -> Result<ClusterSettings, ClientError> {
         self.post("/v1/cluster/settings", request, self.limits.cluster).await
+    }
+
+    /// Returns the founder's token.
+    ///
+    /// # Errors
+    /// A problem `not-manager`, `not-in-cluster`, `forbidden`, `conflict` (the manager join token is revoked or limited).
+    pub async fn founder_token(&self) -> Result<FounderToken, ClientError> {
+        self.get("/v1/cluster/founder-token").await
     }
 
     /// Returns the key that unlocks managers.

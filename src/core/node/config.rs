@@ -100,6 +100,9 @@ pub struct Config {
     /// * Lower: a shorter list.
     /// * Higher: operators see them longer, and other members search for them longer.
     pub down_retention: Duration,
+    /// A shorter time for that, in groups whose machines come and go. It applies only while this node can tell a machine that is
+    /// gone from a partition.
+    pub forget_after: Option<Duration>,
     /// How long a session key for datagrams is used, on average. It must be more than 80 s.
     /// * Lower: a key that is stolen from memory opens less; each change costs one broadcast of node metadata.
     /// * Higher: fewer broadcasts.
@@ -133,6 +136,7 @@ impl Config {
             rejoin_interval: Duration::from_millis(500),
             left_retention: Duration::from_secs(24 * 3_600),
             down_retention: Duration::from_secs(72 * 3_600),
+            forget_after: None,
             session_key_ttl: Duration::from_secs(12 * 3_600),
             #[cfg(feature = "mutants")]
             mutant: None,

@@ -227,6 +227,8 @@ pub enum Command {
     Leave,
     /// Add addresses of other nodes, for joining.
     AddContacts(Vec<SocketAddr>),
+    /// Replace the addresses that the configuration names. Unlike contacts, they are not among those to be stored.
+    Seeds(Vec<SocketAddr>),
     /// Announce a maintenance window of so many seconds: this node stops and will return. Until then, other nodes
     /// suspect it only if its machine is silent, and do not declare it down. [`Event::LeaveDone`] follows.
     Maintenance(u16),

@@ -113,6 +113,11 @@ impl Node {
         counts
     }
 
+    /// Whether machines of this cluster come and go: [`Config::forget_after`](super::Config::forget_after) is set.
+    pub const fn forgets_early(&self) -> bool {
+        self.core.config.forget_after.is_some()
+    }
+
     /// Managers other than this node that can be asked: their ids and addresses.
     pub fn managers(&self) -> Vec<(NodeId, SocketAddr)> {
         self.members

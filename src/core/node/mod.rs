@@ -510,6 +510,7 @@ impl Node {
                 members.add_contacts(parts.core.me.addr, addresses);
                 parts.core.timers.set(now.mono, Alarm::Rejoin);
             }
+            Command::Seeds(addresses) => members.set_seeds(parts.core, now, addresses),
             Command::OwnSpecsStored(specs) => self.own_specs_stored(now, specs),
             Command::SpecStored { slot, spec } => parts.spec.stored(slot, &spec),
             Command::DeltaStored(delta) => parts.endpoints.delta_stored(parts.core, members.list(), now, delta),

@@ -16,8 +16,7 @@ use crate::output::{Exit, Failure, Outcome, json};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Note that a CA rotation also replaces the join tokens.
-const NEW_TOKENS: &str =
-    "A rotation also replaces the join tokens: when it is complete, run 'gossipctl join-token worker' on a manager";
+const NEW_TOKENS: &str = "A rotation also replaces the join tokens: when it is complete, run 'gossipctl join-token worker' on a manager. Launch templates need the new tokens, the founder's token too";
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,19 +5,20 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 
 use crate::api::{JoinToken, RotateRequest};
 use crate::client::Client;
-use crate::options::{duration, role};
+use crate::options::duration;
 use crate::output::{Exit, Failure, Outcome};
 use crate::record::{NodeId, Role};
 
 /// Arguments of `join-token`.
 #[derive(Debug, Args)]
 pub(crate) struct JoinTokenArgs {
-    /// Role of the nodes that join with the token
-    #[arg(value_parser = role())]
-    role: Role,
+    /// Role of the nodes that join with the token. A founder is a manager that needs no other node to start
+    #[arg(value_parser = PossibleValuesParser::new(Role::ALL.iter().map(|role| role.word()).chain(["founder"])))]
+    role: String,
 
     /// Replace the token. The old one becomes invalid
     #[arg(long)]
@@ -42,8 +43,34 @@ pub(crate) struct JoinTokenArgs {
 
 /// Runs `join-token`.
 pub(crate) async fn run(socket: &Path, args: JoinTokenArgs) -> Result<Outcome, Failure> {
-    let JoinTokenArgs { role, rotate, expires, max_uses, revoke, quiet } = args;
+    let role = args.role.parse::<Role>().ok();
+    if role.is_none() && (args.rotate || args.revoke) {
+        let message = "the founder's token is the key of the CA: only 'gossipctl ca --rotate' replaces it";
+        return Err(Failure::new(Exit::Usage, message));
+    }
     let client = Client::connect(socket).await?;
+    let mut outcome = match role {
+        Some(role) => of_role(&client, role, args).await?,
+        None => {
+            let hints = (!args.quiet).then(|| FOUNDER_SECRET.to_owned()).into_iter().collect();
+            Outcome { hints, ..Outcome::data(format!("{}\n", client.founder_token().await?.token)) }
+        }
+    };
+    if client.ca().await.is_ok_and(|ca| ca.change.is_some()) {
+        outcome.warnings.push(CA_CHANGES.to_owned());
+    }
+    Ok(outcome)
+}
+
+const CA_CHANGES: &str = "the CA is being changed, and all tokens change with it: run this command again when 'gossipctl ca' shows no change";
+
+/// What the holder of a founder's token has to know.
+pub(crate) const FOUNDER_SECRET: &str = "\
+The founder's token is the key of the cluster's CA, and only 'gossipctl ca --rotate' revokes it. Give it to managers as
+a file from a secret store: all programs of a machine can read its user data, containers too.";
+
+async fn of_role(client: &Client, role: Role, args: JoinTokenArgs) -> Result<Outcome, Failure> {
+    let JoinTokenArgs { role: _, rotate, expires, max_uses, revoke, quiet } = args;
     let answer = if rotate || revoke {
         client.rotate_token(role, &RotateRequest { expires, max_uses, revoke }).await?
     } else {

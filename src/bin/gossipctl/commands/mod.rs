@@ -16,6 +16,8 @@ pub(crate) mod members;
 pub(crate) mod metadata;
 pub(crate) mod network;
 pub(crate) mod node;
+#[cfg(feature = "agent")]
+pub(crate) mod prepare;
 pub(crate) mod render;
 pub(crate) mod status;
 pub(crate) mod ui;

@@ -26,6 +26,17 @@ const LEAVE_DEADLINE: Duration = Duration::from_secs(2);
 const LEAVE_PUSHES_MAX: usize = 12;
 /// After this time, half of the wrong failure reports are forgotten.
 const WRONG_REPORTS_HALF_LIFE: Duration = Duration::from_secs(600);
+/// Members that fail within so many milliseconds have failed at once.
+const AT_ONCE_MS: u64 = 30_000;
+
+/// Whether as many members have failed at once as were left afterwards. `lost_ms`: when each member failed.
+fn has_lost_half_at_once(ready: usize, mut lost_ms: Vec<u64>) -> bool {
+    lost_ms.sort_unstable();
+    lost_ms.iter().enumerate().any(|(first, at_ms)| {
+        let end = lost_ms.partition_point(|other_ms| *other_ms <= at_ms.saturating_add(AT_ONCE_MS));
+        end - first >= ready + lost_ms.len() - end
+    })
+}
 
 impl Members {
     // ---- leaving -------------------------------------------------------------------------------------------------
@@ -86,9 +97,12 @@ impl Members {
         if parts.core.phase.is_member() && self.is_own_meta_old(&parts.core.config, now) {
             self.update_own_meta(parts.core, now, |_| {});
         }
-        for (id, cause) in self.expired(&parts.core.config, parts.core.me, now) {
+        for (id, cause) in self.expired(&parts.core.config, self.down_retention(parts), parts.core.me, now) {
             if let Some(meta) = self.list.signed_meta(id) {
                 self.forgotten.add(meta);
+                if parts.core.config.forget_after.is_some() {
+                    self.sync.remove_contact(meta.head.addr);
+                }
             }
             self.forget_member(parts, now, id, cause);
         }
@@ -101,8 +115,20 @@ impl Members {
         }
     }
 
+    /// How long members that are down stay listed. The smaller side of a partition keeps them: it has to find the other side again,
+    /// and must not take itself for the whole cluster.
+    fn down_retention(&self, parts: &Parts<'_>) -> Duration {
+        let Config { down_retention, forget_after, .. } = parts.core.config;
+        let Some(forget_after) = forget_after else { return down_retention };
+        let ready = 1 + self.list.iter().filter(|member| member.status == Status::Ready).count();
+        let lost = self.list.iter().filter(|member| matches!(member.status, Status::Down | Status::Suspect));
+        let may_be_cut_off = parts.detector.health().is_isolated()
+            || has_lost_half_at_once(ready, lost.map(|member| member.since_ms).collect());
+        if may_be_cut_off { down_retention } else { forget_after.min(down_retention) }
+    }
+
     /// Members to be removed now, and why.
-    fn expired(&self, config: &Config, me: Identity, now: Now) -> Vec<(NodeId, Cause)> {
+    fn expired(&self, config: &Config, down_retention: Duration, me: Identity, now: Now) -> Vec<(NodeId, Cause)> {
         let successors = self.successors(me);
         // The time that this node was off, or alone, does not count for members that it knows from its disk only.
         let has_run = |timeout| now.mono - self.started > timeout && self.list.active_count() > 0;
@@ -110,7 +136,7 @@ impl Members {
             let former = member.swim.identity;
             let timeout = match member.status {
                 Status::Left => config.left_retention,
-                Status::Down => config.down_retention,
+                Status::Down => down_retention,
                 Status::Ready | Status::Suspect => return None,
             };
             let successor = successors.get(&former.addr).filter(|new| {
@@ -142,5 +168,27 @@ impl Members {
         }
         let alive = identities(Status::Ready).chain([me]);
         alive.filter(|alive| contested.contains(&alive.addr)).map(|alive| (alive.addr, alive)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_that_fail_together_count_against_all_that_outlive_them() {
+        let rows: [(usize, &[u64], bool); 7] = [
+            (1, &[], false),
+            (1, &[0], true),
+            (3, &[0, 1], false),
+            (2, &[0, 1], true),
+            (3, &[0, 100, 200, 300], false),
+            (3, &[300, 0, 301, 302], true),
+            (2, &[0, 1, 100], false),
+        ];
+        for (ready, lost_s, expected) in rows {
+            let lost_ms = lost_s.iter().map(|at| at * 1_000).collect();
+            assert_eq!(has_lost_half_at_once(ready, lost_ms), expected, "{ready} {lost_s:?}");
+        }
     }
 }

@@ -28,6 +28,7 @@ use crate::node::mutants::Mutant;
 use crate::node::parts::Parts;
 use crate::node::spec::Spec;
 use crate::node::time::Now;
+use crate::node::timer_table::Alarm;
 use crate::record::{NodeId, Status};
 use crate::wire::DecodeError;
 use crate::wire::evidence::Evidence;
@@ -67,6 +68,13 @@ impl Members {
     /// Adds addresses to find members at.
     pub(in crate::node) fn add_contacts(&mut self, me: SocketAddr, addresses: Vec<SocketAddr>) {
         self.sync.add_contacts(me, addresses);
+    }
+
+    /// Replaces the configured addresses. New addresses are tried at once.
+    pub(in crate::node) fn set_seeds(&mut self, core: &mut Context, now: Now, addresses: Vec<SocketAddr>) {
+        if self.sync.set_seeds(addresses) {
+            core.timers.set(now.mono, Alarm::Rejoin);
+        }
     }
 
     // ---- when to sync --------------------------------------------------------------------------------------------

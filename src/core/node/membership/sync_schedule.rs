@@ -48,6 +48,8 @@ fn search_interval(members: &MemberList) -> Duration {
 pub(super) struct SyncSchedule {
     /// Addresses to find members at.
     contacts: BTreeSet<SocketAddr>,
+    /// Further such addresses, for as long as the configuration names them.
+    seeds: BTreeSet<SocketAddr>,
     rejoin_interval: Duration,
     /// Tries to reach a lost member since the last one went down.
     search_tries: u32,
@@ -65,6 +67,7 @@ impl SyncSchedule {
     pub(super) fn new(config: &Config, now: Now, me: SocketAddr, contacts: Vec<SocketAddr>) -> Self {
         Self {
             contacts: contacts.into_iter().filter(|contact| *contact != me).take(CONTACTS_MAX).collect(),
+            seeds: BTreeSet::new(),
             rejoin_interval: config.rejoin_interval,
             search_tries: 0,
             sync_interval: SYNC_INTERVAL_MIN,
@@ -90,9 +93,25 @@ impl SyncSchedule {
         }
     }
 
+    /// The machine at this address is gone for good.
+    pub(super) fn remove_contact(&mut self, addr: SocketAddr) {
+        self.contacts.remove(&addr);
+    }
+
+    /// Replaces the seeds. Returns whether there is a new address.
+    pub(super) fn set_seeds(&mut self, addresses: Vec<SocketAddr>) -> bool {
+        let seeds = addresses.into_iter().filter(|addr| is_usable(*addr)).take(CONTACTS_MAX).collect();
+        let former = std::mem::replace(&mut self.seeds, seeds);
+        let has_new = !self.seeds.is_subset(&former);
+        if has_new {
+            self.search_tries = 0;
+        }
+        has_new
+    }
+
     /// Addresses of nodes that should be there and are not reached.
     pub(super) fn unreached(&self, members: &MemberList, me: SocketAddr, is_alone: bool) -> Vec<SocketAddr> {
-        let mut wanted = self.contacts.clone();
+        let mut wanted = &self.contacts | &self.seeds;
         for member in members.iter() {
             let addr = member.swim.identity.addr;
             if member.status == Status::Down || (is_alone && member.status != Status::Left) {

@@ -150,3 +150,16 @@ fn member_that_was_reaped_is_asked_itself_when_another_member_says_that_it_runs(
     harness.node.handle_reply(later, first_rpc(&effects).unwrap(), Ok((worker(3), &reply)));
     assert_eq!(harness.status(3), Some(Status::Ready));
 }
+
+#[test]
+fn seed_is_tried_while_it_is_configured_and_is_not_stored() {
+    let mut harness = Harness::with_members(Vec::new());
+    for (at_ms, seed, former) in [(1, 8, 9), (2, 9, 8), (3, 8, 9), (4, 9, 8)] {
+        harness.node.handle_command(after(at_ms), Command::Seeds(vec![addr(seed)]));
+        harness.node.handle_timeout(after(at_ms));
+        let effects = drain(&mut harness.node);
+        let is_tried = |n| effects.iter().any(|effect| matches!(effect, Effect::Rpc { to, .. } if *to == addr(n)));
+        assert!(is_tried(seed) && !is_tried(former), "{effects:?}");
+        assert!(!harness.node.contacts().contains(&addr(seed)));
+    }
+}

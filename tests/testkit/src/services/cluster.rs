@@ -57,6 +57,8 @@ pub struct Host {
     pub daemon: Option<Running>,
     pub agent: Option<Running>,
     pub agent_flags: &'static [&'static str],
+    /// Variables for the next start of gossipd.
+    pub daemon_variables: Vec<(&'static str, String)>,
     /// The task's own namespace, and its server.
     pub task: Option<(Namespace, Running)>,
 }
@@ -68,7 +70,16 @@ impl Host {
         let namespace = hosts::connected(switch, number, &format!("swarm{number}"), &address).unwrap();
         let dir = dir.join(number.to_string());
         fs::create_dir(&dir).unwrap();
-        Self { number, dir, namespace, daemon: None, agent: None, agent_flags: &[], task: None }
+        Self {
+            number,
+            dir,
+            namespace,
+            daemon: None,
+            agent: None,
+            agent_flags: &[],
+            daemon_variables: Vec::new(),
+            task: None,
+        }
     }
 
     fn new(switch: &Namespace, dir: &Path, number: usize, programs: &Path) -> Self {
@@ -110,7 +121,7 @@ impl Host {
     pub fn new_daemon(&self) -> Running {
         let (program, state) = (self.program("gossipd"), self.dir.join("state").display().to_string());
         let words = [&program, "run", "--state-dir", &state, "--socket", &self.socket()];
-        let daemon = Running::start(&self.namespace, &self.log("gossipd.log"), &words, &[]);
+        let daemon = Running::start(&self.namespace, &self.log("gossipd.log"), &words, &self.daemon_variables);
         wait_for("the daemon", || {
             self.try_ctl("status").map(drop).or_else(|error| {
                 // In no cluster yet.

@@ -1,0 +1,96 @@
+//! The findings of nodes that join, found and vanish without an operator. Pure.
+
+use gossipd_client::api::FindingCode;
+use gossipd_core::node::{Member, Node};
+use gossipd_core::record::Role;
+use gossipd_core::record::spec::{SpecField, SpecKey, Subject, Timestamp};
+
+use super::daemon::unattended::SeedState;
+use super::refusals::list;
+use super::security::join::token_spec;
+
+const NEW_TOKEN: &str = "write the output of 'gossipctl join-token -q founder' on a manager of that cluster into the token file here, and into the launch template";
+
+/// What a member knows of that.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Autoscaling {
+    pub seeds: SeedState,
+    /// Host names of managers that are no longer listed, and have the key of a trusted CA.
+    pub forgotten: Vec<String>,
+    /// This manager lacks the join token of a role, and the manager that has made it is away.
+    pub lost_token: Option<Role>,
+}
+
+/// The last rotations of join tokens, as far as the managers that made them are away.
+pub(super) fn orphaned_rotations(node: &Node, members: &[Member]) -> Vec<(Role, Timestamp)> {
+    let rotation = |role: &Role| {
+        let made = node.spec(&SpecKey { subject: Subject::Cluster, field: SpecField::Token(*role) })?.timestamp;
+        let is_there = members.iter().any(|one| one.swim.identity.id == made.signer && one.status.is_up());
+        // A revoked token has no secret to lose.
+        let has_secret = token_spec(node, *role)?.secret_digest.is_some();
+        (has_secret && !is_there).then_some((*role, made))
+    };
+    Role::ALL.iter().filter_map(rotation).collect()
+}
+
+/// What and remedy, for a node in no cluster.
+pub(super) fn report_outside(seeds: &SeedState, code: FindingCode) -> Option<(String, String)> {
+    let (what, remedy) = match (code, &seeds.join_error) {
+        (FindingCode::TokenOutdated, _) => {
+            (format!("the founder's token is outdated: the member at {} has a newer CA", seeds.newer_ca?), NEW_TOKEN)
+        }
+        (FindingCode::NotInCluster, Some(error)) => (
+            format!("this node is in no cluster, because its join fails: {error}"),
+            "start a manager, or correct the seeds or the token ('gossipctl join-token -q worker' on a manager prints it); gossipd reads the token file again at each try",
+        ),
+        (FindingCode::NotInCluster, None) => (
+            "this node is in no cluster".to_owned(),
+            "run 'gossipctl init' to make a new one, or 'gossipctl join' as 'gossipctl join-token worker' prints it on a manager",
+        ),
+        _ => return None,
+    };
+    Some((what, remedy.to_owned()))
+}
+
+impl Autoscaling {
+    pub(super) fn report_outdated(&self) -> Option<(String, String)> {
+        let what = format!(
+            "this node has founded a cluster of its own with an outdated token: the member at {} has a newer CA",
+            self.seeds.newer_ca?
+        );
+        Some((what, format!("{NEW_TOKEN}; then run 'gossipctl leave --force' and 'systemctl restart gossipd' here")))
+    }
+
+    pub(super) fn report_alone(&self) -> Option<(String, String)> {
+        (!self.seeds.unmet.is_empty() && self.seeds.newer_ca.is_none()).then(|| {
+            let what = format!(
+                "this founder has met no other manager, so the cluster may have another part; no member answers at {}",
+                list(&self.seeds.unmet)
+            );
+            (what, "start the other managers, or correct the seeds; 'gossipctl doctor HOST' tests a seed".to_owned())
+        })
+    }
+
+    pub(super) fn report_forgotten(&self) -> Option<(String, String)> {
+        (!self.forgotten.is_empty()).then(|| {
+            let what = format!(
+                "forgotten managers may still have the key of the CA on their disks: {}",
+                list(&self.forgotten)
+            );
+            (
+                what,
+                "run 'gossipctl ca --rotate' on a manager, and put the new tokens into your launch templates"
+                    .to_owned(),
+            )
+        })
+    }
+
+    pub(super) fn report_lost_token(&self) -> Option<(String, String)> {
+        let role = self.lost_token?;
+        let what = format!("this manager admits no {role}: the join token was replaced by a manager that is away");
+        Some((
+            what,
+            format!("run 'gossipctl join-token --rotate {role}', and put the new tokens into your launch templates"),
+        ))
+    }
+}
