@@ -1,5 +1,5 @@
 //! Load test with real daemons: a high rate of endpoint writes, and a check that each event stream has all of them.
-//! `cargo bench --bench writes -- [--nodes 5] [--rate 1000] [--seconds 60]`.
+//! `cargo bench --bench writes -- [--nodes 5] [--rate 1000] [--seconds 60] [--history-mib 16]`.
 //!
 //! The daemons listen on 127.0.0.0/8 and are attached to one network. Two clients per daemon update endpoints with a
 //! new label, `rate` times per second in total. One more client per daemon counts the changes on its event stream.
@@ -54,7 +54,7 @@ impl Daemon {
         let (name, ip) = (format!("node{n}"), format!("127.3.{}.{}", n / 200, 1 + n % 200));
         let socket = dir.join(format!("{name}.sock"));
         let config = dir.join(format!("{name}.toml"));
-        std::fs::write(&config, "").unwrap();
+        std::fs::write(&config, format!("history.size = '{}MiB'", option("--history-mib", 16))).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_gossipd"));
         command.args(["run", "--stop-at-end-of-stdin", "--hostname", &name, "--listen-addr", &ip]);
         command.args(["--port", &PORT.to_string()]).arg("--config").arg(config);

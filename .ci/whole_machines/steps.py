@@ -113,6 +113,15 @@ def group(lab: Lab) -> None:
     on_each(lab.both, lambda machine: eventually(lambda: machine.expect("gossipctl status", "2 of 2 reachable")))
 
 
+def optional_units(lab: Lab) -> None:
+    """the units for 'gossipctl answer' and 'gossipctl consul'; the history"""
+    lab.two.sh("""printf '#!/bin/sh\\nuname -n\\n' | install -D /dev/stdin /etc/gossipd/answer/name
+        systemctl enable --now gossipd-answer@name gossipd-consul; systemctl restart gossipd""")
+    eventually(lambda: lab.one.expect("gossipctl ask name", "1 ok"))
+    eventually(lambda: lab.two.expect("curl -fsS localhost:8500/v1/catalog/services", '"ssh"'))
+    lab.two.expect("gossipctl history", "gossipd did not run")
+
+
 def cloud_init(lab: Lab) -> None:
     """swarm2 joins by cloud-init/user-data.yaml"""
     token = lab.one.sh("gossipctl join-token -q worker")
@@ -288,4 +297,4 @@ STEPS = [
     option_encrypted,
 ]
 # These begin with empty machines, too.
-GROUP_STEPS = [group]
+GROUP_STEPS = [group, optional_units]

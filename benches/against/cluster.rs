@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+use testkit::web::Program;
 
 use crate::{gossipd, serf};
 
@@ -154,6 +155,25 @@ impl Cluster {
         if self.system == System::Gossipd {
             self.nodes.iter().for_each(|node| gossipd::attach(&node.place));
         }
+    }
+
+    /// Lets all gossipd nodes answer a question. Serf's agents have a handler for it.
+    pub(crate) fn offer(&self) -> Vec<Program> {
+        let nodes = self.nodes.iter().filter(|node| node.system == System::Gossipd);
+        nodes.map(|node| gossipd::answer(&node.place)).collect()
+    }
+
+    /// The time until the command has printed the answers of all nodes. `None` if some are missing.
+    pub(crate) fn ask(&self) -> Option<Duration> {
+        let place = &self.nodes[0].place;
+        let mut command = if self.system == System::Gossipd { gossipd::ask(place) } else { serf::query(place) };
+        let began = Instant::now();
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let took = lines.filter(|line| line.contains("pong")).nth(self.len() - 1).map(|_| began.elapsed());
+        let _ = child.kill();
+        child.wait().unwrap();
+        took
     }
 
     fn start(&mut self, follows: Option<usize>) -> Node {

@@ -40,6 +40,7 @@ pub(crate) fn rows() -> Vec<Row> {
         ("burst", "200 endpoints; 200 events at once → all have all", Unit::Milliseconds),
         ("kill", "kill -9 → all know", Unit::Milliseconds),
         ("leave", "leave → all know", Unit::Milliseconds),
+        ("ask", "`ask`; `query` → all have answered", Unit::Milliseconds),
         ("members", "`members`, program started and ended", Unit::Milliseconds),
         ("bytes", "idle: bytes/s sent, with IP headers", Unit::PerSecond),
         ("packets", "idle: packets/s sent", Unit::PerSecond),

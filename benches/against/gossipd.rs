@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use testkit::web::Program;
 
 use crate::cluster::{Event, Place};
 
@@ -139,5 +140,16 @@ pub(crate) fn parse_event(line: &str) -> Option<Event> {
 pub(crate) fn members(place: &Place) -> Command {
     let mut command = program(1);
     command.arg("--socket").arg(socket(place)).arg("members");
+    command
+}
+
+pub(crate) fn answer(place: &Place) -> Program {
+    let gossipctl = program(1).get_program().display().to_string();
+    Program::start(&format!("{gossipctl} --socket {} answer ping -- sh -c 'echo pong'", socket(place).display()))
+}
+
+pub(crate) fn ask(place: &Place) -> Command {
+    let mut command = program(1);
+    command.arg("--socket").arg(socket(place)).args(["ask", "ping"]);
     command
 }

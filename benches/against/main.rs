@@ -22,8 +22,8 @@
 //! - gossipd reports through `/v1/watch`.
 //! - Serf reports through its log. That is to Serf's advantage: its event stream and handlers delay member events by
 //!   one to three seconds, to coalesce them.
-//! - Requests use the local APIs (HTTP on the Unix socket, Serf's RPC) without starting a program. Only `members` is
-//!   measured as a command.
+//! - Requests use the local APIs (HTTP on the Unix socket, Serf's RPC) without starting a program. Only `members`, `ask`
+//!   and `query` are measured as commands.
 //!
 //! | row | gossipd | Serf |
 //! |---|---|---|
@@ -32,6 +32,7 @@
 //! | endpoint, event | a new endpoint: written to disk before it is sent | a user event, not coalesced |
 //! | burst | 200 simultaneous endpoints through one node | 200 simultaneous user events through one agent |
 //! | kill -9, leave | a node that has joined before | the same |
+//! | ask, query | `gossipctl ask`, with `echo` on each node | `serf query`, until it has printed the last response |
 //!
 //! Traffic is read from the loopback interface of the namespace, IP and UDP headers included. It needs root or user
 //! namespaces. Without them, or without Serf, the benchmark measures the rest.
@@ -151,6 +152,7 @@ fn measure(nodes: usize, options: &Options, namespace: &Namespace) -> Vec<Row> {
     }
     let mut clusters: Vec<_> = options.systems.iter().map(|system| Cluster::form(*system, nodes)).collect();
     clusters.iter().for_each(Cluster::attach);
+    let _offers: Vec<_> = clusters.iter().flat_map(Cluster::offer).collect();
     std::thread::sleep(SETTLE);
     for round in 0..options.rounds {
         for cluster in &mut clusters {
@@ -182,6 +184,7 @@ fn one_round(cluster: &mut Cluster, round: usize, rows: &mut [Row]) {
     let origin = 1 + round % (cluster.len() - 1);
     let mut note = |row: &str, took: Option<Duration>| figures::put(rows, row, system, took);
 
+    note("ask", cluster.ask());
     let token = format!("v{round}");
     note("change", cluster.timed(None, |cluster| Event::Changed(cluster.change(origin, &token))));
     let name = format!("m{round}");

@@ -29,7 +29,7 @@ fn rpc(place: &Place) -> String {
 pub(crate) fn agent(name: &str, place: &Place) -> Command {
     // The agent is killed when this process ends.
     let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "serf", "agent"]);
+    command.args(["--pdeathsig", "KILL", "serf", "agent", "-event-handler=query:ping=echo pong"]);
     command.args(["-profile=lan", "-log-level=info", &format!("-node={name}"), &format!("-encrypt={KEY}")]);
     command.args([format!("-bind={}:{PORT}", place.ip), format!("-rpc-addr={}", rpc(place))]);
     command
@@ -161,5 +161,11 @@ pub(crate) fn parse_event(line: &str) -> Option<Event> {
 pub(crate) fn members(place: &Place) -> Command {
     let mut command = Command::new("serf");
     command.args(["members", &format!("-rpc-addr={}", rpc(place))]);
+    command
+}
+
+pub(crate) fn query(place: &Place) -> Command {
+    let mut command = Command::new("serf");
+    command.args(["query", &format!("-rpc-addr={}", rpc(place)), "ping"]);
     command
 }

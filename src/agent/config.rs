@@ -25,6 +25,10 @@ use super::net::seeds::file_of;
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/gossipd";
 /// Default of `restart_grace`. An upgrade takes a second or two.
 const RESTART_GRACE_S_DEFAULT: u16 = 10;
+/// Default of `history.size`.
+const HISTORY_MIB_DEFAULT: u64 = 16;
+/// A client takes the whole history as one answer.
+const HISTORY_MIB_MAX: u64 = 60;
 /// The default domain of the DNS server.
 const DNS_DOMAIN: &str = "gossip.internal";
 /// The default configuration file. It may be missing.
@@ -154,6 +158,7 @@ struct File {
     services_dir: Option<PathBuf>,
     metrics: MetricsTable,
     dns: DnsTable,
+    history: HistoryTable,
     protocol: ProtocolTable,
 }
 
@@ -220,6 +225,12 @@ struct DnsTable {
     listen: Option<String>,
     domain: Option<String>,
     address_limit: Option<usize>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct HistoryTable {
+    size: Option<String>,
 }
 
 /// Each row: the key with its type in the file, the constant, the unit of a length of time, and the accepted range.
@@ -415,6 +426,8 @@ pub struct Settings {
     pub dns_domain: String,
     /// IPv4 and IPv6 addresses in one answer of the DNS server, at most; `None`: all.
     pub dns_address_limit: Option<usize>,
+    /// Size of the recorded changes; 0: there is no history.
+    pub history_bytes: u64,
     /// The protocol's constants.
     pub protocol: Protocol,
 }
@@ -509,6 +522,10 @@ impl Settings {
                 .checked(dns_domain)?
                 .unwrap_or_else(|| DNS_DOMAIN.to_owned()),
             dns_address_limit: file.dns.address_limit.filter(|limit| *limit > 0),
+            history_bytes: Given::in_file("history.size", file.history.size)
+                .checked(history_mib)?
+                .unwrap_or(HISTORY_MIB_DEFAULT)
+                << 20,
             protocol: Protocol {
                 forget_after: forget_after.checked(retention)?.flatten(),
                 ..file.protocol.over(profile)?
@@ -561,6 +578,12 @@ impl Given {
     fn parsed<T: FromStr<Err: ToString>>(self) -> Result<Option<T>, ConfigError> {
         self.checked(str::parse)
     }
+}
+
+fn history_mib(text: &str) -> Result<u64, String> {
+    let number =
+        text.strip_suffix("MiB").or((text == "0").then_some(text)).and_then(|number| number.trim().parse().ok());
+    number.filter(|mib| *mib <= HISTORY_MIB_MAX).ok_or_else(|| format!("expected 1MiB to {HISTORY_MIB_MAX}MiB, or 0"))
 }
 
 /// Parses `forget_after`. Zero turns it off.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gossipd_client::api::watch::{Cause, Change, Values};
+use gossipd_client::api::watch::{Cause, Change, Object, Values};
 use gossipd_client::api::{
     Attachment, Capacity, Conflict, Degraded, Endpoint, EndpointRef, EndpointSpec, ManagerStatus, Member, Platform,
     Port, Problem, ProblemKind, REACH_KEY, SHUTDOWN_KEY, Service, SpecEntry,
@@ -16,6 +16,7 @@ use gossipd_core::record::{NodeId, NodeMeta, Role, Status, base36_encode, networ
 use gossipd_core::wire::certificate::ca_digest;
 
 use super::time::rfc3339;
+use crate::session::SnapshotItem;
 
 // ---- networks and endpoints -----------------------------------------------------------------------------------------
 
@@ -263,6 +264,24 @@ pub(super) fn api_spec(entry: &spec::SpecEntry) -> SpecEntry {
 pub(super) fn streamed_member(member: node::Member, me: NodeId) -> Member {
     let member = api_member(member, me, &node::Health::default(), node::Instant::ZERO);
     Member { incarnation: 0, last_heard_ms: None, rtt_us: None, distance_us: None, degraded: Vec::new(), ..member }
+}
+
+/// An object of the snapshot.
+pub(super) fn object(listed: SnapshotItem, me: NodeId) -> Object {
+    match listed {
+        SnapshotItem::Member(member) => Object::Members { value: Box::new(streamed_member(member, me)) },
+        SnapshotItem::Spec(spec) => Object::Specs { value: Box::new(api_spec(&spec)) },
+        SnapshotItem::Attachment(owner, network, attachment, down_since_ms) => {
+            let value = api_attachment(owner, network, &attachment, down_since_ms);
+            Object::Networks { value: Box::new(value) }
+        }
+        SnapshotItem::Endpoint(name, body, down_since_ms) => match body.endpoint() {
+            Ok(endpoint) => Object::Endpoints { value: Box::new(api_endpoint(name, &endpoint, down_since_ms)) },
+            // This daemon does not know the endpoint's format.
+            Err(_) => Object::Other,
+        },
+        SnapshotItem::Conflict(conflict) => Object::Conflicts { value: Box::new(api_conflict(&conflict)) },
+    }
 }
 
 /// What every change has.

@@ -981,6 +981,7 @@ mod tests {
             "address-missing",
             "cert-expired",
             "ca-unknown",
+            "token-outdated",
         ];
         assert_eq!(degraded, expected);
     }

@@ -1,7 +1,10 @@
 //! Bodies of fuzz targets for texts and files. No input may make them panic.
 
+use gossipd_client::api::HistoryQuery;
+
 use super::config::Settings;
 use super::dns;
+use super::history::reading;
 use super::instance_data;
 use super::net::seeds;
 use super::security::founder::FounderToken;
@@ -33,6 +36,7 @@ pub fn configuration(text: &str) {
 /// Files of the state directory, and what cloud-init stores.
 pub fn state_file(bytes: &[u8]) {
     state_dir::parse_any(bytes);
+    reading::select(bytes, &HistoryQuery::default());
     instance_data::parse_any(bytes);
 }
 

@@ -24,12 +24,14 @@
 //! | `program_calls` | calls between programs of different nodes |
 //! | `services_data` | the secrets of the services agent: in backups, and when a manager goes |
 //! | `rpc_server`, `address_watch`, `maintenance` | the other tasks of a membership |
+//! | `history` | the files with what this node has seen |
 //! | `daemon` | joins and leaves clusters |
 //! | `versions` | versions of gossipd among the members |
 //! | `refusals` | who has to do what if certificates are refused |
 //! | `broken_links` | ready members that this node does not reach itself |
 //! | `autolock`, `autoscaling` | the findings about locked managers; about seeds, founders and forgotten managers |
 //! | `findings`, `systemd` | what is wrong with this node and its cluster; the watchdog |
+//! | `history_task` | feeds the history |
 //! | `http` | the local API |
 //! | `listeners` | addresses for DNS and metrics |
 //! | `dns` | DNS server |
@@ -55,6 +57,8 @@ mod findings;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod health_checks;
+mod history;
+mod history_task;
 mod http;
 mod instance_data;
 mod leases;
@@ -285,6 +289,7 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
     let reloads = tokio::sync::watch::Sender::new(0_u64);
     tokio::spawn(services_dir::run(Arc::clone(&daemon), reloads.subscribe(), stopped.clone()));
     tokio::spawn(Arc::clone(&daemon).follow_seeds(stopped.clone()));
+    let history = tokio::spawn(history_task::run(Arc::clone(&daemon), stopped.clone()));
     after_first_sync(&daemon, systemd::run(Arc::clone(&daemon), stopped));
     let reason = loop {
         tokio::select! {
@@ -302,8 +307,8 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
     tracing::info!(reason, leave = on_terminate == OnTerminate::Leave, "gossipd stops");
     stop.send_replace(true);
     daemon.shut_down().await;
-    // Requests in progress may end.
-    let _ = tokio::time::timeout(Duration::from_secs(1), api).await;
+    // Requests in progress may end, and the history gets its last entry.
+    let _ = tokio::time::timeout(Duration::from_secs(1), async { tokio::join!(api, history) }).await;
     drop(socket);
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossipd_client::api::{LEAVE_LABEL, Problem, ProblemKind, SOCKET_LABEL};
+use gossipd_client::api::{ANSWER_TASK_PREFIX, LEAVE_LABEL, Problem, ProblemKind, SOCKET_LABEL};
 use gossipd_core::node::Node;
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::Endpoint;
@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::net::tcp::{Connection, Request, TIMEOUT_MAX};
+use super::protocol_task::callers;
 use super::protocol_task::handle::CoreHandle;
 use super::security::{Trust, join};
 
@@ -49,6 +50,9 @@ pub(super) async fn call(
     addr: SocketAddr,
     call: ProgramCall,
 ) -> Result<Answer, Problem> {
+    if call.task.starts_with(ANSWER_TASK_PREFIX) {
+        tracing::info!(task = call.task, %node, uid = callers::user(), "a user asks a node");
+    }
     if node == trust.me {
         let program = call_program(core, call).await;
         return program.map(|stream| Box::new(stream) as Answer).map_err(|text| ProblemKind::Refused.problem(text));
@@ -80,6 +84,9 @@ pub(super) async fn answer(core: &CoreHandle, slots: &Semaphore, mut request: Re
         (_, Err(_), _) => Err("too many calls at once; try again in a moment".to_owned()),
         (_, _, Err(error)) => Err(error.to_string()),
         (Some(peer), Ok(slot), Ok(call)) if !request.is_locked && join::is_manager(core, peer).await => {
+            if call.task.starts_with(ANSWER_TASK_PREFIX) {
+                tracing::info!(task = call.task, by = %peer.id, "a manager asks this node");
+            }
             call_program(core, call).await.map(|program| (slot, program))
         }
         _ => Err("only managers can call programs on other nodes".to_owned()),

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `daemon`, `dev` | `gossipd run`; `gossipd dev` |
 //! | `table` | tables for terminals |
-//! | `ui` | the web page |
+//! | `ui`, `http` | the web page; its server |
 //! | `generate` | manual pages and shell completions |
 //! | `variables` | environment variables of options |
 
@@ -13,6 +13,7 @@ mod daemon;
 #[cfg(feature = "agent")]
 mod dev;
 pub mod generate;
+pub mod http;
 pub mod table;
 pub mod ui;
 mod variables;

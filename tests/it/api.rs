@@ -205,7 +205,8 @@ fn wide_member_list_shows_local_health() {
     assert!(of["health_score"].is_u64() && of["degraded"].is_array(), "{of}");
     let table = nodes[0].ctl(&["members", "--wide"]).ok();
     let mut lines = table.lines();
-    assert!(lines.next().unwrap().ends_with("DEGRADED   PROTOCOL   REGION   ZONE   DISTANCE   REACH"), "{table}");
+    let header = Vec::from_iter(lines.next().unwrap().split_whitespace()).join(" ");
+    assert!(header.ends_with("DEGRADED PROTOCOL REGION ZONE DISTANCE REACH"), "{table}");
     assert_eq!(lines.count(), 2, "{table}");
     assert!(nodes[0].metric("gossipd_health_score").is_some());
 }
@@ -225,6 +226,7 @@ fn openapi_document_lists_all_routes() {
         "/v1/members/{reference}",
         "/v1/watch",
         "/v1/watch/usable",
+        "/v1/history",
         "/v1/cluster/init",
         "/v1/cluster/force",
         "/v1/cluster/founder-token",

@@ -5,8 +5,8 @@ use std::fs;
 use gossipd::api::FindingCode;
 
 use crate::harness::{
-    Node, Output, command, form_cluster, wait_all_ready, wait_contacts_stored, wait_for, wait_for_probes,
-    with_fixed_port,
+    Node, Output, command, form_cluster, wait_all_ready, wait_contacts_stored, wait_for, wait_for_output,
+    wait_for_probes, with_fixed_port,
 };
 use crate::returns::{finding, remedy, wait_ended};
 use crate::skip::skip;
@@ -87,4 +87,16 @@ fn of_three_clocks_that_drift_apart_only_the_outer_ones_are_reported() {
         set_clock(node, "+0");
         wait_ended(node, FindingCode::ClockSkew);
     }
+}
+
+#[test]
+fn jump_of_the_clock_is_in_the_history() {
+    if has_one_clock_only() {
+        return;
+    }
+    let node = start("a", "+0");
+    node.init();
+    wait_for_output(&node, &["history"], "history begins");
+    set_clock(&node, "-330m");
+    wait_for_output(&node, &["history"], "the clock jumps 5 h back");
 }

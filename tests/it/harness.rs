@@ -136,3 +136,18 @@ pub(crate) fn wait_for_probes(node: &Node) {
         if more >= 8.0 { Ok(()) } else { Err(format!("{more} probes")) }
     });
 }
+
+/// Waits until the output of `gossipctl` has a text. Returns the output, with single spaces between the words of a line.
+#[track_caller]
+pub(crate) fn wait_for_output(node: &Node, args: &[&str], text: &str) -> String {
+    wait_for(&format!("{text:?} from {args:?} on {}", node.name), || {
+        let output = node.ctl(args);
+        let words = squeezed(&output.stdout);
+        if words.contains(text) { Ok(words) } else { Err(format!("\n{words}{}", output.stderr)) }
+    })
+}
+
+/// A table with single spaces between its words.
+pub(crate) fn squeezed(table: &str) -> String {
+    table.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ") + "\n").collect()
+}

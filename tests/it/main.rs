@@ -14,6 +14,7 @@
 
 mod addresses;
 mod api;
+mod ask;
 mod autolock;
 mod autoscaling;
 mod backup;
@@ -24,6 +25,7 @@ mod ca;
 mod clocks;
 mod cloud_init;
 mod cluster;
+mod consul;
 mod container;
 mod dev;
 mod discovery;
@@ -34,6 +36,7 @@ mod fleet;
 mod goodbyes;
 mod guides;
 mod harness;
+mod history;
 mod hostile;
 mod later_version;
 mod lying_member;

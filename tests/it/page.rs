@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::browser::Browser;
-use crate::harness::{Node, start_cluster, start_cluster_on_fixed_ports, wait_for, wait_for_status};
+use crate::harness::{Node, start_cluster, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status};
 use crate::sandbox::has_programs;
 
 /// JavaScript: the names of the visible nodes, in order.
@@ -231,4 +231,20 @@ fn page_server_that_ends_is_named_by_the_page() {
     page.signal_server(Signal::SIGKILL);
     wait_for("gossipctl ui to end", || page.server.try_wait().unwrap().map(drop).ok_or_else(|| "it runs".to_owned()));
     page.browser.wait_until("$('findings').innerText.startsWith(\"Problem 'gossipctl ui' does not answer.\")");
+}
+
+#[test]
+fn page_shows_what_has_happened_before_a_restart() {
+    if !has_programs(&["chromium"]) {
+        return;
+    }
+    let mut node = Node::started("a");
+    node.init();
+    wait_for_output(&node, &["history"], "history begins");
+    node.ctl(&["node", "update", "--availability", "drain", "--reason", "<b>kernel</b>", "a"]).ok();
+    node.terminate_and_restart();
+    let mut page = Page::of(&node);
+    for text in ["node a: drain, by a (<b>kernel</b>)", "gossipd did not run"] {
+        page.browser.wait_until(&format!("$('earlier').innerText.includes('{text}')"));
+    }
 }

@@ -188,6 +188,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("rpc_server", &["metrics", "mutex", "net", "program_calls", "protocol_task", "security"]),
     ("address_watch", &["config", "mutex", "net", "protocol_task", "security", "storage"]),
     ("maintenance", &["address_watch", "metrics", "mutex", "protocol_task", "security", "storage", "time"]),
+    ("history", &["mutex", "storage", "time"]),
     (
         "daemon",
         &[
@@ -196,6 +197,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
             "config",
             "event_log",
             "health_checks",
+            "history",
             "leases",
             "maintenance",
             "membership",
@@ -238,6 +240,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
             "versions",
         ],
     ),
+    ("history_task", &["convert", "daemon", "findings", "history", "membership", "mutex", "net", "time"]),
     ("systemd", &["daemon", "protocol_task"]),
     (
         "http",
@@ -248,6 +251,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
             "endpoints",
             "event_log",
             "findings",
+            "history",
             "leases",
             "membership",
             "metrics",
@@ -266,7 +270,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("listeners", &["daemon"]),
     ("dns", &["daemon", "endpoints", "event_log", "mutex"]),
     ("services_dir", &["daemon", "endpoints", "membership"]),
-    ("fuzzing", &["config", "dns", "instance_data", "net", "security", "services_dir", "storage"]),
+    ("fuzzing", &["config", "dns", "history", "instance_data", "net", "security", "services_dir", "storage"]),
 ];
 
 /// The first path segments after each `prefix` in `text`: `super::{a, b::C}` has `a` and `b`.

@@ -32,16 +32,17 @@ const FIRST_ID: u64 = 1 << 32;
 /// The names of the random streams for operator actions and for writes. Other names would change all runs.
 const STREAMS: [&str; 2] = ["decrees", "writings"];
 
-/// The faults.
-pub(super) fn faults(rng: RngStreams, nodes: usize) -> Vec<Fault> {
+/// The faults. The first `replaceable` hosts are managers that founders may replace.
+pub(super) fn faults(rng: RngStreams, nodes: usize, replaceable: usize) -> Vec<Fault> {
+    let founders = founders(rng, nodes, replaceable);
     let mut rng = rng.stream(Purpose::RandomFaults);
     let count = rng.random_range(FAULTS);
-    (0..count).map(|n| fault(FIRST_ID + n, &mut rng, nodes)).collect()
+    (0..count).map(|n| fault(FIRST_ID + n, &mut rng, nodes)).chain(founders).collect()
 }
 
 /// In one run of three, two or more managers are replaced at once. Each new manager starts with an empty disk and reaches no other node
 /// for a while, as a founder does that has issued its own certificate.
-pub(super) fn founders(rng: RngStreams, nodes: usize, managers: usize) -> Vec<Fault> {
+fn founders(rng: RngStreams, nodes: usize, managers: usize) -> Vec<Fault> {
     let mut rng = rng.named(Purpose::RandomFaults, "founders");
     if managers < 2 || rng.random_range(0..3_u32) != 0 {
         return Vec::new();

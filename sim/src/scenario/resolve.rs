@@ -62,12 +62,8 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
     let watchers = file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<Vec<_>, _>>()?;
     let is_random = file.generate.as_deref() == Some("random-faults");
     if is_random {
-        faults.extend(random_faults::faults(rng, regions.hosts()));
-        faults.extend(random_faults::founders(
-            rng,
-            regions.hosts(),
-            if file.founders { file.start.managers } else { 0 },
-        ));
+        let founders = if file.founders { file.start.managers } else { 0 };
+        faults.extend(random_faults::faults(rng, regions.hosts(), founders));
         if file.start.attached.is_some() || has_names {
             write_loads.extend(random_faults::write_loads(rng, regions.hosts()));
         }

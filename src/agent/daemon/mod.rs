@@ -33,6 +33,7 @@ use super::boot;
 use super::config::{OnTerminate, Settings};
 use super::event_log::EventLog;
 use super::health_checks;
+use super::history;
 use super::leases::Leases;
 use super::maintenance::{SavedContacts, maintain, save_contacts};
 use super::membership::{Membership, count_nodes};
@@ -134,6 +135,7 @@ pub(super) struct Daemon {
     service_errors: Mutex<Vec<String>>,
     /// Problems that programs on this machine report.
     pub program_reports: ProgramReports,
+    pub history: history::Shared,
     /// Configured addresses that cannot be bound yet, by their keys.
     listen_errors: Mutex<BTreeMap<&'static str, String>>,
     /// Held while the membership or the stored metadata changes.
@@ -180,6 +182,7 @@ impl Daemon {
             memberships: watch::Sender::new(0),
             service_errors: Mutex::default(),
             program_reports: ProgramReports::default(),
+            history: history::Shared::default(),
             listen_errors: Mutex::default(),
             membership_lock: AsyncMutex::new(()),
             is_stopping: watch::Sender::new(false),

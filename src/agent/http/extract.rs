@@ -18,6 +18,7 @@ use tokio::net::UnixStream;
 
 use crate::agent::config::Settings;
 use crate::agent::daemon::Daemon;
+use crate::agent::protocol_task::callers;
 use crate::agent::time::parse_duration;
 
 /// Gives a handler the daemon.
@@ -91,11 +92,13 @@ impl FromRequestParts<Arc<Daemon>> for MayWrite {
         let caller = ConnectInfo::<Caller>::from_request_parts(parts, daemon).await;
         let ConnectInfo(mut caller) = caller.map_err(Problem::internal)?;
         if is_writer(caller, &daemon.settings).await {
+            callers::set_user(caller.uid);
             let Some(other) = parts.headers.get(CALLER_HEADER) else { return Ok(Self) };
             caller = other.to_str().ok().and_then(Caller::parse).ok_or_else(|| {
                 ProblemKind::BadRequest.problem(format!("header {CALLER_HEADER}: expected UID:GID, such as 1000:1000"))
             })?;
             if is_writer(caller, &daemon.settings).await {
+                callers::set_user(caller.uid);
                 return Ok(Self);
             }
         }
@@ -192,7 +195,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
 pub(super) async fn uncancelled<T: Send + 'static>(
     change: impl Future<Output = Result<T, Problem>> + Send + 'static,
 ) -> Answer<T> {
-    let outcome = tokio::spawn(change).await;
+    let outcome = tokio::spawn(callers::scope(change)).await;
     outcome.map_err(Problem::internal)?.map(Json)
 }
 

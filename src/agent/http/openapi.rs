@@ -83,6 +83,8 @@ problems! {
     OfWatch(false) = [BadRequest, NotInCluster, Gone, Busy, Internal];
     /// The stream of usable endpoints.
     OfUsable(false) = [BadRequest, NotInCluster, Busy, Internal];
+    /// Of the history.
+    OfHistory(false) = [BadRequest, Conflict, Busy, Internal];
     /// Diagnostics.
     OfDoctor(true) = [BadRequest, Forbidden, Ambiguous, Busy, Internal];
     /// `init`.

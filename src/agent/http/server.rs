@@ -22,6 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::extract::Caller;
+use crate::agent::protocol_task::callers;
 
 /// Time limit for the header of a request, also of the first one on a connection. Local programs need microseconds, and
 /// a scraper one round trip.
@@ -74,7 +75,7 @@ async fn connection(
 ) {
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(ConnectInfo(caller));
-        TowerToHyperService::new(router.clone()).call(request)
+        callers::scope(TowerToHyperService::new(router.clone()).call(request))
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_DEADLINE);

@@ -15,7 +15,6 @@ use gossipd_client::api::watch::{
     View, WatchQuery,
 };
 use gossipd_client::api::{Problem, ProblemKind};
-use gossipd_core::record::NodeId;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -25,7 +24,7 @@ use super::extract::{App, Params, parse_list};
 use super::openapi;
 use super::routes::{Routes, routes};
 use super::stream_body::{self, Source};
-use crate::agent::convert::{api_attachment, api_conflict, api_endpoint, api_spec, streamed_member};
+use crate::agent::convert::object;
 use crate::agent::event_log::{EventLog, ReaderSlot};
 use crate::agent::membership::Membership;
 use crate::agent::metrics;
@@ -103,24 +102,6 @@ pub(super) fn parse_heartbeat(text: Option<&str>) -> Result<Duration, Problem> {
     let Some(text) = text else { return Ok(Duration::from_secs(HEARTBEAT_DEFAULT_S)) };
     let range = Duration::from_secs(HEARTBEAT_MIN_S)..=Duration::from_secs(HEARTBEAT_MAX_S);
     parse_duration("heartbeat", text, range, &format!("from {HEARTBEAT_MIN_S}s to {HEARTBEAT_MAX_S}s"))
-}
-
-/// An object of the snapshot.
-fn object(listed: SnapshotItem, me: NodeId) -> Object {
-    match listed {
-        SnapshotItem::Member(member) => Object::Members { value: Box::new(streamed_member(member, me)) },
-        SnapshotItem::Spec(spec) => Object::Specs { value: Box::new(api_spec(&spec)) },
-        SnapshotItem::Attachment(owner, network, attachment, down_since_ms) => {
-            let value = api_attachment(owner, network, &attachment, down_since_ms);
-            Object::Networks { value: Box::new(value) }
-        }
-        SnapshotItem::Endpoint(name, body, down_since_ms) => match body.endpoint() {
-            Ok(endpoint) => Object::Endpoints { value: Box::new(api_endpoint(name, &endpoint, down_since_ms)) },
-            // This daemon does not know the endpoint's format.
-            Err(_) => Object::Other,
-        },
-        SnapshotItem::Conflict(conflict) => Object::Conflicts { value: Box::new(api_conflict(&conflict)) },
-    }
 }
 
 /// Registers a reader.
@@ -320,6 +301,7 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
+    use gossipd_core::record::NodeId;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use axum::Router;

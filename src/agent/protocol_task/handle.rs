@@ -7,6 +7,7 @@ use gossipd_core::wire::endpoint_delta::VersionRef;
 use gossipd_core::wire::signed_spec::SignedSpec;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::callers::Callers;
 use super::clock::Clock;
 use super::errors::{SpecError, Stopped, WriteRefused};
 use super::messages::{AckTarget, CoreProgress, Input};
@@ -22,6 +23,8 @@ pub(crate) struct CoreHandle {
     pub(super) progress: watch::Receiver<CoreProgress>,
     /// Addresses whose nodes and this one refuse each other's certificates.
     pub untrusted: Untrusted,
+    /// The users who have asked for the last spec entries.
+    pub callers: Callers,
 }
 
 impl CoreHandle {
@@ -69,6 +72,7 @@ impl CoreHandle {
         self.inputs.send(Input::ChangeSpecs { changes, reply }).await.map_err(|_| Stopped)?;
         let receipt = receiver.await.map_err(|_| Stopped)??;
         let made = receipt.await.map_err(|_| Stopped)??;
+        self.callers.note(&made);
         self.check_in_force(&made).await?;
         Ok(made)
     }

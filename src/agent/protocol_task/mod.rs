@@ -12,6 +12,7 @@
 //! that must survive is on the disk before it is used.
 
 pub(super) mod acks;
+pub(super) mod callers;
 pub(super) mod clock;
 pub(super) mod errors;
 mod events;
@@ -91,7 +92,7 @@ pub(super) fn spawn(
     let untrusted = Untrusted::default();
     let task = Task::new(node, env, receiver, inputs.downgrade(), progress_sender, untrusted.clone());
     let handle = tokio::spawn(task.run(stop));
-    (CoreHandle { clock, inputs, progress, untrusted }, handle)
+    (CoreHandle { clock, inputs, progress, untrusted, callers: callers::Callers::default() }, handle)
 }
 
 /// Defers due timers while datagrams wait: an answer that a timer waits for may be among them.

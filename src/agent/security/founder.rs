@@ -144,7 +144,7 @@ mod tests {
     /// Launch templates keep a token for years.
     #[test]
     fn encoding_of_the_token_stays() {
-        assert_eq!(hex::encode(checksum(token().text().as_bytes())), "00000000");
+        assert_eq!(hex::encode(checksum(token().text().as_bytes())), "3ef4424f");
     }
 
     proptest! {

@@ -75,7 +75,7 @@ fn user(uid: u32) -> String {
 }
 
 /// Opens a file and refuses a symbolic link in its place: a link could lead out of the state directory.
-pub(super) fn open_no_link(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+pub(crate) fn open_no_link(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     options.custom_flags(OFlag::O_NOFOLLOW.bits()).open(path).map_err(|error| match error.raw_os_error() {
         Some(code) if code == Errno::ELOOP as i32 => {
             io::Error::other("it is a symbolic link, and gossipd follows none there; put the file itself in its place")

@@ -8,6 +8,7 @@
 //! contacts.json  addresses of other members, and the members as they were last known
 //! metadata.json  metadata that local programs attach to this node
 //! store.redb     spec entries, and this node's own endpoints (see `database`)
+//! history/       what this node has seen (see `history::files`); not in backups, and it stays after a leave
 //! services.tar   only after a restore: the secrets and large configs of the backup, until the services agent has stored them
 //! ```
 //! Every file except `store.redb` is replaced as a whole: written under another name, synced, renamed, and the

@@ -16,8 +16,8 @@ use gossipd::cli::without_empty_variables;
 
 use crate::api::{DEFAULT_SOCKET, shorten};
 use crate::commands::{
-    backup, ca, completions, doctor, endpoint, init, join, join_token, leave, members, metadata, network, node, render,
-    status, ui, unlock, update, version, watch,
+    answer, ask, backup, ca, completions, consul, doctor, endpoint, history, init, join, join_token, leave, members,
+    metadata, network, node, register, render, status, ui, unlock, update, version, watch,
 };
 use crate::output::{Exit, Failure, Outcome};
 
@@ -76,6 +76,17 @@ enum Command {
     Ui(ui::UiArgs),
     /// Print changes in the cluster as they happen
     Watch(watch::WatchArgs),
+    /// Show what has happened in the cluster, as this node saw it
+    History(history::HistoryArgs),
+    /// Run the command that nodes offer under a name, and show their answers
+    Ask(ask::AskArgs),
+    /// Offer a command to 'ask'
+    Answer(answer::AnswerArgs),
+    /// Manage registers: small values for the whole cluster
+    #[command(subcommand, disable_help_subcommand = true)]
+    Register(register::RegisterCommand),
+    /// Serve the services of the cluster to programs that read Consul's catalog
+    Consul(consul::ConsulArgs),
     /// Show a summary of this node and its cluster, with findings
     Status(status::StatusArgs),
     /// Test the network between this node and other nodes
@@ -114,6 +125,11 @@ pub(crate) async fn run(cli: Cli) -> Outcome {
         Command::Render(args) => render::run(socket, args).await,
         Command::Ui(args) => ui::run(socket, &args).await,
         Command::Watch(args) => watch::run(socket, args).await,
+        Command::History(args) => history::run(socket, args).await,
+        Command::Ask(args) => ask::run(socket, &args).await,
+        Command::Answer(args) => answer::run(socket, args).await,
+        Command::Register(command) => register::run(socket, command).await,
+        Command::Consul(args) => consul::run(socket, args).await,
         Command::Status(args) => status::run(socket, &args).await,
         Command::Doctor(args) => doctor::run(socket, args).await,
         Command::Backup(args) => backup::run(socket, args).await,

@@ -11,6 +11,7 @@
 //! | `files` | files that commands write |
 //! | `names`, `findings` | nodes and networks in messages; findings of `status` and `doctor` |
 //! | `follow` | the event stream, for commands that go on |
+//! | `question` | the messages between `ask` and `answer` |
 //! | `template` | templates of `render` |
 //!
 //! The types of the API are in [`gossipd::api`], the connection to the daemon in [`gossipd::client`]. The modules belong
@@ -32,6 +33,7 @@ mod follow;
 mod names;
 mod options;
 mod output;
+mod question;
 mod template;
 #[cfg(test)]
 mod testing;

@@ -115,6 +115,15 @@ impl ListArgs {
     }
 }
 
+/// Output formats of `history` and `ask`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LineFormat {
+    /// Columns
+    Table,
+    /// One JSON document per line
+    Ndjson,
+}
+
 /// Output formats of `status` and `version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TextFormat {

@@ -10,23 +10,20 @@
 //! as to any request of the user who runs the program.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode, client, server};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::{Method, Request, Response, StatusCode, client};
+use hyper_util::rt::TokioIo;
 use serde::Serialize;
-use tokio::net::{TcpListener, TcpStream, UnixStream};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::net::{TcpListener, UnixStream};
+use tokio::sync::{mpsc, oneshot};
 
 const PAGE: &str = include_str!("page.html");
 /// What replaces the placeholders of [`PAGE`].
@@ -35,8 +32,6 @@ const PARTS: [(&str, &str); 3] = [
     ("{{STREAM}}", include_str!("stream.js")),
     ("{{SCRIPT}}", include_str!("page.js")),
 ];
-/// Time limit for the header of a request.
-const HEADER_DEADLINE: Duration = Duration::from_secs(10);
 /// Longest body of a request of the page, in bytes.
 const BODY_BYTES_MAX: usize = 4_096;
 /// Connections at the same time, at most. A browser opens six for each page.
@@ -125,32 +120,13 @@ impl Ui {
 
     /// Serves for ever.
     pub async fn serve(self) {
-        let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let ui = Arc::new(self);
-        loop {
-            let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
-            let Ok((stream, _)) = ui.listener.accept().await else {
-                // No descriptors left: wait until some are free.
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
-            let ui = Arc::clone(&ui);
-            tokio::spawn(async move {
-                let _slot = slot;
-                ui.connection(stream).await;
-            });
-        }
-    }
-
-    async fn connection(self: Arc<Self>, stream: TcpStream) {
-        let service = service_fn(move |request| {
-            let ui = Arc::clone(&self);
-            async move { Ok::<_, Infallible>(ui.answer(request).await.unwrap_or_else(|refusal| refusal)) }
-        });
-        let mut builder = server::conn::http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(HEADER_DEADLINE);
-        // An error means that the browser has gone.
-        let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+        let shared = Arc::clone(&ui);
+        let answer = move |request| {
+            let ui = Arc::clone(&shared);
+            async move { ui.answer(request).await.unwrap_or_else(|refusal| refusal) }
+        };
+        super::http::serve(&ui.listener, CONNECTIONS_MAX, answer).await;
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Result<Response<Body>, Response<Body>> {
@@ -256,7 +232,7 @@ impl Ui {
 /// Whether the page makes this request: it reads the state, and changes the availability of nodes.
 fn is_allowed(method: &Method, path: &str) -> bool {
     match *method {
-        Method::GET => ["/v1/members", "/v1/endpoints", "/v1/status", "/v1/watch"].contains(&path),
+        Method::GET => ["/v1/members", "/v1/endpoints", "/v1/status", "/v1/watch", "/v1/history"].contains(&path),
         Method::POST => {
             let node = path.strip_prefix("/v1/members/").and_then(|path| path.strip_suffix("/update"));
             node.is_some_and(|node| !node.contains('/'))

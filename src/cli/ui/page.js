@@ -180,7 +180,7 @@ function draw() {
     drawFindings();
     drawNodes();
     drawServices();
-    for (const item of $("timeline").children) setHidden(item, !fits(item.textContent));
+    for (const item of [...$("timeline").children, ...$("earlier").children]) setHidden(item, !fits(item.textContent));
   });
 }
 
@@ -273,6 +273,21 @@ function note({ topic, cause, time, old, new: now }) {
   $("timeline").prepend(item);
   $("no-events")?.remove();
   if ($("timeline").children.length > EVENTS_MAX) $("timeline").lastChild.remove();
+}
+
+// What the daemon has recorded before this page was opened.
+async function showEarlier() {
+  const lines = (await (await request(`/v1/history?since=24h&limit=${EVENTS_MAX}`)).text()).split("\n").filter(Boolean);
+  const items = lines.map(line => JSON.parse(line)).map(({ time, kind, what, state, trouble, by, why }) => {
+    const item = element("li"), stamp = element("time", new Date(time).toLocaleString([], { hour12: false }));
+    const text = element("span", "", trouble ? "down" : ""), hasEnded = state === "gone" && ["gap", "finding"].includes(kind);
+    stamp.dateTime = time;
+    text.append(quote(what), ": ", hasEnded ? `the ${kind} ends` : quote(state), ...by ? [", by ", quote(by)] : [], ...why ? [" (", quote(why), ")"] : []);
+    item.append(stamp, text);
+    return item;
+  });
+  const rest = lines.length >= EVENTS_MAX ? "'gossipctl history' has earlier changes." : "This node has recorded no other change.";
+  $("earlier").append(...items.reverse(), element("li", rest, "dim"));
 }
 
 // ---- what the buttons do ----
@@ -375,3 +390,4 @@ $("undo").onclick = () => undo();
 $("close").onclick = closeNotice;
 $("drain-cancel").onclick = () => $("drain").close("");
 follow(draw, note);
+showEarlier().catch(error => $("earlier").append(element("li", `Not available: ${error.message}`, "dim")));

@@ -12,6 +12,7 @@ mod discovery;
 mod doctor;
 mod force;
 mod health_check;
+mod history;
 mod near;
 mod network;
 mod problem;
@@ -40,12 +41,14 @@ pub use self::health_check::{
     CHECK_INTERVAL_LABEL, CHECK_LABEL, CHECK_RISE_DEFAULT, CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT,
     CHECK_TIMEOUT_LABEL, CheckSettings, Streak,
 };
+pub use self::history::{HistoryEntry, HistoryQuery};
 pub use self::near::{REACH_KEY, SHUTDOWN_KEY, nearness};
 pub use self::network::{
-    AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict, Endpoint, EndpointAcks,
-    EndpointAcksQuery, EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints, EndpointsRequest,
-    EndpointsResponse, FILE_LABEL, FailQuery, LEAVE_LABEL, LeaseLine, LeaseRequest, Network, Networks, PING_LABEL,
-    Port, REMOVAL_LABEL_PREFIX, ReplaceRequest, SOCKET_LABEL, STAYS_LABEL, Service, SetStateQuery, WaitQuery, boot_id,
+    ANSWER_TASK_PREFIX, AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict, Endpoint,
+    EndpointAcks, EndpointAcksQuery, EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints,
+    EndpointsRequest, EndpointsResponse, FILE_LABEL, FailQuery, LEAVE_LABEL, LeaseLine, LeaseRequest, Network,
+    Networks, PING_LABEL, Port, REMOVAL_LABEL_PREFIX, ReplaceRequest, SOCKET_LABEL, STAYS_LABEL, Service,
+    SetStateQuery, WaitQuery, boot_id,
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::publish::check_publish_agents;

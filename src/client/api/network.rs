@@ -19,6 +19,8 @@ use crate::record::network::{Cidr, EndpointId, EndpointState, NetworkId, Protoco
 /// Label with the file in the services directory that defines the endpoint. Set by the daemon.
 pub const FILE_LABEL: &str = "gossipd.file";
 
+/// Beginning of the task of an endpoint that `gossipctl answer` offers. Daemons log each call of such a task.
+pub const ANSWER_TASK_PREFIX: &str = "answer.";
 /// Label with the path of the Unix socket on which the program behind an endpoint answers calls of managers.
 pub const SOCKET_LABEL: &str = "gossipd.socket";
 

@@ -41,10 +41,10 @@ pub use self::watch::{Feed, FeedEvent};
 pub use self::watch::{MemberTable, Notice, ResyncReason, Subscription, Update, WatchOptions};
 use crate::api::{
     AppliedReport, BACKUP_LACKS_HEADER, CaResponse, Diagnosis, DoctorRequest, ForceClusterRequest,
-    ForceClusterResponse, Health, InitRequest, InitResponse, JoinRequest, JoinResponse, JoinToken, LeaveRequest,
-    LeaveResponse, Member, MemberFilter, Members, Metadata, ProgramReport, RegisterRequest, RegisterResponse,
-    RemoveRequest, RemoveResponse, RotateCaRequest, RotateRequest, SelfInfo, SpecEntry, Specs, StatusReport,
-    UpdateRequest, UpdateResponse,
+    ForceClusterResponse, Health, HistoryEntry, HistoryQuery, InitRequest, InitResponse, JoinRequest, JoinResponse,
+    JoinToken, LeaveRequest, LeaveResponse, Member, MemberFilter, Members, Metadata, ProgramReport, RegisterRequest,
+    RegisterResponse, RemoveRequest, RemoveResponse, RotateCaRequest, RotateRequest, SelfInfo, SpecEntry, Specs,
+    StatusReport, UpdateRequest, UpdateResponse,
 };
 use crate::record::Role;
 
@@ -341,6 +341,20 @@ impl Client {
     /// See [`ClientError`].
     pub async fn metrics(&self) -> Result<String, ClientError> {
         self.text("/metrics").await
+    }
+
+    /// Returns the changes that this node has recorded, the oldest first.
+    ///
+    /// # Errors
+    /// A problem `bad-request`, `busy`, `conflict` (the history is turned off); `not-found` from gossipd 0.3.0.
+    pub async fn history(&self, query: &HistoryQuery) -> Result<Vec<HistoryEntry>, ClientError> {
+        let HistoryQuery { since, until, node, service, limit } = query;
+        let limit = &limit.map(|limit| limit.to_string());
+        let query =
+            query_of([("since", since), ("until", until), ("node", node), ("service", service), ("limit", limit)]);
+        let lines = self.text(&format!("/v1/history{query}")).await?;
+        let entries: Result<_, _> = lines.lines().map(serde_json::from_str).collect();
+        entries.map_err(|error| ClientError::Protocol(format!("invalid line from the daemon: {error}")))
     }
 
     /// Returns the `OpenAPI` document of the API, as JSON text.

@@ -22,6 +22,7 @@
 )]
 
 #[cfg(feature = "tests")]
+pub mod consul;
 pub mod daemons;
 #[cfg(feature = "tests")]
 pub mod fake;

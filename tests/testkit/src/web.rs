@@ -79,6 +79,11 @@ impl Program {
         command.args(["-c", &format!("exec {line}")]);
         Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     }
+
+    /// `kill -9`.
+    pub fn kill(&mut self) {
+        self.0.kill().unwrap();
+    }
 }
 
 impl Drop for Program {

@@ -3,11 +3,15 @@
 //!
 //! `cli` lists the commands and runs them. No command uses `cli`.
 
+pub(crate) mod answer;
+pub(crate) mod ask;
 pub(crate) mod backup;
 pub(crate) mod ca;
 pub(crate) mod completions;
+pub(crate) mod consul;
 pub(crate) mod doctor;
 pub(crate) mod endpoint;
+pub(crate) mod history;
 pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod join_token;
@@ -18,6 +22,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 #[cfg(feature = "agent")]
 pub(crate) mod prepare;
+pub(crate) mod register;
 pub(crate) mod render;
 pub(crate) mod status;
 pub(crate) mod ui;

@@ -1,0 +1,227 @@
+//! Objects and changes of the event stream as entries of the history. Pure.
+//!
+//! Only this file reads the objects. It takes no value of a register, and of an endpoint's labels only the reason of a failed check.
+
+use std::collections::BTreeMap;
+
+use gossipd_client::api::watch::{Cause, Change, Object, Values};
+use gossipd_client::api::{CHECK_FAILURE_LABEL, Endpoint, Finding, HistoryEntry as Entry, Member, SpecEntry};
+use gossipd_core::record::network::EndpointState;
+use gossipd_core::record::{NodeId, Status};
+
+pub(super) const FORMAT: u32 = 1;
+const WHY_CHARS_MAX: usize = 400;
+const NO_ENDPOINT: &str = "no usable endpoint";
+
+fn entry(kind: &str, id: String, what: String, state: &str) -> Entry {
+    let mut entry = Entry::default();
+    (entry.format, entry.kind, entry.id, entry.what, entry.state) =
+        (FORMAT, kind.to_owned(), id, what, state.to_owned());
+    entry
+}
+
+fn short(text: &str) -> Option<String> {
+    Some(text.chars().take(WHY_CHARS_MAX).collect())
+}
+
+/// A remark about the history itself.
+pub(crate) fn note(text: &str, time: &str) -> Entry {
+    let mut note = entry("note", "note".to_owned(), "history".to_owned(), text);
+    time.clone_into(&mut note.time);
+    note
+}
+
+/// The begin of a time in which this node may have missed changes.
+pub(crate) fn gap(state: &str, why: Option<&str>, time: &str) -> Entry {
+    let mut gap = entry("gap", format!("gap/{state}"), "this node".to_owned(), state);
+    (gap.trouble, gap.why, gap.time) = (true, why.and_then(short), time.to_owned());
+    gap
+}
+
+pub(crate) fn finding(finding: &Finding, time: &str) -> Entry {
+    let code = finding.code.word();
+    let mut found = entry("finding", format!("finding/{code}"), format!("finding {code}"), finding.severity.word());
+    (found.trouble, found.why, found.time) = (true, short(&finding.what), time.to_owned());
+    found
+}
+
+/// The end of the object that an entry is about.
+pub(crate) fn ended(last: Entry, time: &str) -> Entry {
+    let is_service = last.kind == "service";
+    let mut end = entry(&last.kind, last.id, last.what, if is_service { NO_ENDPOINT } else { Entry::GONE });
+    (end.trouble, end.node, end.services, end.time) = (is_service, last.node, last.services, time.to_owned());
+    end
+}
+
+/// Whether the object of an entry exists. A service exists by its usable endpoints.
+pub(super) fn exists(entry: &Entry) -> bool {
+    entry.kind != "note" && entry.state != Entry::GONE && entry.state != NO_ENDPOINT
+}
+
+pub(super) fn differs(one: &Entry, other: &Entry) -> bool {
+    (&one.state, one.version) != (&other.state, other.version)
+}
+
+fn served(name: &str) -> Entry {
+    let mut service = entry("service", format!("service/{name}"), format!("service {name}"), "usable");
+    service.services.push(name.to_owned());
+    service
+}
+
+/// As much of the cluster as entries need.
+#[derive(Debug, Default)]
+pub(super) struct Cluster {
+    /// Host names, and whether the nodes take traffic.
+    nodes: BTreeMap<NodeId, (String, bool)>,
+    /// The last node that has left the list. Changes of its endpoints and settings follow.
+    last_gone: Option<(NodeId, String)>,
+    /// The number of enabled endpoints of each service on each node.
+    services: BTreeMap<String, BTreeMap<NodeId, usize>>,
+}
+
+impl Cluster {
+    /// Takes a snapshot, which begins with the members. Returns an entry without a time for each object.
+    pub(super) fn start(&mut self, objects: impl Iterator<Item = Object>) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        *self = Self::default();
+        for object in objects {
+            entries.push(match object {
+                Object::Members { value } => {
+                    self.set_node(&value);
+                    self.node(&value)
+                }
+                Object::Specs { value } => self.setting(&value),
+                Object::Endpoints { value } => {
+                    self.count(&value, 1);
+                    self.endpoint(&value)
+                }
+                _ => continue,
+            });
+        }
+        entries.extend(self.services.keys().filter(|name| self.is_served(name)).map(|name| served(name)));
+        entries.retain(exists);
+        entries
+    }
+
+    /// The entries for a change: its own, and those of services that lose their last usable endpoint or get their first.
+    pub(super) fn apply(&mut self, change: &Change) -> Vec<Entry> {
+        let concerned = self.concerned(&change.values);
+        let were_served: Vec<_> = concerned.iter().map(|name| self.is_served(name)).collect();
+        let [old, new] = match &change.values {
+            Values::Members { old, new } => {
+                match (old, new) {
+                    (_, Some(new)) => self.set_node(new),
+                    (Some(old), None) => self.last_gone = self.nodes.remove(&old.id).map(|(name, _)| (old.id, name)),
+                    (None, None) => {}
+                }
+                [old, new].map(|one| one.as_ref().map(|one| self.changed_node(one, change.cause, &concerned)))
+            }
+            Values::Specs { old, new } => [old, new].map(|one| one.as_ref().map(|one| self.setting(one))),
+            Values::Endpoints { old, new } => {
+                old.iter().for_each(|one| self.count(one, -1));
+                new.iter().for_each(|one| self.count(one, 1));
+                [old, new].map(|one| one.as_ref().map(|one| self.endpoint(one)))
+            }
+            _ => [None, None],
+        };
+        let own = match (old, new) {
+            (Some(old), None) => exists(&old).then(|| ended(old, "")),
+            (old, new) => new.filter(|new| old.is_none_or(|old| differs(&old, new))),
+        };
+        let flipped = concerned.iter().zip(were_served).filter(|(name, was)| self.is_served(name) != *was);
+        let flipped = flipped.map(|(name, was)| if was { ended(served(name), "") } else { served(name) });
+        let mut entries: Vec<_> = own.into_iter().chain(flipped).collect();
+        entries.iter_mut().for_each(|entry| entry.time.clone_from(&change.time));
+        entries
+    }
+
+    fn concerned(&self, values: &Values) -> Vec<String> {
+        let mut names: Vec<_> = match values {
+            Values::Members { old: Some(node), .. } | Values::Members { new: Some(node), .. } => {
+                self.services.iter().filter(|(_, on)| on.contains_key(&node.id)).map(|(name, _)| name.clone()).collect()
+            }
+            Values::Endpoints { old, new } => {
+                old.iter().chain(new).filter_map(|one| Some(one.service.as_ref()?.name.clone())).collect()
+            }
+            _ => Vec::new(),
+        };
+        names.dedup();
+        names
+    }
+
+    fn set_node(&mut self, node: &Member) {
+        let name = node.hostname.clone().unwrap_or_else(|| node.id.to_string());
+        self.nodes.insert(node.id, (name, node.status.takes_traffic(node.availability)));
+    }
+
+    fn count(&mut self, endpoint: &Endpoint, more: isize) {
+        let counts = endpoint.state == EndpointState::Enabled && !endpoint.addresses.is_empty();
+        let Some(service) = endpoint.service.as_ref().filter(|_| counts) else { return };
+        let on = self.services.entry(service.name.clone()).or_default();
+        let count = on.remove(&endpoint.node).unwrap_or(0).saturating_add_signed(more);
+        on.extend((count > 0).then_some((endpoint.node, count)));
+        if on.is_empty() {
+            self.services.remove(&service.name);
+        }
+    }
+
+    fn is_served(&self, service: &str) -> bool {
+        let mut nodes = self.services.get(service).into_iter().flat_map(BTreeMap::keys);
+        nodes.any(|node| self.nodes.get(node).is_some_and(|(_, takes_traffic)| *takes_traffic))
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        let gone = self.last_gone.as_ref().filter(|(id, _)| *id == node).map(|(_, name)| name);
+        self.nodes.get(&node).map(|(name, _)| name).or(gone).cloned().unwrap_or_else(|| node.to_string())
+    }
+
+    fn node(&self, member: &Member) -> Entry {
+        let name = self.name(member.id);
+        let mut node = entry("node", member.id.to_string(), format!("node {name}"), member.status.word());
+        (node.trouble, node.node) = (matches!(member.status, Status::Suspect | Status::Down), Some(name));
+        node
+    }
+
+    fn changed_node(&self, member: &Member, cause: Cause, services: &[String]) -> Entry {
+        let (mut node, mut why) = (self.node(member), cause.word().to_owned());
+        if node.trouble && !services.is_empty() {
+            let share = |name: &String| Some(format!("{} of {name}", self.services.get(name)?.get(&member.id)?));
+            why += &format!("; unusable meanwhile: {}", Vec::from_iter(services.iter().filter_map(share)).join(", "));
+        }
+        (node.why, node.services) = (short(&why), services.to_vec());
+        node
+    }
+
+    fn setting(&self, spec: &SpecEntry) -> Entry {
+        let (field, key) = (spec.field.as_str(), spec.key.as_deref().unwrap_or_default());
+        let node = spec.node.map(|node| self.name(node));
+        let what = node.as_ref().map_or_else(|| "cluster".to_owned(), |name| format!("node {name}"));
+        let (kind, what, state) = match (field, spec.value.as_deref()) {
+            ("register", value) => (field, format!("register {key}"), value.map_or(Entry::GONE, |_| "set").to_owned()),
+            ("label", None) => ("setting", format!("{what}, label {key}"), Entry::GONE.to_owned()),
+            ("label", Some(value)) => ("setting", format!("{what}, label {key}"), format!("set to {value}")),
+            ("availability" | "role", Some(value)) => ("setting", what, value.to_owned()),
+            ("join-token", _) => ("setting", what, format!("{key} join token replaced or revoked")),
+            ("ca", _) => ("setting", what, format!("change of the CA, phase {key}")),
+            _ => ("setting", what, field.to_owned()),
+        };
+        let subject = spec.node.map(|node| node.to_string()).unwrap_or_default();
+        // The phases of a change of the CA replace each other.
+        let mut setting =
+            entry(kind, format!("{subject}/{field}/{}", if field == "ca" { "" } else { key }), what, &state);
+        (setting.node, setting.version, setting.by) = (node, Some(spec.version), Some(self.name(spec.by)));
+        setting.why = spec.reason.as_deref().and_then(short);
+        setting
+    }
+
+    fn endpoint(&self, of: &Endpoint) -> Entry {
+        let (node, service) = (self.name(of.node), of.service.as_ref().map(|service| service.name.clone()));
+        let name = of.task.clone().or_else(|| service.clone()).unwrap_or_else(|| of.id.to_string());
+        let id = format!("{}/{}/{}", of.network, of.node, of.id);
+        let mut endpoint = entry("endpoint", id, format!("endpoint {name}, {node}"), of.state.word());
+        (endpoint.node, endpoint.services) = (Some(node), Vec::from_iter(service));
+        endpoint.trouble = of.state == EndpointState::Unhealthy;
+        endpoint.why = of.labels.get(CHECK_FAILURE_LABEL).and_then(|why| short(why));
+        endpoint
+    }
+}

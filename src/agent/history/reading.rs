@@ -1,0 +1,81 @@
+//! Selects the lines of the history for a query. Lines are passed on as they are stored.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::path::Path;
+
+use gossipd_client::api::HistoryQuery;
+use serde::Deserialize;
+
+use super::entries::FORMAT;
+use super::files::{PARTS, open_part};
+
+/// The fields of an entry that a query needs.
+#[derive(Deserialize)]
+struct Head<'a> {
+    format: u32,
+    seq: u64,
+    time: &'a str,
+    kind: &'a str,
+    #[serde(borrow)]
+    id: Cow<'a, str>,
+    #[serde(default)]
+    trouble: bool,
+    #[serde(default, borrow)]
+    node: Cow<'a, str>,
+    #[serde(default)]
+    services: Vec<String>,
+}
+
+/// The text of all files. Blocks.
+pub(crate) fn read(folder: &Path) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    for (part, _) in PARTS {
+        let [base, old, new] = open_part(folder, part)?;
+        base.map(|file| BufReader::new(file).read_until(b'\n', &mut text)).transpose()?;
+        for mut file in old.into_iter().chain(new) {
+            file.read_to_end(&mut text)?;
+            text.push(b'\n');
+        }
+    }
+    Ok(text)
+}
+
+/// The lines of that text for a query, in their order. Its times have the form of those in entries.
+pub(crate) fn select(text: &[u8], query: &HistoryQuery) -> String {
+    let text = std::str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::Borrowed);
+    let parsed = text.lines().filter_map(|line| Some((serde_json::from_str::<Head<'_>>(line).ok()?, line)));
+    let mut lines: Vec<_> = parsed.filter(|(head, _)| head.format == FORMAT).collect();
+    if let Some(service) = &query.service {
+        // A node that has had the service: its return counts, too.
+        let named = lines.iter().filter(|(head, _)| head.services.contains(service));
+        let concerned: BTreeSet<_> = named.map(|(head, _)| head.id.clone()).collect();
+        lines.retain(|(head, _)| matches!(head.kind, "gap" | "note") || concerned.contains(&head.id));
+    }
+    lines.retain(|(head, _)| {
+        let is_of_node =
+            matches!(head.kind, "gap" | "note") || query.node.as_ref().is_none_or(|node| head.node == *node);
+        is_of_node && (head.kind == "note" || query.until.as_deref().is_none_or(|until| head.time <= until))
+    });
+    let (mut chosen, mut lasting) = (Vec::new(), BTreeMap::new());
+    // All entries about one object are in one part, and so in their order.
+    for (head, line) in &lines {
+        if query.since.as_deref().is_none_or(|since| head.time >= since) {
+            chosen.extend(lasting.remove(&head.id).map(|(line, _)| line));
+            chosen.push((head.seq, *line));
+        } else if head.trouble {
+            lasting.insert(&head.id, ((head.seq, *line), head.kind));
+        } else {
+            lasting.remove(&head.id);
+        }
+    }
+    // A service that was removed has no endpoint for ever.
+    let is_lasting = |(_, kind): &(_, &str)| *kind != "service" || query.service.is_some();
+    chosen.extend(lasting.into_values().filter(is_lasting).map(|(line, _)| line));
+    chosen.sort_by_key(|(seq, _)| *seq);
+    // Each part has the note on its begin.
+    chosen.dedup();
+    let surplus = query.limit.map_or(0, |limit| chosen.len().saturating_sub(limit));
+    chosen.into_iter().skip(surplus).flat_map(|(_, line)| [line, "\n"]).collect()
+}

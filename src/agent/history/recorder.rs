@@ -1,0 +1,127 @@
+//! Writes the entries of one membership. After a gap, it compares what the files know with a snapshot. All methods block.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use gossipd_client::api::HistoryEntry as Entry;
+use gossipd_client::api::watch::{Change, Object};
+
+use super::entries::{Cluster, differs, ended, gap};
+use super::files::{Folder, Known};
+use super::noise::{Noise, WINDOW};
+
+/// The gaps with which a recorder ends in order.
+pub(crate) const NOT_RUNNING: &str = "gossipd did not run";
+pub(crate) const NO_CLUSTER: &str = "in no cluster";
+
+#[derive(Debug)]
+pub(crate) struct Recorder {
+    folder: Folder,
+    cluster: Cluster,
+    noise: Noise,
+    /// The number of the last entry; `None`: the files have not been read yet.
+    seq: Option<u64>,
+    /// The present gaps and findings.
+    conditions: BTreeMap<String, Entry>,
+    /// Since when changes of nodes and endpoints are missed. Until the first sync, they would all look new.
+    missed_since: Option<String>,
+    queued: Vec<Entry>,
+}
+
+impl Recorder {
+    pub(crate) fn new(path: PathBuf, bytes_max: u64) -> Self {
+        let (cluster, noise, seq, conditions, missed_since, queued) = Default::default();
+        Self { folder: Folder { path, bytes_max }, cluster, noise, seq, conditions, missed_since, queued }
+    }
+
+    /// Ends a gap: the time without a recorder, or `missed`. Records how the snapshot differs from the files, if it `is_whole`.
+    pub(crate) fn resume(
+        &mut self,
+        (objects, is_whole): (impl Iterator<Item = Object>, bool),
+        missed: Option<Entry>,
+        time: &str,
+    ) -> io::Result<()> {
+        self.folder.prepare()?;
+        self.write(Instant::now() + WINDOW)?;
+        let Known { objects: known, last } = self.folder.known()?;
+        let is_condition = |(_, entry): &(String, Entry)| matches!(entry.kind.as_str(), "gap" | "finding");
+        let (conditions, mut known): (BTreeMap<_, _>, BTreeMap<_, _>) = known.into_iter().partition(is_condition);
+        let has_ended = conditions.values().any(|one| [NOT_RUNNING, NO_CLUSTER].contains(&one.state.as_str()));
+        let (seq, last_time) = last.unzip();
+        let last_time = last_time.filter(|_| self.seq.is_none());
+        let why = Some("a crash or a power cut; the gap counts from the last entry");
+        let crash = last_time.as_ref().filter(|_| !has_ended).map(|at| gap(NOT_RUNNING, why, at));
+        let after = self.missed_since.take().or(last_time).or(missed.as_ref().map(|gap| gap.time.clone()));
+        (self.seq, self.conditions) = (seq.or(Some(0)), conditions);
+        self.queued.extend(crash.into_iter().chain(missed).flat_map(|gap| [gap.clone(), ended(gap, time)]));
+
+        let present = self.cluster.start(objects);
+        if !is_whole {
+            self.missed_since = after.or(Some(time.to_owned()));
+        } else if self.folder.has_begun() {
+            let is_news = |one: &Entry| known.remove(&one.id).is_none_or(|last| differs(&last, one));
+            let news: Vec<_> = present.into_iter().filter(is_news).collect();
+            for mut entry in news.into_iter().chain(known.into_values().map(|last| ended(last, time))) {
+                (entry.time, entry.after) = (time.to_owned(), after.clone());
+                self.queued.push(entry);
+            }
+        } else {
+            self.folder.begin(&present, time)?;
+        }
+        Ok(())
+    }
+
+    /// `user_of` gives the local user who has asked for a version of a setting.
+    pub(crate) fn change(&mut self, change: &Change, user_of: impl Fn(u64) -> Option<u32>) {
+        for mut entry in self.cluster.apply(change) {
+            entry.uid = entry.version.and_then(&user_of);
+            if self.missed_since.is_none() || entry.uid.is_some() {
+                self.add(entry);
+            }
+        }
+    }
+
+    pub(crate) fn add(&mut self, entry: Entry) {
+        self.queued.extend(self.noise.admit(entry, Instant::now()));
+    }
+
+    /// Records the begin and the end of the gaps, or of the findings.
+    pub(crate) fn set_conditions(&mut self, kind: &str, present: Vec<Entry>, time: &str) {
+        let is_over = |one: &&Entry| one.kind == kind && present.iter().all(|other| other.id != one.id);
+        for over in Vec::from_iter(self.conditions.values().filter(is_over).cloned()) {
+            self.conditions.remove(&over.id);
+            self.add(ended(over, time));
+        }
+        for entry in present {
+            if self.conditions.insert(entry.id.clone(), entry.clone()).is_none() {
+                self.add(entry);
+            }
+        }
+    }
+
+    pub(crate) fn has_news(&self, now: Instant) -> bool {
+        !self.queued.is_empty() || self.noise.has_due(now)
+    }
+
+    /// Writes what is due. After an error, those entries are lost, and [`Self::resume`] has to follow.
+    pub(crate) fn write(&mut self, now: Instant) -> io::Result<()> {
+        let mut entries = std::mem::take(&mut self.queued);
+        entries.extend(self.noise.due(now));
+        let Some(seq) = &mut self.seq else { return Ok(()) };
+        for entry in &mut entries {
+            *seq = seq.saturating_add(1);
+            entry.seq = *seq;
+        }
+        self.folder.append(&entries)
+    }
+
+    /// Writes all that is held back, and begins the gap that the next recorder ends.
+    pub(crate) fn close(&mut self, gap: Entry) -> io::Result<()> {
+        self.queued.extend(self.noise.due(Instant::now() + WINDOW));
+        let time = gap.time.clone();
+        self.set_conditions("gap", vec![gap], &time);
+        self.write(Instant::now())
+    }
+}

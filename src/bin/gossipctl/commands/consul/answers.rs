@@ -1,0 +1,117 @@
+//! The index of an answer is the revision at which the answer was last found to differ. So other services wake no request.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+
+use super::catalog::Catalog;
+use super::query::Query;
+
+/// Beyond so many answers or bytes, the answers without a waiting request are dropped. Their indexes rise once.
+const KEPT_MAX: (usize, usize) = (16_384, 64 << 20);
+
+/// An index and a body.
+pub(super) type Answer = (u64, Bytes);
+
+#[derive(Default)]
+pub(super) struct Answers {
+    catalog: Option<(u64, Catalog)>,
+    /// With the revision up to which each is right.
+    kept: BTreeMap<Query, (u64, watch::Sender<Answer>)>,
+}
+
+fn refresh((revision, catalog): &(u64, Catalog), query: &Query, (checked, answer): &mut (u64, watch::Sender<Answer>)) {
+    if std::mem::replace(checked, *revision) != *revision {
+        let body = Bytes::from(catalog.answer(query).to_string());
+        if answer.borrow().1 != body {
+            answer.send_replace((*revision, body));
+        }
+    }
+}
+
+impl Answers {
+    /// Takes a new catalog, and wakes the requests whose answers differ.
+    pub(super) fn set(&mut self, revision: u64, catalog: Catalog) {
+        let next = self.catalog.as_ref().map_or(1, |(last, _)| last + 1);
+        let catalog = self.catalog.insert((revision.max(next), catalog));
+        let awaited = self.kept.iter_mut().filter(|(_, (_, answer))| answer.receiver_count() > 0);
+        awaited.for_each(|(query, kept)| refresh(catalog, query, kept));
+    }
+
+    /// The present answer, and its changes. `None`: there is no catalog yet.
+    pub(super) fn get(&mut self, query: &Query) -> Option<watch::Receiver<Answer>> {
+        let catalog = self.catalog.as_ref()?;
+        let bytes = || self.kept.values().map(|(_, answer)| answer.borrow().1.len()).sum::<usize>();
+        if !self.kept.contains_key(query) && (self.kept.len() >= KEPT_MAX.0 || bytes() >= KEPT_MAX.1) {
+            self.kept.retain(|_, (_, answer)| answer.receiver_count() > 0);
+        }
+        let kept = self.kept.entry(query.clone()).or_default();
+        refresh(catalog, query, kept);
+        Some(kept.1.subscribe())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::{Value, from_value, json};
+
+    use super::super::query::parse;
+    use super::*;
+    use crate::api::{Endpoint, Member};
+    use crate::record::NodeId;
+
+    fn member(number: u8, status: &str) -> Member {
+        let fields = json!({
+            "id": NodeId::from_bytes([number; 16]), "hostname": "same", "address": format!("10.0.0.{number}:7946"),
+            "status": status, "since": "", "generation": 1, "incarnation": 0, "self": false,
+        });
+        from_value(fields).unwrap()
+    }
+
+    fn endpoint(service: &str, state: &str) -> Endpoint {
+        let id = NodeId::from_bytes([1; 16]);
+        let fields = json!({
+            "id": id, "network": id, "node": id, "service": { "name": service }, "state": state, "addresses": ["10.0.0.1/32"],
+            "ports": [], "aliases": [], "task_aliases": [], "labels": {},
+        });
+        from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn running_node_keeps_the_name_that_it_shares_with_a_failed_node() {
+        let catalog = Catalog::of([member(1, "down"), member(2, "ready")].iter(), [].iter(), "dc1");
+        let nodes = catalog.answer(&parse("/v1/catalog/nodes", "", "dc1").unwrap().0);
+        assert_eq!((&nodes[0]["Node"], &nodes[0]["Address"]), (&json!("same"), &json!("10.0.0.2")));
+        assert_eq!(nodes[1]["Node"], format!("same-{}", member(1, "down").id));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn index_rises_exactly_when_the_answer_differs(
+            steps in prop::collection::vec(("ready|suspect|down", "web|db", "enabled|disabled|unhealthy", any::<bool>()), 1..20),
+        ) {
+            let query = parse("/v1/health/service/web", "passing", "dc1").unwrap().0;
+            let (mut answers, mut last) = (Answers::default(), Answer::default());
+            for (revision, (status, service, state, waits)) in (1..).zip(steps) {
+                let waiting = answers.get(&query).filter(|_| waits);
+                answers.set(revision, Catalog::of([member(1, &status)].iter(), [endpoint(&service, &state)].iter(), "dc1"));
+                let is_woken = waiting.map(|request| request.has_changed().unwrap());
+                let present = answers.get(&query).unwrap().borrow().clone();
+                let is_usable = [&*status, &*service, &*state] == ["ready", "web", "enabled"];
+                prop_assert_eq!(serde_json::from_slice::<Vec<Value>>(&present.1).unwrap().len(), usize::from(is_usable));
+                prop_assert_eq!(present.0, if present.1 == last.1 { last.0 } else { revision });
+                prop_assert!(is_woken.is_none_or(|is_woken| is_woken == (present != last)));
+                last = present;
+            }
+        }
+
+        #[test]
+        fn request_with_a_filter_is_refused(path in "/v1/(health|catalog)/(service|state|nodes)(/.{0,4})?", rest in "(tag=a&|wait=.{0,5}&|.)*") {
+            let parameters = format!("{rest}&filter=a");
+            prop_assert!(parse(&path, &parameters, "dc1").is_err());
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Members and endpoints as the nodes, services and checks of Consul. Pure.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use serde_json::{Value, json};
+
+use super::query::{Query, Route};
+use crate::api::{CHECK_FAILURE_LABEL, Endpoint, Member, tags, weight};
+use crate::record::network::EndpointState;
+use crate::record::{Availability, NodeId, Status};
+
+/// The value of a label with this prefix is a tag.
+const TAG_PREFIX: &str = "consul.tag.";
+
+struct Node {
+    member: Member,
+    /// Unique: clients match checks to nodes by it.
+    name: String,
+    meta: BTreeMap<String, String>,
+}
+
+/// One port of an endpoint.
+struct Instance {
+    node: NodeId,
+    id: String,
+    service: String,
+    address: IpAddr,
+    port: u16,
+    tags: Vec<String>,
+    meta: BTreeMap<String, String>,
+    weight: u16,
+    state: EndpointState,
+    failure: String,
+}
+
+pub(super) struct Catalog {
+    datacenter: String,
+    own: Option<NodeId>,
+    nodes: BTreeMap<NodeId, Node>,
+    /// By the names of their services in lower case.
+    instances: BTreeMap<String, Vec<Instance>>,
+}
+
+fn instances(endpoint: &Endpoint) -> Option<impl Iterator<Item = Instance>> {
+    let (service, labels) = (endpoint.service.as_ref()?, &endpoint.labels);
+    let address = endpoint.cidrs().map(|cidr| cidr.addr).min_by_key(IpAddr::is_ipv6)?;
+    let public = || labels.iter().filter(|(key, _)| !key.starts_with("gossipd."));
+    let tag = |(key, value): (&String, &String)| {
+        if key.starts_with(TAG_PREFIX) { value.clone() } else { format!("{key}={value}") }
+    };
+    let ports = endpoint.ports.iter().map(|port| port.target).chain(endpoint.ports.is_empty().then_some(0));
+    Some(BTreeSet::from_iter(ports).into_iter().map(move |port| Instance {
+        node: endpoint.node,
+        id: format!("{}-{port}", endpoint.id),
+        service: service.name.clone(),
+        address,
+        port,
+        tags: tags(labels).map(str::to_owned).chain(public().map(tag)).collect(),
+        meta: public().map(|(key, value)| (key.clone(), value.clone())).collect(),
+        weight: weight(labels),
+        state: endpoint.state,
+        failure: labels.get(CHECK_FAILURE_LABEL).cloned().unwrap_or_default(),
+    }))
+}
+
+impl Catalog {
+    pub(super) fn of<'a>(
+        members: impl Iterator<Item = &'a Member>,
+        endpoints: impl Iterator<Item = &'a Endpoint>,
+        datacenter: &str,
+    ) -> Self {
+        let mut members: Vec<_> = members.filter(|member| member.status != Status::Left).collect();
+        members.sort_by_key(|member| Reverse((member.status.is_up(), &member.joined_at)));
+        let own = members.iter().find(|member| member.is_self).map(|member| member.id);
+        let (mut nodes, mut taken, mut all) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+        for member in members {
+            let mut name = member.hostname.clone().unwrap_or_else(|| member.id.to_string());
+            while !taken.insert(name.to_lowercase()) {
+                name = format!("{name}-{}", member.id);
+            }
+            let meta = member.daemon_labels.clone().into_iter().chain(member.labels.clone()).collect();
+            nodes.insert(member.id, Node { member: member.clone(), name, meta });
+        }
+        for instance in endpoints.filter_map(instances).flatten() {
+            all.entry(instance.service.to_lowercase()).or_default().push(instance);
+        }
+        Self { datacenter: datacenter.to_owned(), own, nodes, instances: all }
+    }
+
+    pub(super) fn answer(&self, query: &Query) -> Value {
+        let (datacenter, own) = (self.datacenter.as_str(), self.own());
+        let of_service = |name: &String| self.select(query, self.instances.get(name).into_iter().flatten());
+        let all = || self.select(query, self.instances.values().flatten());
+        let nodes = || {
+            let mut nodes: Vec<_> = self.nodes.values().filter(|node| node.fits(query)).collect();
+            nodes.sort_by_key(|node| self.rank(query, node));
+            nodes.into_iter()
+        };
+        match &query.route {
+            Route::HealthOfService(name) => Value::from_iter(of_service(name).filter_map(|(node, one)| {
+                let checks = [node.checks(), one.checks(node)].concat();
+                let is_listed = !query.passing || checks.iter().all(|check| has_state(check, "passing"));
+                is_listed
+                    .then(|| json!({ "Node": node.json(datacenter, "Meta"), "Service": one.json(), "Checks": checks }))
+            })),
+            Route::Checks(state) => {
+                let checks = nodes().flat_map(Node::checks).chain(all().flat_map(|(node, one)| one.checks(node)));
+                checks.filter(|check| state == "any" || has_state(check, state)).collect()
+            }
+            Route::Services => {
+                let mut services = BTreeMap::<_, BTreeSet<_>>::new();
+                all().for_each(|(_, one)| services.entry(&one.service).or_default().extend(&one.tags));
+                json!(services)
+            }
+            Route::Service(name) => of_service(name).map(|(node, one)| one.with_node(node, datacenter)).collect(),
+            Route::Nodes => nodes().map(|node| node.json(datacenter, "Meta")).collect(),
+            Route::Node(name) => {
+                json!(nodes().find(|node| node.name.to_lowercase() == *name || node.uuid() == *name).map(|node| {
+                    let services =
+                        all().filter(|(_, one)| one.node == node.member.id).map(|(_, one)| (&one.id, one.json()));
+                    json!({ "Node": node.json(datacenter, "Meta"), "Services": BTreeMap::from_iter(services) })
+                }))
+            }
+            Route::Datacenters => json!([datacenter]),
+            Route::Leader => json!(own.map(|own| own.member.address)),
+            Route::Agent => json!(own.map(|own| json!({
+                "Config": { "Datacenter": datacenter, "NodeName": own.name, "NodeID": own.uuid(), "Server": false },
+                "Member": { "Name": own.name, "Addr": own.member.address.ip(), "Port": own.member.address.port() },
+                "Meta": own.meta,
+            }))),
+            Route::MissingKey => Value::Null,
+        }
+    }
+
+    fn own(&self) -> Option<&Node> {
+        self.nodes.get(&self.own?)
+    }
+
+    fn select<'a>(
+        &'a self,
+        query: &Query,
+        all: impl Iterator<Item = &'a Instance>,
+    ) -> std::vec::IntoIter<(&'a Node, &'a Instance)> {
+        let has_tags =
+            |one: &&Instance| query.tags.iter().all(|tag| one.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)));
+        let with_node = |one: &'a Instance| Some((self.nodes.get(&one.node).filter(|node| node.fits(query))?, one));
+        let mut selected: Vec<_> = all.filter(has_tags).filter_map(with_node).collect();
+        selected.sort_by_key(|(node, one)| (self.rank(query, node), &one.id));
+        selected.into_iter()
+    }
+
+    /// Measured round trips would change the order, and so wake clients, all the time.
+    fn rank<'a>(&self, query: &Query, node: &'a Node) -> (Option<[bool; 4]>, &'a str) {
+        let (own, other) = (self.own().filter(|_| query.near).map(|own| &own.member), &node.member);
+        let far = |own: &Member| {
+            [other.is_unreached(), other.region() != own.region(), other.zone() != own.zone(), !other.is_self]
+        };
+        (own.map(far), &node.name)
+    }
+}
+
+fn has_state(check: &Value, state: &str) -> bool {
+    check.get("Status").is_some_and(|status| status == state)
+}
+
+/// `failure`: why the check is critical.
+fn check(node: &Node, of: Option<&Instance>, [id, name, kind]: [&str; 3], failure: Option<&str>) -> Value {
+    let well = if id == "serfHealth" { "Agent alive and reachable" } else { "" };
+    let (notes, output) = if kind == "maintenance" { (failure, None) } else { (None, failure) };
+    json!({
+        "Node": node.name, "CheckID": id, "Name": name, "Type": kind, "Definition": {}, "CreateIndex": 1, "ModifyIndex": 1,
+        "Status": failure.map_or("passing", |_| "critical"), "Notes": notes.unwrap_or_default(), "Output": output.unwrap_or(well),
+        "ServiceID": of.map_or("", |one| &one.id), "ServiceName": of.map_or("", |one| &one.service),
+        "ServiceTags": of.map_or(&[][..], |one| &one.tags),
+    })
+}
+
+const fn families(address: IpAddr) -> [&'static str; 2] {
+    if address.is_ipv4() { ["lan_ipv4", "wan_ipv4"] } else { ["lan_ipv6", "wan_ipv6"] }
+}
+
+impl Node {
+    fn fits(&self, query: &Query) -> bool {
+        query.node_meta.iter().all(|(key, value)| self.meta.get(key) == Some(value))
+    }
+
+    fn uuid(&self) -> String {
+        let digits =
+            |(at, byte): (usize, &u8)| format!("{}{byte:02x}", if [4, 6, 8, 10].contains(&at) { "-" } else { "" });
+        self.member.id.as_bytes().iter().enumerate().map(digits).collect()
+    }
+
+    fn json(&self, datacenter: &str, meta: &str) -> Value {
+        let address = self.member.address.ip();
+        let tagged = BTreeMap::from_iter(["lan", "wan"].into_iter().chain(families(address)).map(|tag| (tag, address)));
+        json!({
+            "ID": self.uuid(), "Node": self.name, "Address": address, "Datacenter": datacenter, "TaggedAddresses": tagged,
+            meta: self.meta, "CreateIndex": 1, "ModifyIndex": 1,
+        })
+    }
+
+    fn checks(&self) -> Vec<Value> {
+        let Member { status, availability, spec, .. } = &self.member;
+        let drain = (*availability == Some(Availability::Drain)).then(|| {
+            let reason =
+                spec.iter().find(|entry| entry.field == "availability").and_then(|entry| entry.reason.as_deref());
+            check(self, None, ["_node_maintenance", "Node Maintenance Mode", "maintenance"], reason.or(Some("drained")))
+        });
+        let failure = (*status != Status::Ready).then_some("Agent not live or unreachable");
+        drain.into_iter().chain([check(self, None, ["serfHealth", "Serf Health Status", ""], failure)]).collect()
+    }
+}
+
+impl Instance {
+    fn json(&self) -> Value {
+        let tagged = BTreeMap::from(
+            families(self.address).map(|tag| (tag, json!({ "Address": self.address, "Port": self.port }))),
+        );
+        json!({
+            "ID": self.id, "Service": self.service, "Tags": self.tags, "Address": self.address, "TaggedAddresses": tagged,
+            "Meta": self.meta, "Port": self.port, "Weights": { "Passing": self.weight, "Warning": 1 }, "EnableTagOverride": false,
+            "Proxy": { "MeshGateway": {}, "Expose": {} }, "Connect": {}, "CreateIndex": 1, "ModifyIndex": 1,
+        })
+    }
+
+    /// The flat form of the catalog.
+    fn with_node(&self, node: &Node, datacenter: &str) -> Value {
+        let (Value::Object(of_node), Value::Object(own)) = (node.json(datacenter, "NodeMeta"), self.json()) else {
+            return Value::Null;
+        };
+        let own = own.into_iter().filter(|(key, _)| !key.ends_with("Index")).chain([("Kind".to_owned(), json!(""))]);
+        own.map(|(key, value)| (format!("Service{}", key.replace("Service", "Name")), value)).chain(of_node).collect()
+    }
+
+    /// Each instance has a check of its own: fabio drops instances without a check.
+    fn checks(&self, node: &Node) -> Vec<Value> {
+        let disabled = (!matches!(self.state, EndpointState::Enabled | EndpointState::Unhealthy)).then(|| {
+            let id = format!("_service_maintenance:{}", self.id);
+            check(node, Some(self), [&id, "Service Maintenance Mode", "maintenance"], Some("disabled"))
+        });
+        let (id, name) = (format!("service:{}", self.id), format!("Service '{}' check", self.service));
+        let failure = (self.state == EndpointState::Unhealthy).then_some(self.failure.as_str());
+        disabled.into_iter().chain([check(node, Some(self), [&id, &name, "ttl"], failure)]).collect()
+    }
+}

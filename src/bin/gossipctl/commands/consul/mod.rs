@@ -1,0 +1,178 @@
+//! `gossipctl consul`: answers the reading part of Consul's catalog and health API, from the event stream.
+//!
+//! `query` reads a request, `catalog` makes its answer, and `answers` gives that an index. The catalog changes only while the
+//! daemon's lists are whole, so that no client gets an empty list by mistake.
+
+mod answers;
+mod catalog;
+mod query;
+
+use std::io::{self, Write as _};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use http_body_util::Full;
+use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::http::request::Parts;
+use hyper::http::uri::Authority;
+use hyper::{Method, Request, Response, StatusCode};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use self::answers::Answers;
+use self::catalog::Catalog;
+use self::query::{Refusal, Route};
+use crate::api::watch::Topic;
+use crate::client::{Client, MemberTable, NetworkTable, Standing, WatchOptions};
+use crate::follow::next_notice;
+use crate::output::{Exit, Failure, Outcome};
+use crate::record::network::HOST_NETWORK;
+
+/// Prometheus keeps one request waiting for each service.
+const WAITING_MAX: usize = 4_096;
+const CONNECTIONS_MAX: usize = WAITING_MAX + 512;
+/// After a new catalog, changes gather this many times as long as the catalog took.
+const PAUSE_FACTOR: u32 = 4;
+
+/// Arguments of `consul`.
+#[derive(Debug, Args)]
+pub(crate) struct ConsulArgs {
+    /// Address for clients. There is no authentication
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8500")]
+    listen: SocketAddr,
+    /// Host name under which clients ask, beside localhost and IP addresses; can be repeated
+    #[arg(long, value_name = "NAME")]
+    host: Vec<String>,
+    /// Network whose services are listed
+    #[arg(long, value_name = "NETWORK", default_value = HOST_NETWORK)]
+    network: String,
+    /// Name of the data centre in all answers
+    #[arg(long, value_name = "NAME", default_value = "dc1")]
+    datacenter: String,
+}
+
+#[derive(Default)]
+struct State {
+    answers: Answers,
+    /// Since when the node is isolated, or the daemon is away.
+    stale_since: Option<Instant>,
+}
+
+struct Server {
+    args: ConsulArgs,
+    state: Mutex<State>,
+    waiting: Semaphore,
+}
+
+/// Serves until the process ends.
+pub(crate) async fn run(socket: &Path, args: ConsulArgs) -> Result<Outcome, Failure> {
+    let (client, name) = (Client::connect(socket).await?, &args.network);
+    if name != HOST_NETWORK && !client.network(name).await?.attached {
+        let message = format!("this node does not know the endpoints of {name}: run 'gossipctl network attach {name}'");
+        return Err(Failure::new(Exit::Failed, message));
+    }
+    // With a lower limit, fewer requests can wait.
+    let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+    let failed = |error| Failure::new(Exit::Failed, format!("cannot listen on {}: {error}; see --listen", args.listen));
+    let listener = TcpListener::bind(args.listen).await.map_err(failed)?;
+    let _ = writeln!(io::stdout(), "http://{}", listener.local_addr().map_err(failed)?);
+    let server = Arc::new(Server { args, state: Mutex::default(), waiting: Semaphore::new(WAITING_MAX) });
+    let shared = Arc::clone(&server);
+    let answer = move |request: Request<_>| {
+        let (server, (head, _)) = (Arc::clone(&shared), request.into_parts());
+        async move {
+            server.answer(&head).await.unwrap_or_else(|(status, text)| {
+                let response = Response::builder().status(status).header(CONTENT_TYPE, "text/plain; charset=utf-8");
+                response.body(Full::from(text + "\n")).unwrap_or_default()
+            })
+        }
+    };
+    tokio::select! {
+        result = server.follow(&client) => result,
+        () = gossipd::cli::http::serve(&listener, CONNECTIONS_MAX, answer) => Ok(Outcome::default()),
+    }
+}
+
+impl Server {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn follow(&self, client: &Client) -> Result<Outcome, Failure> {
+        let (topics, networks) = (vec![Topic::Members, Topic::Endpoints], vec![self.args.network.clone()]);
+        let mut updates = client.watch(WatchOptions { topics, networks, ..WatchOptions::default() });
+        let (mut members, mut network) = (MemberTable::default(), NetworkTable::default());
+        let (mut shown, mut pause_ends) = (0, Instant::now());
+        loop {
+            let is_whole = matches!(members.standing(), Standing::Current | Standing::Isolated);
+            tokio::select! {
+                biased;
+                () = sleep_until(pause_ends), if is_whole && shown != members.revision() => {
+                    let begun = Instant::now();
+                    shown = members.revision();
+                    self.state().answers.set(shown, Catalog::of(members.iter(), network.endpoints(), &self.args.datacenter));
+                    pause_ends = Instant::now() + begun.elapsed() * PAUSE_FACTOR;
+                }
+                notice = next_notice(&mut updates) => if let Some(notice) = notice? {
+                    members.follow(&notice);
+                    network.follow(&notice);
+                    let stale_since = &mut self.state().stale_since;
+                    *stale_since = stale_since.or(Some(Instant::now())).filter(|_| members.standing() != Standing::Current);
+                }
+            }
+        }
+    }
+
+    /// A web page can make its own name resolve to this address, and then read the answers.
+    fn is_known_host(&self, request: &Parts) -> bool {
+        let authority = request.headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        let host = authority.as_ref().map_or("", |authority| authority.host().trim_matches(['[', ']']));
+        let mut names = self.args.host.iter().map(String::as_str).chain(["localhost"]);
+        host.parse::<IpAddr>().is_ok() || names.any(|name| name.eq_ignore_ascii_case(host))
+    }
+
+    async fn answer(&self, request: &Parts) -> Result<Response<Full<Bytes>>, Refusal> {
+        let refusal = |status, text: &str| (status, text.to_owned());
+        if !self.is_known_host(request) {
+            return Err(refusal(StatusCode::FORBIDDEN, "this server is not known by that name; see --host"));
+        }
+        if request.method != Method::GET {
+            return Err(refusal(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "this API only reads; 'gossipctl endpoint add' registers a service",
+            ));
+        }
+        let (query, (known, wait)) =
+            query::parse(request.uri.path(), request.uri.query().unwrap_or_default(), &self.args.datacenter)?;
+        let answer = self.state().answers.get(&query);
+        let mut answer = answer
+            .ok_or_else(|| refusal(StatusCode::SERVICE_UNAVAILABLE, "this node has not synced with its cluster yet"))?;
+        if answer.borrow().0 == known {
+            let _slot = self
+                .waiting
+                .try_acquire()
+                .map_err(|_| refusal(StatusCode::TOO_MANY_REQUESTS, "too many requests wait"))?;
+            let _ = timeout(wait, answer.changed()).await;
+        }
+        let (index, body) = answer.borrow().clone();
+        let (status, body) = if query.route == Route::MissingKey {
+            (StatusCode::NOT_FOUND, Bytes::new())
+        } else {
+            (StatusCode::OK, body)
+        };
+        let stale = self.state().stale_since.map_or(Duration::ZERO, |since| since.elapsed());
+        let response = Response::builder()
+            .status(status)
+            .header(CONTENT_TYPE, "application/json")
+            .header("X-Consul-Index", index)
+            .header("X-Consul-KnownLeader", "true")
+            .header("X-Consul-LastContact", stale.as_millis().to_string());
+        response.body(Full::new(body)).map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    }
+}

@@ -1,0 +1,207 @@
+//! `gossipctl consul` beside a real Consul, and with Consul's clients.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
+use std::process::Stdio;
+use std::thread;
+
+use serde_json::{Value, json};
+use testkit::consul::{ROUTE_ALL, agent, put, request, traefik};
+
+use crate::harness::{
+    Node, Output, Response, Running, command, free_port, start_cluster, start_cluster_on_fixed_ports, wait_for,
+};
+use crate::sandbox::has_programs;
+use crate::skip::skip;
+use crate::web::{self, Program, WebServer};
+
+const WEB: &str = "health/service/web?passing";
+
+fn serve(node: &Node) -> (SocketAddr, Running) {
+    let (mut command, mut url) = (node.ctl_command(&["consul", "--listen", &format!("{}:0", node.ip)]), String::new());
+    let mut server = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    BufReader::new(server.stdout.take().unwrap()).read_line(&mut url).unwrap();
+    (url.trim().strip_prefix("http://").unwrap().parse().unwrap(), Running(server))
+}
+
+fn get(api: SocketAddr, path: &str) -> Response {
+    request(api, "GET", path, "").unwrap()
+}
+
+#[track_caller]
+fn wait_for_instances(api: SocketAddr, path: &str, count: usize) -> Response {
+    wait_for(path, || {
+        let got = get(api, path);
+        if got.status == 200 && got.json().as_array().unwrap().len() == count { Ok(got) } else { Err(got.body) }
+    })
+}
+
+#[test]
+fn waiting_request_sleeps_through_other_services_and_a_restart_and_wakes_for_its_last_instance() {
+    let mut node = Node::started("a");
+    let (api, _server) = serve(&node);
+    assert_eq!(get(api, WEB).status, 503);
+    node.init();
+    node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    let first = wait_for_instances(api, WEB, 1);
+    let index = |answer: &Response| answer.header("x-consul-index").unwrap().parse::<u64>().unwrap();
+    let path = format!("{WEB}&index={}&wait=10m", index(&first));
+    let waiting = thread::spawn(move || get(api, &path));
+    for batch in 0..50 {
+        let one = |n| json!({ "service": { "name": "other" }, "task": format!("t{n}"), "labels": { "n": batch.to_string() } });
+        let body = json!({ "set": Vec::from_iter((0..20).map(one)) });
+        assert_eq!(node.post("/v1/networks/host/endpoints", &body.to_string()).status, 200);
+    }
+    node.terminate();
+    wait_for("the time since the last contact", || {
+        let answer = get(api, WEB);
+        assert_eq!(answer.body, first.body);
+        if answer.header("x-consul-lastcontact") == Some("0") { Err(answer.body) } else { Ok(()) }
+    });
+    node.start();
+    node.ctl(&["endpoint", "add", "db", "--port", "5432"]).ok();
+    wait_for_instances(api, "catalog/service/db", 1);
+    assert!(!waiting.is_finished());
+    assert_eq!(get(api, &format!("{WEB}&index={}", u64::MAX)).body, first.body);
+    node.ctl(&["endpoint", "rm", "web"]).ok();
+    let last = waiting.join().unwrap();
+    assert!(last.body == "[]" && index(&last) > index(&first), "{last:?}");
+}
+
+#[test]
+fn request_that_would_be_answered_wrongly_is_refused() {
+    let nodes = start_cluster(&["a"]);
+    let (api, _server) = serve(&nodes[0]);
+    wait_for_instances(api, "catalog/nodes?stale&consistent&dc=dc1&near=_agent", 1);
+    for (path, status) in [
+        ("health/service/web?filter=Service.Port==80", 400),
+        ("catalog/services?dc=other", 400),
+        ("catalog/services?tag=a", 400),
+        ("health/service/web?near=b", 400),
+        ("health/connect/web", 501),
+        ("kv/mine", 501),
+        ("kv/fabio/config?recurse&consistent", 404),
+    ] {
+        assert_eq!(get(api, path).status, status, "{path}");
+    }
+    assert!(get(api, "kv/fabio/config").header("x-consul-index").is_some());
+    assert_eq!(request(api, "PUT", "agent/service/register", "").unwrap().status, 405);
+    assert_eq!(web::get(api, "/v1/catalog/nodes").unwrap().status, 403);
+}
+
+/// Without the indexes of Raft and Consul's own service, and with sorted lists.
+fn comparable(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let kept = fields.into_iter().filter(|(key, _)| !key.starts_with("consul"));
+            kept.map(|(key, value)| (key.clone(), if key.ends_with("Index") { json!(1) } else { comparable(value) }))
+                .collect()
+        }
+        Value::Array(items) => {
+            let mut items: Vec<_> = items.into_iter().map(comparable).collect();
+            items.sort_by_key(Value::to_string);
+            items.into()
+        }
+        other => other,
+    }
+}
+
+#[test]
+fn answers_equal_those_of_a_real_consul_in_each_state() {
+    if !has_programs(&["consul"]) {
+        return;
+    }
+    let mut node = Node::new("a").with_flags(&["--label", "rack=7"]);
+    node.start();
+    node.init();
+    node.ctl(&["endpoint", "add", "web", "--port", "80", "--tag", "blue", "--label", "v=2", "--weight", "3"]).ok();
+    let (ours, _server) = serve(&node);
+    let listed = wait_for_instances(ours, WEB, 1).json();
+    let [node_id, id] = ["Node", "Service"].map(|part| listed[0][part]["ID"].as_str().unwrap());
+    let (real, _agent) = agent(node.ip, "a", node.dir(), &format!("-dev -node-id {node_id} -node-meta rack:7"));
+    let service = json!({
+        "ID": id, "Name": "web", "Address": node.ip, "Port": 80, "Tags": ["blue", "v=2"], "Meta": { "v": "2" },
+        "Weights": { "Passing": 3, "Warning": 1 }, "Check": { "TTL": "1h", "Status": "passing" },
+    });
+    put(real, "agent/service/register", &service);
+    let paths = "health/service/WEB health/service/web?passing health/service/web?tag=BLUE&tag=v%3D2 health/service/web?tag=blue&tag=red
+        health/service/none health/state/any health/state/critical catalog/services catalog/services?node-meta=rack:8 catalog/service/web
+        catalog/nodes?node-meta=rack:7 catalog/node/a catalog/node/b catalog/datacenters";
+    for (change, of_consul) in [
+        ("/v1/endpoints/web/fail?reason=503", format!("agent/check/fail/service:{id}?note=503")),
+        ("/v1/endpoints/web/pass", format!("agent/check/pass/service:{id}")),
+        ("/v1/members/a/update", "agent/maintenance?enable=true&reason=kernel".to_owned()),
+        ("/v1/endpoints/web/disable", format!("agent/service/maintenance/{id}?enable=true&reason=disabled")),
+        ("/v1/endpoints/web/remove", format!("agent/service/deregister/{id}")),
+    ] {
+        let body = if change.ends_with("update") { r#"{"availability":"drain","reason":"kernel"}"# } else { "" };
+        assert_eq!(node.post(change, body).status, 200, "{change}");
+        put(real, &of_consul, &Value::Null);
+        for path in paths.split_whitespace() {
+            wait_for(&format!("equal answers to {path} after {change}"), || {
+                let [ours, real] =
+                    [ours, real].map(|api| serde_json::from_str(&get(api, path).body).ok().map(comparable));
+                if ours.is_some() && ours == real { Ok(()) } else { Err(format!("\n{}\n{}", json!(ours), json!(real))) }
+            });
+        }
+    }
+}
+
+#[test]
+fn clients_of_consul_follow_an_endpoint_and_keep_it_while_the_daemon_is_away() {
+    if !has_programs(&["consul", "traefik", "prometheus", "python3"]) {
+        return;
+    }
+    if Output::of(command("python3").args(["-c", "import consul"])).code != 0 {
+        return skip("not installed: py-consul");
+    }
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b"]);
+    let ((api, _server), dir) = (serve(&nodes[0]), nodes[0].dir().display().to_string());
+    let site = WebServer::start((nodes[1].ip, 0), 200, "shop");
+    let (proxy, _traefik) = traefik(api);
+    let _watch = Program::start(&format!(
+        "consul watch -http-addr {api} -type service -service web -passingonly true 'cat >{dir}/watched'"
+    ));
+    let keep = "relabel_configs: [{ source_labels: [__meta_consul_health], regex: passing, action: keep }]";
+    let job = format!("{{ job_name: web, consul_sd_configs: [{{ server: '{api}', refresh_interval: 1s }}], {keep} }}");
+    fs::write(format!("{dir}/prometheus.yml"), format!("scrape_configs: [{job}]")).unwrap();
+    let scraper = SocketAddr::from((nodes[0].ip, free_port(nodes[0].ip)));
+    let _prometheus = Program::start(&format!(
+        "prometheus --config.file={dir}/prometheus.yml --storage.tsdb.path={dir}/data --web.listen-address={scraper}"
+    ));
+    let python = format!(
+        "import consul; print(consul.Consul('{}', {}).health.service('web', passing=True))",
+        api.ip(),
+        api.port()
+    );
+    let catalog = ["catalog", "nodes", "-http-addr", &api.to_string(), "-service", "web"].map(str::to_owned);
+    let wait_for_clients = |is_used: bool| {
+        let body = |addr, path| web::get(addr, path).map(|got| got.body).map_err(|error| error.to_string());
+        wait_for("all clients", || {
+            let uses = [
+                body(proxy, "/")? == "shop",
+                body(scraper, "/api/v1/targets?state=active")?.contains(&site.addr.to_string()),
+                fs::read_to_string(format!("{dir}/watched")).unwrap_or_default().contains("serfHealth"),
+            ];
+            if uses == [is_used; 3] { Ok(()) } else { Err(format!("{uses:?}")) }
+        });
+        assert_eq!(Output::of(command("python3").args(["-c", &python])).ok().contains("serfHealth"), is_used);
+    };
+    nodes[1].ctl(&["endpoint", "add", "web", "--port", &site.addr.port().to_string(), "--label", ROUTE_ALL]).ok();
+    wait_for_clients(true);
+    assert!(Output::of(command("consul").args(catalog)).ok().contains(&nodes[1].ip.to_string()));
+    nodes[0].terminate();
+    wait_for_clients(true);
+    nodes[0].start();
+    for (at, path, body, is_used) in [
+        (1, "endpoints/web/fail", "", false),
+        (1, "endpoints/web/pass", "", true),
+        (0, "members/b/update", r#"{"availability":"drain"}"#, false),
+        (0, "members/b/update", r#"{"availability":"active"}"#, true),
+        (1, "endpoints/web/remove", "", false),
+    ] {
+        assert_eq!(nodes[at].post(&format!("/v1/{path}"), body).status, 200);
+        wait_for_clients(is_used);
+    }
+}

@@ -1,0 +1,128 @@
+//! `gossipctl history` on real daemons.
+
+use std::fs;
+use std::net::TcpListener;
+use std::thread::sleep;
+use std::time::Duration;
+
+use gossipd::record::Status;
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use crate::harness::{Node, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status};
+use crate::sandbox::{Sandbox, can_use_namespaces};
+
+#[track_caller]
+fn history(node: &Node, text: &str) -> String {
+    wait_for_output(node, &["history", "--since", "12h"], text)
+}
+
+/// A cluster of one node whose history has begun.
+fn alone() -> Node {
+    let node = Node::started("a");
+    node.init();
+    history(&node, "history begins");
+    node
+}
+
+fn stored(node: &Node) -> String {
+    let files = fs::read_dir(node.state_dir().join("history")).unwrap();
+    files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect()
+}
+
+#[test]
+fn worker_tells_failures_and_drains_in_order_after_its_restart_and_its_leave() {
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
+    history(&nodes[2], "history begins");
+    nodes[1].ctl(&["endpoint", "add", "web", "--port", "80", "--wait"]).ok();
+    let id = nodes[1].id();
+    nodes[1].kill();
+    history(&nodes[2], "node b down still");
+    nodes[1].start();
+    wait_for_status(&nodes[2], &id, Status::Ready);
+    nodes[0].ctl(&["node", "update", "--availability", "drain", "--reason", "kernel update", "--wait", "a"]).ok();
+    history(&nodes[0], &format!("node a drain a, uid {} kernel update", nix::unistd::geteuid()));
+    history(&nodes[1], "a crash or a power cut");
+    nodes[2].terminate();
+    nodes[0].ctl(&["node", "update", "--label-add", "rack=7", "b"]).ok();
+    nodes[2].start();
+    history(&nodes[2], "node b, label rack set to 7 a between ");
+    nodes[2].ctl(&["leave"]).ok();
+
+    let told = history(&nodes[2], "this node in no cluster still");
+    let events = [
+        "endpoint web, b enabled",
+        "service web no usable endpoint",
+        "node a drain a kernel update",
+        "gossipd did not run",
+    ];
+    let places = events.map(|event| told.find(event).unwrap_or_else(|| panic!("{event}:\n{told}")));
+    assert!(places.is_sorted() && told.contains("unusable meanwhile: 1 of web"), "{told}");
+    assert!(
+        !told.contains("down still") && !told.contains("node a ready") && told.matches("drain").count() == 1,
+        "{told}"
+    );
+    for filter in [["--service", "web"], ["--node", "b"]] {
+        let told = wait_for_output(&nodes[2], &[&["history"], &filter[..]].concat(), "node b down");
+        assert!(!told.contains("drain") && told.contains("gossipd did not run"), "{told}");
+    }
+}
+
+#[test]
+fn history_has_each_change_of_state_and_no_value_of_a_register_or_a_label() {
+    let (node, secret) = (alone(), "correct-horse");
+    let server = TcpListener::bind((node.ip, 0)).unwrap();
+    let check = format!("tcp://{}", server.local_addr().unwrap());
+    node.ctl(&["register", "set", "password", secret]).ok();
+    node.ctl(&["endpoint", "add", "web", "--port", "80", "--label", &format!("key={secret}"), "--check", &check]).ok();
+    wait_for_output(&node, &["history", "--all"], "endpoint web, a enabled");
+    drop(server);
+    wait_for_output(&node, &["history", "--all"], "refused");
+    ["disable", "rm"].iter().for_each(|verb| drop(node.ctl(&["endpoint", verb, "web"]).ok()));
+    history(&node, "endpoint web, a gone");
+    let lines = node.ctl(&["history", "--format", "ndjson"]).ok();
+    let entries = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let states: Vec<_> =
+        entries.filter(|entry| entry["kind"] == "endpoint").map(|entry| entry["state"].clone()).collect();
+    assert_eq!(states, ["unhealthy", "enabled", "unhealthy", "disabled", "gone"]);
+    assert!(stored(&node).contains("register password") && !stored(&node).contains(secret));
+}
+
+#[test]
+fn idle_node_writes_nothing_and_a_stop_of_its_process_is_a_gap() {
+    let mut node = alone();
+    // A busy machine can cause a finding.
+    wait_for("six seconds without a write", || {
+        let before = stored(&node);
+        sleep(Duration::from_secs(6));
+        if stored(&node) == before { Ok(()) } else { Err(stored(&node)) }
+    });
+    node.signal(Signal::SIGSTOP);
+    sleep(Duration::from_secs(4));
+    node.signal(Signal::SIGCONT);
+    history(&node, "this node gossipd stood still");
+    node.ctl(&["history", "--since", "yesterday"]).fails(1, &["\"yesterday\"", "such as 12h"]);
+    node.set_config("history.size = '0'");
+    node.terminate_and_restart();
+    node.ctl(&["history"]).fails(1, &["history.size"]);
+}
+
+#[test]
+fn history_stops_before_the_disk_is_full_and_makes_up_for_the_gap() {
+    if !can_use_namespaces(&["ip", "nsenter", "fallocate"]) {
+        return;
+    }
+    let sandbox = Sandbox::new(&[], "ip link set lo up; mkdir /run/disk; mount -t tmpfs -o size=120m none /run/disk");
+    let entry = sandbox.entry();
+    let mut node =
+        Node::new("a").with_state_dir("/run/disk/state").wrapped_in(&Vec::from_iter(entry.iter().map(String::as_str)));
+    node.start();
+    node.init();
+    history(&node, "history begins");
+    sandbox.sh("fallocate -l 40m /run/disk/other").ok();
+    node.ctl(&["node", "update", "--availability", "drain", "a"]).ok();
+    history(&node, "history not written still less than 100 MB");
+    assert!(!node.ctl(&["status"]).stdout.contains("storage"));
+    sandbox.sh("rm /run/disk/other").ok();
+    assert!(history(&node, "node a drain a between").contains("history not written"));
+}
