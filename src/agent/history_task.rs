@@ -2,6 +2,7 @@
 //!
 //! So the protocol never waits for the history. If the disk is too slow, the cursor lags, and that is a gap.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
@@ -189,7 +190,7 @@ impl Writer<'_> {
         let (is_joined, has_cursor, me) =
             (self.membership.is_joined(), self.cursor.is_some(), self.membership.trust.me);
         let take = move |node: &Node| {
-            let listed = node.members().iter().map(|one| one.swim.identity.id).collect::<Vec<_>>();
+            let listed: BTreeSet<_> = node.members().iter().map(|one| one.swim.identity.id).collect();
             let is_whole =
                 is_joined && node.known_members().iter().all(|known| listed.contains(&known.meta.head.owner));
             (is_whole || !has_cursor).then(|| (node.revision(), snapshot(node, &filter()), is_whole))

@@ -50,7 +50,8 @@ fn three_nodes_form_a_cluster_with_the_command_printed_by_init() {
     for entry in fs::read_dir(nodes[0].state_dir()).unwrap() {
         use std::os::unix::fs::PermissionsExt as _;
         let entry = entry.unwrap();
-        assert_eq!(entry.metadata().unwrap().permissions().mode() & 0o777, 0o600, "{:?}", entry.path());
+        let mode = if entry.path().is_dir() { 0o700 } else { 0o600 };
+        assert_eq!(entry.metadata().unwrap().permissions().mode() & 0o777, mode, "{:?}", entry.path());
     }
 }
 

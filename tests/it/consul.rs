@@ -150,7 +150,8 @@ fn answers_equal_those_of_a_real_consul_in_each_state() {
 
 #[test]
 fn clients_of_consul_follow_an_endpoint_and_keep_it_while_the_daemon_is_away() {
-    if !has_programs(&["consul", "traefik", "prometheus", "python3"]) {
+    // Debian builds Prometheus without its client for Consul.
+    if !has_programs(&["consul", "traefik", "prometheus-upstream", "python3"]) {
         return;
     }
     if Output::of(command("python3").args(["-c", "import consul"])).code != 0 {
@@ -168,7 +169,7 @@ fn clients_of_consul_follow_an_endpoint_and_keep_it_while_the_daemon_is_away() {
     fs::write(format!("{dir}/prometheus.yml"), format!("scrape_configs: [{job}]")).unwrap();
     let scraper = SocketAddr::from((nodes[0].ip, free_port(nodes[0].ip)));
     let _prometheus = Program::start(&format!(
-        "prometheus --config.file={dir}/prometheus.yml --storage.tsdb.path={dir}/data --web.listen-address={scraper}"
+        "prometheus-upstream --config.file={dir}/prometheus.yml --storage.tsdb.path={dir}/data --web.listen-address={scraper}"
     ));
     let python = format!(
         "import consul; print(consul.Consul('{}', {}).health.service('web', passing=True))",

@@ -1,7 +1,6 @@
 //! `deploy/container` on a real Docker Engine, with a base image that the test imports.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use testkit::services::cluster::{Cluster, unmet_requirement};
@@ -19,14 +18,12 @@ fn build_image(engine: &Engine<'_>, dir: &Path) {
     // Only for its libraries.
     pack(GOSSIPD.as_ref(), &base);
     fs::remove_file(base.join(GOSSIPD.trim_start_matches('/'))).unwrap();
-    fs::create_dir_all(base.join("bin")).unwrap();
-    for name in ["sh", "mkdir", "chown", "dpkg-deb"] {
-        symlink("busybox", base.join("bin").join(name)).unwrap();
-    }
-    engine.run(&format!("import {} base", pack("/bin/busybox".as_ref(), &base)));
+    let programs = ["/bin/sh", "/bin/mkdir", "/bin/chown", "/bin/tar", "/usr/bin/dpkg-deb", "/bin/busybox"];
+    let [.., archive] = programs.map(|program| pack(program.as_ref(), &base));
+    engine.run(&format!("import {archive} base"));
     fs::create_dir(&context).unwrap();
     fs::copy(&PACKAGE.1, context.join("gossipd_0_all.deb")).unwrap();
-    engine.run(&format!("build -t gossipd --build-arg BASE=base -f {FILES}/Dockerfile {}", context.display()));
+    engine.run(&format!("build -t gossipd --build-arg BASE=base -f {FILES}/Dockerfile {} >&2", context.display()));
 }
 
 #[track_caller]

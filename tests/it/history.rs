@@ -34,7 +34,10 @@ fn stored(node: &Node) -> String {
 fn worker_tells_failures_and_drains_in_order_after_its_restart_and_its_leave() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     history(&nodes[2], "history begins");
-    nodes[1].ctl(&["endpoint", "add", "web", "--port", "80", "--wait"]).ok();
+    nodes[1].ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    history(&nodes[2], "endpoint web, b enabled");
+    history(&nodes[1], "history begins");
+    history(&nodes[0], "history begins");
     let id = nodes[1].id();
     nodes[1].kill();
     history(&nodes[2], "node b down still");

@@ -33,7 +33,7 @@ static NAMES: Mutex<()> = Mutex::new(());
 
 fn part_of(entry: &Entry) -> &'static str {
     match entry.kind.as_str() {
-        "setting" | "gap" | "note" => "settings",
+        "setting" => "settings",
         "endpoint" | "register" => "endpoints",
         _ => "nodes",
     }

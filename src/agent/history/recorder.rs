@@ -51,7 +51,7 @@ impl Recorder {
         let has_ended = conditions.values().any(|one| [NOT_RUNNING, NO_CLUSTER].contains(&one.state.as_str()));
         let (seq, last_time) = last.unzip();
         let last_time = last_time.filter(|_| self.seq.is_none());
-        let why = Some("a crash or a power cut; the gap counts from the last entry");
+        let why = Some("a crash or a power cut, unless the disk was full; counted from the last entry");
         let crash = last_time.as_ref().filter(|_| !has_ended).map(|at| gap(NOT_RUNNING, why, at));
         let after = self.missed_since.take().or(last_time).or(missed.as_ref().map(|gap| gap.time.clone()));
         (self.seq, self.conditions) = (seq.or(Some(0)), conditions);

@@ -62,8 +62,8 @@ fn drain_stays_and_the_size_holds_while_endpoints_flap_and_churn() {
 #[test]
 fn file_that_is_cut_at_any_byte_keeps_its_whole_lines_and_takes_new_ones() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut recorder, file) = (started(dir.path()), dir.path().join("settings.new"));
-    ["é", "b"].iter().for_each(|id| recorder.add(entry("setting", id, "drain")));
+    let (mut recorder, file) = (started(dir.path()), dir.path().join("nodes.new"));
+    ["é", "b"].iter().for_each(|id| recorder.add(entry("node", id, "down")));
     recorder.write(Instant::now()).unwrap();
     let whole = fs::read(&file).unwrap();
     for length in 0..=whole.len() {
@@ -72,7 +72,7 @@ fn file_that_is_cut_at_any_byte_keeps_its_whole_lines_and_takes_new_ones() {
         let all = selected(dir.path(), &HistoryQuery::default());
         let count = |state: &str| all.iter().filter(|one| one.state == state).count();
         let lines = whole[..length].iter().filter(|byte| **byte == b'}').count();
-        assert_eq!((count("drain"), count(NOT_RUNNING)), (lines, 1), "{length}: {all:?}");
+        assert_eq!((count("down"), count(NOT_RUNNING)), (lines, 1), "{length}: {all:?}");
     }
 }
 

@@ -532,7 +532,9 @@ impl<B: Build> Node<B> {
     /// The join token for `role`.
     #[track_caller]
     pub fn token(&self, role: &str) -> String {
-        self.ctl(&["join-token", "-q", role]).ok().trim_end().to_owned()
+        let mut output = self.ctl(&["join-token", "-q", role]);
+        output.stderr = output.stderr.lines().filter(|line| !line.contains("the CA is being changed")).collect();
+        output.ok().trim_end().to_owned()
     }
 
     /// `gossipctl join` with `token` through `remotes`.
