@@ -23,6 +23,7 @@
 
 #[cfg(feature = "tests")]
 pub mod consul;
+#[cfg(feature = "tests")]
 pub mod daemons;
 #[cfg(feature = "tests")]
 pub mod fake;
