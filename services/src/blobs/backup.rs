@@ -41,7 +41,7 @@ pub(crate) fn pack(blobs: &Blobs, all: Inventory) -> Result<(Zeroizing<Vec<u8>>,
                 let key = match &key {
                     Some(key) => key,
                     None => {
-                        let key = key.insert(Zeroizing::new(crypto::random::<{ crypto::KEY_BYTES }>()?.to_vec()));
+                        let key = key.insert(super::key::generate()?);
                         let (name, stored) = blobs.key_file().stored_form(key)?;
                         append(name, &stored)?;
                         key

@@ -209,9 +209,7 @@ pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
 /// The place of this manager in the order of those that serve a node; none: it is no manager.
 fn turn(tables: &Tables, node: NodeId) -> Option<u32> {
     let (own, workers) = (tables.own()?, tables.workers());
-    let is_manager = |one: &&gossipd::api::Member| {
-        one.role == Some(Role::Manager) && one.status.is_up() && !placement::awaits_rights(one)
-    };
+    let is_manager = |one: &&gossipd::api::Member| placement::acts_as_manager(one) && one.status.is_up();
     let managers = tables.members.iter().filter(is_manager).map(|one| one.id);
     let managers: Vec<_> = managers.filter(|id| *id == own.id || workers.contains(id)).collect();
     let order = |id: NodeId| fnv1a(id.as_bytes().iter().chain(node.as_bytes()).copied());

@@ -39,6 +39,10 @@ impl std::fmt::Debug for KeyFile {
     }
 }
 
+pub(super) fn generate() -> Result<Key> {
+    Ok(Zeroizing::new(crypto::random::<{ crypto::KEY_BYTES }>()?.to_vec()))
+}
+
 fn from_hex(text: &str) -> Option<Key> {
     let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
     (0..text.len()).step_by(2).map(byte).collect::<Option<_>>().map(Zeroizing::new)
@@ -89,7 +93,7 @@ impl KeyFile {
         if let Some(key) = self.read()? {
             return Ok(key);
         }
-        let key = Zeroizing::new(crypto::random::<{ crypto::KEY_BYTES }>()?.to_vec());
+        let key = generate()?;
         self.write(&key).map(|()| key)
     }
 

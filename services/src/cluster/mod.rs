@@ -28,7 +28,7 @@ use gossipd::api::watch::Topic;
 use gossipd::api::{Endpoint, Member};
 use gossipd::client::{Client, MemberTable, NetworkTable, ResyncReason, Update, WatchOptions};
 use gossipd::record::network::{Cidr, EndpointId, EndpointState};
-use gossipd::record::{NodeId, Role, Status};
+use gossipd::record::{NodeId, Status};
 
 use tokio::sync::{Notify, watch};
 
@@ -240,9 +240,7 @@ impl Tables {
     /// Whether this node makes the writes for which one manager is enough. It has one of the latest agents, which know all specs.
     pub(crate) fn decides(&self, me: NodeId) -> bool {
         let workers = self.workers();
-        let is_manager = |member: &&Member| {
-            member.role == Some(Role::Manager) && member.status == Status::Ready && !placement::awaits_rights(member)
-        };
+        let is_manager = |member: &&Member| placement::acts_as_manager(member) && member.status == Status::Ready;
         let managers = self.members.iter().filter(is_manager).filter(|one| one.id == me || workers.contains(&one.id));
         managers.min_by_key(|member| (Reverse(placement::agent(member)), member.id)).is_some_and(|one| one.id == me)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use base64::engine::general_purpose::STANDARD;
 use base64::{DecodeError, Engine as _};
-use gossipd::record::{NodeId, Role};
+use gossipd::record::NodeId;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use zeroize::Zeroizing;
@@ -215,8 +215,7 @@ impl Api {
         let (managers, stored) = {
             let tables = self.tables.snapshot();
             let workers = tables.workers();
-            let managers = tables.members.iter().filter(|one| one.role == Some(Role::Manager) && one.status.is_up());
-            let managers = managers.filter(|one| !placement::awaits_rights(one));
+            let managers = tables.members.iter().filter(|one| placement::acts_as_manager(one) && one.status.is_up());
             let managers: Vec<_> = managers.map(|one| one.id).filter(|id| *id != me && workers.contains(id)).collect();
             let blobs = tables.configs.all().chain(tables.secrets.all()).filter_map(|one| reference(one));
             (managers, blobs.map(|reference| reference.bytes).sum::<usize>())

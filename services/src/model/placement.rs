@@ -187,6 +187,11 @@ impl Placement {
     }
 }
 
+/// Whether a member is a manager that has the rights of its role.
+pub(crate) fn acts_as_manager(member: &Member) -> bool {
+    member.role == Some(Role::Manager) && !awaits_rights(member)
+}
+
 /// Whether a manager acts as a worker: it is locked, or has just been promoted.
 pub(crate) fn awaits_rights(member: &Member) -> bool {
     member.role == Some(Role::Manager) && member.manager_status.is_none()
