@@ -89,7 +89,7 @@ fn task_sends_no_packet_that_is_too_large_for_the_tunnel_or_for_its_network() {
                 "service create --detach --name {network} --mode global --network {network} {SERVER}"
             ));
             wait_for_replicas(&swarm[0], network, "3/3");
-            // The switch tells nobody.
+            // The switch drops larger packets, and the sender gets no ICMP error.
             let rule = format!("chain c {{ type filter hook forward priority 0; ip length > {} drop; }}", mtu + 50);
             cluster.switch.sh(&format!("nft 'table bridge {network} {{ {rule}; }}'")).unwrap();
             let address = exec(&engines[1..], network, "/bin/busybox hostname -i");

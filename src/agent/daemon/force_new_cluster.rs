@@ -64,7 +64,7 @@ impl Daemon {
         }
         self.take_over(membership, &others, cert_expiry).await?;
         let (trust, core) = (&membership.trust, &membership.core);
-        // Without the unlock key, autolock ends: nobody has a key for the new CA's manager.
+        // Autolock ends if this node lacks the unlock key: no other manager is left to pass the key on.
         let has_lost_key = trust.unlock_key().is_none() && core.query(Registers::of).await?.key_id().is_some();
         let changes: Vec<_> =
             has_lost_key.then(autolock_off).into_iter().chain(cert_expiry.map(cert_expiry_change)).collect();

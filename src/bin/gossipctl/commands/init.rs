@@ -39,7 +39,7 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     cert_expiry: Option<String>,
 
-    /// Lock managers after each start, until somebody enters the unlock key there. Prints the key
+    /// Lock managers after each start, until an operator enters the unlock key there. Prints the key
     #[arg(long, conflicts_with = "force_new_cluster")]
     autolock: bool,
 

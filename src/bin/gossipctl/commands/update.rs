@@ -22,7 +22,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("settings").required(true).multiple(true))]
 pub(crate) struct UpdateArgs {
-    /// Lock managers after each start, until somebody enters the unlock key there
+    /// Lock managers after each start, until an operator enters the unlock key there
     #[arg(long, group = "settings", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
 
