@@ -149,6 +149,11 @@ impl EventLog {
         self.log().history.oldest()
     }
 
+    /// The revision of the last change.
+    pub(super) fn latest(&self) -> u64 {
+        self.log().history.latest()
+    }
+
     /// Starts a reader's session.
     ///
     /// # Errors

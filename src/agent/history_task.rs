@@ -159,6 +159,8 @@ impl Writer<'_> {
     /// Passes the new changes to the recorder. Returns why the membership has ended, if it has.
     async fn read(&mut self) -> io::Result<Option<CloseReason>> {
         let Membership { event_log, core, stop, .. } = &*self.membership;
+        // One read has a limited number of changes. Later changes wait for the next turn, so that this one ends.
+        let latest = event_log.latest();
         while let Some(cursor) = self.cursor {
             let (lines, cursor) = match event_log.read(cursor, usize::MAX, &filter()) {
                 ReadResult::Changes(lines, cursor) => (lines, cursor),
@@ -178,7 +180,7 @@ impl Writer<'_> {
                 Ok(())
             })
             .await?;
-            if !*stop.borrow() {
+            if cursor >= latest && !*stop.borrow() {
                 break;
             }
         }

@@ -94,6 +94,11 @@ impl<C> History<C> {
         if self.is_mutant(Mutant::ResumeTooOld) { 0 } else { self.compacted_revision }
     }
 
+    /// The revision of the last change.
+    pub fn latest(&self) -> u64 {
+        self.entries.back().map_or(self.compacted_revision, |entry| entry.revision)
+    }
+
     /// Whether this is the history of the mutant.
     pub(super) const fn is_mutant(&self, mutant: Mutant) -> bool {
         mutant.is_chosen(self.mutant)

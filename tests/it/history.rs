@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gossipd::record::Status;
 use nix::sys::signal::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::{Node, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status};
 use crate::sandbox::{Sandbox, can_use_namespaces};
@@ -89,6 +89,19 @@ fn history_has_each_change_of_state_and_no_value_of_a_register_or_a_label() {
         entries.filter(|entry| entry["kind"] == "endpoint").map(|entry| entry["state"].clone()).collect();
     assert_eq!(states, ["unhealthy", "enabled", "unhealthy", "disabled", "gone"]);
     assert!(stored(&node).contains("register password") && !stored(&node).contains(secret));
+}
+
+#[test]
+fn drain_after_a_burst_of_changes_is_in_the_next_answer() {
+    let node = alone();
+    for batch in 0..12 {
+        let one = |n| json!({ "service": { "name": "web" }, "task": format!("t{batch}-{n}") });
+        let body = json!({ "set": Vec::from_iter((0..500).map(one)) });
+        assert_eq!(node.post("/v1/networks/host/endpoints", &body.to_string()).status, 200);
+    }
+    node.ctl(&["node", "update", "--availability", "drain", "a"]).ok();
+    // A request waits two seconds for the writer, which a busy machine may need for the burst.
+    assert!((0..3).any(|_| node.get("/v1/history?limit=5").body.contains("drain")));
 }
 
 #[test]
