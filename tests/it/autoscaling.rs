@@ -201,8 +201,38 @@ fn removed_machine_founds_nothing_after_its_restart() {
     wait_for_text(&nodes[1], "was removed", true);
     nodes[0].kill();
     nodes[1].terminate_and_restart();
-    wait_for_text(&nodes[1], "so it founds none", true);
+    wait_for_text(&nodes[1], "this machine was removed from its cluster", true);
     assert!(!nodes[1].is_member_on_disk());
+}
+
+#[test]
+fn removed_manager_does_not_join_with_its_token_while_the_change_of_the_ca_waits() {
+    let group = Group::prepare();
+    let mut nodes = group.form(&["m1", "m2", "w1"], &[]);
+    nodes[2].kill();
+    nodes[0].ctl(&["node", "rm", "--force", "m2"]);
+    wait_for_text(&nodes[1], "was removed", true);
+    nodes[1].terminate_and_restart();
+    wait_for_text(&nodes[1], "'gossipctl join-token founder'", true);
+    assert!(!nodes[1].is_member_on_disk());
+
+    nodes[2].start();
+    wait_for_text(&nodes[0], "ca-changing", false);
+    group.renew_tokens(&nodes[0]);
+    wait_for_text(&nodes[1], "Managers:", true);
+}
+
+#[test]
+fn workers_keep_their_last_manager_until_a_founder_has_named_it() {
+    let group = Group::prepare();
+    let mut nodes = group.form(&["m1", "w1", "w2"], &["--forget-after", "5s"]);
+    nodes[0].kill();
+    // Members are reaped every 10 s.
+    sleep(Duration::from_secs(18));
+    let founder = joined(group.start_with("m2", &["--forget-after", "5s"]));
+    wait_for_text(&founder, "on their disks: m1", true);
+    // That manager may only be cut off, and it is still a seed.
+    wait_for_text(&founder, "founder-alone", true);
 }
 
 #[test]

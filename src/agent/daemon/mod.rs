@@ -24,6 +24,7 @@ use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, Sto
 use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
 use gossipd_core::record::{ClusterId, NodeId, Role, mistyped};
+use gossipd_core::wire::certificate::ca_tag;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -657,7 +658,8 @@ impl Daemon {
         membership.stop(CloseReason::Removed).await;
         self.set_membership(None);
         *lock(&self.removal) = Some(how);
-        if let Err(error) = lock(&self.state).set_mark(membership.trust.me, Mark::Removed) {
+        let mark = Mark::Removed(ca_tag(&membership.trust.stored().ca_certificate));
+        if let Err(error) = lock(&self.state).set_mark(membership.trust.me, mark) {
             tracing::error!(%error, "the removal is not stored: delete the founder's token, if this machine has it");
         }
         if let Err(error) = membership.trust.retire() {

@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 use gossipd_client::api::{JoinRequest, NodeOptions, Problem, ProblemKind};
 use gossipd_core::node::{Command, Node, RpcError};
 use gossipd_core::record::{Role, decode_text};
-use gossipd_core::wire::certificate::ca_digest;
+use gossipd_core::wire::certificate::{ca_digest, ca_tag};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -105,6 +105,14 @@ impl Daemon {
 
     async fn try_seeds(&self, source: &TokenSource, newer_ca: &mut Option<SocketAddr>) -> Result<(), Problem> {
         let (token, founder) = read_token(source)?;
+        let mark = lock(&self.state).mark();
+        // The removal of a manager changes the CA. Until that is complete, its token would get it the key of the new CA.
+        if founder.as_ref().is_some_and(|own| mark == Some(Mark::Removed(ca_tag(own.ca())))) {
+            return Err(ProblemKind::Refused.problem(
+                "this machine was removed from its cluster, so it does not use its founder's token again; \
+                 when the CA has changed, 'gossipctl join-token founder' on a manager prints a new token",
+            ));
+        }
         let (found, mut tried) = seeds::look_up(&self.settings.join_remotes, self.settings.remote_port()).await;
         let is_ours = |answer: &Answer| ca_digest(&answer.ca) == token.ca_digest;
         let (answers, failed) = seeds::survey(&found, |one| is_ours(one) && one.role == Role::Manager).await;
@@ -135,7 +143,7 @@ impl Daemon {
         let has_no_manager = problem.known_kind() == Some(ProblemKind::Unreachable)
             && members.iter().all(|one| one.role != Role::Manager);
         let Some(founder) = founder.filter(|_| has_no_manager) else { return Err(problem) };
-        if lock(&self.state).mark() == Some(Mark::Removed) {
+        if matches!(mark, Some(Mark::Removed(_))) {
             let why = format!("this machine was removed from its cluster, so it founds none; {}", problem.detail);
             return Err(ProblemKind::Refused.problem(why));
         }
@@ -204,8 +212,8 @@ impl Daemon {
         let is_newer =
             |one: &&Answer| stored.trusted.iter().all(|ca| one.has_newer_ca(stored.cluster_id, &ca.certificate));
         state.newer_ca = answers.iter().filter(is_newer).map(|one| one.addr).min();
-        let has_met =
-            members.iter().any(|one| one.swim.identity.id != of.trust.me && one.role() == Some(Role::Manager));
+        let mut running = members.iter().filter(|one| one.status.is_up() && one.swim.identity.id != of.trust.me);
+        let has_met = running.any(|one| one.role() == Some(Role::Manager));
         match mark {
             // If the write fails, the next look tries again.
             Some(Mark::LoneFounder) if has_met => _ = lock(&self.state).set_mark(of.trust.me, Mark::Founder),

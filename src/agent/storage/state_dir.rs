@@ -111,8 +111,8 @@ pub(crate) enum Mark {
     LoneFounder,
     /// The same, after it has met another manager.
     Founder,
-    /// An operator has removed this node.
-    Removed,
+    /// An operator has removed this node while the CA with this tag was in use.
+    Removed(u32),
     /// A mark of a later version.
     #[serde(other)]
     Other,
@@ -288,6 +288,9 @@ pub(crate) struct StoredManager {
     /// What programs of this manager seal their data with. Empty until autolock is on for the first time.
     #[serde(default = "no_key", with = "hex_key", skip_serializing_if = "<[u8]>::is_empty")]
     pub data_key: PrivateKey,
+    /// The data keys before it, one after the other, the latest first.
+    #[serde(default = "no_key", with = "hex_key", skip_serializing_if = "<[u8]>::is_empty")]
+    pub former_data_keys: PrivateKey,
     /// See [`Unknown`].
     #[serde(flatten)]
     pub unknown: Unknown,

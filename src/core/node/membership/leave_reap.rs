@@ -18,7 +18,7 @@ use crate::node::members::member::Identity;
 use crate::node::parts::Parts;
 use crate::node::time::Now;
 use crate::node::timer_table::Alarm;
-use crate::record::{NodeId, NodeMeta, Status};
+use crate::record::{NodeId, NodeMeta, Role, Status};
 
 /// How long a leave waits for a member to acknowledge it.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(2);
@@ -97,7 +97,7 @@ impl Members {
         if parts.core.phase.is_member() && self.is_own_meta_old(&parts.core.config, now) {
             self.update_own_meta(parts.core, now, |_| {});
         }
-        for (id, cause) in self.expired(&parts.core.config, self.down_retention(parts), parts.core.me, now) {
+        for (id, cause) in self.expired(parts.core, self.down_retention(parts), now) {
             if let Some(meta) = self.list.signed_meta(id) {
                 self.forgotten.add(meta);
                 if parts.core.config.forget_after.is_some() {
@@ -128,14 +128,19 @@ impl Members {
     }
 
     /// Members to be removed now, and why.
-    fn expired(&self, config: &Config, down_retention: Duration, me: Identity, now: Now) -> Vec<(NodeId, Cause)> {
-        let successors = self.successors(me);
+    fn expired(&self, core: &Context, down_retention: Duration, now: Now) -> Vec<(NodeId, Cause)> {
+        let (config, successors) = (&core.config, self.successors(core.me));
+        // Only a running manager can note that the disk of a lost manager has the key of the CA.
+        let keeps_managers = config.forget_after.is_some()
+            && self.own_member(core).role() != Some(Role::Manager)
+            && self.list.iter_active().all(|member| member.role() != Some(Role::Manager));
         // The time that this node was off, or alone, does not count for members that it knows from its disk only.
         let has_run = |timeout| now.mono - self.started > timeout && self.list.active_count() > 0;
         let expired = self.list.iter().filter_map(|member| {
             let former = member.swim.identity;
             let timeout = match member.status {
                 Status::Left => config.left_retention,
+                Status::Down if keeps_managers && member.role() == Some(Role::Manager) => config.down_retention,
                 Status::Down => down_retention,
                 Status::Ready | Status::Suspect => return None,
             };
