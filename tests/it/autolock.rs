@@ -144,6 +144,39 @@ fn key_outlasts_a_new_ca_and_only_its_rotation_or_the_end_of_autolock_changes_th
 }
 
 #[test]
+fn each_unlock_key_comes_with_a_data_key_that_no_earlier_disk_or_backup_has() {
+    let nodes = start_cluster_on_fixed_ports(&["m"]);
+    let told = || nodes[0].get("/v1/self/data-key").json();
+    lock(&nodes);
+    nodes[0].ctl(&["update", "--autolock=false"]).ok();
+    let first = stored(&nodes[0])["manager"]["data_key"].clone();
+    assert_eq!(told()["key"], first);
+    lock(&nodes);
+    let second = told()["key"].clone();
+    nodes[0].ctl(&["unlock-key", "--rotate"]).ok();
+    assert!(![&first, &second].contains(&&told()["key"]) && first != second);
+    assert_eq!(told()["former"], serde_json::json!([second, first]));
+}
+
+#[test]
+fn change_of_autolock_names_the_managers_that_do_not_follow_it() {
+    let mut nodes = start_managers();
+    let key = lock(&nodes[..2]);
+    nodes[1].kill_and_restart();
+    wait_for("the finding", || remedy(&nodes[0], "manager-locked"));
+    let warning = nodes[0].ctl(&["update", "--autolock=false"]).stderr;
+    assert!(warning.contains("keep the key") && warning.contains("m2"), "{warning}");
+    unlock(&nodes[1], &key).ok();
+    assert!(stored(&nodes[1])["manager"].is_object());
+
+    let id = nodes[1].id();
+    nodes[1].kill();
+    crate::harness::wait_for_status(&nodes[0], &id, gossipd::record::Status::Down);
+    let warning = nodes[0].ctl(&["update", "--autolock"]).stderr;
+    assert!(warning.contains("not sealed") && warning.contains("m2"), "{warning}");
+}
+
+#[test]
 fn restored_manager_needs_the_key_and_without_it_a_forced_cluster_ends_autolock() {
     if has_no_tar() {
         return;

@@ -27,6 +27,8 @@ pub(super) struct KeyFile {
     dir: PathBuf,
     /// The key that gossipd tells.
     data_key: Option<Key>,
+    /// The keys that gossipd has told before. They seal nothing new.
+    former_data_keys: Vec<Key>,
     /// Autolock is on.
     is_sealed: bool,
     /// gossipd is locked, or has not answered yet while the key is sealed.
@@ -51,11 +53,17 @@ fn from_hex(text: &str) -> Option<Key> {
 impl KeyFile {
     pub(super) fn new(dir: &Path) -> Self {
         let is_sealed = dir.join(SEALED).exists();
-        Self { dir: dir.to_owned(), data_key: None, is_sealed, is_locked: is_sealed }
+        Self { dir: dir.to_owned(), data_key: None, former_data_keys: Vec::new(), is_sealed, is_locked: is_sealed }
     }
 
     /// Decrypts a sealed key.
     pub(super) fn open(&self, sealed: &[u8]) -> Result<Key> {
+        let with_former =
+            |error| self.former_data_keys.iter().find_map(|key| crypto::open(key, SEALED, sealed).ok()).ok_or(error);
+        self.open_with_present_key(sealed).or_else(with_former)
+    }
+
+    fn open_with_present_key(&self, sealed: &[u8]) -> Result<Key> {
         crypto::open(self.data_key.as_ref().context(LOCKED)?, SEALED, sealed)
     }
 
@@ -101,20 +109,23 @@ impl KeyFile {
     pub(super) fn follow(&mut self, told: &DataKey) -> Result<()> {
         (self.is_locked, self.is_sealed) = (told.locked, told.sealed || told.locked);
         self.data_key = told.key.as_deref().and_then(from_hex);
+        self.former_data_keys = told.former.iter().filter_map(|key| from_hex(key)).collect();
         if self.is_locked {
+            ensure!(!self.dir.join(OPEN).exists(), "it is not sealed yet, and {LOCKED}");
             return Ok(());
         }
         // gossipd no longer has the key for this file, or an agent of 0.3.0 has made another key beside it.
         let (open, sealed) = (read_file(&self.dir.join(OPEN))?, read_file(&self.dir.join(SEALED))?);
         let is_in_use =
             |sealed: &[u8]| self.open(sealed).is_ok_and(|key| open.as_ref().is_none_or(|open| *open == key));
+        let has_former_seal = sealed.as_ref().is_some_and(|sealed| self.open_with_present_key(sealed).is_err());
         if let Some(sealed) = sealed.filter(|sealed| !is_in_use(sealed)) {
             tracing::warn!("the sealed key of the secrets on this node's disk is out of use");
             write_file(&self.dir.join(FORMER).join(crypto::sha256(&sealed)), &sealed)?;
             fs::remove_file(self.dir.join(SEALED))?;
         }
         let has_other_form = self.dir.join(if self.is_sealed { OPEN } else { SEALED }).exists();
-        self.read()?.filter(|_| has_other_form).map_or(Ok(()), |key| self.write(&key))
+        self.read()?.filter(|_| has_other_form || has_former_seal).map_or(Ok(()), |key| self.write(&key))
     }
 
     /// The keys that are out of use, as far as gossipd has the key for them.

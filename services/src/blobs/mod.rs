@@ -364,6 +364,35 @@ mod tests {
     }
 
     #[test]
+    fn new_data_key_seals_the_key_again_and_opens_an_earlier_backup() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::at(dir.path(), &dir.path().join("memory"));
+        follow(&blobs, true, Some(1));
+        blobs.write(Kind::Secret, true, b"first").unwrap();
+        let (earlier, mut told) = (fs::read(dir.path().join(key::SEALED)).unwrap(), gossipd::api::DataKey::default());
+        (told.sealed, told.key, told.former) = (true, Some("03".repeat(32)), vec!["02".repeat(32), "01".repeat(32)]);
+        blobs.key_file().follow(&told).unwrap();
+        let key = blobs.key().unwrap();
+        assert_eq!(blobs.key_file().open(&earlier).unwrap(), key);
+        let stored = fs::read(dir.path().join(key::SEALED)).unwrap();
+        assert!(crypto::open(&[1; 32], key::SEALED, &stored).is_err());
+        follow(&blobs, true, Some(3));
+        assert_eq!(blobs.intact(&crypto::sha256(b"first")).unwrap().as_slice(), b"first");
+    }
+
+    #[test]
+    fn open_key_on_a_locked_manager_is_an_error_until_it_is_sealed() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::at(dir.path(), &dir.path().join("memory"));
+        blobs.write(Kind::Secret, true, b"first").unwrap();
+        let mut locked = gossipd::api::DataKey::default();
+        locked.locked = true;
+        assert!(blobs.key_file().follow(&locked).unwrap_err().to_string().contains("gossipctl unlock"));
+        follow(&blobs, true, Some(1));
+        blobs.key_file().follow(&locked).unwrap();
+    }
+
+    #[test]
     fn key_that_an_earlier_agent_has_made_destroys_no_sealed_key() {
         let dir = tempfile::tempdir().unwrap();
         let blobs = Blobs::at(dir.path(), &dir.path().join("memory"));

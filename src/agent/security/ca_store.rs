@@ -80,6 +80,7 @@ impl Trust {
         let old = inner.stored.clone();
         if let Some((manager, former)) = new.manager.as_mut().zip(old.manager) {
             (manager.backup_ca, manager.data_key) = (former.backup_ca, former.data_key);
+            manager.former_data_keys = former.former_data_keys;
         }
         let stored = StoredCluster {
             cluster_id: old.cluster_id,

@@ -268,6 +268,7 @@ fn first_manager(
             backup_ca: None,
             restore: None,
             data_key: no_key(),
+            former_data_keys: no_key(),
             unknown: Unknown::new(),
         }),
         sealed: Vec::new(),
@@ -332,6 +333,7 @@ fn stored_manager(ManagerSecrets { cas, tokens, cert_expiry_s }: ManagerSecrets)
         backup_ca: None,
         restore: None,
         data_key: no_key(),
+        former_data_keys: no_key(),
         unknown: Unknown::new(),
     }
 }
@@ -500,6 +502,9 @@ impl Trust {
         let key = inner.stored.manager.as_ref().map(|manager| &manager.data_key).filter(|key| !key.is_empty());
         (shown.locked, shown.sealed) = (!inner.stored.sealed.is_empty(), inner.unlock_key.is_some());
         shown.key = key.map(|key| hex::encode(&**key));
+        let former =
+            inner.stored.manager.iter().flat_map(|manager| manager.former_data_keys.chunks(seal::DATA_KEY_BYTES));
+        shown.former = former.map(hex::encode).collect();
         shown
     }
 

@@ -18,6 +18,9 @@ use crate::agent::time::unix_ms;
 
 /// What a locked manager tells those who need a manager.
 pub(crate) const LOCKED: &str = "this manager is locked: run 'gossipctl unlock' or 'docker swarm unlock' here";
+pub(super) const DATA_KEY_BYTES: usize = 32;
+/// A program can be stopped for so many changes of the unlock key, and still open its data.
+const FORMER_DATA_KEYS_MAX: usize = 100;
 
 /// The form in which the membership of a manager is stored with this key.
 pub(super) fn sealed(stored: &StoredCluster, key: &UnlockKey, now: SystemTime) -> Result<StoredCluster, TrustError> {
@@ -68,8 +71,12 @@ impl Trust {
         let mut inner = lock(&self.inner);
         let mut stored = inner.stored.clone();
         let manager = stored.manager.as_mut().ok_or(TrustError::NotManager)?;
-        if manager.data_key.is_empty() {
-            manager.data_key = random::<32>()?.to_vec().into();
+        // An earlier disk or backup has the earlier data key, open or sealed with the earlier unlock key.
+        if key.is_some() {
+            let former = manager.data_key.iter().chain(manager.former_data_keys.iter());
+            manager.former_data_keys =
+                Vec::from_iter(former.copied().take(FORMER_DATA_KEYS_MAX * DATA_KEY_BYTES)).into();
+            manager.data_key = random::<DATA_KEY_BYTES>()?.to_vec().into();
         }
         let former = lock(&self.state).cluster_file();
         let before = std::mem::replace(&mut inner.unlock_key, key);

@@ -72,8 +72,10 @@ pub struct DataKey {
     pub locked: bool,
     /// The key is sealed on the disk of this node, so programs should seal their data. Otherwise they should open their data.
     pub sealed: bool,
-    /// 32 bytes in hexadecimal. `null` unless this node is an unlocked manager that has had autolock.
+    /// 32 bytes in hexadecimal. `null` unless this node is an unlocked manager that has had autolock. It changes with the unlock key.
     pub key: Option<String>,
+    /// Up to 100 keys before it, the latest first. Programs should seal data again that only such a key opens.
+    pub former: Vec<String>,
 }
 
 /// Response of `GET /v1/cluster/founder-token`.

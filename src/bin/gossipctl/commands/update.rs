@@ -7,6 +7,7 @@ use clap::{ArgGroup, Args};
 use super::unlock::key_output;
 use crate::api::SettingsRequest;
 use crate::client::Client;
+use crate::names::node_names;
 use crate::options::duration;
 use crate::output::{Failure, Outcome};
 
@@ -34,10 +35,21 @@ pub(crate) struct UpdateArgs {
 /// Runs `update`.
 pub(crate) async fn run(socket: &Path, UpdateArgs { autolock, cert_expiry }: UpdateArgs) -> Result<Outcome, Failure> {
     let client = Client::connect(socket).await?;
+    let was_on = client.settings().await?.autolock;
     client.change_settings(&SettingsRequest::new(cert_expiry, autolock)).await?;
     let mut outcome = Outcome::data("Cluster updated.\n".to_owned());
-    if autolock == Some(true) {
-        outcome = Outcome::data(format!("Cluster updated.\n\n{}", key_output(&client.unlock_key().await?)?));
+    let Some(is_on) = autolock else { return Ok(outcome) };
+    let key = client.unlock_key().await?;
+    if is_on {
+        outcome = Outcome::data(format!("Cluster updated.\n\n{}", key_output(&key)?));
+    }
+    if is_on != was_on && !key.away.is_empty() {
+        let what = if is_on {
+            "these managers are not sealed until they run again"
+        } else {
+            "keep the key until these managers are unlocked with it"
+        };
+        outcome.warnings.push(format!("{what}: {}", node_names(&client, &key.away).await));
     }
     Ok(outcome)
 }
