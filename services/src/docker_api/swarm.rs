@@ -13,6 +13,7 @@ use super::http::Request;
 use super::nodes::{NOT_IN_SWARM, cert_expiry, init_request};
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::documents::Change;
+use crate::cluster::writer::Writer;
 use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::document::Spec as _;
 use crate::model::fields::refuse_change;
@@ -29,6 +30,8 @@ const FORCE_ROTATE: &str = "ForceRotate";
 const AUTOLOCK: &str = "EncryptionConfig.AutoLockManagers";
 /// The fields of the spec that can change, beside those of the [settings](FIELDS).
 const CHANGEABLE: [&str; 3] = ["CAConfig.NodeCertExpiry", "CAConfig.ForceRotate", AUTOLOCK];
+/// The registers in which gossipd keeps its part of the spec. With a spec from before their change, an update would undo the change.
+const DAEMON_REGISTERS: [&str; 2] = ["gossipd.cluster/autolock", "gossipd.cluster/cert-expiry-s"];
 /// What gossipd 0.3.0 shows, whose daemon does not tell it.
 const CERT_EXPIRY_S: u64 = 90 * 24 * 3_600;
 
@@ -76,21 +79,29 @@ impl Api {
     async fn write_cluster(&self, spec: &Value) -> Result<(), Refusal> {
         let writer = self.writer().await?;
         let rotations = path(spec, "CAConfig.ForceRotate").as_u64().unwrap_or(0);
+        let content = json!({ "Labels": labels(spec), (FORCE_ROTATE): rotations });
+        self.write_changed(&writer, DOCUMENT, &content, &json!({ "Labels": {}, (FORCE_ROTATE): 0 })).await?;
+        self.write_settings(&writer, spec).await
+    }
+
+    async fn write_settings(&self, writer: &Writer<'_>, spec: &Value) -> Result<(), Refusal> {
         let settings = settings_of(spec, &self.cluster_document(settings::DOCUMENT).0);
-        for (name, content, empty) in [
-            (
-                DOCUMENT,
-                json!({ "Labels": labels(spec), (FORCE_ROTATE): rotations }),
-                json!({ "Labels": {}, (FORCE_ROTATE): 0 }),
-            ),
-            (settings::DOCUMENT, settings, json!({})),
-        ] {
-            let documents = self.tables.snapshot().cluster.clone();
-            let known = documents.find(name);
-            if content != *known.map_or(&empty, |one| &one.content) {
-                let (id, index) = known.map_or((new_id()?, 0), |one| (one.id.clone(), one.index));
-                documents.write(&writer, (name, &id), (&content, index), Change::new(now_unix_ms())).await?;
-            }
+        self.write_changed(writer, settings::DOCUMENT, &settings, &json!({})).await
+    }
+
+    /// Writes a document about the cluster, unless it has this content. `empty`: the content of a missing document.
+    async fn write_changed(
+        &self,
+        writer: &Writer<'_>,
+        name: &str,
+        content: &Value,
+        empty: &Value,
+    ) -> Result<(), Refusal> {
+        let documents = self.tables.snapshot().cluster.clone();
+        let known = documents.find(name);
+        if content != known.map_or(empty, |one| &one.content) {
+            let (id, index) = known.map_or((new_id()?, 0), |one| (one.id.clone(), one.index));
+            documents.write(writer, (name, &id), (content, index), Change::new(now_unix_ms())).await?;
         }
         Ok(())
     }
@@ -126,6 +137,10 @@ impl Api {
         let (ca, of_daemon) = (self.client.ca().await?, self.daemon_settings().await?);
         let [(content, index), (stored, later)] =
             [DOCUMENT, settings::DOCUMENT].map(|name| self.cluster_document(name));
+        let mut index = index.max(later).max(1);
+        for name in DAEMON_REGISTERS {
+            index = index.max(self.daemon.register_version(name).await?);
+        }
         let rotations = field(&content, FORCE_ROTATE).as_u64().unwrap_or(0);
         let expiry_ns = of_daemon.cert_expiry_s.unwrap_or(CERT_EXPIRY_S).saturating_mul(1_000_000_000);
         let mut spec = json!({
@@ -138,7 +153,7 @@ impl Api {
             set(&mut spec, name, path(&stored, name).as_i64().unwrap_or(default).into());
         }
         Ok(json!({
-            "ID": cluster.id, "Version": { "Index": version_index(index.max(later).max(1)) }, "CreatedAt": since, "UpdatedAt": since,
+            "ID": cluster.id, "Version": { "Index": version_index(index) }, "CreatedAt": since, "UpdatedAt": since,
             "Spec": spec, "TLSInfo": { "TrustRoot": ca.certificate }, "RootRotationInProgress": ca.change.is_some(),
             "DataPathPort": self.data_path_port, "DefaultAddrPool": [self.pool.to_string()], "SubnetSize": 24,
         }))
@@ -161,6 +176,7 @@ impl Api {
         let autolock = (*field(&body, "AutoLockManagers") == true || *path(spec, AUTOLOCK) == true).then_some(true);
         if let Some(cluster) = own.cluster.filter(|_| *field(&body, "ForceNewCluster") == true) {
             self.become_only_manager(cluster.role).await?;
+            self.write_settings(&self.writer().await?, spec).await?;
             self.change_daemon_settings(spec, autolock).await?;
             return Ok(json!(own.id));
         }

@@ -75,7 +75,11 @@ fn forced_new_cluster_has_one_manager_and_its_services() {
         let before = first.containers("web");
         second.power_off();
         third.power_off();
-        assert!(first.swarm.docker("swarm init --force-new-cluster").contains("is now a manager"));
+        assert!(
+            first.swarm.docker("swarm init --force-new-cluster --task-history-limit 2").contains("is now a manager")
+        );
+        let limit = "info --format {{.Swarm.Cluster.Spec.Orchestration.TaskHistoryRetentionLimit}}";
+        assert_eq!(first.swarm.docker(limit), "2\n");
         assert_eq!(first.swarm.docker("node ls --filter role=manager --format {{.Hostname}}"), "swarm1\n");
         first.swarm.docker("service update --detach --label-add new=1 web");
         assert_eq!(first.containers("web"), before);
@@ -110,7 +114,9 @@ fn locked_managers_keep_their_tasks_and_give_no_secret_until_one_is_unlocked() {
         let on = |node: u8| format!("--secret pw --constraint node.hostname==swarm{node} {SLEEP}");
         manager.swarm.docker(&format!("service create --detach --name db {}", on(1)));
         wait_for_replicas(&manager.swarm, "db", "1/1");
-        let printed = manager.swarm.docker("swarm update --autolock=true");
+        let index = || manager.swarm.docker("info --format {{.Swarm.Cluster.Version.Index}}");
+        let (stale, printed) = (index(), manager.swarm.docker("swarm update --autolock=true"));
+        assert_ne!(index(), stale, "an update with the earlier spec would switch autolock off");
         let key = printed.split_whitespace().find(|word| word.starts_with("GDKEY-1-")).unwrap().to_owned();
         let before = manager.containers("db");
         for machine in machines.iter() {
