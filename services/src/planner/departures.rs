@@ -26,13 +26,20 @@ pub(crate) struct Departures {
 }
 
 impl Departures {
-    /// Compares the present tasks with those of the last call.
-    pub(crate) fn update(&mut self, now_ms: u64, nodes: &BTreeMap<NodeId, Node>, tasks: &[Task]) {
+    /// Compares the present tasks with those of the last call. `silence_ms`: see [`View::silence_ms`](super::plan::View::silence_ms).
+    pub(crate) fn update(
+        &mut self,
+        now_ms: u64,
+        nodes: &BTreeMap<NodeId, Node>,
+        tasks: &[Task],
+        silence_ms: Option<u64>,
+    ) {
         for writer in self.writers.values_mut() {
             writer.gone_ms.get_or_insert(now_ms);
         }
         for task in tasks.iter().filter(|task| !task.data.folders.is_empty()) {
-            let is_recent = |since: u64| now_ms.saturating_sub(since) <= EXCLUSIVE_GRACE_MS;
+            let is_recent =
+                |since: u64| now_ms.saturating_sub(since) <= EXCLUSIVE_GRACE_MS.max(silence_ms.unwrap_or(0));
             let node = nodes.get(&task.node);
             let may_write = task.state.has_begun();
             if !may_write || node.is_some_and(|node| !node.down_since_ms.is_none_or(is_recent)) {

@@ -192,6 +192,22 @@ mod tests {
     }
 
     #[test]
+    fn each_batch_of_an_update_is_watched_only_with_data_or_a_long_monitor_time() {
+        let volume = json!([{ "Type": "volume", "Source": "data", "Target": "/data" }]);
+        for (mounts, update, expected) in [
+            (json!([]), json!({}), [5_000, 0]),
+            (json!([]), json!({ "Delay": 2_000_000_000 }), [5_000, 2_000]),
+            (json!([]), json!({ "Monitor": 6_000_000_000_u64 }), [6_000, 6_000]),
+            (volume, json!({}), [5_000, 5_000]),
+        ] {
+            let spec = json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": mounts } }, "UpdateConfig": update });
+            let version = Version { number: 1, is_rollback: false, rules: Rules::V4, common: Rules::V4 };
+            let service = planned_service("s1", version, &ServiceSpec::parse(&spec), std::iter::empty());
+            assert_eq!([service.update_pause_ms, service.later_pause_ms], expected, "{spec}");
+        }
+    }
+
+    #[test]
     fn folders_are_kept_apart_when_all_agents_do_so() {
         let spec = json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": "/srv" }] } } });
         for (stored, common, expected) in [(Rules::V2, Rules::V3, true), (Rules::V3, Rules::V2, false)] {

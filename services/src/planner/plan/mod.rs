@@ -139,7 +139,7 @@ pub(crate) struct Service {
     pub(crate) parallelism: u32,
     /// How long a task of a new version has to run until the next slot follows, in milliseconds.
     pub(crate) update_pause_ms: u64,
-    /// The same after the first batch, which has shown that the version works.
+    /// The same after the first batch, once a task has shown that the version works.
     pub(crate) later_pause_ms: u64,
     pub(crate) on_failure: OnFailure,
     /// Failed slots that an update tolerates, in percent.
@@ -886,7 +886,11 @@ impl<'a> Planner<'a> {
             return false;
         }
         let before = places.iter().take_while(|place| !place.has(task));
-        let pause_ms = |n| if n < service.parallelism { service.update_pause_ms } else { service.later_pause_ms };
+        // A first batch that has failed within the tolerated ratio has not shown that the version works.
+        let is_watched = |new: &&Task| new.version == service.version && self.age_ms(new) >= service.update_pause_ms;
+        let works = self.live.iter().filter(|new| self.serves(new)).any(is_watched);
+        let pause_ms =
+            |n| if works && n >= service.parallelism { service.later_pause_ms } else { service.update_pause_ms };
         let unfinished = before.zip(0..).filter(|(place, n)| !self.is_updated(**place, pause_ms(*n))).count();
         // Its own slot may wait for a restart of the new version.
         let place = Place { slot: task.slot, node: (service.mode == Mode::Global).then_some(task.node) };
@@ -958,6 +962,8 @@ fn tie_breaker(service: &str, slot: u32, node: NodeId) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
     use super::*;
 
     const ME: NodeId = NodeId::from_bytes([2; 16]);
@@ -1038,6 +1044,63 @@ mod tests {
             let updates = |view: View<'_>, service: &Service| is_updating(view, service, has_begun);
             let found = with_task(version, state, Mode::Replicated(1), &[ME], &[], updates);
             assert_eq!(found, is_under_way, "{version} {state:?} {has_begun}");
+        }
+    }
+
+    /// Whether this node updates slot 3. `earlier`: the state of the new task in slots 1 and 2, and for how long it has had that state.
+    fn updates_third_slot(earlier: [(State, u64); 2]) -> bool {
+        with_task(4, State::Running, Mode::Replicated(10), &[ME], &[], |view, service| {
+            let old = view.tasks.iter().map(|task| Task { slot: 3, ..task.clone() });
+            let new =
+                earlier.iter().zip(1..).zip(view.tasks.iter().cycle()).map(|(((state, age_ms), slot), task)| Task {
+                    id: format!("new{slot}"),
+                    slot,
+                    version: 5,
+                    state: *state,
+                    since_ms: view.now_ms - age_ms,
+                    ..task.clone()
+                });
+            let tasks: Vec<_> = old.chain(new).collect();
+            let service = Service { update_pause_ms: 5_000, failures_percent_max: 20, ..service.clone() };
+            plan(View { tasks: &tasks, ..view }, &service).contains(&Action::Update { task: "t1".to_owned() })
+        })
+    }
+
+    #[test]
+    fn update_watches_each_batch_until_a_new_task_has_run_for_the_monitor_time() {
+        for (earlier, expected) in [
+            ([(State::Running, 4_000), (State::Running, 0)], false),
+            ([(State::Running, 5_000), (State::Running, 0)], true),
+            ([(State::Failed, 100), (State::Running, 100)], false),
+            ([(State::Failed, 5_000), (State::Running, 5_000)], true),
+        ] {
+            assert_eq!(updates_third_slot(earlier), expected, "{earlier:?}");
+        }
+    }
+
+    #[test]
+    fn writer_of_a_removed_service_counts_as_long_as_tasks_stay_with_its_silent_node() {
+        let silent = NodeId::from_bytes([1; 16]);
+        for (silence_ms, down_ms, waits) in [
+            (None, 14_000, true),
+            (None, 16_000, false),
+            (Some(3_000), 14_000, true),
+            (Some(45_000), 44_000, true),
+            (Some(45_000), 46_000, false),
+        ] {
+            let down = Node { down_since_ms: Some(60_000 - down_ms), ..node(Availability::Active, true) };
+            let found = with_task(5, State::Claimed, Mode::Replicated(1), &[ME], &[(silent, down)], |view, service| {
+                let data = Data { folders: vec!["/srv".to_owned()], ..Data::default() };
+                let claim = Task { data, ..view.tasks.first().unwrap().clone() };
+                let (id, of) = ("t0".to_owned(), "gone".to_owned());
+                let writer = Task { id, service: of.clone(), node: silent, state: State::Running, ..claim.clone() };
+                let (tasks, storage) = (&[claim, writer], &Storage { removed: [of].into(), ..Storage::default() });
+                obstacles(
+                    View { tasks, storage, silence_ms, ..view },
+                    &Service { shares_data: true, ..service.clone() },
+                )
+            });
+            assert_eq!(found.get(&1) == Some(&Obstacle::Writer(silent)), waits, "{silence_ms:?}, {down_ms}");
         }
     }
 

@@ -75,7 +75,7 @@ impl Planner<'_> {
         }
         let is_removed = |id: &String| view.storage.removed.contains(id) && !is_broken("removed");
         let writes = |task: &&Task| {
-            let may_run = task.state.has_begun() && view.was_up(task.node, EXCLUSIVE_GRACE_MS);
+            let may_run = task.state.has_begun() && view.was_up(task.node, view.grace_ms(EXCLUSIVE_GRACE_MS));
             let is_here = task.node == claim.node;
             let meets = is_here && claim.data.shares_volume(&task.data)
                 || (is_here || service.shares_data) && claim.data.shares_folder(&task.data.folders);

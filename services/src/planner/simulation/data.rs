@@ -103,7 +103,7 @@ impl DataRun {
         let Disk { machine, known } = self.disks.entry(host).or_default();
         self.given_up.iter().for_each(|(name, value)| _ = known.read_register(name, Some(value)));
         known.hear(heard, presence);
-        process.departures.update(view.now_ms, view.nodes, view.tasks);
+        process.departures.update(view.now_ms, view.nodes, view.tasks, view.silence_ms);
         if !view.is_complete {
             process.informed_since_ms = view.now_ms;
         }

@@ -113,7 +113,8 @@ impl Decisions {
         workers.insert(me);
         self.nodes.update(now_ms, view::nodes(&tables, &workers, now_ms));
         let tasks = self.tasks(now_ms, me, own, &tables);
-        self.departures.update(now_ms, &self.nodes.all, &tasks);
+        let silence_ms = tables.settings().silence_ms;
+        self.departures.update(now_ms, &self.nodes.all, &tasks, silence_ms);
         let mut storage = view::storage(&tables, &self.nodes.all, self.ending());
         storage.informed_since_ms = self.informed_since_ms;
         let view = View {
@@ -124,7 +125,7 @@ impl Decisions {
             is_complete: self.is_complete,
             tasks: &tasks,
             rules: tables.common_rules(),
-            silence_ms: tables.settings().silence_ms,
+            silence_ms,
             storage: &storage,
         };
         let mut problems = self.problems.is_none().then(|| Vec::from_iter(unprotected(&tables)));
