@@ -5,12 +5,16 @@ use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::thread;
+use std::time::{Duration, Instant};
 
+use gossipd::record::Status;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::consul::{ROUTE_ALL, agent, put, request, traefik};
 
 use crate::harness::{
     Node, Output, Response, Running, command, free_port, start_cluster, start_cluster_on_fixed_ports, wait_for,
+    wait_for_status,
 };
 use crate::sandbox::has_programs;
 use crate::skip::skip;
@@ -67,6 +71,28 @@ fn waiting_request_sleeps_through_other_services_and_a_restart_and_wakes_for_its
     node.ctl(&["endpoint", "rm", "web"]).ok();
     let last = waiting.join().unwrap();
     assert!(last.body == "[]" && index(&last) > index(&first), "{last:?}");
+}
+
+#[test]
+fn instance_of_another_node_stays_listed_until_the_restarted_daemon_has_synced() {
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b"]);
+    let (api, _server) = serve(&nodes[0]);
+    nodes[1].ctl(&["endpoint", "add", "web", "--port", "80", "--label", "consul.tag.1=urlprefix-/shop"]).ok();
+    let first = wait_for_instances(api, WEB, 1);
+    assert_eq!(first.json()[0]["Service"]["Tags"], json!(["urlprefix-/shop"]));
+    nodes[0].terminate();
+    nodes[1].signal(Signal::SIGSTOP);
+    nodes[0].start();
+    // Without a sync, the event stream gives its lists after 5 s.
+    let end = Instant::now() + Duration::from_secs(8);
+    while Instant::now() < end {
+        assert_eq!(get(api, WEB).body, first.body);
+        thread::sleep(Duration::from_millis(100));
+    }
+    nodes[1].signal(Signal::SIGCONT);
+    wait_for_status(&nodes[0], &nodes[1].id(), Status::Ready);
+    nodes[1].ctl(&["endpoint", "rm", "web"]).ok();
+    wait_for_instances(api, WEB, 0);
 }
 
 #[test]
