@@ -134,8 +134,7 @@ fn advertising_a_nonlocal_address_without_listen_addr_is_refused() {
     machine.node.terminate();
     machine.node.set_config("advertise_addr = \"10.130.0.99\"\n");
     machine.node.start();
-    let log = machine.node.log();
-    assert!(log.contains("key=\"advertise_addr\"") && log.contains(texts[0]), "{log}");
+    machine.node.wait_for_log(&["key=\"advertise_addr\"", texts[0]]);
     refused(machine.node.ctl(&["init"]));
     machine.node.set_config("");
     machine.node.terminate();

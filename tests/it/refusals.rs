@@ -448,9 +448,7 @@ fn missing_database_is_reported_and_a_damaged_one_prevents_the_start() {
         worker.start();
         let status = worker.ctl(&["status"]);
         assert!(status.stdout.contains("store-lost") && status.stdout.contains(&path), "{status:#?}");
-        let log = worker.log();
-        let line = log.lines().find(|line| line.contains(" ERROR ") && line.contains(&path));
-        assert!(line.is_some_and(|line| line.contains("missing or empty")), "{log}");
+        worker.wait_for_log(&[" ERROR ", &path, "missing or empty"]);
         // The worker gets the spec entry from the manager.
         let id = worker.id();
         wait_for("the spec entry", || {
@@ -666,14 +664,12 @@ fn certificate_expiry_out_of_range_is_refused() {
 fn suspicious_addresses_are_logged_as_warnings() {
     let mut waiting = Node::new("waiting").with_config("advertise_addr = \"nosuch0\"\n");
     waiting.start();
-    let log = waiting.log();
-    assert!(log.contains(" WARN ") && log.contains("there is no interface \"nosuch0\""), "{log}");
-    assert!(log.contains("key=\"advertise_addr\""), "{log}");
+    waiting.wait_for_log(&[" WARN ", "there is no interface \"nosuch0\"", "key=\"advertise_addr\""]);
 
     let (translated, other) = (Node::started("translated"), Node::started("other"));
     let wait_warning = |node: &Node, advertise: &str, warning: &str| {
         node.ctl(&["init", "--advertise-addr", advertise]).ok();
-        wait_for("a warning", || if node.log().contains(warning) { Ok(()) } else { Err(node.log()) });
+        node.wait_for_log(&[warning]);
     };
     wait_warning(&translated, "198.51.100.1", "the advertised address is on no interface of this machine");
     wait_warning(&other, "127.0.0.1", "the advertised address is not the one listened on");

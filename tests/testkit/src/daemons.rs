@@ -439,6 +439,15 @@ impl<B: Build> Node<B> {
         self.log.lock().unwrap().clone()
     }
 
+    /// Waits for a line of the log with all of these parts. A line arrives some time after the daemon has written it.
+    #[track_caller]
+    pub fn wait_for_log(&self, parts: &[&str]) {
+        wait_for(&format!("{parts:?} in the log of {}", self.name), || {
+            let log = self.log();
+            if log.lines().any(|line| parts.iter().all(|part| line.contains(part))) { Ok(()) } else { Err(log) }
+        });
+    }
+
     // ---- requests ---------------------------------------------------------------------------------------------------
 
     /// A `gossipctl` command for this node.
