@@ -54,8 +54,8 @@ fn answer(stream: &UnixStream, answers: &Answers) {
     let body = match answers.get(path).or(member) {
         Some(answer) => answer.to_string(),
         None if path.starts_with("/v1/watch") => snapshot(answers),
-        // A route of a later version.
-        None if path == "/v1/cluster/settings" => {
+        // A route and the registers of a later version.
+        None if path == "/v1/cluster/settings" || path.starts_with("/v1/registers/gossipd.cluster") => {
             let problem =
                 json!({ "type": "urn:gossipd:problem:not-found", "title": "Not found", "status": 404, "detail": path });
             let _ = (&*stream).write_all(format!("HTTP/1.1 404 Not Found\r\n\r\n{problem}").as_bytes());
