@@ -10,6 +10,7 @@
 //!
 //! Managers that have started apart are the sides of a partition. It heals as soon as a seed leads to the other side.
 
+use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -19,7 +20,7 @@ use gossipd_core::node::{Command, Node, RpcError};
 use gossipd_core::record::{Role, decode_text};
 use gossipd_core::wire::certificate::{ca_digest, ca_tag};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{BoundSockets, Daemon, FIRST_SYNC_DEADLINE, join_problem, new_id, parse_token};
 use crate::agent::config::TokenSource;
@@ -27,6 +28,7 @@ use crate::agent::membership::Membership;
 use crate::agent::mutex::lock;
 use crate::agent::net::seeds::{self, Answer};
 use crate::agent::net::tcp::StreamError;
+use crate::agent::protocol_task::messages::CoreProgress;
 use crate::agent::security::founder::{self, Damaged, FounderToken};
 use crate::agent::security::join::JoinError;
 use crate::agent::security::join_token::Token;
@@ -182,7 +184,7 @@ impl Daemon {
     async fn keep_seeds(&self, membership: &Membership) -> Option<()> {
         let (mut due, mut logged) = (Instant::now(), Vec::new());
         loop {
-            let has_manager = !membership.core.query(Node::managers).await.ok()?.is_empty();
+            let has_manager = self.note_managers(membership).await?;
             if !has_manager || Instant::now() >= due || self.seed_state() != SeedState::default() {
                 due = Instant::now() + LOOK_UP_INTERVAL;
                 let (found, failures) = seeds::look_up(&self.settings.join_remotes, self.settings.remote_port()).await;
@@ -194,8 +196,32 @@ impl Daemon {
                 let state = self.founder_state(membership, found, failures).await?;
                 *lock(&self.seed_state) = state;
             }
-            sleep(SEARCH_INTERVAL).await;
+            // A manager may be gone again before the next look.
+            let _ = timeout(SEARCH_INTERVAL, self.meet_manager(membership)).await;
         }
+    }
+
+    /// Whether another manager runs. A founder notes on its disk that it has met a manager.
+    async fn note_managers(&self, of: &Membership) -> Option<bool> {
+        let has_manager = !of.core.query(Node::managers).await.ok()?.is_empty();
+        let mut state = lock(&self.state);
+        if has_manager && state.mark() == Some(Mark::LoneFounder) {
+            // If the write fails, the next look tries again.
+            let _ = state.set_mark(of.trust.me, Mark::Founder);
+        }
+        Some(has_manager)
+    }
+
+    /// Never ends. Until a founder has met a manager, it looks at each change of the members.
+    async fn meet_manager(&self, of: &Membership) {
+        let count = |progress: &CoreProgress| progress.changes + progress.specs;
+        while lock(&self.state).mark() == Some(Mark::LoneFounder) {
+            let seen = count(&of.core.progress());
+            if self.note_managers(of).await != Some(false) || of.core.wait(|now| count(now) > seen).await.is_err() {
+                break;
+            }
+        }
+        pending().await
     }
 
     /// Whether this node has founded a cluster beside the one that it was meant for.
@@ -212,11 +238,7 @@ impl Daemon {
         let is_newer =
             |one: &&Answer| stored.trusted.iter().all(|ca| one.has_newer_ca(stored.cluster_id, &ca.certificate));
         state.newer_ca = answers.iter().filter(is_newer).map(|one| one.addr).min();
-        let mut running = members.iter().filter(|one| one.status.is_up() && one.swim.identity.id != of.trust.me);
-        let has_met = running.any(|one| one.role() == Some(Role::Manager));
         match mark {
-            // If the write fails, the next look tries again.
-            Some(Mark::LoneFounder) if has_met => _ = lock(&self.state).set_mark(of.trust.me, Mark::Founder),
             Some(Mark::LoneFounder) if found.is_empty() && failures.is_empty() => {
                 state.unmet.clone_from(&self.settings.join_remotes);
             }
