@@ -336,6 +336,15 @@ impl<T: Spec> Documents<T> {
         self.by_id.values()
     }
 
+    /// What [`Documents::write`] and [`Documents::remove`] need for one name. A writer that holds a whole snapshot makes each of its own
+    /// changes copy the tables.
+    pub(crate) fn only(&self, name: &str) -> Self {
+        let below = self.registers.range(format!("{name}/")..format!("{name}0"));
+        let registers = self.registers.get_key_value(name).into_iter().chain(below);
+        let registers = registers.map(|(key, entry)| (key.clone(), Arc::clone(entry))).collect();
+        Self { registers, ..Self::new(self.prefix) }
+    }
+
     /// Creates a document, or replaces its content.
     ///
     /// # Errors

@@ -151,7 +151,8 @@ impl Api {
         (index, change): (u64, Change),
     ) -> Result<(), Refusal> {
         let name = text(field(content, "Name")).to_owned();
-        self.tables.snapshot().services.write(writer, (&name, id), (content, index), change).await?;
+        let documents = self.tables.snapshot().services.only(&name);
+        documents.write(writer, (&name, id), (content, index), change).await?;
         self.manager().await.map(drop)
     }
 
@@ -417,9 +418,11 @@ impl Api {
 
     pub(crate) async fn remove_service(&self, reference: &str) -> Reply {
         let writer = self.writer().await?;
-        let documents = &self.tables.snapshot().services;
-        let name = documents.name(reference).ok_or_else(|| refuse(404, format!("service {reference} not found")))?;
-        let id = documents.find(&name).map(|document| document.id.clone());
+        let (documents, id, name) = {
+            let all = &self.tables.snapshot().services;
+            let name = all.name(reference).ok_or_else(|| refuse(404, format!("service {reference} not found")))?;
+            (all.only(&name), all.find(&name).map(|document| document.id.clone()), name)
+        };
         documents.remove(&writer, &name).await?;
         if let Some(id) = id {
             self.remove_login(&writer, &id).await?;
