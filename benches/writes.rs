@@ -3,6 +3,7 @@
 //!
 //! The daemons listen on 127.0.0.0/8 and are attached to one network. Two clients per daemon update endpoints with a
 //! new label, `rate` times per second in total. One more client per daemon counts the changes on its event stream.
+//! The label has the time of the request, so each change tells how long it has taken.
 //!
 //! It fails if
 //! - a write is refused,
@@ -25,8 +26,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use gossipd::api::watch::{Topic, Values};
@@ -42,6 +43,10 @@ const ENDPOINTS: usize = 10;
 const WRITERS: usize = 2;
 /// Deadline for the last change on all streams, after the last write.
 const DELIVERY_DEADLINE: Duration = Duration::from_secs(10);
+/// The label with the time of a write, in microseconds since [`EPOCH`].
+const TIME_LABEL: &str = "at";
+
+static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 struct Daemon {
     child: Child,
@@ -93,6 +98,8 @@ struct Counters {
     writes: AtomicU64,
     statuses: AtomicU64,
     gaps: AtomicU64,
+    /// From each request until its change.
+    delays: Mutex<Vec<Duration>>,
 }
 
 /// Counts the changes on a daemon's event stream.
@@ -102,7 +109,11 @@ async fn count(client: Client, counted: Arc<Counters>) {
     while let Some(update) = changes.next().await {
         let counter = match &update {
             Ok(Update::Change(change)) => match &change.values {
-                Values::Endpoints { .. } => &counted.writes,
+                Values::Endpoints { new, .. } => {
+                    let at = Duration::from_micros(new.as_ref().unwrap().labels[TIME_LABEL].parse().unwrap());
+                    counted.delays.lock().unwrap().push(EPOCH.elapsed() - at);
+                    &counted.writes
+                }
                 Values::Members { old: Some(old), new: Some(new) } if old.status == new.status => continue,
                 Values::Members { .. } => &counted.statuses,
                 _ => continue,
@@ -126,7 +137,7 @@ async fn write(socket: PathBuf, writer: usize, pause: Duration, end: Instant) ->
         let spec = EndpointSpec {
             task: Some(format!("t{task}")),
             addresses: vec![format!("10.{}.{}.{}/8", task / 60_000, task / 250 % 250, 1 + task % 250)],
-            labels: BTreeMap::from([("n".to_owned(), done.to_string())]),
+            labels: BTreeMap::from([(TIME_LABEL.to_owned(), EPOCH.elapsed().as_micros().to_string())]),
             ..EndpointSpec::default()
         };
         let request = EndpointsRequest { set: vec![spec], ..EndpointsRequest::default() };
@@ -161,6 +172,13 @@ async fn form(dir: &Path, nodes: usize) -> (Vec<Daemon>, Vec<Client>) {
         client.attach(NETWORK, &AttachRequest::default(), Some(Duration::from_secs(20))).await.unwrap();
     }
     (daemons, clients)
+}
+
+fn print_delays(counted: &[Arc<Counters>]) {
+    let mut delays: Vec<_> = counted.iter().flat_map(|one| one.delays.lock().unwrap().clone()).collect();
+    delays.sort();
+    let [median, p99] = [50, 99].map(|percent| delays[delays.len() * percent / 100]);
+    println!("from a request to a stream: median {median:.1?}, p99 {p99:.1?}");
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -209,6 +227,7 @@ async fn main() {
         seen().iter().min().unwrap(),
         late.as_secs_f64() * 1e3
     );
+    print_delays(&counted);
     println!("per daemon: {:.1} % of one CPU, at most {rss:.1} MB", 100.0 * cpu / took.as_secs_f64() / nodes as f64);
     println!("{} refused writes, {gaps} gaps, {statuses} status changes", refused.len());
     assert!(refused.is_empty(), "{refused:?}");

@@ -1,7 +1,6 @@
 //! `gossipctl history`: what this node has seen. [`rows`] puts single changes together, and is pure.
 
 use std::collections::HashMap;
-use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -142,8 +141,12 @@ fn table(rows: &[Row<'_>]) -> String {
     for line in &lines {
         widths.iter_mut().zip(line).for_each(|(width, cell)| *width = (cell.chars().count() + 3).max(*width));
     }
+    let blanks = " ".repeat(widths.into_iter().max().unwrap_or(0));
     for line in &lines {
-        line.iter().zip(widths.into_iter().chain([0])).for_each(|(cell, width)| _ = write!(out, "{cell:width$}"));
+        for (cell, width) in line.iter().zip(widths.into_iter().chain([0])) {
+            out.push_str(cell);
+            out.push_str(blanks.get(cell.chars().count()..width).unwrap_or_default());
+        }
         out.truncate(out.trim_end_matches(' ').len());
         out.push('\n');
     }
