@@ -16,6 +16,9 @@ ctl node1 endpoint add db --port 5432
 ctl node1 node drain --wait --reason "kernel update" node3
 kill -9 "$(sed -n 's/^ *kill -9 \([0-9]*\).*/\1/p' "$work/output")"
 sleep 3
-chromium --headless --no-sandbox --disable-gpu --disable-background-networking --disable-component-update \
+# Chromium does not start as root with its sandbox.
+as_root=()
+if [ "$(id -u)" = 0 ]; then as_root=(--no-sandbox); fi
+chromium --headless "${as_root[@]}" --disable-gpu --disable-background-networking --disable-component-update \
   --user-data-dir="$work/browser" --hide-scrollbars --window-size=1200,800 \
   --screenshot="$docs/live-page.png" "$(grep -o 'http://127.*' "$work/output")"

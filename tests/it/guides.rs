@@ -19,8 +19,8 @@ fn requests_of_the_guide_for_schedulers_work() {
     }
     let node = Node::started("one");
     node.init();
-    let script = blocks("scheduler.md", "sh").replace("/run/gossipd/gossipd.sock", node.socket().to_str().unwrap());
-    let output = Output::of(command("sh").args(["-ec", &script]));
+    let script = blocks("scheduler.md", "sh");
+    let output = Output::of(command("sh").args(["-ec", &script]).env("GOSSIPD_SOCKET", node.socket()));
     assert_eq!(output.code, 0, "{output:?}");
     assert!(output.stdout.contains(r#""seen":{"#) && output.stdout.contains(r#""unconfirmed":[]"#), "{output:?}");
     assert_eq!(node.get("/v1/registers/wanted.shop").json()["value"], "replicas=3");
