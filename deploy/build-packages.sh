@@ -12,6 +12,7 @@ version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 name=gossipd-$version-$(uname -m)-linux
 
 cargo build --profile dist --locked --bins --package gossipd --package gossipd-services
+rm -rf "$target/dist/dist"
 for program in gossipd gossipctl; do "$target/dist/$program" generate "$target/dist/dist"; done
 gzip -9nf "$target"/dist/dist/man/*.1
 
