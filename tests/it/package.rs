@@ -136,6 +136,7 @@ fn package_installs_removes_and_purges_cleanly() {
     for path in [
         "/usr/bin/gossipctl",
         "/usr/share/bash-completion/completions/gossipctl",
+        "/usr/share/gossipd/gossipd.toml",
         "/usr/share/gossipd/ufw/setup.sh",
         "/usr/share/gossipd/cloud-init/user-data.yaml",
         "/usr/lib/sysusers.d/gossipd.conf",

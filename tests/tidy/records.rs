@@ -128,3 +128,20 @@ fn records_of_released_versions_never_change() {
     records.sort_unstable();
     assert_eq!(records.join("\n"), RECORDS.trim());
 }
+
+/// If a package changes a file that the operator has edited, dpkg asks which version to keep. An unattended upgrade or downgrade fails then.
+#[test]
+fn packages_install_the_same_files_in_etc_as_the_released_version() {
+    let manifests = read("Cargo.toml") + &read("services/Cargo.toml");
+    let in_etc = |line: &str| {
+        let [_, source, _, folder, ..] = line.split('"').collect::<Vec<_>>()[..] else { return None };
+        let name = source.rsplit('/').next().filter(|_| folder.starts_with("etc/"))?;
+        Some(format!("{folder}{name} {:016x}", hash_of(read(source).as_bytes())))
+    };
+    let released = [
+        "etc/gossipd/gossipd.toml e6afa80c2c3f64fb",
+        "etc/ufw/applications.d/gossipd 3e36bdfd4b8c8d74",
+        "etc/ufw/applications.d/gossipd-overlay ef2941e3c138617d",
+    ];
+    assert_eq!(manifests.lines().filter_map(in_etc).collect::<Vec<_>>(), released);
+}
