@@ -20,5 +20,5 @@ sleep 3
 as_root=()
 if [ "$(id -u)" = 0 ]; then as_root=(--no-sandbox); fi
 chromium --headless "${as_root[@]}" --disable-gpu --disable-background-networking --disable-component-update \
-  --user-data-dir="$work/browser" --hide-scrollbars --window-size=1200,800 \
+  --user-data-dir="$work/browser" --hide-scrollbars --timeout=3000 --window-size=1200,800 \
   --screenshot="$docs/live-page.png" "$(grep -o 'http://127.*' "$work/output")"
