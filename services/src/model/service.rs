@@ -111,6 +111,8 @@ pub(crate) struct Mount {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FileReference {
     pub(crate) id: String,
+    /// The name of the config or secret, as the client has sent it.
+    pub(crate) name: String,
     /// A name, or an absolute path.
     pub(crate) target: String,
     mode: u32,
@@ -258,13 +260,14 @@ impl Mount {
 }
 
 impl FileReference {
-    /// `id`: the name of the field with the id.
-    fn parse(reference: &Value, id: &str) -> Self {
+    /// `id` and `name` are the keys of these two fields.
+    fn parse(reference: &Value, id: &str, name: &str) -> Self {
         let file = field(reference, "File");
         let number = |key: &str| text(field(file, key)).parse().unwrap_or(0);
         let mode = field(file, "Mode").as_u64().and_then(|mode| u32::try_from(mode).ok());
         Self {
             id: text(field(reference, id)).to_owned(),
+            name: text(field(reference, name)).to_owned(),
             target: text(field(file, "Name")).to_owned(),
             mode: mode.unwrap_or(defaults::FILE_MODE) & 0o7777,
             owner: (number("UID"), number("GID")),
@@ -292,7 +295,8 @@ impl Spec for ServiceSpec {
         let template = field(content, "TaskTemplate");
         let container = |name| field(field(template, "ContainerSpec"), name);
         let word = |name| text(container(name)).to_owned();
-        let files = |name, id| list(container(name)).iter().map(|one| FileReference::parse(one, id)).collect();
+        let files =
+            |key, id, name| list(container(key)).iter().map(|one| FileReference::parse(one, id, name)).collect();
         let (mode, job_concurrency) = parse_mode(field(content, "Mode"));
         let spec = Self {
             name: text(field(content, "Name")).to_owned(),
@@ -307,8 +311,8 @@ impl Spec for ServiceSpec {
             stop_signal: Some(word("StopSignal")).filter(|signal| !signal.is_empty()),
             stop_grace_s: milliseconds(container("StopGracePeriod"), defaults::STOP_GRACE_NS).div_ceil(1_000),
             mounts: list(container("Mounts")).iter().filter_map(Mount::parse).collect(),
-            configs: files("Configs", "ConfigID"),
-            secrets: files("Secrets", "SecretID"),
+            configs: files("Configs", "ConfigID", "ConfigName"),
+            secrets: files("Secrets", "SecretID", "SecretName"),
             membership: Arc::new(Membership::parse(content)),
             ports: list(path(content, "EndpointSpec.Ports")).iter().filter_map(parse_port).collect(),
             is_round_robin: text(path(content, "EndpointSpec.Mode")) == "dnsrr",

@@ -13,7 +13,9 @@ use crate::model::protocol::Rules;
 pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let ports = tables.lost_ports().into_iter().map(|lost| of_port(&lost));
     let networks = tables.services.all().filter_map(|service| of_network(tables, service));
-    of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables)).chain(ports).chain(networks).collect()
+    let files = tables.services.all().filter_map(|service| of_file(tables, service));
+    let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables));
+    agents.chain(ports).chain(networks).chain(files).collect()
 }
 
 /// A node whose agent does not answer cannot report that itself.
@@ -59,6 +61,25 @@ fn of_network(tables: &Tables, service: &Document) -> Option<Problem> {
         format!("service {name} uses the network {network}, which was removed at the same time{effect}"),
         format!("on a manager: deploy its stack again, or docker service rm {name} and create the service again"),
     ))
+}
+
+/// Running tasks have their files. Without this finding, the loss would show only when a task has to be replaced.
+fn of_file(tables: &Tables, service: &Document) -> Option<Problem> {
+    let kinds =
+        [("secret", &service.spec.secrets, &tables.secrets), ("config", &service.spec.configs, &tables.configs)];
+    kinds.into_iter().find_map(|(kind, references, documents)| {
+        let file = &references.iter().find(|reference| documents.find(&reference.id).is_none())?.name;
+        let (fate, create) = if documents.has_name(file) {
+            (format!("replaced by another {kind} of that name"), String::new())
+        } else {
+            ("removed at the same time".to_owned(), format!("docker {kind} create {file} FILE, then "))
+        };
+        let name = &service.name;
+        Some((
+            format!("service {name} uses the {kind} {file}, which was {fate}; no new task can start"),
+            format!("on a manager: {create}docker service update --{kind}-rm {file} --{kind}-add {file} {name}, with its former target and mode"),
+        ))
+    })
 }
 
 /// Agents of 0.2.0 know no protection. Agents of 0.3.0 need the virtual address, and each network as it was created.

@@ -62,7 +62,7 @@ pub(crate) fn remedy(host: &Host, text: &str) -> Result<String, String> {
 }
 
 #[track_caller]
-fn wait_for_end_of_finding(host: &Host, text: &str) {
+pub(crate) fn wait_for_end_of_finding(host: &Host, text: &str) {
     wait_for("the end of the finding", || remedy(host, text).map_or(Ok(()), Err));
 }
 

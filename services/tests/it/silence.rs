@@ -6,15 +6,9 @@ use std::process::Command;
 use crate::cluster::{Cluster, Host, Running, present_programs, unmet_requirement, wait_for};
 use crate::docker::start_ufw;
 use crate::engine::Engine;
-use crate::real_hosts::{answer, remedy, start_mesh, with_tools};
+use crate::real_hosts::{answer, remedy, start_mesh, wait_for_end_of_finding, with_tools};
 use crate::skip::skip;
 use crate::three_hosts::{on_three_hosts, wait_for_replicas};
-
-/// Waits until a host has no finding with this text.
-#[track_caller]
-fn wait_for_end(host: &Host, text: &str) {
-    wait_for("the end of the finding", || remedy(host, text).map_or(Ok(()), Err));
-}
 
 #[test]
 fn tasks_of_an_agent_that_hangs_run_elsewhere_and_its_restart_ends_the_finding() {
@@ -36,8 +30,47 @@ fn tasks_of_an_agent_that_hangs_run_elsewhere_and_its_restart_ends_the_finding()
         assert!(advice.contains("on swarm3: systemctl restart gossipd-services"), "{advice}");
         wait_for_tasks(&engines[..2], 3);
         swarm[2].restart();
-        wait_for_end(&cluster.hosts[1], "tasks on swarm3");
+        wait_for_end_of_finding(&cluster.hosts[1], "tasks on swarm3");
         wait_for_tasks(engines, 3);
+    });
+}
+
+#[test]
+fn secret_or_config_that_another_write_takes_away_is_a_finding_until_the_service_has_it_again() {
+    on_three_hosts(|cluster, engines, swarm| {
+        let (host, [first, _, last]) = (&cluster.hosts[0], &*swarm) else { unreachable!() };
+        let [old, new] = ["old", "new"].map(|text| {
+            std::fs::write(host.dir.join(text), text).unwrap();
+            host.dir.join(text).display().to_string()
+        });
+        first.docker(&format!("secret create pw {old}"));
+        host.ctl("node promote --wait swarm3");
+        wait_for("the manager", || cluster.hosts[2].namespace.sh(&format!("{} secret inspect pw", last.command())));
+        cluster.switch.sh("ip link set p1n3 nomaster").unwrap();
+        first.docker(&format!("config create motd {old}"));
+        for (name, file) in [("db", "--secret pw"), ("web", "--config motd")] {
+            let options = "--detach --stop-grace-period 1s --constraint node.hostname==swarm1";
+            first.docker(&format!("service create {options} --name {name} {file} small sleep 1000"));
+            wait_for_replicas(first, name, "1/1");
+        }
+        last.docker("secret rm pw");
+        last.docker(&format!("config create motd {new}"));
+        cluster.switch.sh("ip link set p1n3 master br1").unwrap();
+
+        for (name, finding, path) in [
+            ("db", "service db uses the secret pw, which was removed", "/run/secrets/pw"),
+            ("web", "service web uses the config motd, which was replaced", "/motd"),
+        ] {
+            let advice = wait_for("the finding", || remedy(&cluster.hosts[1], finding)).replace("FILE", &new);
+            for command in advice.split("docker ").skip(1) {
+                first.docker(&command.split(',').next().unwrap().replace("update", "update --detach"));
+            }
+            wait_for_end_of_finding(&cluster.hosts[1], &format!("service {name} uses"));
+            wait_for("a task with the new file", || {
+                let container = engines[0].run(&format!("ps -q --latest --filter name={name}[.]"));
+                engines[0].try_run(&format!("exec {container} /bin/busybox grep new {path}"))
+            });
+        }
     });
 }
 
@@ -98,7 +131,7 @@ fn tunnel_that_ufw_closes_is_a_finding_until_its_port_is_open() {
         ));
         assert!(diagnosis.as_ref().unwrap().contains("4789/udp"), "{diagnosis:?}");
         second.namespace.sh(&advice.split("with ufw: ").last().unwrap().replace("INTERFACE", "eth1")).unwrap();
-        wait_for_end(first, "tunnel");
+        wait_for_end_of_finding(first, "tunnel");
         assert_eq!(answer(&cluster, 1), "task2 10.130.0.9");
     });
 }
@@ -114,7 +147,7 @@ fn network_that_loses_large_packets_is_a_finding_until_the_interfaces_have_its_m
         let advice = wait_for("the finding", || remedy(first, "loses packets of 1450 bytes on their way to swarm2"));
         let command = advice.split([':', ',']).nth(1).unwrap().replace("INTERFACE", "eth1").replace("BYTES", "1460");
         cluster.hosts.iter().for_each(|host| _ = host.namespace.sh(&command).unwrap());
-        wait_for_end(first, "tunnel");
+        wait_for_end_of_finding(first, "tunnel");
         wait_for("the MTU of the tunnel", || first.namespace.sh("ip link show gossipdtun0 | grep 'mtu 1410'"));
     });
 }
@@ -143,7 +176,7 @@ fn pool_that_overlaps_a_route_or_differs_is_a_finding_until_all_agents_have_a_fr
             );
         }
         change_pool(&mut cluster.hosts[1]);
-        cluster.hosts.iter().for_each(|host| wait_for_end(host, "pool"));
+        cluster.hosts.iter().for_each(|host| wait_for_end_of_finding(host, "pool"));
         wait_for("the new subnet", || cluster.hosts[1].namespace.sh("ip addr show gossipd0 | grep -F 10.44."));
         cluster.hosts[1].start_task();
         cluster.wait_for_targets(1);
