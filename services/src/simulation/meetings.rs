@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gossipd::api::RegisterRequest;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::engine::{Condition, Program};
@@ -13,6 +13,7 @@ use super::operator::{Operator, spec};
 use super::{MACHINES, Shared, run};
 use crate::model::net::Pool;
 use crate::model::protocol::AGENT_NUMBER;
+use crate::model::task::State;
 use crate::planner::plan::BROKEN_RULE;
 
 /// Runs a story with the operators of the first machine and of the last machine. Returns the rule that it has broken, and the trace.
@@ -28,7 +29,7 @@ fn broken_by(story: impl AsyncFnOnce(&Shared, Operator, Operator)) -> Option<Str
 }
 
 #[track_caller]
-fn holds(story: impl AsyncFnOnce(&Shared, Operator, Operator)) {
+pub(super) fn holds(story: impl AsyncFnOnce(&Shared, Operator, Operator)) {
     if let Some(broken) = broken_by(story) {
         panic!("{broken}");
     }
@@ -161,6 +162,45 @@ fn engine_that_dies_while_a_task_starts_does_not_pause_the_update() {
     holds(story);
     BROKEN_RULE.set("lost engine");
     assert!(broken_by(story).unwrap().starts_with("wrong tasks"));
+}
+
+#[test]
+fn engine_that_dies_at_any_moment_of_a_start_fails_no_task_with_data() {
+    let mut failed = Vec::new();
+    for (moves, delay_ms) in [false, true].into_iter().flat_map(|moves| (0..240).step_by(20).map(move |ms| (moves, ms)))
+    {
+        holds(async |world, first, _| {
+            let on = |node: &str| {
+                let mut folder = spec("folder", 1, 1);
+                folder["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.hostname=={node}")] });
+                folder
+            };
+            if moves {
+                first.deploy(&on("node0")).await.unwrap();
+                world.calm().await;
+            }
+            let has_task = |state| {
+                world.lock().tables(1).tasks().iter().any(|task| task.node == node_id(1) && task.record.state == state)
+            };
+            let death = async {
+                while !has_task(if moves { State::Claimed } else { State::Starting }) {
+                    sleep(Duration::from_millis(1)).await;
+                }
+                sleep(Duration::from_millis(delay_ms)).await;
+                world.clone().suffer(1, Fault::Engine(Condition::IsDead), 3).await;
+            };
+            let folder = on("node1");
+            tokio::join!(first.deploy(&folder), death).0.unwrap();
+            world.calm().await;
+            failed.extend(
+                [State::Failed, State::Complete]
+                    .into_iter()
+                    .filter(|state| has_task(*state))
+                    .map(|state| (moves, delay_ms, state)),
+            );
+        });
+    }
+    assert_eq!(failed, []);
 }
 
 #[test]
@@ -336,13 +376,37 @@ fn job_whose_task_ends_with_its_machine_does_that_work_again() {
     });
 }
 
+fn job_with_data() -> Value {
+    let mut job = spec("job", 1, 0);
+    job["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([{ "Type": "bind", "Source": "/srv", "Target": "/data" }]);
+    job
+}
+
+#[test]
+fn job_with_data_whose_container_ends_with_the_engine_right_after_its_start_does_that_work_again() {
+    let broken_after = |delay_ms| {
+        broken_by(async |world, first, _| {
+            first.deploy(&job_with_data()).await.unwrap();
+            let worker = || world.lock().machines.iter().position(|machine| machine.dockerd.running().count() > 0);
+            while worker().is_none() {
+                sleep(Duration::from_millis(1)).await;
+            }
+            let worker = worker().unwrap();
+            sleep(Duration::from_millis(delay_ms)).await;
+            world.lock().machines[worker].dockerd.condition = Condition::IsDead;
+            sleep(Duration::from_millis(1_500)).await;
+            world.lock().machines[worker].dockerd.restart();
+        })
+    };
+    assert_eq!((0..200).step_by(10).filter(|ms| broken_after(*ms).is_some()).collect::<Vec<_>>(), [0; 0]);
+    BROKEN_RULE.set("unseen");
+    assert!((0..200).step_by(10).find_map(broken_after).unwrap().starts_with("job is not done"));
+}
+
 #[test]
 fn job_with_data_whose_container_was_only_created_before_a_power_cut_does_that_work_later() {
     let story = async |world: &Shared, first: Operator, _| {
-        let mut job = spec("job", 1, 0);
-        job["TaskTemplate"]["ContainerSpec"]["Mounts"] =
-            json!([{ "Type": "bind", "Source": "/srv", "Target": "/data" }]);
-        first.deploy(&job).await.unwrap();
+        first.deploy(&job_with_data()).await.unwrap();
         let worker = || world.lock().machines.iter().position(|machine| !machine.dockerd.programs.is_empty());
         while worker().is_none() {
             sleep(Duration::from_millis(1)).await;

@@ -1,9 +1,12 @@
 //! The ways of the runner and its steps to gossipd, to the Docker Engine and to the data of this node.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use anyhow::Error;
+use gossipd::client::ClientError;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -16,6 +19,17 @@ use crate::model::resources::Offer;
 use crate::planner::plan::is_broken;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The context of an error for which the spec is not to blame. A failed task would pause an update, and be a finding until this node
+/// starts another task of the service.
+#[derive(Debug)]
+pub(super) struct Interrupted;
+
+impl fmt::Display for Interrupted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the start was interrupted")
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct Access {
@@ -61,9 +75,19 @@ impl Access {
     }
 
     /// Whether the engine answers at this moment.
-    pub(super) async fn engine_answers(&self) -> bool {
+    async fn engine_answers(&self) -> bool {
         is_broken("lost engine")
             || timeout(ANSWER_TIMEOUT, self.engine.version()).await.is_ok_and(|version| version.is_ok())
+    }
+
+    /// Marks an error as [`Interrupted`] if gossipd or the engine is away now.
+    pub(super) async fn classify(&self, error: Error) -> Error {
+        let is_daemon_away =
+            error.downcast_ref::<ClientError>().is_some_and(|error| !matches!(error, ClientError::Problem(_)));
+        if !error.is::<Interrupted>() && (is_daemon_away || !self.engine_answers().await) {
+            return error.context(Interrupted);
+        }
+        error
     }
 
     /// Returns when the engine is away.

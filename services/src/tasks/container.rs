@@ -370,10 +370,14 @@ impl TaskContainer {
             Ok(()) => self.wait_until_ready(&container, address, ports).await,
             Err(error) => Err(error),
         };
-        if now.is_err() && self.has_data {
-            self.end().await?;
+        match now {
+            Err(error) if self.has_data => {
+                // The engine may be back by the end of the container.
+                let error = self.access.classify(error).await;
+                self.end().await.and(Err(error))
+            }
+            now => Ok(Started { container, signal: self.record.data.signal.clone(), address: held, now: now? }),
         }
-        Ok(Started { container, signal: self.record.data.signal.clone(), address: held, now: now? })
     }
 
     async fn wait_until_ready(&self, container: &str, address: IpAddr, ports: Vec<Port>) -> Result<Outcome> {
@@ -419,7 +423,7 @@ impl TaskContainer {
     async fn wait_until_healthy(&self, container: &str, address: IpAddr) -> Result<Option<Exit>> {
         let mut is_published = false;
         loop {
-            let found = tokio::select! {
+            let (found, was_away) = tokio::select! {
                 biased;
                 () = self.cancelled.notified() => {
                     return Ok(Some(Exit { state: State::Shutdown, error: None, code: self.end().await?.code }));
@@ -427,7 +431,9 @@ impl TaskContainer {
                 found = self.inspect(container) => found?,
             };
             if !found.state.running {
-                return Ok(Some(exit_of(&found)));
+                return exit_after(&*self.access.engine, &self.name, &found, was_away && !is_broken("unseen"))
+                    .await
+                    .map(Some);
             }
             match found.state.health.status {
                 // Tasks that form a cluster find each other before they are healthy.
@@ -440,12 +446,15 @@ impl TaskContainer {
     }
 
     /// What the engine says of a container. A task with data may be recovering it: while it runs, this waits for the engine.
-    async fn inspect(&self, container: &str) -> Result<Container> {
+    /// Also returns whether it had to wait.
+    async fn inspect(&self, container: &str) -> Result<(Container, bool)> {
+        let mut was_away = false;
         loop {
             match self.access.engine.inspect(container).await {
                 Err(_) if self.has_data && !self.access.engine.has_no_process(container) => sleep(EXIT_TIMEOUT).await,
-                found => return found,
+                found => return Ok((found?, was_away)),
             }
+            was_away = true;
         }
     }
 }
@@ -465,8 +474,15 @@ fn unhealthy() -> Exit {
     Exit { state: State::Failed, error: Some("task: unhealthy container".to_owned()), code: None }
 }
 
-/// Asks how a container has ended. `was_away`: the engine did not answer before, so the container may have ended with it, or with the
+/// How a container has ended. `was_away`: the engine did not answer before, so the container may have ended with it, or with the
 /// machine. That is no result of the task: after a power cut, Docker 20.10 gives such a container the exit code 0.
+async fn exit_after(engine: &dyn Engine, name: &str, container: &Container, was_away: bool) -> Result<Exit> {
+    let exit = exit_of(container);
+    let has_ended_alone = !was_away || engine.has_seen_end(name).await?;
+    Ok(if has_ended_alone { exit } else { Exit { state: State::Shutdown, error: None, ..exit } })
+}
+
+/// Asks how a container has ended. `was_away`: see [`exit_after`].
 pub(crate) async fn read_exit(engine: &dyn Engine, name: &str, was_away: bool) -> Exit {
     let asked = timeout(EXIT_TIMEOUT, async {
         let container = engine.inspect(name).await?;
@@ -479,9 +495,7 @@ pub(crate) async fn read_exit(engine: &dyn Engine, name: &str, was_away: bool) -
                 Exit { state: State::Running, error: None, code: None }
             });
         }
-        let exit = exit_of(&container);
-        let has_ended_alone = !was_away || engine.has_seen_end(name).await?;
-        Ok(if has_ended_alone { exit } else { Exit { state: State::Shutdown, error: None, ..exit } })
+        exit_after(engine, name, &container, was_away).await
     });
     let unknown =
         |error| Exit { state: State::Failed, error: Some(format!("the container has ended; {error:#}")), code: None };

@@ -399,7 +399,7 @@ impl Runner {
             }
             Done::ListedVolumes { asked, volumes } => return self.volumes.listed(&self.own, asked, volumes),
             Done::Removed { id, result } => return self.container_removed(&id, result).await,
-            Done::Started { id, container: Ok(Started { container, signal, address, now }) } => {
+            Done::Started { id, container: Started { container, signal, address, now } } => {
                 self.own.set_container(&id, (container, signal), address);
                 match now {
                     Outcome::Ended(exit) if exit.state == State::Failed => self.start_failed(&id, exit),
@@ -423,12 +423,11 @@ impl Runner {
                 }
                 id
             }
-            Done::Prepared { id, result: Ok(()) } => {
+            Done::Prepared { id } => {
                 self.own.set_ready(&id);
                 id
             }
-            Done::Started { id, container: Err(error) } | Done::Prepared { id, result: Err(error) } => {
-                let exit = Exit { state: State::Failed, error: Some(format!("{error:#}")), code: None };
+            Done::Failed { id, exit } => {
                 self.start_failed(&id, exit);
                 id
             }

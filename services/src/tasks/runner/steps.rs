@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use gossipd::api::RegisterRequest;
-use gossipd::client::ClientError;
 use gossipd::record::NodeId;
 use gossipd::record::network::PublishMode;
 use tokio::sync::mpsc;
@@ -24,7 +23,7 @@ use crate::model::protocol::Rules;
 use crate::model::record::LABEL;
 use crate::model::task::State;
 use crate::model::template::Expanded;
-use crate::tasks::access::Access;
+use crate::tasks::access::{Access, Interrupted};
 use crate::tasks::container::{Exit, Place, STOP_RETRY, Started, Stopped, TaskContainer, read_exit};
 use crate::tasks::files::{ReadyFiles, TaskFiles};
 use crate::tasks::mounted_files;
@@ -36,22 +35,26 @@ pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
 pub(super) enum Done {
     Started {
         id: String,
-        container: Result<Started>,
+        container: Started,
     },
     Stopped {
         id: String,
         how: Stopped,
     },
-    /// This node has all that a claimed task needs, or not.
+    /// This node has all that a claimed task needs.
     Prepared {
         id: String,
-        result: Result<()>,
+    },
+    /// The task cannot be prepared or started.
+    Failed {
+        id: String,
+        exit: Exit,
     },
     /// The task still runs: the engine has not stopped it, or the new one that should follow it lacks an image, a config or a port.
     Kept {
         id: String,
     },
-    /// The container has ended by itself.
+    /// The container has ended by itself, or its start was interrupted.
     Ended {
         id: String,
         exit: Exit,
@@ -123,7 +126,7 @@ impl Steps {
         let Some(needs) = Needs::of(own, id, document) else { return };
         own.set_busy(id);
         let (task, id) = (own.container(id), id.to_owned());
-        self.spawn(async move { Some(Done::Prepared { id, result: needs.get(&task).await.map(drop) }) });
+        self.spawn(async move { Some(conclude(&task, needs.get(&task).await.map(|_| Done::Prepared { id })).await) });
     }
 
     /// Starts the container of a task. `first_stops`: the task in whose place it comes. `asks`: see [`TaskContainer::is_accepted`].
@@ -175,14 +178,7 @@ impl Steps {
                 Ok(None) => return Some(Done::Stopped { id, how: Stopped::default() }),
                 Err(error) => Err(error),
             };
-            Some(match container {
-                // The spec is not to blame: it would pause an update, and be a finding until this node starts such a task.
-                Err(error) if is_daemon_away(&error) || !task.access.engine_answers().await => Done::Ended {
-                    id,
-                    exit: Exit { state: State::Shutdown, error: Some(format!("{error:#}")), code: None },
-                },
-                container => Done::Started { id, container },
-            })
+            Some(conclude(&task, container.map(|container| Done::Started { id, container })).await)
         });
     }
 
@@ -192,7 +188,8 @@ impl Steps {
         let (held, ports) = own.resume(id, &container, address);
         let (task, id) = (own.container(id), id.to_owned());
         self.spawn(async move {
-            Some(Done::Started { id, container: task.follow(container, (address, held), ports, Ok(())).await })
+            let container = task.follow(container, (address, held), ports, Ok(())).await;
+            Some(conclude(&task, container.map(|container| Done::Started { id, container })).await)
         });
     }
 
@@ -281,8 +278,18 @@ impl Steps {
     }
 }
 
-fn is_daemon_away(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<ClientError>().is_some_and(|error| !matches!(error, ClientError::Problem(_)))
+/// The result of a step that prepares or starts a task.
+async fn conclude(task: &TaskContainer, done: Result<Done>) -> Done {
+    let (id, error) = match done {
+        Ok(done) => return done,
+        Err(error) => (task.name.clone(), task.access.classify(error).await),
+    };
+    let exit = |state| Exit { state, error: Some(format!("{error:#}")), code: None };
+    if error.is::<Interrupted>() {
+        Done::Ended { id, exit: exit(State::Shutdown) }
+    } else {
+        Done::Failed { id, exit: exit(State::Failed) }
+    }
 }
 
 /// What a task needs before its container starts.
