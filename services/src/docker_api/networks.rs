@@ -77,9 +77,14 @@ fn warnings(body: &Value) -> impl Iterator<Item = &'static str> {
         .flatten()
         .any(|(name, _)| name != ENCRYPTED && name != MTU_OPTION);
     let ipam = path(body, "IPAM.Config");
+    let has_ipam_driver =
+        !matches!(text(path(body, "IPAM.Driver")), "" | "default") || !is_blank(path(body, "IPAM.Options"));
     [
         (!list(ipam).is_empty(), "the subnet has no effect: tasks have addresses of --default-addr-pool of the agents"),
         (*field(body, "EnableIPv6") == true, "IPv6 has no effect: tasks have IPv4 addresses"),
+        (*field(body, "EnableIPv4") == false, "--ipv4=false has no effect: tasks have IPv4 addresses"),
+        (has_ipam_driver, "the IPAM driver and its options have no effect: the agents assign the addresses"),
+        (*field(body, "ConfigOnly") == true, "--config-only has no effect: this is an ordinary overlay network"),
         (options, "options of the driver have no effect, other than encrypted and the MTU"),
     ]
     .into_iter()

@@ -555,3 +555,24 @@ async fn network_whose_containers_would_not_get_its_driver_or_its_mtu_is_refused
         assert!(found == status && answer["message"].as_str().unwrap().contains(reason), "{found}: {answer}");
     }
 }
+
+#[tokio::test]
+async fn option_of_a_network_without_an_effect_gets_a_warning() {
+    let agent = Agent::start_manager().await;
+    for (name, mut body, warning) in [
+        (
+            "plain",
+            json!({ "IPAM": { "Driver": "default", "Options": {} }, "EnableIPv4": true, "ConfigOnly": false }),
+            "",
+        ),
+        ("driver", json!({ "IPAM": { "Driver": "dhcp" } }), "the IPAM driver"),
+        ("option", json!({ "IPAM": { "Options": { "a": "b" } } }), "the IPAM driver"),
+        ("six", json!({ "EnableIPv4": false }), "--ipv4=false"),
+        ("config", json!({ "ConfigOnly": true }), "--config-only"),
+    ] {
+        (body["Name"], body["Driver"]) = (name.into(), "overlay".into());
+        let (status, answer) = agent.ask("POST /networks/create", &body).await;
+        let found = answer["Warning"].as_str().unwrap();
+        assert!(status == 201 && found.starts_with(warning) && found.is_empty() == warning.is_empty(), "{answer}");
+    }
+}

@@ -40,7 +40,7 @@ fn manual_lists_every_option_of_the_docker_client() {
     if let Some(reason) = unmet_requirement(&["docker --version"]) {
         return skip(&reason);
     }
-    for command in ["service create", "service update", "swarm init", "node update"] {
+    for command in ["service create", "service update", "swarm init", "swarm update", "node update", "network create"] {
         let is_listed = |option: &String| names(command, option).any(|name| MANUAL.contains(&format!("`--{name}`")));
         let missing: Vec<_> = options(command).into_iter().filter(|option| !is_listed(option)).collect();
         assert!(missing.is_empty(), "docker {command}: {missing:?}");
