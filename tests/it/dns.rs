@@ -10,7 +10,7 @@ use crate::harness::{
 use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs};
 
 /// A daemon with a DNS server, and its address.
-fn with_dns(name: &str) -> (Node, SocketAddr) {
+pub(crate) fn with_dns(name: &str) -> (Node, SocketAddr) {
     let node = Node::new(name);
     let addr = SocketAddr::from((node.ip, free_port(node.ip)));
     let mut node = node.with_flags(&["--dns-listen", &addr.to_string()]);
@@ -216,6 +216,7 @@ server:
   pidfile: ""
   do-not-query-localhost: no
   domain-insecure: "gossip.internal"
+  serve-expired: yes
   cache-min-ttl: 1
 stub-zone:
   name: "gossip.internal"
@@ -234,7 +235,7 @@ END
 /// Resolvers check what they are told more strictly than `dig`, and programs sort the addresses that they get.
 #[test]
 fn programs_behind_other_name_servers_resolve_names_and_spread_their_load() {
-    if !can_use_namespaces(&["ip", "getent", "unbound", "named", "dnsmasq", "delv"]) {
+    if !can_use_namespaces(&["ip", "getent", "unbound", "named", "dnsmasq", "delv", "dig"]) {
         return;
     }
     let sandbox = Sandbox::new(&["/etc"], &format!("{DROPLET}{NAME_SERVERS}"));
@@ -267,6 +268,14 @@ fn programs_behind_other_name_servers_resolve_names_and_spread_their_load() {
             let output = Output::of(sandbox.command("getent").args(["ahostsv4", "web.service.gossip.internal"]));
             found.extend(output.stdout.split_whitespace().next().map(str::to_owned));
             if found.len() == 3 { Ok(()) } else { Err(format!("{found:?} {output:?}")) }
+        });
+    }
+    // With `serve-expired`, unbound could keep the answer that a name does not exist.
+    for (command, status) in [("add db --port 80", "NOERROR"), ("disable db", "NXDOMAIN"), ("enable db", "NOERROR")] {
+        sandbox.sh(&format!("{ctl} endpoint {command}")).ok();
+        wait_for(&format!("{status} from unbound"), || {
+            let answer = sandbox.sh("dig @127.0.0.2 db.service.gossip.internal").stdout;
+            if answer.contains(status) { Ok(()) } else { Err(answer) }
         });
     }
     // A type that gossipd does not have, asked with DNSSEC.

@@ -321,3 +321,29 @@ fn haproxy_uses_a_far_endpoint_when_the_near_one_refuses_connections() {
     });
     assert_eq!(ask(proxy).as_deref(), Ok("far"));
 }
+
+#[test]
+fn server_template_of_the_manual_gives_haproxy_30_endpoints_with_their_weights() {
+    if !has_programs(&["haproxy"]) {
+        return;
+    }
+    let (node, dns) = crate::dns::with_dns("one");
+    node.init();
+    for n in 1..=30 {
+        let add = format!("endpoint add web --task web.{n} --port 80 --address 127.0.9.{n}/32 --weight {n}");
+        node.ctl(&add.split(' ').collect::<Vec<_>>()).ok();
+    }
+    let example =
+        include_str!("../../docs/discovery.md").split("```").find(|part| part.contains("server-template web")).unwrap();
+    let (file, proxy) = (node.dir().join("web.cfg"), SocketAddr::from((node.ip, free_port(node.ip))));
+    std::fs::write(&file, example.replace("127.0.0.1:8600", &dns.to_string()) + "    stats uri /stats\n").unwrap();
+    let _proxy = Program::start(&proxy_commands("haproxy", node.dir(), &file, proxy).0);
+    wait_for("the servers", || {
+        let table = get(proxy, "/stats;csv").map_err(|error| error.to_string())?.body;
+        // The columns `status` and `weight`.
+        let weights = table.lines().filter_map(|row| row.split_once(",no check,")?.1.split(',').next()?.parse().ok());
+        let mut weights: Vec<u32> = weights.collect();
+        weights.sort_unstable();
+        if weights.into_iter().eq(1..=30) { Ok(()) } else { Err(table) }
+    });
+}

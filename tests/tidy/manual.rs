@@ -8,9 +8,8 @@ use crate::{code_without_tests, name, read, root, rust_files};
 
 /// A paragraph, a list item or a row with one of these is a promise.
 const PROMISES: [&str; 4] = [" never ", " always ", " no request fails ", " no request to "];
-/// They describe the code or past versions, or their rows are compared with the code.
-const WITHOUT_PROMISES: [&str; 5] =
-    ["ARCHITECTURE.md", "CHANGELOG.md", "docs/design.md", "docs/benchmarks.md", "docs/monitoring.md"];
+/// They describe the code, past versions, or measurements.
+const WITHOUT_PROMISES: [&str; 4] = ["ARCHITECTURE.md", "CHANGELOG.md", "docs/design.md", "docs/benchmarks.md"];
 
 fn pages() -> Vec<PathBuf> {
     let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());

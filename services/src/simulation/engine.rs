@@ -67,7 +67,9 @@ impl Program {
 pub(super) struct Dockerd {
     pub(super) condition: Condition,
     pub(super) programs: Vec<Program>,
-    volumes: BTreeSet<String>,
+    pub(super) volumes: BTreeSet<String>,
+    /// It lists no volumes.
+    pub(super) has_broken_plugin: bool,
     /// The image and the slot of each task of a job that has done its work.
     pub(super) done: BTreeSet<(String, u32)>,
     /// That of the agent.
@@ -225,7 +227,10 @@ impl Engine for Socket {
     }
 
     fn volumes(&self) -> Pending<'_, Result<Vec<String>>> {
-        self.ask(|engine| Ok(engine.volumes.iter().cloned().collect()))
+        self.ask(|engine| {
+            anyhow::ensure!(!engine.has_broken_plugin, "a volume plugin does not answer");
+            Ok(engine.volumes.iter().cloned().collect())
+        })
     }
 
     fn ensure_image<'a>(&'a self, _: Image<'a>) -> Pending<'a, Result<()>> {

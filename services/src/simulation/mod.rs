@@ -6,6 +6,7 @@
 //! | [`operator`] | requests to the Docker API |
 //! | [`checks`] | rules 3 to 6 |
 //! | [`meetings`] | chosen writes that meet |
+//! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
 //! # Rules
@@ -25,6 +26,7 @@ mod checks;
 mod engine;
 mod gossip;
 mod life;
+mod machines;
 mod meetings;
 mod operator;
 

@@ -2,6 +2,7 @@
 
 use crate::cluster::wait_for;
 use crate::engine::Swarm;
+use crate::real_hosts::{remedy, wait_for_end_of_finding};
 use crate::three_hosts::{exec, on_three_hosts, wait_for_replicas};
 
 /// A web server that answers with this text.
@@ -101,5 +102,20 @@ fn containers_of_users_are_found_on_all_nodes_until_they_end() {
             let removed = swarm[0].docker("network rm office 2>&1 || true");
             if removed.contains("in use") { Err(removed) } else { Ok(()) }
         });
+    });
+}
+
+#[test]
+fn container_that_cannot_get_its_routes_is_a_finding_until_the_cause_ends() {
+    on_three_hosts(|cluster, engines, swarm| {
+        swarm[0].docker("network create --driver overlay --attachable office");
+        swarm[0].docker("run --detach --name late --cap-add NET_ADMIN --stop-signal KILL small sleep 1000");
+        swarm[0].docker("network connect office late");
+        engines[0].run("exec late /bin/busybox ip link set eth1 down");
+        wait_for("the finding", || {
+            remedy(&cluster.hosts[0], "does not work for a container of this node: container late")
+        });
+        engines[0].run("exec late /bin/busybox ip link set eth1 up");
+        wait_for_end_of_finding(&cluster.hosts[0], "does not work for a container");
     });
 }

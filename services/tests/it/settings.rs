@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{present_programs, wait_for};
 use crate::machines::Machine;
+use crate::released_programs::released_programs;
 use crate::three_hosts::{exec, on_three_hosts, on_three_machines, wait_for_replicas};
 
 const SECRET: &str = "correct-horse-7141";
@@ -155,5 +156,37 @@ fn locked_managers_keep_their_tasks_and_give_no_secret_until_one_is_unlocked() {
         assert_ne!(first.swarm.docker("swarm unlock-key --rotate --quiet").trim(), key);
         first.swarm.docker("swarm update --autolock=false");
         first.wait_for_text(&format!("find {} -name key", first.host.dir.join("services-state").display()), "/key");
+    });
+}
+
+#[test]
+fn released_version_has_the_secrets_after_autolock_was_switched_off_as_the_guide_says() {
+    let Some(released) = released_programs() else { return };
+    on_three_machines(present_programs(), |machines| {
+        let create = |name| {
+            let line = format!("printf {SECRET} | {} secret create {name} -", machines[0].swarm.command());
+            wait_for("the secret", || machines[0].host.namespace.sh(&line));
+        };
+        let files = |machine: &Machine<'_>| format!("ls {}/services-state", machine.host.dir.display());
+        create("before");
+        machines[0].swarm.docker("swarm update --autolock=true");
+        machines.iter().for_each(|machine| _ = machine.wait_for_text(&files(machine), "sealed-key"));
+        create("during");
+        let mut guide = include_str!("../../../docs/upgrading.md").split('`');
+        machines[0].sh(guide.find(|part| part.starts_with("gossipctl update")).unwrap());
+        machines.iter().for_each(|machine| machine.wait_for_no_text(&files(machine), "sealed-key"));
+
+        // No agent of the present version is left to hand the secrets over.
+        machines.iter_mut().for_each(|machine| machine.swarm.agent = None);
+        machines.iter_mut().for_each(|machine| machine.install(&released));
+        let swarm = &machines[0].swarm;
+        swarm.docker(&format!(
+            "service create --detach --name db --mode global --secret before --secret during {SLEEP}"
+        ));
+        wait_for_replicas(swarm, "db", "3/3");
+        for machine in machines.iter() {
+            let read = "/bin/busybox cat /run/secrets/before /run/secrets/during";
+            assert_eq!(exec(std::slice::from_ref(&machine.engine), "db", read), SECRET.repeat(2));
+        }
     });
 }

@@ -1,7 +1,5 @@
 //! A task starts where its data is. No service here has a constraint that would lead it there.
 
-use std::path::Path;
-
 use crate::cluster::{present_programs, wait_for};
 use crate::machines::Machine;
 use crate::released_programs::released_programs;
@@ -255,9 +253,45 @@ fn replicas_keep_a_volume_each_until_it_is_removed() {
     });
 }
 
-fn install(machine: &mut Machine<'_>, programs: &Path) {
-    machine.host.install(programs);
-    machine.restart_programs();
+#[test]
+fn data_moves_to_another_machine_with_the_commands_of_the_guide() {
+    let command = |page: &'static str, words| {
+        page.lines().find_map(|line| line.split_once(":~# ").filter(|(_, line)| line.starts_with(words))).unwrap().1
+    };
+    on_three_machines(present_programs(), |machines| {
+        let guide = include_str!("../../../docs/volumes.md");
+        let creation = command(guide, "docker service create").replace("redis", &format!("{OPTIONS} {PROGRAM}"));
+        machines[0].swarm.docker(creation.strip_prefix("docker ").unwrap());
+        let mut db = Database::write(machines);
+        let (old, list) = (&machines[db.home], command(guide, "gossipctl service volume ls"));
+        db.home = (db.home + 1) % 3;
+        let new = &machines[db.home];
+        old.swarm.docker("service scale --detach db=0");
+        wait_for_replicas(&old.swarm, "db", "0/0");
+        let copy = command(include_str!("../../../docs/moving-from-swarm.md"), "docker run --rm -v")
+            .replacen("docker", &old.swarm.command(), 1)
+            .replace("ssh swarm3 docker", &new.swarm.command());
+        old.host.namespace.sh(&copy.replace("blog_data", "data").replace("busybox", "small")).unwrap();
+        machines.iter().for_each(|machine| _ = machine.wait_for_text(list, &new.name()));
+        let forget = guide.split('`').find(|part| part.starts_with("gossipctl service volume forget")).unwrap();
+        old.wait_for_text(&forget.replace("swarm2", &old.name()), "Tasks no longer wait for volume data");
+        old.swarm.docker("service scale --detach db=1");
+        db.assert_next_task_has_the_row(machines, "a move of the data");
+    });
+}
+
+/// An unchanged stack keeps its container, whichever manager deploys it. Only the first machine has the present version.
+fn deploy_through_both_versions(machines: &[Machine<'_>]) {
+    let (file, mut containers) = (machines[0].host.dir.join("mix.yaml"), Vec::new());
+    let service = "{image: small, command: sleep 1000, stop_signal: KILL, volumes: ['rows:/data']}";
+    std::fs::write(&file, format!("version: '3.8'\nservices: {{store: {service}}}\nvolumes: {{rows: {{}}}}")).unwrap();
+    for manager in [1, 0, 1, 0].map(|n| &machines[n]) {
+        manager.swarm.docker(&format!("stack deploy --resolve-image never -c {} mix", file.display()));
+        // Returns when the task of the stored spec has run for some seconds.
+        manager.swarm.docker("service update --quiet mix_store");
+        containers.push(task(machines, "mix_store", ""));
+    }
+    assert!(containers.iter().all(|container| *container == containers[0]), "{containers:?}");
 }
 
 #[test]
@@ -271,9 +305,10 @@ fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_h
         let other = (db.home + 1) % 3;
         machines[other].engine.run("volume create data");
 
-        install(&mut machines[0], present_programs());
+        machines[0].install(present_programs());
         machines[0].wait_for_text(STATUS, "can start on an empty volume of another node, until these nodes have");
-        machines[1..].iter_mut().for_each(|one| install(one, present_programs()));
+        deploy_through_both_versions(machines);
+        machines[1..].iter_mut().for_each(|one| one.install(present_programs()));
         let left = format!("but {} has a volume data, too", machines[other].name());
         assert!(!machines[0].wait_for_text(STATUS, &left).contains("empty volume"));
         assert_eq!(task(machines, "db", "").1, db.container);
@@ -281,7 +316,7 @@ fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_h
         db.assert_next_task_has_the_row(machines, "a crash after the upgrade");
 
         // The released agent reads the records of this one.
-        machines.iter_mut().for_each(|one| install(one, &released));
+        machines.iter_mut().for_each(|one| one.install(&released));
         create(machines, "later", "");
         task(machines, "later", "");
         assert_eq!(task(machines, "db", "").1, db.container);

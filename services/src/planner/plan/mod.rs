@@ -1105,6 +1105,23 @@ mod tests {
     }
 
     #[test]
+    fn three_of_seven_nodes_fill_slots_if_the_others_have_failed_one_by_one_but_not_for_data_or_jobs() {
+        for has_failed_alone in [false, true] {
+            let up = node(Availability::Active, true);
+            let down = Node { down_since_ms: Some(0), has_failed_alone, ..up.clone() };
+            let others = (3..9).map(|n| (NodeId::from_bytes([n; 16]), if n < 5 { &up } else { &down }.clone()));
+            let others: Vec<_> = others.collect();
+            let claims = with_task(5, State::Running, Mode::Replicated(2), &[ME], &others, |view, plain| {
+                let with_data = Service { shares_data: true, ..plain.clone() };
+                let job = Service { job: Some(Job { concurrent_max: 2, done: BTreeSet::new() }), ..plain.clone() };
+                [plain, &with_data, &job]
+                    .map(|service| plan(view, service).iter().any(|action| matches!(action, Action::Claim { .. })))
+            });
+            assert_eq!(claims, [has_failed_alone, false, false]);
+        }
+    }
+
+    #[test]
     fn task_ends_when_no_node_meets_the_constraints_any_more() {
         let planned = |version, eligible: &[NodeId]| planned(version, Mode::Replicated(1), eligible, &[]);
         assert_eq!(planned(5, &[ME]), []);

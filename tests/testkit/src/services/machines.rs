@@ -1,5 +1,7 @@
 //! Hosts with gossipd, a Docker Engine and the agent, which can be switched off and on.
 
+use std::path::Path;
+
 use super::cluster::{Cluster, Host, Running, wait_for};
 use super::engine::{Engine, Swarm};
 
@@ -51,6 +53,12 @@ impl<'a> Machine<'a> {
     pub fn restart_programs(&mut self) {
         self.restart_daemon();
         self.swarm.restart();
+    }
+
+    /// Upgrades or downgrades the machine to the programs of a folder.
+    pub fn install(&mut self, programs: &Path) {
+        self.host.install(programs);
+        self.restart_programs();
     }
 
     pub fn restart_daemon(&mut self) {
