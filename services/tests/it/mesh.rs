@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::{Cluster, Host, present_programs, unmet_requirement, wait_for};
 use crate::hosts::{self, Namespace};
-use crate::load::{Answers, Load, PORT, assert_no_failure};
+use crate::load::{Answers, Load, PORT, assert_no_outage};
 use crate::near::register;
 use crate::skip::skip;
 
@@ -21,7 +21,7 @@ fn published_port_is_reached_through_every_node_whatever_ends() {
     let load = Load { client, dir: dir.path(), rate: 50, seconds: 4 };
 
     let quiet = load.run(&[1, 2, 3], || {});
-    assert_no_failure("nothing has happened", &quiet);
+    assert_no_outage("nothing has happened", &quiet);
     assert_eq!(quiet.each_ref().map(|answers| answers.tasks.len()), [3, 3], "{quiet:?}");
     assert_clients_are_seen(&quiet);
 
@@ -36,20 +36,20 @@ fn published_port_is_reached_through_every_node_whatever_ends() {
         hosts[1].stop_task();
         hosts[1].start_task();
     });
-    assert_no_failure("a task was stopped as planned, and started", &stopped);
+    assert_no_outage("a task was stopped as planned, and started", &stopped);
 
     let agent = load.run(&[1, 2, 3], || {
         hosts[0].agent = None;
         hosts[0].start_agent();
     });
-    assert_no_failure("an agent was killed and restarted", &agent);
+    assert_no_outage("an agent was killed and restarted", &agent);
 
     let daemon = load.run(&[1, 2, 3], || {
         hosts[2].daemon = None;
         thread::sleep(Duration::from_secs(1));
         hosts[2].start_daemon();
     });
-    assert_no_failure("gossipd was killed and restarted", &daemon);
+    assert_no_outage("gossipd was killed and restarted", &daemon);
 
     let silent = load.run(&[1, 3], || drop(hosts[1].namespace.sh("ip link set eth1 down").unwrap()));
     assert!(silent.iter().all(|answers| answers.refused().next().is_none()), "a host went silent: {silent:?}");
@@ -117,7 +117,7 @@ fn encrypted_tunnels_lead_to_tasks_on_other_nodes() {
     let Cluster { hosts, client, .. } = &mut cluster;
     let load = Load { client, dir: dir.path(), rate: 20, seconds: 2 };
     let answers = load.run(&[1, 2], || {});
-    assert_no_failure("all requests use a tunnel", &answers);
+    assert_no_outage("all requests use a tunnel", &answers);
     assert_clients_are_seen(&answers);
     let sent = hosts[2].namespace.sh("wg show gossipdtun0 transfer").unwrap();
     assert!(sent.lines().all(|peer| !peer.ends_with("\t0")), "{sent}");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, present_programs, unmet_requirement, wait_for};
 use crate::engine::{Engine, REGISTRY, Swarm, pack, start_registry};
-use crate::load::{Load, PORT, ROLE_ARGUMENTS, assert_no_failure};
+use crate::load::{Load, PORT, ROLE_ARGUMENTS, assert_no_outage};
 use crate::skip::skip;
 
 /// Waits until each node has one of the three tasks.
@@ -52,7 +52,7 @@ fn no_request_fails_while_a_service_is_updated_scaled_and_moved() {
             if state.trim() == "completed" { Ok(()) } else { Err(state) }
         });
     });
-    assert_no_failure("rolling update", &updated);
+    assert_no_outage("rolling update", &updated);
     assert!(updated[0].tasks.contains_key("v1") && updated[0].tasks.contains_key("v2"), "{updated:?}");
 
     let scaled = load(5).run(&[1, 2, 3], || {
@@ -61,7 +61,7 @@ fn no_request_fails_while_a_service_is_updated_scaled_and_moved() {
         swarm[0].docker("service scale --detach web=3");
         cluster.wait_for_targets(3);
     });
-    assert_no_failure("scaling", &scaled);
+    assert_no_outage("scaling", &scaled);
 
     wait_for_balance(&engines);
     let before = engines[0].run("ps -q");
@@ -70,13 +70,13 @@ fn no_request_fails_while_a_service_is_updated_scaled_and_moved() {
         // It has compared its tasks with the containers by then.
         thread::sleep(Duration::from_secs(3));
     });
-    assert_no_failure("restart of an agent", &restarted);
+    assert_no_outage("restart of an agent", &restarted);
     assert_eq!(engines[0].run("ps -q"), before, "the containers run on");
 
     let drained = load(5).run(&[1, 2, 3], || {
         cluster.hosts[0].ctl("node drain --wait-empty=60s swarm2");
     });
-    assert_no_failure("drain", &drained);
+    assert_no_outage("drain", &drained);
     swarm[0].docker("node update --availability active swarm2");
     wait_for_balance(&engines);
 

@@ -56,7 +56,9 @@ fn serve(address: &str, name: &str) {
     thread::spawn(move || {
         let mut request = [0; 16];
         loop {
-            let _ = udp.recv_from(&mut request).and_then(|(_, from)| udp.send_to(&answer(&server, from), from));
+            let Ok((length, from)) = udp.recv_from(&mut request) else { continue };
+            let attempt = if request.starts_with(b"#") { &request[..length] } else { &[] };
+            let _ = udp.send_to(&[&answer(&server, from), attempt].concat(), from);
         }
     });
     let listener = TcpListener::bind(address).unwrap();
@@ -77,13 +79,24 @@ pub(super) fn ask_over_tcp(address: SocketAddr) -> io::Result<String> {
 }
 
 pub(super) fn ask_over_udp(address: SocketAddr) -> io::Result<String> {
+    ask_with_attempt(address).map(|answer| split_attempt(&answer).0.to_owned())
+}
+
+/// An answer, and how many datagrams of its request were lost or refused before.
+fn split_attempt(answer: &str) -> (&str, u32) {
+    answer.split_once('#').map_or((answer, 0), |(answer, attempt)| (answer, attempt.parse().unwrap()))
+}
+
+/// The datagrams have numbers, which the server repeats. So a late answer differs from a lost datagram.
+fn ask_with_attempt(address: SocketAddr) -> io::Result<String> {
     let (socket, end) = (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?, Instant::now() + REQUEST_TIMEOUT);
     socket.connect(address)?;
     socket.set_read_timeout(Some(UDP_RETRY))?;
-    let mut name = [0; 64];
+    let (mut name, mut attempt) = ([0; 64], 0);
     loop {
         // A refusal of an earlier datagram is reported here, too. The client sends again.
-        let answer = socket.send(b"?").and_then(|_| socket.recv(&mut name));
+        let answer = socket.send(format!("#{attempt}").as_bytes()).and_then(|_| socket.recv(&mut name));
+        attempt += 1;
         match answer {
             Ok(length) => return Ok(String::from_utf8_lossy(&name[..length]).into_owned()),
             Err(error) if Instant::now() > end => return Err(error),
@@ -113,7 +126,7 @@ fn send_requests(addresses: Vec<SocketAddr>, count: u32, rate: u32, end: &Path) 
     let requests = (0..).zip(addresses.iter().copied().cycle());
     for (n, address) in requests.take_while(|(n, _)| is_wanted(end) || *n < count) {
         thread::sleep((begun + Duration::from_secs(1) / rate * n).saturating_duration_since(Instant::now()));
-        for (protocol, ask) in [("tcp", ask_over_tcp as fn(_) -> _), ("udp", ask_over_udp)] {
+        for (protocol, ask) in [("tcp", ask_over_tcp as fn(_) -> _), ("udp", ask_with_attempt)] {
             let sender = sender.clone();
             thread::spawn(move || {
                 let asked = Instant::now();
@@ -190,6 +203,8 @@ pub struct Answers {
     pub failed: BTreeMap<String, u32>,
     /// The longest time until a task has answered.
     pub slowest: Duration,
+    /// The most datagrams of one request that were lost or refused.
+    pub lost_max: u32,
 }
 
 impl Answers {
@@ -209,6 +224,14 @@ pub fn assert_no_failure(event: &str, answers: &[Answers; 2]) {
     for answers in answers {
         assert!(answers.count() > 0 && answers.failed.is_empty(), "{event}: {answers:?}");
     }
+}
+
+/// Also checks that the retries of clients have hidden no outage. A datagram may be under way when its task ends, but its repetition
+/// has to arrive.
+#[track_caller]
+pub fn assert_no_outage(event: &str, answers: &[Answers; 2]) {
+    assert_no_failure(event, answers);
+    assert!(answers[1].lost_max <= 1, "{event}: {answers:?}");
 }
 
 /// Requests from outside at a fixed rate, to a port of some hosts.
@@ -264,6 +287,8 @@ pub fn read_answers(log: &str) -> [Answers; 2] {
         match word() {
             error if error.starts_with("failed") => _ = of_protocol.failed.insert(error.to_owned(), count),
             answer => {
+                let (answer, lost) = split_attempt(answer);
+                of_protocol.lost_max = of_protocol.lost_max.max(lost);
                 let (task, client) = answer.rsplit_once(' ').unwrap();
                 *of_protocol.tasks.entry(task.to_owned()).or_default() += count;
                 of_protocol.clients.insert(client.parse().unwrap());
