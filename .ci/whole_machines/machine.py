@@ -23,7 +23,7 @@ def create_network() -> None:
     run("ip", "address", "add", "10.130.0.254/24", "dev", BRIDGE)
 
 
-def eventually(attempt: Callable[[], T], seconds: int = 180, pause: float = 2) -> T:
+def eventually(attempt: Callable[[], T], seconds: int = 420, pause: float = 2) -> T:
     """Repeats an attempt until it succeeds. After the time, its last failure counts."""
     end = time.monotonic() + seconds
     while True:
@@ -50,6 +50,8 @@ class Machine:
         """Returns when the machine has booted. With a seed, cloud-init gets that folder as a disk."""
         # With random addresses, qemu would translate a program again at each start. Newer processors are slower to emulate.
         line = "root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 mitigations=off norandmaps"
+        # Clearing memory and testing ciphers are slow in emulation.
+        line += " init_on_alloc=0 transparent_hugepage=never cryptomgr.notests"
         line += f" systemd.hostname={self.name}"
         words = "qemu-system-x86_64 -accel tcg -cpu Westmere -m 1024 -nodefaults -display none".split()
         words += ["-kernel", f"{self.image}/kernel", "-initrd", f"{self.image}/initrd"]

@@ -248,7 +248,20 @@ def replace_tasks(lab: Lab) -> None:
         if left := earlier & {task for machine in lab.both for task in machine.sh(f"{ENGINE} ps -q").split()}:
             raise Failure(f"these tasks are not replaced: {left}")
 
-    eventually(attempt, 300)
+    eventually(attempt)
+
+
+def follow_guide(lab: Lab, machine: Machine, section: str, folder: str) -> None:
+    """Types the commands of a section of docs/upgrading.md, in the folder with the packages."""
+    text = (lab.source / "docs/upgrading.md").read_text().split(f"\n## {section}\n")[1].split("\n## ")[0]
+    if not (lines := re.findall(r":~# (.*)", text)):
+        raise Failure(f"docs/upgrading.md has no commands under {section!r}")
+    for line in lines:
+        if line.startswith("apt "):
+            machine.sh(f"cd {folder}; {line}")
+        else:
+            # Exit code 10: while versions are mixed, `status` warns about volumes.
+            eventually(lambda: machine.sh(f"{line} || [ $? = 10 ]"))
 
 
 def way_back(lab: Lab) -> None:
@@ -256,9 +269,7 @@ def way_back(lab: Lab) -> None:
     for machine in lab.both:
         for package in lab.released.glob("gossipd*.deb"):
             machine.put(package, "released")
-        machine.sh("apt-get install -qy --allow-downgrades ./released/gossipd_*.deb")
-        eventually(lambda: machine.sh("gossipctl members"))
-        machine.sh("apt-get install -qy --allow-downgrades ./released/gossipd-services_*.deb")
+        follow_guide(lab, machine, "Go back", "released")
     replace_tasks(lab)
     check_cluster(lab, is_released=True)
 
@@ -270,7 +281,7 @@ def upgrade(lab: Lab) -> None:
     check_cluster(lab, is_released=True)
     with no_request_fails(lab.one, PORTS["far"], "page of far"):
         for machine in reversed(lab.both):
-            machine.sh("apt-get install -qy ./new/*.deb")
+            follow_guide(lab, machine, "Upgrade", "new")
         check_cluster(lab)
     on_each(lab.both, lambda machine: machine.sh("systemctl is-active gossipd-shutdown"))
     replace_tasks(lab)

@@ -66,5 +66,5 @@ def follow(machines: list[Machine], source: Path, packages: Path) -> None:
             on_each(hosts, lambda machine: machine.sh(line))
         else:
             # A reader, too, asks again until the tasks run.
-            printed = eventually(lambda: run(hosts[0], line, command.output), 300)
+            printed = eventually(lambda: run(hosts[0], line, command.output))
             token = next(iter(re.findall(r"GDTKN-1-\S+", printed)), token)
