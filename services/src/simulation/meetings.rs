@@ -53,6 +53,13 @@ impl Shared {
     }
 }
 
+/// A service with a shared folder, on one node.
+fn folder_on(node: &str) -> Value {
+    let mut folder = spec("folder", 1, 1);
+    folder["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.hostname=={node}")] });
+    folder
+}
+
 async fn update_meets_scale(world: &Shared, first: Operator, last: Operator) {
     first.deploy(&spec("web", 1, 2)).await.unwrap();
     world.calm().await;
@@ -100,12 +107,7 @@ fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_serv
     // The partition ends while the task waits for confirmations, or after that.
     for (mutant, partition_ms) in [("twin", 4_500), ("confirmed", 8_000)] {
         let story = async |world: &Shared, first: Operator, last: Operator| {
-            let on = |node: &str| {
-                let mut folder = spec("folder", 1, 1);
-                folder["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.hostname=={node}")] });
-                folder
-            };
-            let (one, other) = (on("node0"), on("node2"));
+            let (one, other) = (folder_on("node0"), folder_on("node2"));
             sleep(Duration::from_secs(15)).await;
             let later = async {
                 sleep(Duration::from_millis(5)).await;
@@ -170,13 +172,8 @@ fn engine_that_dies_at_any_moment_of_a_start_fails_no_task_with_data() {
     for (moves, delay_ms) in [false, true].into_iter().flat_map(|moves| (0..240).step_by(20).map(move |ms| (moves, ms)))
     {
         holds(async |world, first, _| {
-            let on = |node: &str| {
-                let mut folder = spec("folder", 1, 1);
-                folder["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.hostname=={node}")] });
-                folder
-            };
             if moves {
-                first.deploy(&on("node0")).await.unwrap();
+                first.deploy(&folder_on("node0")).await.unwrap();
                 world.calm().await;
             }
             let has_task = |state| {
@@ -189,7 +186,7 @@ fn engine_that_dies_at_any_moment_of_a_start_fails_no_task_with_data() {
                 sleep(Duration::from_millis(delay_ms)).await;
                 world.clone().suffer(1, Fault::Engine(Condition::IsDead), 3).await;
             };
-            let folder = on("node1");
+            let folder = folder_on("node1");
             tokio::join!(first.deploy(&folder), death).0.unwrap();
             world.calm().await;
             failed.extend(
