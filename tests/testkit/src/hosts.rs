@@ -73,7 +73,9 @@ impl Namespace {
         let output = command.args(arguments).args(["sh", "-ec", script]).stdin(Stdio::null()).output();
         let output = output.map_err(|error| format!("cannot run nsenter: {error}"))?;
         if !output.status.success() {
-            return Err(format!("{}\nin: {script}", String::from_utf8_lossy(&output.stderr).trim_end()));
+            // The script may have redirected its errors.
+            let message = if output.stderr.is_empty() { &output.stdout } else { &output.stderr };
+            return Err(format!("{}\nin: {script}", String::from_utf8_lossy(message).trim_end()));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
