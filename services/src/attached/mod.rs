@@ -23,8 +23,8 @@ use gossipd::record::NodeId;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::SharedTables;
 use crate::cluster::report::Report;
+use crate::cluster::{SharedTables, Tables};
 use crate::engine::Docker;
 use crate::engine::api::Engine as _;
 use crate::engine::containers::{Connection, Container, Listed, NetworkSettings, Phase};
@@ -44,8 +44,8 @@ const RESTART_GRACE: Duration = Duration::from_secs(10);
 const MESH_WAIT: Duration = Duration::from_secs(5);
 /// Interval of asking the engine for its containers. Its events come at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval of looking whether this node has a subnet.
-const PLACE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a request waits for this node's subnet. A node that has just joined has none.
+const PLACE_WAIT: Duration = Duration::from_secs(15);
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -109,11 +109,17 @@ impl OwnAttached {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This node, and its subnet.
-    fn place(&self) -> Option<(NodeId, Subnet)> {
-        let tables = self.tables.snapshot();
-        let me = tables.own()?.id;
-        Some((me, tables.subnet(me)?))
+    /// This node and its subnet, as soon as the mesh has claimed a subnet.
+    async fn place(&self) -> (NodeId, Subnet) {
+        let mut changes = self.tables.changes();
+        let find = |tables: &Tables| tables.own().and_then(|own| Some((own.id, tables.subnet(own.id)?)));
+        loop {
+            if let Some(place) = find(&self.tables.snapshot()) {
+                return place;
+            }
+            // The sender lives as long as the tables.
+            let _ = changes.changed().await;
+        }
     }
 
     /// Creates the engine's network, unless it is there. Returns this node, its subnet, and the addresses that containers have.
@@ -121,7 +127,8 @@ impl OwnAttached {
     /// # Errors
     /// The engine refuses, or this node has no subnet.
     pub(crate) async fn ensure_network(&self) -> Result<(NodeId, Subnet, BTreeSet<IpAddr>)> {
-        let (me, subnet) = self.place().context("this node has no subnet for containers yet: try again")?;
+        let place = timeout(PLACE_WAIT, self.place()).await.ok();
+        let (me, subnet) = place.context("this node has no subnet for containers yet: try again")?;
         let of_engine = self.docker.ensure_network(subnet).await?;
         Ok((me, subnet, self.tables.snapshot().used_addresses(of_engine)))
     }
@@ -179,11 +186,7 @@ impl OwnAttached {
         let (mut last, mut last_error) = (Pass::default(), LastError::default());
         let (mut report, mut failed_since) = (Report::new("attached"), None);
         loop {
-            let Some((me, subnet)) = self.place() else {
-                sleep(PLACE_INTERVAL).await;
-                continue;
-            };
-            let done = self.look((me, subnet), pools, &mut last).await;
+            let done = self.look(self.place().await, pools, &mut last).await;
             failed_since = last_error.record(&done).then(|| failed_since.unwrap_or_else(Instant::now));
             // A container that ends in the middle of a look is no problem.
             let lasting = done.err().filter(|_| failed_since.is_some_and(|since| since.elapsed() >= POLL_INTERVAL));

@@ -1,9 +1,10 @@
 //! Containers that users start in overlay networks: tasks and such containers of all nodes reach each other by name.
 
-use crate::cluster::wait_for;
-use crate::engine::Swarm;
+use crate::cluster::{Cluster, present_programs, unmet_requirement, wait_for};
+use crate::engine::{Engine, Swarm};
 use crate::real_hosts::{remedy, wait_for_end_of_finding};
-use crate::three_hosts::{exec, on_three_hosts, wait_for_replicas};
+use crate::skip::skip;
+use crate::three_hosts::{TOOLS, exec, import_small, on_three_hosts, wait_for_replicas};
 
 /// A web server that answers with this text.
 fn server(text: &str) -> String {
@@ -103,6 +104,21 @@ fn containers_of_users_are_found_on_all_nodes_until_they_end() {
             if removed.contains("in use") { Err(removed) } else { Ok(()) }
         });
     });
+}
+
+#[test]
+fn container_gets_its_network_right_after_the_first_start_of_the_agent() {
+    if let Some(reason) = unmet_requirement(&TOOLS) {
+        return skip(&reason);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new(dir.path(), present_programs());
+    let engine = Engine::start(&cluster.hosts[0]);
+    import_small(dir.path(), [&engine].into_iter());
+    let swarm = Swarm::start(&engine);
+    swarm.docker("network create --driver overlay --attachable office");
+    let addresses = swarm.docker("run --rm --network office small ip address");
+    assert!(addresses.contains("inet 10.210."), "{addresses}");
 }
 
 #[test]
