@@ -177,8 +177,12 @@ def changes_of_the_host(lab: Lab) -> None:
         lab.two.sh("systemctl restart gossipd; systemctl restart gossipd-services")
         check_cluster(lab)
     lab.two.expect(f"{ENGINE} ps -q", tasks)
-    # The agent does not start the engine through docker.socket.
-    lab.two.sh("systemctl stop docker")
+    # The agent does not start the engine through docker.socket. curl stands for a request that the engine has just missed.
+    lab.two.expect("systemctl show docker.socket", "FlushPending=yes")
+    late = "ExecStopPost=-curl -s -m 2 --unix-socket /run/docker.sock http://docker/_ping"
+    unit = "/run/systemd/system/docker.service.d/late.conf"
+    lab.two.sh(f"""printf '[Service]\\n{late}\\n' | install -D -m 644 /dev/stdin {unit}; systemctl daemon-reload
+        systemctl stop docker; rm {unit}; systemctl daemon-reload""")
     eventually(lambda: lab.two.expect("gossipctl status || true", "systemctl start docker"))
     lab.two.sh('[ "$(systemctl is-active docker)" = inactive ]; systemctl start docker')
     check_cluster(lab)

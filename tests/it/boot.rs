@@ -136,3 +136,45 @@ fn systemd_runs_the_sandboxed_unit_and_restarts_a_hung_daemon() {
     assert_eq!(machine.sh("dpkg --purge gossipd").code, 0);
     assert_eq!(machine.sh("test ! -e /var/lib/gossipd && test ! -e /usr/bin/gossipd").code, 0);
 }
+
+/// An engine that accepts no connection. A client connects while the engine stops.
+const ENGINE_UNITS: &str = "
+cd /etc/systemd/system
+printf '[Socket]\\nListenStream=/run/engine.sock\\n' >docker.socket
+cat >docker.service <<END
+[Unit]
+Requires=docker.socket
+[Service]
+ExecStart=sleep infinity
+ExecStopPost=-curl -s --max-time 1 --unix-socket /run/engine.sock http://docker/_ping
+END
+systemctl daemon-reload && systemctl start docker
+";
+
+#[test]
+fn request_that_a_stopping_engine_has_missed_does_not_start_it_again() {
+    if !can_use_namespaces(&[PROGRAMS, &["systemctl", "curl", "ss"]].concat()) {
+        return;
+    }
+    let machine = Machine::boot();
+    let wait_for_engine = |state: &str, connections: u32| {
+        wait_for("the state of the engine, and its waiting connections", || {
+            let found =
+                machine.sh("systemctl is-active docker; set -- $(ss -Hxl src /run/engine.sock); echo $3").stdout;
+            if found == format!("{state}\n{connections}\n") { Ok(()) } else { Err(found) }
+        });
+    };
+    machine.sh(ENGINE_UNITS).ok();
+    machine.sh("systemctl stop docker 2>&1").ok();
+    wait_for_engine("active", 1);
+
+    let name = "docker.socket.d/gossipd-services.conf";
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("services/deploy").join(name);
+    machine.sh("mkdir -p /lib/systemd/system/docker.socket.d").ok();
+    fs::copy(file, machine.0.path(&format!("/lib/systemd/system/{name}"))).unwrap();
+    // Clients still wait for an engine that restarts.
+    machine.sh("systemctl daemon-reload && systemctl restart docker").ok();
+    wait_for_engine("active", 2);
+    machine.sh("systemctl stop docker 2>&1").ok();
+    wait_for_engine("inactive", 0);
+}
