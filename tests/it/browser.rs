@@ -40,8 +40,14 @@ impl Browser {
         let session = browser.call("Target.attachToTarget", &attach)["sessionId"].as_str().unwrap().to_owned();
         browser.session = Some(session);
         browser.set_width(1000);
-        browser.call("Page.navigate", &json!({"url": url}));
+        browser.load(url);
         browser
+    }
+
+    /// Replaces the page, also by the same address. Later calls reach the new page. After `location.reload()`, a call can reach the
+    /// old page, or fail between the two.
+    pub(crate) fn load(&mut self, url: &str) {
+        self.call("Page.navigate", &json!({"url": url}));
     }
 
     pub(crate) fn set_width(&mut self, width: u32) {

@@ -266,7 +266,7 @@ fn web_page_starts_nodes_while_no_daemon_answers() {
         "!cluster.isLive && {buttons}.includes('Start node1') && {buttons}.includes('Start node2')"
     ));
     // Also if the page has never seen a daemon.
-    browser.eval("location.reload()");
+    browser.load(url);
     browser.wait_until(&format!("{buttons} === 'Start node1,Start node2'"));
     browser.eval(&click("Start node1"));
     browser.eval(&click("Start node2"));
