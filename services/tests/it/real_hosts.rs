@@ -53,7 +53,7 @@ pub(crate) fn answer(cluster: &Cluster, host: usize) -> String {
     wait_for("an answer", || ask_at(&cluster.client, &hosts::v4(host), PORT))
 }
 
-/// The remedy of the host's finding with this text.
+/// The remedy of the host's finding with this text. All problems that the agent reports are one finding, which has all of their remedies.
 pub(crate) fn remedy(host: &Host, text: &str) -> Result<String, String> {
     let status = http(host.socket().as_ref(), "GET", "/v1/status", "")?.body;
     let parsed: Value = serde_json::from_str(&status).unwrap();

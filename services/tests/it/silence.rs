@@ -57,14 +57,15 @@ fn secret_or_config_that_another_write_takes_away_is_a_finding_until_the_service
         last.docker(&format!("config create motd {new}"));
         cluster.switch.sh("ip link set p1n3 master br1").unwrap();
 
-        for (name, finding, path) in [
-            ("db", "service db uses the secret pw, which was removed", "/run/secrets/pw"),
-            ("web", "service web uses the config motd, which was replaced", "/motd"),
-        ] {
-            let advice = wait_for("the finding", || remedy(&cluster.hosts[1], finding)).replace("FILE", &new);
-            for command in advice.split("docker ").skip(1) {
-                first.docker(&command.split(',').next().unwrap().replace("update", "update --detach"));
-            }
+        // The second problem may come a pass later. Then one finding has both problems, and both remedies.
+        let advice = wait_for("the finding", || {
+            remedy(&cluster.hosts[1], "service db uses the secret pw, which was removed")?;
+            remedy(&cluster.hosts[1], "service web uses the config motd, which was replaced")
+        });
+        for command in advice.replace("FILE", &new).split("docker ").skip(1) {
+            first.docker(&command.split(',').next().unwrap().replace("update", "update --detach"));
+        }
+        for (name, path) in [("db", "/run/secrets/pw"), ("web", "/motd")] {
             wait_for_end_of_finding(&cluster.hosts[1], &format!("service {name} uses"));
             wait_for("a task with the new file", || {
                 let container = engines[0].run(&format!("ps -q --latest --filter name={name}[.]"));
