@@ -103,6 +103,8 @@ pub(crate) struct ListedTask {
     pub(crate) service_id: String,
     pub(crate) service_name: String,
     pub(crate) addresses: Vec<Cidr>,
+    /// The state of its endpoint.
+    pub(crate) is_enabled: bool,
     pub(crate) record: TaskRecord,
 }
 
@@ -186,13 +188,15 @@ impl Tables {
     pub(crate) fn tasks(&self) -> &[ListedTask] {
         let task = |endpoint: &Endpoint| {
             let (name, service) = (endpoint.task.clone()?, endpoint.service.as_ref()?);
-            let record = TaskRecord::read(&endpoint.labels, &name, endpoint.state == EndpointState::Enabled)?;
+            let is_enabled = endpoint.state == EndpointState::Enabled;
+            let record = TaskRecord::read(&endpoint.labels, &name, is_enabled)?;
             Some(ListedTask {
                 node: endpoint.node,
                 name,
                 service_id: service.id.clone().unwrap_or_else(|| service.name.clone()),
                 service_name: service.name.clone(),
                 addresses: endpoint.cidrs().collect(),
+                is_enabled,
                 record,
             })
         };

@@ -144,6 +144,34 @@ fn pieces_of_an_update_that_has_lost_against_a_removal_are_deleted() {
 }
 
 #[test]
+fn substitute_runs_on_when_a_node_returns_from_a_power_cut_before_its_engine() {
+    holds(async |world, first, _| {
+        first.deploy(&spec("web", 1, 1)).await.unwrap();
+        world.calm().await;
+        let running = || {
+            let world = world.lock();
+            Vec::from_iter(world.machines.iter().flat_map(|one| one.dockerd.running()).map(|one| one.id.clone()))
+        };
+        let set_slow = |is_slow| world.lock().machines.iter_mut().for_each(|one| one.gossipd.is_slow = is_slow);
+        // From the second round on, the lost task is a substitute itself.
+        for (engine_s, news_ms) in [2, 8, 30].into_iter().flat_map(|s| [0, 500, 2_000].map(|ms| (s, ms))) {
+            let victim = world.lock().machines.iter().position(|one| one.dockerd.running().count() > 0).unwrap();
+            world.clone().suffer(victim, Fault::PowerCut, 20).await;
+            let substitute = running();
+            assert_eq!(substitute.len(), 1);
+            let late_news = async {
+                set_slow(true);
+                sleep(Duration::from_millis(news_ms)).await;
+                set_slow(false);
+            };
+            tokio::join!(world.clone().suffer(victim, Fault::Engine(Condition::IsDead), engine_s), late_news);
+            world.calm().await;
+            assert_eq!(running(), substitute, "the engine came after {engine_s} s, the news after {news_ms} ms");
+        }
+    });
+}
+
+#[test]
 fn engine_that_dies_while_a_task_starts_does_not_pause_the_update() {
     let story = async |world: &Shared, first: Operator, _| {
         let pausing = |stamp| {

@@ -8,7 +8,7 @@
 //!    Placement preferences first choose the group with the fewest. A node has to have what the task reserves, beside the reservations
 //!    of its other tasks. All nodes choose the same one. It publishes a claim, waits [`CLAIM_MS`], and withdraws it if another claim wins.
 //! 2. **Two tasks of one slot**: the one with the lower `order` stays. The order never changes, so never do both give way.
-//!    A substitute gives way to the original when its node is back.
+//!    A substitute gives way to the original when its node is back, and the original has taken traffic for [`STABLE_MS`] since.
 //! 3. **Drain**: a task stops when another node serves its slot. So does one whose node no longer meets the constraints. If no node
 //!    meets them, it stops at once, but not because of an update: a mistake in a new spec costs no running task.
 //! 4. **Rolling update**: slot *k* may begin when fewer than `parallelism` slots before it are unfinished. Only the first batch is
@@ -517,6 +517,12 @@ impl<'a> Planner<'a> {
         task.state == State::Running && self.view.is_up(task.node)
     }
 
+    /// Whether a running task has served for so long. One that this node knows since a change of membership has to serve for [`STABLE_MS`]:
+    /// a node is listed as up before its news arrives, and the task may have ended with its machine.
+    fn has_served(&self, task: &Task, time_ms: u64) -> bool {
+        self.age_ms(task) > if task.since_ms <= self.view.membership_changed_ms { STABLE_MS } else { time_ms }
+    }
+
     /// Whether a task runs something else than the service wants.
     fn is_outdated(&self, task: &Task) -> bool {
         task.version < self.service.version && (task.runs.is_none() || task.runs != self.service.runs)
@@ -776,7 +782,7 @@ impl<'a> Planner<'a> {
         let others = || self.others(task);
         let serving = |other: &&Task| self.serves(other) && self.stays(other);
         if !self.stays(task) {
-            let is_replaced = others().filter(serving).any(|other| self.age_ms(other) > SERVING_MS);
+            let is_replaced = others().filter(serving).any(|other| self.has_served(other, SERVING_MS));
             let is_excluded = service.eligible.is_empty() && task.version == service.version;
             // Nothing else may run beside it, so it makes room for one that is ready to take its place.
             let makes_room = service.is_exclusive
@@ -792,7 +798,7 @@ impl<'a> Planner<'a> {
         let is_beaten = |other: &Task| {
             let is_return = task.rank > other.rank && task.version == other.version;
             let after = if is_return && other.rank == 0 { STABLE_MS } else { SERVING_MS };
-            (self.order(other) < self.order(task) || is_broken("order")) && self.age_ms(other) > after
+            (self.order(other) < self.order(task) || is_broken("order")) && self.has_served(other, after)
         };
         // Its node was away, and another one has taken over.
         let is_replaced = |other: &Task| {

@@ -15,8 +15,10 @@ use crate::cluster::{ListedTask, Tables, view};
 use crate::model::document::Document;
 use crate::model::problem::Problem;
 use crate::model::protocol::Rules;
+use crate::model::record::TaskRecord;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure};
+use crate::model::task::State;
 use crate::model::volumes::announcement::Ending;
 use crate::planner::advice;
 use crate::planner::arrivals::{Arrivals, Nodes};
@@ -95,8 +97,11 @@ impl Decisions {
     /// The tasks of all nodes. This node knows its own better than the tables do.
     fn tasks(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Vec<Task> {
         let is_other = |task: &&ListedTask| task.node != me || own.is_unreadable(task);
-        let others = tables.tasks().iter().filter(is_other).cloned();
-        let others = others.map(|task| (task.node, task.name, task.service_id, task.record));
+        let others = tables.tasks().iter().filter(is_other);
+        let is_up = |node| self.nodes.all.get(&node).is_some_and(|node| node.down_since_ms.is_none());
+        let others = others.map(|task| {
+            (task.node, task.name.clone(), task.service_id.clone(), planned_record(task, is_up(task.node)))
+        });
         let of_node = own.iter().map(|(id, own)| (me, id.clone(), own.service.id.clone(), own.record.clone()));
         self.arrivals.update(now_ms, others.chain(of_node))
     }
@@ -163,6 +168,13 @@ impl Decisions {
         decided.actions.retain(|(_, action)| action.task().is_none_or(|task| own.get(task).is_some()));
         Decided { registers: std::mem::take(&mut self.registers.due), ..decided }
     }
+}
+
+/// A record says "running" while its node is down, while the task stops, and after a reboot until the node's engine answers. To the planner,
+/// such a task starts: it holds its slot, no other task gives way to it, and its time as a running task begins again.
+fn planned_record(task: &ListedTask, is_node_up: bool) -> TaskRecord {
+    let is_out_of_service = task.record.state == State::Running && !(task.is_enabled && is_node_up);
+    TaskRecord { state: if is_out_of_service { State::Starting } else { task.record.state }, ..task.record.clone() }
 }
 
 /// That volumes have no homes, as some node has an earlier agent.
