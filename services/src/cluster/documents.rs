@@ -118,7 +118,7 @@ fn is_piece(rest: &str) -> bool {
 }
 
 /// What a node is called in the names of its pieces.
-fn writer_name(node: NodeId) -> String {
+pub(crate) fn writer_name(node: NodeId) -> String {
     node.to_string().chars().take(8).collect()
 }
 
@@ -221,14 +221,13 @@ impl<T: Spec> Documents<T> {
         self.unread.iter().filter(|name| !self.documents.contains_key(*name) && self.is_lost(name))
     }
 
-    /// The full names of the pieces that a node has written for names without a head: its write was refused or interrupted, or has lost
-    /// against a removal. Only that node knows that no head of its own is on its way.
-    pub(crate) fn stray_pieces(&self, node: NodeId) -> Vec<String> {
-        let own = writer_name(node);
+    /// The full names of the pieces for names without a head: their write was refused or interrupted, or has lost against a removal. Only
+    /// their writer knows that no head is on its way. `is_meant` chooses writers by [name](writer_name).
+    pub(crate) fn stray_pieces(&self, is_meant: &dyn Fn(&str) -> bool) -> Vec<String> {
         let is_stray = |key: &str| {
             let (name, rest) = key.split_at(key.find('/').unwrap_or(0));
             let has_head = self.registers.get(name).is_some_and(|head| head.value.is_some());
-            !has_head && is_piece(rest) && rest.get(1..).is_some_and(|rest| rest.starts_with(&own))
+            !has_head && is_piece(rest) && rest.split('/').nth(1).is_some_and(is_meant)
         };
         let stray = self.registers.iter().filter(|(key, entry)| entry.value.is_some() && is_stray(key));
         stray.map(|(key, _)| format!("{}{key}", self.prefix)).collect()

@@ -4,28 +4,32 @@
 //! * a separated service gets a virtual address again;
 //! * the removal of a document whose text is [lost](crate::cluster::documents) is completed.
 //!
-//! Each manager deletes the pieces that its own writes have left behind.
+//! Each manager deletes the pieces that its own writes have left behind. One manager does so for nodes that are no managers any more.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use gossipd::api::Degraded;
-use gossipd::record::Role;
+use gossipd::api::{Degraded, Member};
+use gossipd::record::{Role, Status};
 use tokio::time::sleep;
 
 use super::api::Api;
 use super::refusal::Refusal;
 use crate::cluster::Tables;
-use crate::cluster::documents::Documents;
+use crate::cluster::documents::{Documents, writer_name};
 use crate::cluster::report::Reports;
 use crate::cluster::writer::Writer;
 use crate::host::tools::LastError;
 use crate::model::document::Spec;
 use crate::status::conflicts;
 
-/// Interval of passes. Only what two passes in a row find counts: the registers of one write arrive one by one.
+/// Interval of passes.
 const INTERVAL: Duration = Duration::from_secs(3);
+/// Passes in a row that have to find a damage: the registers of one write arrive one by one.
+const PASSES: u32 = 2;
+/// Passes in a row that have to find a piece of another node. Its head arrives within a minute, at the latest by a full-state sync.
+const FOREIGN_PASSES: u32 = 21;
 const REPORTS: [&str; 4] = ["conflicts-1", "conflicts-2", "conflicts-3", "conflicts-4"];
 
 /// The ids of the services without an address, and the names of the documents without a text.
@@ -35,12 +39,31 @@ fn damaged(tables: &Tables) -> BTreeSet<String> {
     tables.services_without_address().map(|service| &service.id).chain(lost).cloned().collect()
 }
 
-fn stray_pieces(tables: &Tables) -> Vec<String> {
+/// The stray pieces that this node deletes, with the number of passes that have to find them.
+fn stray_pieces(tables: &Tables) -> BTreeMap<String, u32> {
     let Some(me) = tables.own().filter(|own| own.role == Some(Role::Manager)).map(|own| own.id) else {
-        return Vec::new();
+        return BTreeMap::new();
     };
     let Tables { services, overlays, configs, secrets, .. } = tables;
-    [services.stray_pieces(me), overlays.stray_pieces(me), configs.stray_pieces(me), secrets.stray_pieces(me)].concat()
+    let of = |is_meant: &dyn Fn(&str) -> bool, passes| {
+        let pieces = [
+            services.stray_pieces(is_meant),
+            overlays.stray_pieces(is_meant),
+            configs.stray_pieces(is_meant),
+            secrets.stray_pieces(is_meant),
+        ];
+        pieces.into_iter().flatten().map(move |piece| (piece, passes))
+    };
+    let own = writer_name(me);
+    let mut pieces: BTreeMap<_, _> = of(&|writer| writer == own, PASSES).collect();
+    if tables.decides(me) {
+        let may_have_head = |one: &&Member| {
+            one.status != Status::Left && (one.role != Some(Role::Worker) || one.status != Status::Ready)
+        };
+        let writers: BTreeSet<_> = tables.members.iter().filter(may_have_head).map(|one| writer_name(one.id)).collect();
+        pieces.extend(of(&|writer| !writers.contains(writer), FOREIGN_PASSES));
+    }
+    pieces
 }
 
 async fn remove_lost<T: Spec>(documents: &Documents<T>, writer: &Writer<'_>) -> Result<(), Refusal> {
@@ -55,22 +78,27 @@ impl Api {
     /// Runs until the future is dropped.
     pub(crate) async fn keep_objects_whole(&self) -> Infallible {
         let (mut reports, mut last_error) = (Reports::new(REPORTS), LastError::default());
-        let (mut found, mut were_damaged) = (Vec::new(), BTreeSet::new());
+        let (mut found, mut passes) = (Vec::new(), BTreeMap::<String, u32>::new());
         loop {
             sleep(INTERVAL).await;
             let (findings, damaged) = {
                 let tables = self.tables.snapshot();
                 let decides = tables.own().is_some_and(|own| tables.decides(own.id));
-                let mut damaged = if decides { damaged(&tables) } else { BTreeSet::new() };
-                damaged.extend(stray_pieces(&tables));
-                (conflicts::findings(&tables), damaged)
+                let mut all = stray_pieces(&tables);
+                if decides {
+                    all.extend(damaged(&tables).into_iter().map(|name| (name, PASSES)));
+                }
+                (conflicts::findings(&tables), all)
             };
             reports.tell(&*self.daemon, findings.iter().filter(|one| found.contains(*one)).cloned().collect()).await;
-            let due = &damaged & &were_damaged;
+            let count = |name: &String| (name.clone(), passes.get(name).map_or(1, |count| count.saturating_add(1)));
+            passes = damaged.keys().map(count).collect();
+            let is_due = |name: &String| passes.get(name) >= damaged.get(name);
+            let due: BTreeSet<_> = damaged.keys().filter(|name| is_due(name)).cloned().collect();
             if !due.is_empty() {
                 last_error.record(&self.repair(&due).await.map_err(anyhow::Error::from));
             }
-            (found, were_damaged) = (findings, damaged);
+            found = findings;
         }
     }
 
@@ -81,7 +109,7 @@ impl Api {
         }
         let writer = self.writer().await?;
         let tables = self.tables.snapshot();
-        for piece in stray_pieces(&tables).iter().filter(|piece| due.contains(*piece)) {
+        for piece in stray_pieces(&tables).keys().filter(|piece| due.contains(*piece)) {
             writer.set(piece, None).await?;
         }
         if !tables.decides(writer.me) {

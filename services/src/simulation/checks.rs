@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::gossip::node_id;
 use super::{MACHINES, Shared, World};
 use crate::cluster::Tables;
 use crate::model::service::Mode;
@@ -46,7 +45,7 @@ impl World {
         if ghost.is_some() || indexes(&tables) != indexes(&first) {
             return Some(format!("broken object: node{machine} has {:?}, and cannot read {ghost:?}", indexes(&tables)));
         }
-        if let Some(piece) = tables.services.stray_pieces(node_id(machine)).first() {
+        if let Some(piece) = tables.services.stray_pieces(&|_| true).first() {
             return Some(format!("stray piece: {piece}"));
         }
         let without_address = tables.services.all().find(|one| tables.virtual_addresses.of(&one.id).is_none());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gossipd::api::RegisterRequest;
+use gossipd::record::Role;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -11,6 +12,7 @@ use super::gossip::node_id;
 use super::life::Fault;
 use super::operator::{Operator, spec};
 use super::{MACHINES, Shared, run};
+use crate::cluster::documents::writer_name;
 use crate::model::net::Pool;
 use crate::model::protocol::AGENT_NUMBER;
 use crate::model::task::State;
@@ -137,9 +139,30 @@ fn pieces_of_an_update_that_has_lost_against_a_removal_are_deleted() {
             first.remove("web").await.unwrap();
             world.lock().machines[MACHINES - 1].is_cut_off = false;
             sleep(Duration::from_secs(1)).await;
-            assert_ne!(world.lock().tables(0).services.stray_pieces(node_id(MACHINES - 1)), [""; 0]);
+            assert_ne!(world.lock().tables(0).services.stray_pieces(&|_| true), [""; 0]);
         };
         world.apart(writes).await;
+    });
+}
+
+#[test]
+fn pieces_of_a_manager_that_was_demoted_during_its_write_are_deleted_after_a_minute() {
+    holds(async |world, _, last| {
+        let piece = format!("services/web/{}/a/0", writer_name(node_id(MACHINES - 1)));
+        let set_role = |role| {
+            for machine in &mut world.lock().machines {
+                machine.gossipd.change_member(MACHINES - 1, |member| member.role = Some(role));
+            }
+        };
+        let is_left_after = async |seconds| {
+            sleep(Duration::from_secs(seconds)).await;
+            last.api.daemon.register_version(&piece).await.unwrap() > 0
+        };
+        let request = RegisterRequest { value: Some("{".to_owned()), ..RegisterRequest::default() };
+        last.api.daemon.write_register(&piece, request).await.unwrap();
+        set_role(Role::Worker);
+        assert!(is_left_after(55).await, "its head may be on its way");
+        assert!(!is_left_after(15).await);
     });
 }
 
