@@ -167,12 +167,13 @@ fn containers_of_either_version_find_names_after_an_upgrade_and_after_the_way_ba
             machine.swarm.docker("network create --driver overlay office");
             let old = create(machine, machine, "old", "");
             finds(machine, &old, "old", VIRTUAL);
-            machine.host.install(present_programs());
-            machine.restart_programs();
+            wait_for_replicas(&machine.swarm, "old", "1/1");
+            machine.install(present_programs());
             let new = create(machine, machine, "new", "");
             finds(machine, &old, "new", VIRTUAL);
-            machine.host.install(&released);
-            machine.restart_programs();
+            // The released agent replaces a task that it finds starting.
+            wait_for_replicas(&machine.swarm, "new", "1/1");
+            machine.install(&released);
             finds(machine, &new, "old", VIRTUAL);
             finds(machine, &old, "new", VIRTUAL);
         },
