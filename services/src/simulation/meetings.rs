@@ -139,7 +139,8 @@ fn pieces_of_an_update_that_has_lost_against_a_removal_are_deleted() {
             first.remove("web").await.unwrap();
             world.lock().machines[MACHINES - 1].is_cut_off = false;
             sleep(Duration::from_secs(1)).await;
-            assert_ne!(world.lock().tables(0).services.stray_pieces(&|_| true), [""; 0]);
+            let loser = writer_name(node_id(MACHINES - 1));
+            assert_ne!(world.lock().tables(0).services.stray_pieces(&|writer| writer == loser), [""; 0]);
         };
         world.apart(writes).await;
     });
