@@ -88,6 +88,7 @@ const RECORDS: &str = "
 0.3.0/state/2/node.json 4abb4a05026e5a5b
 0.3.0/state/2/store.redb 586109e96397d7a5
 0.3.0/watch.ndjson 77130d42fc5e5775
+0.4.0/golden.txt 2a527684d3d0edde
 ";
 
 /// FNV-1a, of the text without the difference between systems in line ends.
@@ -114,7 +115,7 @@ fn records_of_released_versions_never_change() {
     let golden = read("src/core/wire/golden.txt");
     let mut records = Vec::new();
     let mut rest = golden.as_str();
-    for (version, next) in [("0.1.0", "0.2.0"), ("0.2.0", "0.3.0"), ("0.3.0", "0.4.0")] {
+    for (version, next) in [("0.1.0", "0.2.0"), ("0.2.0", "0.3.0"), ("0.3.0", "0.4.0"), ("0.4.0", "0.5.0")] {
         let (part, later) = rest.split_once(&format!("# New in {next}.\n")).unwrap();
         records.push(format!("{version}/golden.txt {:016x}", hash_of(part.as_bytes())));
         rest = later;
