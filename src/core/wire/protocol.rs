@@ -5,6 +5,7 @@
 //! | 1 | 0.1.0 (commit 69ae928) | |
 //! | 2 | 0.2.0 | node metadata of format 2: the node's protocols, and the number of its services agent; [`rpc::Reply::Refused`](super::rpc::Reply::Refused); [`rpc::Request::CompareSpecBuckets`](super::rpc::Request::CompareSpecBuckets); digests of spec entries leave deletions out; [`join_rpc::Request::Reach`](super::join_rpc::Request::Reach); [`packet::ProbeMessage::Heartbeat`](super::packet::ProbeMessage::Heartbeat) |
 //! | 3 | 0.3.0 | [`join_rpc::Request::Diagnose`](super::join_rpc::Request::Diagnose); [`join_rpc::Request::Settings`](super::join_rpc::Request::Settings); [`packet::ProbeMessage::MeasuredHeartbeat`](super::packet::ProbeMessage::MeasuredHeartbeat) |
+//! | 4 | 0.5.0 | |
 //!
 //! Node metadata of format 3 (0.4.0) needs no protocol: earlier versions ignore its last field.
 //!
@@ -32,13 +33,13 @@ use crate::record::Protocols;
 pub struct Protocol(pub u8);
 
 /// The first release that speaks each protocol, from protocol 1 on.
-const RELEASES: [&str; Protocol::LATEST.0 as usize] = ["0.1.0", "0.2.0", "0.3.0"];
+const RELEASES: [&str; Protocol::LATEST.0 as usize] = ["0.1.0", "0.2.0", "0.3.0", "0.5.0"];
 
 impl Protocol {
     /// The oldest protocol that this version speaks.
     pub const OLDEST: Self = Self(1);
     /// The latest protocol that this version speaks.
-    pub const LATEST: Self = Self(3);
+    pub const LATEST: Self = Self(4);
     /// All protocols that this version speaks.
     pub const SPOKEN: Protocols = Protocols { oldest: Self::OLDEST.0, latest: Self::LATEST.0 };
 
