@@ -1,6 +1,6 @@
 //! Bodies of fuzz targets for texts and files. No input may make them panic.
 
-use gossipd_client::api::HistoryQuery;
+use gossipd_client::api::{HistoryQuery, parse_time};
 
 use super::config::Settings;
 use super::dns;
@@ -26,8 +26,9 @@ pub fn join_token(text: &str) {
     }
 }
 
-/// The configuration file, a file that registers services, and a file of seeds.
+/// The configuration file, a file that registers services, a file of seeds, and a time.
 pub fn configuration(text: &str) {
+    let _ = parse_time(text);
     let _ = Settings::parse(text).is_ok();
     let _ = services_dir::is_valid(text);
     assert!(seeds::parse_file(text).flatten().all(|host| !host.contains(char::is_whitespace)));

@@ -35,7 +35,27 @@ pub(super) fn parse_duration(
 
 #[cfg(test)]
 mod tests {
+    use gossipd_client::api::parse_time;
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn written_time_is_read_again_in_each_zone(ms in 86_400_000..253_402_000_000_000_u64, east in -1_439..1_440_i64) {
+            let offset = format!("{}{:02}:{:02}", if east < 0 { '-' } else { '+' }, east.abs() / 60, east.abs() % 60);
+            let local = rfc3339(ms.saturating_add_signed(east * 60_000)).replace('Z', &offset);
+            prop_assert_eq!(parse_time(&local).map(unix_ms), Some(ms), "{}", local);
+        }
+
+        #[test]
+        fn time_in_utc_is_read_as_humantime_reads_it(
+            text in "(19[7-9]|2[01][0-9])[0-9]-[01][0-9]-[0-3][0-9][T ][0-2][0-9]:[0-6][0-9]:[0-6][0-9](\\.[0-9]{0,12})?(Z|\\+00:00)?",
+        ) {
+            prop_assert_eq!(parse_time(&text), humantime::parse_rfc3339_weak(&text).ok());
+        }
+    }
 
     #[test]
     fn durations_outside_the_range_are_refused_with_the_key() {

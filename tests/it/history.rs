@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use gossipd::record::Status;
 use nix::sys::signal::Signal;
@@ -141,4 +141,17 @@ fn history_stops_before_the_disk_is_full_and_makes_up_for_the_gap() {
     assert!(!node.ctl(&["status"]).stdout.contains("storage"));
     sandbox.sh("rm /run/disk/other").ok();
     assert!(history(&node, "node a drain a between").contains("history not written"));
+}
+
+#[test]
+fn times_with_a_fraction_keep_their_offset_in_deadlines_and_queries() {
+    let node = alone();
+    node.ctl(&["node", "drain", "--reason", "kernel", "--deadline", "2100-01-01T05:30:00.5+05:30", "a"]).ok();
+    assert!(node.get("/v1/specs").body.contains("2100-01-01T00:00:00.500Z"));
+    history(&node, "kernel");
+    // An hour ago, five hours east of UTC.
+    let local = humantime::format_rfc3339_micros(SystemTime::now() + Duration::from_secs(4 * 3_600));
+    let time = local.to_string().replace('Z', "+05:00");
+    assert!(node.ctl(&["history", "--since", &time]).ok().contains("kernel"));
+    assert!(!node.ctl(&["history", "--until", &time]).ok().contains("kernel"));
 }

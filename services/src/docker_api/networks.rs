@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use gossipd::api::parse_time;
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
@@ -109,12 +110,10 @@ fn check_driver(body: &Value) -> Result<(), Refusal> {
 
 /// The time of the filter `until`, in milliseconds since the Unix epoch: a duration before now, a date, or seconds since the epoch.
 fn parse_until(text: &str) -> Option<u64> {
-    let of_date = || {
-        humantime::parse_rfc3339_weak(text).or_else(|_| humantime::parse_rfc3339_weak(&format!("{text}T00:00:00"))).ok()
-    };
     let seconds = || Some(Duration::from_secs(text.split('.').next()?.parse().ok()?));
     let ago = || Duration::from_millis(now_unix_ms()).checked_sub(humantime::parse_duration(text).ok()?);
-    u64::try_from(ago().or_else(|| of_date()?.duration_since(UNIX_EPOCH).ok()).or_else(seconds)?.as_millis()).ok()
+    u64::try_from(ago().or_else(|| parse_time(text)?.duration_since(UNIX_EPOCH).ok()).or_else(seconds)?.as_millis())
+        .ok()
 }
 
 impl Api {
@@ -361,5 +360,17 @@ impl Api {
             Ok(Value::Null)
         };
         Some(removed.await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filter_until_keeps_the_offset_of_a_time() {
+        for text in ["1970-01-02T01:00:00.000+01:00", "1970-01-01T19:00:00-05:00", "1970-01-02", "86400.5"] {
+            assert_eq!(parse_until(text), Some(86_400_000), "{text}");
+        }
     }
 }

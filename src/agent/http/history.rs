@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::response::Response;
 #[cfg(test)]
 use gossipd_client::api::HistoryEntry;
-use gossipd_client::api::{HistoryQuery, Problem, ProblemKind};
+use gossipd_client::api::{HistoryQuery, Problem, ProblemKind, parse_time};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
@@ -33,8 +33,8 @@ pub(super) fn routes() -> Routes {
     responses((status = 200, description = "One of these on each line.", body = HistoryEntry, content_type = "application/x-ndjson"),
         openapi::OfHistory)))]
 async fn get_history(State(daemon): App, Params(mut query): Params<HistoryQuery>) -> Result<Response, Problem> {
-    query.since = query.since.map(|text| parse_time("since", &text)).transpose()?;
-    query.until = query.until.map(|text| parse_time("until", &text)).transpose()?;
+    query.since = query.since.map(|text| parse_bound("since", &text)).transpose()?;
+    query.until = query.until.map(|text| parse_bound("until", &text)).transpose()?;
     if query.until.is_some() && query.until < query.since {
         return Err(ProblemKind::BadRequest.problem("until is before since: exchange them"));
     }
@@ -61,14 +61,11 @@ async fn get_history(State(daemon): App, Params(mut query): Params<HistoryQuery>
 }
 
 /// A duration before now, a date or a time, in the form of the entries.
-fn parse_time(key: &str, text: &str) -> Result<String, Problem> {
+fn parse_bound(key: &str, text: &str) -> Result<String, Problem> {
     let ago = humantime::parse_duration(text).ok().and_then(|ago| SystemTime::now().checked_sub(ago));
-    let at = || {
-        ["", ":00", " 00:00:00"].iter().find_map(|rest| humantime::parse_rfc3339_weak(&format!("{text}{rest}")).ok())
-    };
-    ago.or_else(at).map(|time| rfc3339(unix_ms(time))).ok_or_else(|| {
+    ago.or_else(|| parse_time(text)).map(|time| rfc3339(unix_ms(time))).ok_or_else(|| {
         ProblemKind::BadRequest.problem(format!(
-            "{key} {text:?}: expected a duration such as 12h, or a time in UTC such as '2026-11-23 03:00'"
+            "{key} {text:?}: expected a duration such as 12h, or a time such as '2026-11-23 03:00' (UTC) or 2026-11-23T04:00:00+01:00"
         ))
     })
 }

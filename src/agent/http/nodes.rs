@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
 use gossipd_client::api::{
-    Member, Problem, ProblemKind, RemoveRequest, RemoveResponse, Specs, UpdateRequest, UpdateResponse,
+    Member, Problem, ProblemKind, RemoveRequest, RemoveResponse, Specs, UpdateRequest, UpdateResponse, parse_time,
 };
 use gossipd_core::node::{self as core_node, SpecChange};
 use gossipd_core::record::spec::{SpecValue, Subject};
@@ -191,7 +191,7 @@ pub(super) fn acks_unknown(error: AckError) -> Problem {
 
 fn parse_deadline(text: &str) -> Result<u64, Problem> {
     let after = humantime::parse_duration(text).ok().and_then(|after| SystemTime::now().checked_add(after));
-    let at = after.or_else(|| humantime::parse_rfc3339_weak(text).ok());
+    let at = after.or_else(|| parse_time(text));
     at.map(unix_ms).ok_or_else(|| {
         ProblemKind::BadRequest.problem(format!(
             "deadline {text:?}: expected a duration such as 10m, or a time such as 2026-03-13T14:11:26Z"

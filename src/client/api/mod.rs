@@ -22,6 +22,7 @@ pub mod schema;
 mod settings;
 mod spec;
 mod status;
+mod time;
 pub mod watch;
 
 use std::collections::BTreeMap;
@@ -60,6 +61,7 @@ pub use self::spec::{
 pub use self::status::{
     ClusterStatus, Finding, FindingCode, ManagerCounts, NodeCounts, ProgramReport, Severity, StatusReport, Upgrade,
 };
+pub use self::time::parse_time;
 pub use crate::record::near::{
     Nearness, PREFER_LABEL, PREFER_MIN_LABEL, PREFER_MIN_MAX, Preference, REGION_LABEL, TAGS_LABEL, TrafficSettings,
     WEIGHT_LABEL, WEIGHT_MAX, ZONE_LABEL, check_traffic_labels, tags, weight,

@@ -21,7 +21,7 @@ const TOLD_ELSEWHERE: [&str; 4] =
 /// Arguments of `history`.
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
-    /// Only changes from then on: a duration such as 12h, or a time in UTC such as '2026-11-23 03:00'
+    /// Only changes from then on: a duration such as 12h, or a time such as '2026-11-23 03:00', in UTC unless it has an offset
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// Only changes up to then
