@@ -9,7 +9,7 @@ use gossipd::record::Status;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Node, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status};
+use crate::harness::{Node, squeezed, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status};
 use crate::sandbox::{Sandbox, can_use_namespaces};
 
 #[track_caller]
@@ -154,4 +154,52 @@ fn times_with_a_fraction_keep_their_offset_in_deadlines_and_queries() {
     let time = local.to_string().replace('Z', "+05:00");
     assert!(node.ctl(&["history", "--since", &time]).ok().contains("kernel"));
     assert!(!node.ctl(&["history", "--until", &time]).ok().contains("kernel"));
+}
+
+#[test]
+fn node_is_named_as_in_other_commands_even_after_its_removal() {
+    let nodes = start_cluster_on_fixed_ports(&["one", "two"]);
+    let (manager, id) = (&nodes[0], nodes[1].id());
+    history(manager, "history begins");
+    nodes[1].ctl(&["endpoint", "add", "web", "--port", "80", "--wait"]).ok();
+    for name in ["one", "two"] {
+        manager.ctl(&["node", "drain", name]).ok();
+    }
+    let assert_rows = |node: &str, rows: &[&str], other: &str| {
+        let output = manager.ctl(&["history", "--node", node]);
+        let told = squeezed(&output.stdout);
+        assert!(
+            rows.iter().all(|row| told.contains(row)) && !told.contains(other) && output.stderr.is_empty(),
+            "{output:?}"
+        );
+    };
+    history(manager, "node two drain");
+    assert_rows("self", &["node one drain"], "node two");
+    let assert_two = || {
+        for node in ["two", &id, &id[..8]] {
+            assert_rows(node, &["node two drain", "endpoint web, two"], "node one");
+        }
+    };
+    assert_two();
+    manager.ctl(&["node", "rm", "--force", "two"]).ok();
+    history(manager, "node two gone");
+    assert_two();
+    assert_eq!(manager.ctl(&["history", "--node", "two", "--until", "2020-01-01"]).stderr, "");
+    let unknown = manager.ctl(&["history", "--node", "t-wo"]);
+    assert!(unknown.code == 0 && unknown.stderr.contains("no node in the history is \"t-wo\""), "{unknown:?}");
+}
+
+#[test]
+fn announced_reboot_has_a_row_though_the_node_was_not_down() {
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b"]);
+    let id = nodes[1].id();
+    history(&nodes[0], "history begins");
+    nodes[1].signal(Signal::SIGPWR);
+    history(&nodes[0], "node b suspect still announced shutdown");
+    nodes[1].terminate_and_restart();
+    wait_for_status(&nodes[0], &id, Status::Ready);
+    wait_for("the end of the row", || {
+        let told = history(&nodes[0], "announced shutdown");
+        if told.contains("suspect still") { Err(told) } else { Ok(()) }
+    });
 }

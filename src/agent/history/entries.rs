@@ -183,7 +183,12 @@ impl Cluster {
     }
 
     fn changed_node(&self, member: &Member, cause: Cause, services: &[String]) -> Entry {
-        let (mut node, mut why) = (self.node(member), cause.word().to_owned());
+        let mut node = self.node(member);
+        let absence = member.is_shutting_down().then_some("shutdown").or(member.maintenance_s.map(|_| "restart"));
+        let mut why = match absence.filter(|_| member.status == Status::Suspect) {
+            Some(absence) => format!("{} {absence}", Entry::ANNOUNCED),
+            None => cause.word().to_owned(),
+        };
         if node.trouble && !services.is_empty() {
             let share = |name: &String| Some(format!("{} of {name}", self.services.get(name)?.get(&member.id)?));
             why += &format!("; unusable meanwhile: {}", Vec::from_iter(services.iter().filter_map(share)).join(", "));

@@ -28,6 +28,27 @@ struct Head<'a> {
     services: Vec<String>,
 }
 
+impl Head<'_> {
+    /// The id of the node that the object belongs to. `entries` makes it a part of the object's id.
+    fn node_id(&self) -> Option<&str> {
+        self.id.split('/').nth(usize::from(self.kind == "endpoint")).filter(|_| !self.node.is_empty())
+    }
+}
+
+fn decoded(text: &[u8]) -> Cow<'_, str> {
+    std::str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::Borrowed)
+}
+
+fn parsed(text: &str) -> impl Iterator<Item = (Head<'_>, &str)> {
+    let lines = text.lines().filter_map(|line| Some((serde_json::from_str::<Head<'_>>(line).ok()?, line)));
+    lines.filter(|(head, _)| head.format == FORMAT)
+}
+
+/// The ids and host names of the nodes in the text of [`read`].
+pub(crate) fn nodes(text: &[u8]) -> BTreeSet<(String, String)> {
+    parsed(&decoded(text)).filter_map(|(head, _)| Some((head.node_id()?.to_owned(), head.node.into_owned()))).collect()
+}
+
 /// The text of all files. Blocks.
 pub(crate) fn read(folder: &Path) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
@@ -42,11 +63,10 @@ pub(crate) fn read(folder: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// The lines of that text for a query, in their order. Its times have the form of those in entries.
+/// The lines of that text for a query, in their order. Its times have the form of those in entries, and its node is a host name or a whole id.
 pub(crate) fn select(text: &[u8], query: &HistoryQuery) -> String {
-    let text = std::str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::Borrowed);
-    let parsed = text.lines().filter_map(|line| Some((serde_json::from_str::<Head<'_>>(line).ok()?, line)));
-    let mut lines: Vec<_> = parsed.filter(|(head, _)| head.format == FORMAT).collect();
+    let text = decoded(text);
+    let mut lines: Vec<_> = parsed(&text).collect();
     if let Some(service) = &query.service {
         // A node that has had the service: its return counts, too.
         let named = lines.iter().filter(|(head, _)| head.services.contains(service));
@@ -54,8 +74,8 @@ pub(crate) fn select(text: &[u8], query: &HistoryQuery) -> String {
         lines.retain(|(head, _)| matches!(head.kind, "gap" | "note") || concerned.contains(&head.id));
     }
     lines.retain(|(head, _)| {
-        let is_of_node =
-            matches!(head.kind, "gap" | "note") || query.node.as_ref().is_none_or(|node| head.node == *node);
+        let is_named = |node: &str| head.node == node || head.node_id() == Some(node);
+        let is_of_node = matches!(head.kind, "gap" | "note") || query.node.as_deref().is_none_or(is_named);
         is_of_node && (head.kind == "note" || query.until.as_deref().is_none_or(|until| head.time <= until))
     });
     let (mut chosen, mut lasting) = (Vec::new(), BTreeMap::new());

@@ -84,7 +84,7 @@ problems! {
     /// The stream of usable endpoints.
     OfUsable(false) = [BadRequest, NotInCluster, Busy, Internal];
     /// Of the history.
-    OfHistory(false) = [BadRequest, Conflict, Busy, Internal];
+    OfHistory(false) = [BadRequest, Ambiguous, Conflict, Busy, Internal];
     /// Diagnostics.
     OfDoctor(true) = [BadRequest, Forbidden, Ambiguous, Busy, Internal];
     /// `init`.

@@ -53,6 +53,8 @@ pub struct HistoryEntry {
 impl HistoryEntry {
     /// The state of an object that has ceased to exist.
     pub const GONE: &'static str = "gone";
+    /// The begin of `why`, if a node is suspect after it has announced a shutdown or a restart.
+    pub const ANNOUNCED: &'static str = "announced";
 }
 
 /// Query of `GET /v1/history`. Gaps and notes match each node and service.
@@ -61,11 +63,11 @@ impl HistoryEntry {
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 #[non_exhaustive]
 pub struct HistoryQuery {
-    /// Only changes from then on: a duration before now ("12h"), or a time in UTC. Also the begin of each trouble that lasted then.
+    /// Only changes from then on: a duration before now ("12h"), or a time, in UTC unless it has an offset. Also the begin of each trouble that lasted then.
     pub since: Option<String>,
     /// Only changes up to then.
     pub until: Option<String>,
-    /// Only changes of the node with this host name, of its settings and of its endpoints.
+    /// Only changes of this node, of its settings and of its endpoints: a host name, an id, a unique prefix of an id, or `self`.
     pub node: Option<String>,
     /// Only changes that concern this service.
     pub service: Option<String>,

@@ -346,7 +346,7 @@ impl Client {
     /// Returns the changes that this node has recorded, the oldest first.
     ///
     /// # Errors
-    /// A problem `bad-request`, `busy`, `conflict` (the history is turned off); `not-found` from gossipd 0.3.0.
+    /// A problem `bad-request`, `ambiguous`, `busy`, `conflict` (the history is turned off); `not-found` from gossipd 0.3.0.
     pub async fn history(&self, query: &HistoryQuery) -> Result<Vec<HistoryEntry>, ClientError> {
         let HistoryQuery { since, until, node, service, limit } = query;
         let limit = &limit.map(|limit| limit.to_string());

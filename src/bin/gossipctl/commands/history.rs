@@ -1,19 +1,21 @@
 //! `gossipctl history`: what this node has seen. [`rows`] puts single changes together, and is pure.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use gossipd::cli::table::printable;
 
-use crate::api::{HistoryEntry, HistoryQuery};
+use crate::api::{HistoryEntry, HistoryQuery, parse_time};
 use crate::client::Client;
 use crate::options::LineFormat;
 use crate::output::{Failure, Outcome, ndjson};
 
 /// The same trouble of an object within this time after its end counts in the same row.
 const REPEAT: Duration = Duration::from_secs(60);
+/// A shorter suspicion has no row, unless the node has announced its absence.
+const SUSPICION_MIN: Duration = Duration::from_secs(2);
 /// Other rows tell the same.
 const TOLD_ELSEWHERE: [&str; 4] =
     ["finding/members-down", "finding/checks-failing", "finding/isolated", "finding/not-synced"];
@@ -27,13 +29,13 @@ pub(crate) struct HistoryArgs {
     /// Only changes up to then
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Only changes of the node with this host name
-    #[arg(long, value_name = "NAME")]
+    /// Only changes of this node: a host name, an id, a unique prefix of an id, or self. It may be a former member
+    #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Only changes that concern this service
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
-    /// Show each single change, suspicions too. The format ndjson does so without it
+    /// Show each single change, short suspicions too. The format ndjson does so without it
     #[arg(long)]
     all: bool,
     /// Output format
@@ -46,59 +48,91 @@ pub(crate) async fn run(socket: &Path, args: HistoryArgs) -> Result<Outcome, Fai
     let (client, mut query) = (Client::connect(socket).await?, HistoryQuery::default());
     (query.since, query.until, query.node, query.service) = (args.since, args.until, args.node, args.service);
     let entries = client.history(&query).await?;
-    if args.format == LineFormat::Ndjson {
-        return Ok(Outcome::data(ndjson(&entries)?));
+    let mut outcome = Outcome::default();
+    if let Some(node) = query.node.filter(|_| !has_node(&entries))
+        && !is_known(&client, &node).await?
+    {
+        outcome
+            .warnings
+            .push(format!("no member and no node in the history is {node:?}; 'gossipctl members' lists the nodes"));
     }
-    let rows = if args.all { entries.iter().map(Row::of).collect() } else { rows(&entries) };
-    Ok(Outcome::data(if rows.is_empty() {
-        "This node has recorded no such change.\n".to_owned()
+    outcome.out = if args.format == LineFormat::Ndjson {
+        ndjson(&entries)?
     } else {
-        table(&rows)
-    }))
+        let rows = if args.all { entries.iter().map(Row::of).collect() } else { rows(&entries) };
+        if rows.is_empty() { "This node has recorded no such change.\n".to_owned() } else { table(&rows) }
+    };
+    Ok(outcome)
+}
+
+/// Gaps and notes are in the answer for each node.
+fn has_node(entries: &[HistoryEntry]) -> bool {
+    entries.iter().any(|entry| entry.node.is_some())
+}
+
+/// Whether a reference names this node, a member, or a node with a change at any time.
+async fn is_known(client: &Client, node: &str) -> Result<bool, Failure> {
+    let mut query = HistoryQuery::default();
+    query.node = Some(node.to_owned());
+    Ok(node == "self" || client.member(node).await.is_ok() || has_node(&client.history(&query).await?))
 }
 
 #[derive(Debug)]
 struct Row<'a> {
     first: &'a HistoryEntry,
     times: u64,
-    /// Of a trouble: the time of its last end.
-    end: Option<&'a str>,
+    /// The time of the last entry that counts in this row.
+    last: &'a str,
+    /// The sum of the times of a trouble, up to `last`. `None`: it is no trouble, or the clock was set back.
+    length: Option<Duration>,
+    /// `length` includes a time whose single changes are not recorded.
+    is_estimate: bool,
     lasts: bool,
 }
 
 fn between(from: &str, to: &str) -> Option<Duration> {
-    humantime::parse_rfc3339(to).ok()?.duration_since(humantime::parse_rfc3339(from).ok()?).ok()
+    parse_time(to)?.duration_since(parse_time(from)?).ok()
+}
+
+/// The positions of the suspicions that get no row.
+fn short_suspicions(entries: &[HistoryEntry]) -> HashSet<usize> {
+    let (mut short, mut next) = (HashSet::new(), HashMap::new());
+    for (at, entry) in entries.iter().enumerate().rev().filter(|(_, entry)| entry.kind == "node") {
+        let end = next.insert(&entry.id, &entry.time);
+        let is_long = || end.and_then(|end| between(&entry.time, end)).is_some_and(|length| length >= SUSPICION_MIN);
+        let is_announced = entry.why.as_ref().is_some_and(|why| why.starts_with(HistoryEntry::ANNOUNCED));
+        short.extend((entry.state == "suspect" && !is_announced && !is_long()).then_some(at));
+    }
+    short
 }
 
 /// A row for each trouble with its end, and for each other change.
 fn rows(entries: &[HistoryEntry]) -> Vec<Row<'_>> {
     let (mut rows, mut troubles) = (Vec::<Row<'_>>::new(), HashMap::<&str, usize>::new());
-    let is_shown = |one: &&HistoryEntry| !TOLD_ELSEWHERE.contains(&one.id.as_str());
-    let mut suspects = Vec::new();
-    for entry in entries.iter().filter(is_shown) {
+    let (mut suspects, short) = (Vec::new(), short_suspicions(entries));
+    for (at, entry) in entries.iter().enumerate().filter(|(_, one)| !TOLD_ELSEWHERE.contains(&one.id.as_str())) {
         let was_suspect = suspects.extract_if(.., |id| *id == &entry.id).count() > 0;
-        if entry.kind == "node" && entry.state == "suspect" {
+        if short.contains(&at) {
             suspects.push(&entry.id);
             continue;
         }
         let mut has_ended = was_suspect;
         if let Some(row) = troubles.get(entry.id.as_str()).and_then(|at| rows.get_mut(*at)) {
-            let is_recent =
-                row.lasts || row.end.and_then(|end| between(end, &entry.time)).is_some_and(|pause| pause < REPEAT);
-            // Of the changes that one entry stands for, each second one is the trouble.
-            let more = (entry.count.unwrap_or(1) + u64::from(!row.lasts)) / 2;
+            let is_recent = row.lasts || between(row.last, &entry.time).is_some_and(|pause| pause < REPEAT);
             if is_recent && entry.state == row.first.state && entry.kind != "gap" {
-                (row.times, row.lasts) = (row.times + more, true);
+                row.extend(entry, true);
                 continue;
             }
             if row.lasts || is_recent && entry.count.is_some() {
-                (row.times, row.lasts, row.end, has_ended) = (row.times + more, false, Some(entry.time.as_str()), true);
+                row.extend(entry, false);
+                has_ended = true;
             }
         }
         let is_normal = matches!(entry.state.as_str(), "ready" | "enabled") && has_ended;
         if entry.trouble {
             troubles.insert(&entry.id, rows.len());
-            rows.push(Row { times: entry.count.unwrap_or(1).div_ceil(2), lasts: true, ..Row::of(entry) });
+            let times = entry.count.unwrap_or(1).div_ceil(2);
+            rows.push(Row { times, length: Some(Duration::ZERO), lasts: true, ..Row::of(entry) });
         } else if !is_normal && !matches!(entry.kind.as_str(), "gap" | "finding" | "service") {
             rows.push(Row::of(entry));
         }
@@ -112,16 +146,35 @@ fn clock(time: &str) -> String {
 
 impl<'a> Row<'a> {
     fn of(first: &'a HistoryEntry) -> Self {
-        Self { first, times: first.count.unwrap_or(1), end: None, lasts: false }
+        Self {
+            first,
+            times: first.count.unwrap_or(1),
+            last: &first.time,
+            length: None,
+            is_estimate: false,
+            lasts: false,
+        }
+    }
+
+    /// Counts a later entry in the row of a trouble. `lasts`: the entry is that trouble again.
+    fn extend(&mut self, entry: &'a HistoryEntry, lasts: bool) {
+        let changes = entry.count.unwrap_or(1);
+        // Of the changes that one entry stands for, each second one is the trouble.
+        self.times += changes.saturating_add(u64::from(!self.lasts)) / 2;
+        if self.lasts || changes > 1 {
+            self.length = self.length.zip(between(self.last, &entry.time)).map(|(sum, more)| sum.saturating_add(more));
+        }
+        (self.last, self.is_estimate, self.lasts) = (&entry.time, self.is_estimate || changes > 1, lasts);
     }
 
     fn cells(&self) -> [String; 6] {
         let HistoryEntry { time, what, state, by, uid, why, after, .. } = self.first;
         let change = if self.times > 1 { format!("{state}, {} times", self.times) } else { state.clone() };
-        let length = match self.end.and_then(|end| between(time, end)) {
+        let bound = if self.is_estimate { "up to " } else { "" };
+        let length = match self.length {
             _ if self.lasts => "still".to_owned(),
-            Some(length) if length.as_secs() == 0 => format!("{}ms", length.as_millis()),
-            Some(length) => humantime::format_duration(Duration::from_secs(length.as_secs())).to_string(),
+            Some(length) if length.as_secs() == 0 => format!("{bound}{}ms", length.as_millis()),
+            Some(length) => format!("{bound}{}", humantime::format_duration(Duration::from_secs(length.as_secs()))),
             None => String::new(),
         };
         let by = by.clone().unwrap_or_default() + &uid.map(|uid| format!(", uid {uid}")).unwrap_or_default();
@@ -178,8 +231,11 @@ mod tests {
             ("node", "0 ready, 1 suspect, 2 ready", "ready"),
             ("node", "0 suspect, 1 down, 42 ready, 200 down", "down 41s; down still"),
             ("node", "0 down, 5 gone", "down 5s; gone"),
-            ("endpoint", "0 unhealthy, 1 enabled, 2 unhealthy, 9 enabled", "unhealthy, 2 times 9s"),
-            ("endpoint", "0 unhealthy, 1 enabled, 50 enabled 20", "unhealthy, 11 times 50s"),
+            ("endpoint", "0 unhealthy, 1 enabled, 2 unhealthy, 9 enabled", "unhealthy, 2 times 8s"),
+            ("node", "0 down, 1 ready, 21 down, 22 ready, 50 down, 53 ready", "down, 3 times 5s"),
+            ("node", "0 ready, 1 suspect, 9 ready", "ready; suspect 8s"),
+            ("node", "0 suspect, 12 down, 42 ready", "suspect 12s; down 30s"),
+            ("endpoint", "0 unhealthy, 1 enabled, 50 enabled 20", "unhealthy, 11 times up to 50s"),
             ("gap", "0 isolated, 3 gone, 4 isolated, 6 gone", "isolated 3s; isolated 2s"),
         ] {
             assert_eq!(folded(kind, changes), expected, "{changes}");
