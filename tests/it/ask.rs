@@ -47,6 +47,14 @@ fn each_node_that_offers_a_name_has_a_line_and_only_success_everywhere_is_exit_c
     nodes[1].ctl(&["ask", "disk"]).fails(1, &["only managers"]);
     nodes[0].ctl(&["node", "update", "--availability", "drain", "c"]).ok();
     assert_answers(&nodes[0], "disk --filter name=a,c", 0, "a ok 41%\nc ok 7%\n2 ok");
+    assert_answers(
+        &nodes[0],
+        "disk --filter name=a,d",
+        1,
+        "a ok 41%\nd not asked does not offer this command\n1 ok, 1 not asked",
+    );
+    let unknown = nodes[0].ctl(&["ask", "disk", "--filter", "name=a,e"]);
+    assert!(unknown.code == 0 && unknown.stderr.contains("no node for \"e\""), "{unknown:?}");
     let lines = |why| {
         format!("a ok 41%\nb exit 3 broken\nc not asked {why}\n1 ok, 1 failed, 1 not asked, 1 without this command")
     };
@@ -104,6 +112,19 @@ fn command_that_ignores_sigterm_ends_at_the_timeout_at_ctrl_c_and_with_its_daemo
         });
         running
     });
+}
+
+#[test]
+fn node_that_stays_down_is_unknown_before_the_timeout() {
+    let nodes = start_cluster(&["a", "b", "c"]);
+    let _offer = offer(&nodes[0], &nodes[1], "deploy", &format!("kill -STOP {}", nodes[1].pid()));
+    assert_answers(
+        &nodes[0],
+        "deploy --timeout 2m",
+        1,
+        "b unknown the node has gone down\n1 unknown, 2 without this command",
+    );
+    nodes[1].signal(Signal::SIGCONT);
 }
 
 #[test]

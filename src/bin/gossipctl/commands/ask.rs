@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::future::pending;
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,24 +14,27 @@ use tokio::io::AsyncReadExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::api::{CallRequest, EndpointFilter, Member, ProblemKind};
-use crate::client::{Client, ClientError};
+use crate::api::watch::Topic;
+use crate::api::{CallRequest, EndpointFilter, Member, MemberFilter, ProblemKind};
+use crate::client::{Client, ClientError, MemberTable, Standing, WatchOptions};
 use crate::filter::{self, Condition};
 use crate::options::LineFormat;
-use crate::output::{Exit, Failure, Outcome, ndjson};
+use crate::output::{Exit, Failure, Outcome, ndjson, warn};
 use crate::question::{self, INPUT_BYTES_MAX, LINE_BYTES_MAX, Question, Reply, Verdict};
 use crate::record::network::HOST_NETWORK;
 use crate::record::{NodeId, Role, Status};
 
 /// How long after `--timeout` a node can still tell that it has stopped its command.
 const MARGIN: Duration = Duration::from_secs(5);
+/// How long the answer of a node that is down is waited for. A node that returns sooner may still have the connection.
+const DOWN_MAX: Duration = Duration::from_secs(10);
 
 /// Arguments of `ask`.
 #[derive(Debug, Args)]
 pub(crate) struct AskArgs {
-    /// Ask only these nodes, as 'members' filters them
+    /// Ask only these nodes, as 'members' filters them. A node whose whole name or id is given has to offer the name
     #[arg(short, long = "filter", value_name = "KEY=VALUE", value_parser = filter::condition)]
     filters: Vec<Condition>,
     /// File for the stdin of the commands, up to 64 KiB; '-': stdin
@@ -78,22 +82,26 @@ pub(crate) async fn run(socket: &Path, args: &AskArgs) -> Result<Outcome, Failur
     let request = CallRequest { task: question::task(&args.name), request: ndjson(&[question])? };
     let client = Client::connect(socket).await?;
     let (nodes, without) = nodes(&client, args, &request.task).await?;
+    let up = watch::Sender::new(None);
+    tokio::spawn(follow_members(client.clone(), up.clone()));
     let mut interrupt =
         signal(SignalKind::interrupt()).map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
     let (mut nodes, mut open, mut lines) = (nodes.into_iter(), JoinSet::new(), Vec::new());
     let (cancel, mut stopped) = (watch::Sender::new(()), None);
     loop {
         while open.len() < args.parallel.into()
-            && let Some(node) = nodes.next()
+            && let Some((node, obstacle)) = nodes.next()
         {
             let (client, request, limit, mut cancelled) =
                 (client.clone(), request.clone(), args.timeout, cancel.subscribe());
+            let vanished = stays_down(up.subscribe(), node.id, DOWN_MAX);
             open.spawn(async move {
-                let reply = match (node.status == Status::Down).then_some("down").or(stopped) {
+                let reply = match obstacle.or(stopped) {
                     Some(reason) => Reply::without_output(Verdict::NotAsked, reason),
                     None => tokio::select! {
                         reply = call(&client, node.id, &request) => reply,
                         () = sleep(limit.saturating_add(MARGIN)) => Reply::without_output(Verdict::Unknown, "no answer in time"),
+                        () = vanished => Reply::without_output(Verdict::Unknown, "the node has gone down"),
                         _ = cancelled.changed() => Reply::without_output(Verdict::Unknown, "interrupted"),
                     },
                 };
@@ -140,9 +148,13 @@ fn read_input(path: &Path) -> Result<Vec<u8>, Failure> {
     Err(Failure::new(Exit::Failed, format!("cannot take the input from {}: {reason}", path.display())))
 }
 
-/// The nodes that match the filters and offer the task, at least one, and the number of those that do not offer it.
-async fn nodes(client: &Client, args: &AskArgs, task: &str) -> Result<(Vec<Member>, usize), Failure> {
-    let members = client.members(&filter::combine(&args.filters)).await?.members;
+/// A node that gets a line, and why it cannot be asked.
+type Target = (Member, Option<&'static str>);
+
+/// The nodes that match the filters, and offer the task or are named. At least one offers it. Also the number of the other nodes.
+async fn nodes(client: &Client, args: &AskArgs, task: &str) -> Result<(Vec<Target>, usize), Failure> {
+    let wanted = filter::combine(&args.filters);
+    let members = client.members(&wanted).await?.members;
     let refuse = |message: &str| Err(Failure::new(Exit::Failed, message));
     match client.self_info().await?.cluster {
         Some(own) if own.role != Role::Manager => return refuse("only managers can ask: run this on a manager"),
@@ -159,13 +171,74 @@ async fn nodes(client: &Client, args: &AskArgs, task: &str) -> Result<(Vec<Membe
     let endpoints = client.endpoints(&filter).await?.endpoints;
     let offering: BTreeSet<_> =
         endpoints.iter().filter(|one| one.task.as_deref() == Some(task)).map(|one| one.node).collect();
-    let members = members.into_iter().filter(|member| member.status != Status::Left);
-    let (with, without): (Vec<_>, Vec<_>) = members.partition(|member| offering.contains(&member.id));
-    if with.is_empty() {
-        let (name, count) = (&args.name, without.len());
+    if !members.iter().any(|member| member.status != Status::Left && offering.contains(&member.id)) {
+        let (name, count) = (&args.name, members.iter().filter(|member| member.status != Status::Left).count());
         return refuse(&format!("none of {count} nodes offers {name}: run 'gossipctl answer {name} -- COMMAND' there"));
     }
-    Ok((with, without.len()))
+    let names = values(wanted.name.as_ref())
+        .filter(|name| !members.iter().filter_map(|member| member.hostname.as_ref()).any(|own| own.starts_with(name)));
+    let ids =
+        values(wanted.id.as_ref()).filter(|id| !members.iter().any(|member| member.id.to_string().starts_with(id)));
+    names.chain(ids).for_each(|value| warn(&format!("the filters select no node for {value:?}")));
+    Ok(targets(&members, &offering, &wanted))
+}
+
+fn values(list: Option<&String>) -> impl Iterator<Item = &str> {
+    list.into_iter().flat_map(|list| list.split(','))
+}
+
+fn targets(members: &[Member], offering: &BTreeSet<NodeId>, wanted: &MemberFilter) -> (Vec<Target>, usize) {
+    // A machine that has joined again is listed twice. Its name means the member that runs.
+    let is_replaced = |member: &Member| {
+        let is_later =
+            |other: &Member| other.status.is_up() || member.status == Status::Left && other.status != Status::Left;
+        !member.status.is_up() && members.iter().any(|other| other.hostname == member.hostname && is_later(other))
+    };
+    let is_named = |member: &Member| {
+        values(wanted.id.as_ref()).any(|id| id == member.id.to_string())
+            || values(wanted.name.as_ref()).any(|name| member.hostname.as_deref() == Some(name)) && !is_replaced(member)
+    };
+    let (mut targets, mut without) = (Vec::new(), 0);
+    for member in members {
+        let offers = member.status != Status::Left && offering.contains(&member.id);
+        let obstacle = match member.status {
+            Status::Left => Some("has left"),
+            Status::Down => Some("down"),
+            _ => (!offers).then_some("does not offer this command"),
+        };
+        if offers || is_named(member) {
+            targets.push((member.clone(), obstacle));
+        } else {
+            without += usize::from(member.status != Status::Left);
+        }
+    }
+    (targets, without)
+}
+
+/// The nodes that are up. `None`: the daemon does not tell.
+type Up = Option<BTreeSet<NodeId>>;
+
+async fn follow_members(client: Client, up: watch::Sender<Up>) {
+    let mut updates = client.watch(WatchOptions { topics: vec![Topic::Members], ..WatchOptions::default() });
+    let mut members = MemberTable::default();
+    while let Some(notice) = updates.next_notice().await {
+        // Without the stream, the time-out still ends each call.
+        let Ok(notice) = notice else { continue };
+        members.follow(&notice);
+        let is_whole = matches!(members.standing(), Standing::Current | Standing::Isolated);
+        up.send_replace(is_whole.then(|| members.iter().filter(|one| one.status.is_up()).map(|one| one.id).collect()));
+    }
+}
+
+/// Ends when the node has been down, or no member, for `limit` in a row.
+async fn stays_down(mut up: watch::Receiver<Up>, node: NodeId, limit: Duration) {
+    let is_down = |up: &Up| up.as_ref().is_some_and(|up| !up.contains(&node));
+    while up.wait_for(is_down).await.is_ok() {
+        if timeout(limit, up.wait_for(|up| !is_down(up))).await.is_err() {
+            return;
+        }
+    }
+    pending().await
 }
 
 async fn call(client: &Client, node: NodeId, request: &CallRequest) -> Reply {
@@ -212,4 +285,48 @@ fn summary(lines: &[Line], without: usize) -> String {
     let counts = WORDS.map(|(verdict, word)| (lines.iter().filter(|line| line.reply.result == verdict).count(), word));
     let counts = counts.into_iter().chain([(without, "without this command")]).filter(|(count, _)| *count > 0);
     Vec::from_iter(counts.map(|(count, word)| format!("{count} {word}"))).join(", ") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: u8) -> NodeId {
+        NodeId::from_bytes([number; 16])
+    }
+
+    #[test]
+    fn node_without_the_command_has_a_line_only_if_its_whole_name_or_id_is_given() {
+        use Status::{Down, Left, Ready};
+        let nodes = [("web1", Ready), ("web1", Down), ("web10", Ready), ("web2", Left)];
+        let member = |(number, (name, status)): (u8, (&str, _))| Member {
+            id: id(number),
+            hostname: Some(name.to_owned()),
+            status,
+            ..crate::fake::member()
+        };
+        let members: Vec<_> = (1..).zip(nodes).map(member).collect();
+        let lines = |filter: &str| {
+            let (targets, without) =
+                targets(&members, &[id(1)].into(), &filter::combine(&[filter::condition(filter).unwrap()]));
+            (Vec::from_iter(targets.into_iter().map(|(_, obstacle)| obstacle.unwrap_or("asked"))).join(", "), without)
+        };
+        assert_eq!(lines("name=web1"), ("asked".to_owned(), 2));
+        assert_eq!(lines("name=web,web10"), ("asked, does not offer this command".to_owned(), 1));
+        assert_eq!(lines("name=web1,web2"), ("asked, has left".to_owned(), 2));
+        assert_eq!(lines(&format!("id={},{}", id(1), id(2))), ("asked, down".to_owned(), 1));
+    }
+
+    #[tokio::test]
+    async fn time_of_a_node_that_is_down_begins_again_after_its_return() {
+        let (up, limit) = (watch::Sender::new(None), Duration::from_millis(20));
+        let mut vanished = std::pin::pin!(stays_down(up.subscribe(), id(1), limit));
+        for (nodes, pause) in [(vec![], Duration::ZERO), (vec![id(1)], 2 * limit), (vec![], Duration::ZERO)] {
+            up.send_replace(Some(BTreeSet::from_iter(nodes)));
+            let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+            assert!(vanished.as_mut().poll(&mut context).is_pending());
+            sleep(pause).await;
+        }
+        vanished.await;
+    }
 }
