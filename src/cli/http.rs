@@ -13,13 +13,15 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-/// Time limit for the header of a request.
-const HEADER_DEADLINE: Duration = Duration::from_secs(10);
+/// Time limit for the first byte of a connection.
+pub const FIRST_BYTE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Serves for ever. Connections beyond the limit wait in the kernel.
+/// Serves for ever. Connections beyond the limit wait in the kernel. A connection is closed if the header of its next request
+/// takes longer than `idle_max`.
 pub async fn serve<B, F>(
     listener: &TcpListener,
     connections_max: usize,
+    idle_max: Duration,
     answer: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
 ) where
     B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
@@ -38,11 +40,12 @@ pub async fn serve<B, F>(
             async move { Ok::<_, Infallible>(response.await) }
         });
         let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(HEADER_DEADLINE);
-        let connection = builder.serve_connection(TokioIo::new(stream), service);
+        builder.timer(TokioTimer::new()).header_read_timeout(idle_max);
         tokio::spawn(async move {
-            // An error means that the client has gone.
-            let _ = connection.await;
+            if tokio::time::timeout(FIRST_BYTE_DEADLINE, stream.peek(&mut [0])).await.is_ok() {
+                // An error means that the client has gone.
+                let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+            }
             drop(slot);
         });
     }

@@ -1,8 +1,8 @@
 //! `gossipctl consul` beside a real Consul, and with Consul's clients.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
-use std::net::SocketAddr;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -33,6 +33,10 @@ fn get(api: SocketAddr, path: &str) -> Response {
     request(api, "GET", path, "").unwrap()
 }
 
+fn index(answer: &Response) -> u64 {
+    answer.header("x-consul-index").unwrap().parse().unwrap()
+}
+
 #[track_caller]
 fn wait_for_instances(api: SocketAddr, path: &str, count: usize) -> Response {
     wait_for(path, || {
@@ -49,7 +53,6 @@ fn waiting_request_sleeps_through_other_services_and_a_restart_and_wakes_for_its
     node.init();
     node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
     let first = wait_for_instances(api, WEB, 1);
-    let index = |answer: &Response| answer.header("x-consul-index").unwrap().parse::<u64>().unwrap();
     let path = format!("{WEB}&index={}&wait=10m", index(&first));
     let waiting = thread::spawn(move || get(api, &path));
     for batch in 0..50 {
@@ -93,6 +96,48 @@ fn instance_of_another_node_stays_listed_until_the_restarted_daemon_has_synced()
     wait_for_status(&nodes[0], &nodes[1].id(), Status::Ready);
     nodes[1].ctl(&["endpoint", "rm", "web"]).ok();
     wait_for_instances(api, WEB, 0);
+}
+
+#[test]
+fn removed_node_answers_503_until_it_has_joined_again() {
+    let nodes = start_cluster(&["a", "b"]);
+    let (api, _server) = serve(&nodes[1]);
+    nodes[0].ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    let first = wait_for_instances(api, WEB, 1);
+    let path = format!("{WEB}&index={}&wait=1m", index(&first));
+    let waiting = thread::spawn(move || get(api, &path));
+    nodes[0].ctl(&["node", "rm", "--force", "b"]).ok();
+    assert_eq!((waiting.join().unwrap().status, get(api, WEB).status), (503, 503));
+    nodes[1].join(&nodes[0], "worker");
+    assert!(index(&wait_for_instances(api, WEB, 1)) > index(&first));
+}
+
+#[test]
+fn index_has_14_digits_and_rises_over_a_restart_of_the_server() {
+    let nodes = start_cluster(&["a"]);
+    let [first, second] = [(); 2].map(|()| {
+        let (api, _server) = serve(&nodes[0]);
+        index(&wait_for_instances(api, "health/node/a", 1))
+    });
+    assert!(first < second && second.to_string().len() == 14, "{first} {second}");
+}
+
+#[test]
+fn idle_connection_outlasts_a_connection_that_has_sent_nothing() {
+    let nodes = start_cluster(&["a"]);
+    let (api, _server) = serve(&nodes[0]);
+    wait_for_instances(api, "catalog/nodes", 1);
+    let mut idle = BufReader::new(TcpStream::connect(api).unwrap());
+    let mut ask = || {
+        write!(idle.get_mut(), "GET /v1/catalog/datacenters HTTP/1.1\r\nHost: {api}\r\n\r\n").unwrap();
+        let mut answer = Vec::new();
+        idle.read_until(b']', &mut answer).unwrap();
+        assert!(answer.ends_with(b"[\"dc1\"]"), "{}", String::from_utf8_lossy(&answer));
+    };
+    ask();
+    thread::sleep(Duration::from_secs(1));
+    assert_eq!(TcpStream::connect(api).unwrap().read(&mut [0]).unwrap(), 0);
+    ask();
 }
 
 #[test]
@@ -153,7 +198,8 @@ fn answers_equal_those_of_a_real_consul_in_each_state() {
     put(real, "agent/service/register", &service);
     let paths = "health/service/WEB health/service/web?passing health/service/web?tag=BLUE&tag=v%3D2 health/service/web?tag=blue&tag=red
         health/service/none health/state/any health/state/critical catalog/services catalog/services?node-meta=rack:8 catalog/service/web
-        catalog/nodes?node-meta=rack:7 catalog/node/a catalog/node/b catalog/datacenters";
+        catalog/nodes?node-meta=rack:7 catalog/node/a catalog/node/b catalog/datacenters
+        health/checks/web health/checks/none health/checks/web?node-meta=rack:8 health/node/a health/node/b";
     for (change, of_consul) in [
         ("/v1/endpoints/web/fail?reason=503", format!("agent/check/fail/service:{id}?note=503")),
         ("/v1/endpoints/web/pass", format!("agent/check/pass/service:{id}")),

@@ -126,7 +126,7 @@ impl Ui {
             let ui = Arc::clone(&shared);
             async move { ui.answer(request).await.unwrap_or_else(|refusal| refusal) }
         };
-        super::http::serve(&ui.listener, CONNECTIONS_MAX, answer).await;
+        super::http::serve(&ui.listener, CONNECTIONS_MAX, super::http::FIRST_BYTE_DEADLINE, answer).await;
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Result<Response<Body>, Response<Body>> {

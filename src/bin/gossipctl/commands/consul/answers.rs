@@ -1,6 +1,7 @@
-//! The index of an answer is the revision at which the answer was last found to differ. So other services wake no request.
+//! The index of an answer is that of the catalog in which the answer was last found to differ. So other services wake no request.
 
 use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -16,32 +17,45 @@ pub(super) type Answer = (u64, Bytes);
 
 #[derive(Default)]
 pub(super) struct Answers {
-    catalog: Option<(u64, Catalog)>,
-    /// With the revision up to which each is right.
+    catalog: Option<Catalog>,
+    /// The index of the latest catalog.
+    index: u64,
+    /// With the index up to which each is right.
     kept: BTreeMap<Query, (u64, watch::Sender<Answer>)>,
 }
 
-fn refresh((revision, catalog): &(u64, Catalog), query: &Query, (checked, answer): &mut (u64, watch::Sender<Answer>)) {
-    if std::mem::replace(checked, *revision) != *revision {
+/// The lowest index of a catalog that is made at this time: tenths of a millisecond since 1970. So it rises over restarts, and has
+/// the 14 digits that Lua prints of a number.
+pub(super) fn index_at(time: SystemTime) -> u64 {
+    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() / 100).unwrap_or_default()
+}
+
+fn refresh((index, catalog): (u64, &Catalog), query: &Query, (checked, answer): &mut (u64, watch::Sender<Answer>)) {
+    if std::mem::replace(checked, index) != index {
         let body = Bytes::from(catalog.answer(query).to_string());
         if answer.borrow().1 != body {
-            answer.send_replace((*revision, body));
+            answer.send_replace((index, body));
         }
     }
 }
 
 impl Answers {
     /// Takes a new catalog, and wakes the requests whose answers differ.
-    pub(super) fn set(&mut self, revision: u64, catalog: Catalog) {
-        let next = self.catalog.as_ref().map_or(1, |(last, _)| last + 1);
-        let catalog = self.catalog.insert((revision.max(next), catalog));
+    pub(super) fn set(&mut self, lowest_index: u64, catalog: Catalog) {
+        self.index = lowest_index.max(self.index.saturating_add(1));
+        let catalog = (self.index, &*self.catalog.insert(catalog));
         let awaited = self.kept.iter_mut().filter(|(_, (_, answer))| answer.receiver_count() > 0);
         awaited.for_each(|(query, kept)| refresh(catalog, query, kept));
     }
 
-    /// The present answer, and its changes. `None`: there is no catalog yet.
+    /// Drops the catalog, and closes the channels of all answers.
+    pub(super) fn clear(&mut self) {
+        *self = Self { index: self.index, ..Self::default() };
+    }
+
+    /// The present answer, and its changes. `None`: there is no catalog.
     pub(super) fn get(&mut self, query: &Query) -> Option<watch::Receiver<Answer>> {
-        let catalog = self.catalog.as_ref()?;
+        let catalog = (self.index, self.catalog.as_ref()?);
         let bytes = || self.kept.values().map(|(_, answer)| answer.borrow().1.len()).sum::<usize>();
         if !self.kept.contains_key(query) && (self.kept.len() >= KEPT_MAX.0 || bytes() >= KEPT_MAX.1) {
             self.kept.retain(|_, (_, answer)| answer.receiver_count() > 0);
@@ -59,8 +73,9 @@ mod tests {
 
     use super::super::query::parse;
     use super::*;
-    use crate::api::{Endpoint, Member};
+    use crate::api::{Endpoint, Member, Port};
     use crate::record::NodeId;
+    use crate::record::network::Protocol::{Tcp, Udp};
 
     fn member(number: u8, status: &str) -> Member {
         let fields = json!({
@@ -85,6 +100,18 @@ mod tests {
         let nodes = catalog.answer(&parse("/v1/catalog/nodes", "", "dc1").unwrap().0);
         assert_eq!((&nodes[0]["Node"], &nodes[0]["Address"]), (&json!("same"), &json!("10.0.0.2")));
         assert_eq!(nodes[1]["Node"], format!("same-{}", member(1, "down").id));
+    }
+
+    #[test]
+    fn udp_ports_are_instances_only_if_the_endpoint_has_no_tcp_port() {
+        for (ports, expected) in [(&[(Tcp, 80), (Udp, 8125), (Tcp, 81)][..], &[80, 81][..]), (&[(Udp, 53)], &[53])] {
+            let ports = ports.iter().map(|(protocol, port)| Port::of_machine(*protocol, *port)).collect();
+            let endpoint = Endpoint { ports, ..endpoint("web", "enabled") };
+            let catalog = Catalog::of([member(1, "ready")].iter(), [endpoint].iter(), "dc1");
+            let listed = catalog.answer(&parse("/v1/catalog/service/web", "", "dc1").unwrap().0);
+            let listed: Value = listed.as_array().unwrap().iter().map(|one| one["ServicePort"].clone()).collect();
+            assert_eq!(listed, json!(expected));
+        }
     }
 
     proptest! {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::query::{Query, Route};
 use crate::api::{CHECK_FAILURE_LABEL, Endpoint, Member, tags, weight};
-use crate::record::network::EndpointState;
+use crate::record::network::{EndpointState, Protocol};
 use crate::record::{Availability, NodeId, Status};
 
 /// The value of a label with this prefix is a tag.
@@ -50,7 +50,10 @@ fn instances(endpoint: &Endpoint) -> Option<impl Iterator<Item = Instance>> {
     let tag = |(key, value): (&String, &String)| {
         if key.starts_with(TAG_PREFIX) { value.clone() } else { format!("{key}={value}") }
     };
-    let ports = endpoint.ports.iter().map(|port| port.target).chain(endpoint.ports.is_empty().then_some(0));
+    // An instance has no protocol, and clients connect to it with TCP.
+    let has_tcp = endpoint.ports.iter().any(|port| port.protocol == Protocol::Tcp);
+    let ports = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp || !has_tcp);
+    let ports = ports.map(|port| port.target).chain(endpoint.ports.is_empty().then_some(0));
     Some(BTreeSet::from_iter(ports).into_iter().map(move |port| Instance {
         node: endpoint.node,
         id: format!("{}-{port}", endpoint.id),
@@ -98,6 +101,8 @@ impl Catalog {
             nodes.sort_by_key(|node| self.rank(query, node));
             nodes.into_iter()
         };
+        let named = |name: &String| nodes().find(|node| node.name.to_lowercase() == *name || node.uuid() == *name);
+        let on = |id: NodeId| all().filter(move |(_, one)| one.node == id);
         match &query.route {
             Route::HealthOfService(name) => Value::from_iter(of_service(name).filter_map(|(node, one)| {
                 let checks = [node.checks(), one.checks(node)].concat();
@@ -109,6 +114,10 @@ impl Catalog {
                 let checks = nodes().flat_map(Node::checks).chain(all().flat_map(|(node, one)| one.checks(node)));
                 checks.filter(|check| state == "any" || has_state(check, state)).collect()
             }
+            Route::ChecksOfService(name) => of_service(name).flat_map(|(node, one)| one.checks(node)).collect(),
+            Route::ChecksOfNode(name) => Value::from_iter(named(name).into_iter().flat_map(|node| {
+                node.checks().into_iter().chain(on(node.member.id).flat_map(|(node, one)| one.checks(node)))
+            })),
             Route::Services => {
                 let mut services = BTreeMap::<_, BTreeSet<_>>::new();
                 all().for_each(|(_, one)| services.entry(&one.service).or_default().extend(&one.tags));
@@ -117,9 +126,8 @@ impl Catalog {
             Route::Service(name) => of_service(name).map(|(node, one)| one.with_node(node, datacenter)).collect(),
             Route::Nodes => nodes().map(|node| node.json(datacenter, "Meta")).collect(),
             Route::Node(name) => {
-                json!(nodes().find(|node| node.name.to_lowercase() == *name || node.uuid() == *name).map(|node| {
-                    let services =
-                        all().filter(|(_, one)| one.node == node.member.id).map(|(_, one)| (&one.id, one.json()));
+                json!(named(name).map(|node| {
+                    let services = on(node.member.id).map(|(_, one)| (&one.id, one.json()));
                     json!({ "Node": node.json(datacenter, "Meta"), "Services": BTreeMap::from_iter(services) })
                 }))
             }

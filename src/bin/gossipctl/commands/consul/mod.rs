@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use clap::Args;
@@ -23,9 +23,9 @@ use hyper::{Method, Request, Response, StatusCode};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use self::answers::Answers;
+use self::answers::{Answers, index_at};
 use self::catalog::Catalog;
 use self::query::{Refusal, Route};
 use crate::api::watch::Topic;
@@ -39,6 +39,10 @@ const WAITING_MAX: usize = 4_096;
 const CONNECTIONS_MAX: usize = WAITING_MAX + 512;
 /// After a new catalog, changes gather this many times as long as the catalog took.
 const PAUSE_FACTOR: u32 = 4;
+/// Consul keeps an idle connection. A request fails if it meets the end of one, so this is no round time at which clients ask.
+const IDLE_MAX: Duration = Duration::from_secs(677);
+/// Without the event stream: the time between two questions whether the node is still a member.
+const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `consul`.
 #[derive(Debug, Args)]
@@ -95,7 +99,14 @@ pub(crate) async fn run(socket: &Path, args: ConsulArgs) -> Result<Outcome, Fail
     };
     tokio::select! {
         result = server.follow(&client) => result,
-        () = gossipd::cli::http::serve(&listener, CONNECTIONS_MAX, answer) => Ok(Outcome::default()),
+        () = gossipd::cli::http::serve(&listener, CONNECTIONS_MAX, IDLE_MAX, answer) => Ok(Outcome::default()),
+    }
+}
+
+/// Ends when the daemon runs, and its node has left or was removed: no sync will correct the last catalog.
+async fn outside_cluster(client: &Client) {
+    while !client.self_info().await.is_ok_and(|own| own.cluster.is_none()) {
+        sleep(MEMBERSHIP_INTERVAL).await;
     }
 }
 
@@ -116,8 +127,13 @@ impl Server {
                 () = sleep_until(pause_ends), if is_whole && shown != members.revision() => {
                     let begun = Instant::now();
                     shown = members.revision();
-                    self.state().answers.set(shown, Catalog::of(members.iter(), network.endpoints(), &self.args.datacenter));
+                    let catalog = Catalog::of(members.iter(), network.endpoints(), &self.args.datacenter);
+                    self.state().answers.set(index_at(SystemTime::now()), catalog);
                     pause_ends = Instant::now() + begun.elapsed() * PAUSE_FACTOR;
+                }
+                () = outside_cluster(client), if shown != 0 && members.standing() == Standing::Disconnected => {
+                    shown = 0;
+                    self.state().answers.clear();
                 }
                 notice = next_notice(&mut updates) => if let Some(notice) = notice? {
                     members.follow(&notice);
@@ -151,14 +167,19 @@ impl Server {
         let (query, (known, wait)) =
             query::parse(request.uri.path(), request.uri.query().unwrap_or_default(), &self.args.datacenter)?;
         let answer = self.state().answers.get(&query);
-        let mut answer = answer
-            .ok_or_else(|| refusal(StatusCode::SERVICE_UNAVAILABLE, "this node has not synced with its cluster yet"))?;
+        let unavailable = || {
+            refusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this node is in no cluster, or has not synced yet; see 'gossipctl status'",
+            )
+        };
+        let mut answer = answer.ok_or_else(unavailable)?;
         if answer.borrow().0 == known {
             let _slot = self
                 .waiting
                 .try_acquire()
                 .map_err(|_| refusal(StatusCode::TOO_MANY_REQUESTS, "too many requests wait"))?;
-            let _ = timeout(wait, answer.changed()).await;
+            timeout(wait, answer.changed()).await.unwrap_or(Ok(())).map_err(|_| unavailable())?;
         }
         let (index, body) = answer.borrow().clone();
         let (status, body) = if query.route == Route::MissingKey {

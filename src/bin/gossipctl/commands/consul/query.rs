@@ -15,6 +15,8 @@ const WITHOUT_EFFECT: [&str; 7] = ["stale", "max_stale", "cached", "consistent",
 pub(super) enum Route {
     HealthOfService(String),
     Checks(String),
+    ChecksOfService(String),
+    ChecksOfNode(String),
     Services,
     Service(String),
     Nodes,
@@ -44,6 +46,8 @@ fn route(path: &str) -> Option<Route> {
     let parts: Vec<_> = path.strip_prefix("/v1/")?.splitn(3, '/').filter(|part| !part.is_empty()).collect();
     Some(match *parts.as_slice() {
         ["health", "service", name] => Route::HealthOfService(name.to_lowercase()),
+        ["health", "checks", name] => Route::ChecksOfService(name.to_lowercase()),
+        ["health", "node", name] => Route::ChecksOfNode(name.to_lowercase()),
         ["health", "state", state] => Route::Checks(state.to_lowercase()),
         ["catalog", "services"] => Route::Services,
         ["catalog", "service", name] => Route::Service(name.to_lowercase()),
