@@ -19,7 +19,7 @@ use serde::Deserialize;
 
 use super::logging::LogFormat;
 use super::net::addresses::{AddrError, AddrSpec, Addresses, InterfaceAddr, Remote, ip_of};
-use super::net::seeds::file_of;
+use super::net::seeds::{self, file_of};
 
 /// The default state directory.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/gossipd";
@@ -182,7 +182,7 @@ struct JoinTable {
 impl JoinTable {
     /// The seeds and the token.
     fn with(self, overrides: &Overrides) -> Result<(Vec<String>, Option<TokenSource>), ConfigError> {
-        let given = overrides.seeds.iter().flat_map(|seeds| seeds.split([',', ' '])).filter(|seed| !seed.is_empty());
+        let given = overrides.seeds.iter().flat_map(|given| seeds::list(given));
         let seeds = if overrides.seeds.is_empty() { self.remotes } else { given.map(str::to_owned).collect() };
         let file = overrides.token_file.clone().or(self.token_file);
         let names = seeds.iter().map(String::as_str).chain(file.as_deref().and_then(Path::to_str));
@@ -230,7 +230,18 @@ struct DnsTable {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct HistoryTable {
-    size: Option<String>,
+    size: Option<toml::Value>,
+}
+
+impl HistoryTable {
+    /// `0` needs no quotes.
+    fn size(self) -> Option<String> {
+        self.size.map(|size| match size {
+            toml::Value::String(text) => text,
+            toml::Value::Integer(number) => number.to_string(),
+            other => other.type_str().to_owned(),
+        })
+    }
 }
 
 /// Each row: the key with its type in the file, the constant, the unit of a length of time, and the accepted range.
@@ -347,8 +358,36 @@ pub struct Overrides {
     pub token_file: Option<PathBuf>,
     /// The token, if there are seeds and no token file.
     pub token: Option<Secret>,
-    /// `KEY=VALUE`, in addition to `labels`.
+    /// Lists of `KEY=VALUE`, in addition to `labels`.
     pub labels: Vec<String>,
+}
+
+impl Overrides {
+    /// The single labels. Commas, line ends and tabs separate them. A blank does not, as a value may have blanks.
+    fn labels(&self) -> impl Iterator<Item = &str> {
+        let items = self.labels.iter().flat_map(|list| list.split(','));
+        let items = items.flat_map(|item| match item.split_once('=') {
+            Some((_, value)) if !value.contains(char::is_control) => vec![item],
+            _ => item.split(['\n', '\r', '\t']).collect(),
+        });
+        items.filter(|item| !item.trim().is_empty())
+    }
+
+    /// Warnings about labels that are valid, but probably not what their writer has meant.
+    pub(super) fn doubts(&self) -> impl Iterator<Item = String> {
+        self.labels().filter_map(|label| {
+            let (key, value) = label.split_once('=')?;
+            let remedy = if value.split(' ').skip(1).any(|word| word.contains('=')) {
+                "separate labels with commas"
+            } else {
+                (value != value.trim()).then_some("remove the blanks around it")?
+            };
+            Some(format!(
+                "the label {} (--label, GOSSIPD_LABELS) has the value {value:?}: if that is not meant, {remedy}",
+                key.trim()
+            ))
+        })
+    }
 }
 
 /// A text that no log shows.
@@ -481,6 +520,7 @@ impl Settings {
 
     fn build(file: File, overrides: Overrides) -> Result<Self, ConfigError> {
         let (join_remotes, join_token) = file.join.with(&overrides)?;
+        let labels = checked_labels(file.labels, overrides.labels())?;
         let profile = Given::new("profile", "--profile", overrides.profile, file.profile);
         let profile = profile.parsed()?.unwrap_or(Profile::Lan);
         let filter = Given::new("log.filter", "--log", overrides.log_filter, file.log.filter);
@@ -504,7 +544,7 @@ impl Settings {
             availability: Given::in_file("availability", file.availability).parsed()?.unwrap_or_default(),
             on_terminate: on_terminate.parsed()?.unwrap_or(OnTerminate::Stop),
             restart_grace_s: restart_grace.checked(restart_grace_s)?.unwrap_or(RESTART_GRACE_S_DEFAULT),
-            labels: checked_labels(file.labels, &overrides.labels)?,
+            labels,
             instance_data: file.instance_data.unwrap_or_else(|| INSTANCE_DATA.into()),
             socket: overrides.socket.or(file.api.socket).unwrap_or_else(|| DEFAULT_SOCKET.into()),
             socket_group: file.api.group,
@@ -522,7 +562,7 @@ impl Settings {
                 .checked(dns_domain)?
                 .unwrap_or_else(|| DNS_DOMAIN.to_owned()),
             dns_address_limit: file.dns.address_limit.filter(|limit| *limit > 0),
-            history_bytes: Given::in_file("history.size", file.history.size)
+            history_bytes: Given::in_file("history.size", file.history.size())
                 .checked(history_mib)?
                 .unwrap_or(HISTORY_MIB_DEFAULT)
                 << 20,
@@ -592,13 +632,13 @@ fn retention(text: &str) -> Result<Option<Duration>, String> {
     Ok(Some(time).filter(|time| !time.is_zero()))
 }
 
-fn checked_labels(
+fn checked_labels<'a>(
     mut labels: BTreeMap<String, String>,
-    more: &[String],
+    more: impl Iterator<Item = &'a str>,
 ) -> Result<BTreeMap<String, String>, ConfigError> {
     for label in more {
         let pair = |text: &str| text.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.to_owned()));
-        let given = Given::new("labels", "--label", Some(label.clone()), None);
+        let given = Given::new("labels", "--label", Some(label.to_owned()), None);
         labels.extend(given.checked(|text| pair(text).ok_or("expected KEY=VALUE"))?);
     }
     let details = Details { labels, ..Details::default() };
@@ -725,6 +765,7 @@ mod tests {
                 "[join]\nremotes = [\"a:0\"]\ntoken_file = \"a\"",
                 "join.remotes = \"a:0\": \"a:0\" is not where a member could be asked; expected HOST[:PORT]",
             ),
+            ("[history]\nsize = 16", "history.size = \"16\": expected 1MiB to 60MiB, or 0"),
             ("[dns]\nlisten = \"8600\"", "dns.listen = \"8600\": expected an address with its port"),
             ("[dns]\ndomain = \"a b\"", "dns.domain = \"a b\": expected a domain"),
             ("[protocol]\nfanout = 99", "protocol.fanout = \"99\": expected 1 to 16"),
@@ -762,5 +803,39 @@ mod tests {
         assert!(error("", name).starts_with("hostname (--hostname) = \"a b\": "));
         let other = Overrides { hostname: Some("a".to_owned()), ..Overrides::default() };
         assert!(error("[log]\nformat = \"xml\"", other).starts_with("log.format = \"xml\": "));
+    }
+
+    #[test]
+    fn history_is_off_with_a_size_of_zero_with_or_without_quotes() {
+        for text in ["history.size = 0", "history.size = '0'"] {
+            assert_eq!(build(text).unwrap().history_bytes, 0, "{text}");
+        }
+    }
+
+    #[test]
+    fn commas_and_white_space_separate_seeds() {
+        let seeds = vec!["a\r\nb\tc, d e\n".to_owned()];
+        let overrides = Overrides { seeds, token_file: Some("token".into()), ..Overrides::default() };
+        assert_eq!(Settings::build(File::default(), overrides).unwrap().join_remotes, ["a", "b", "c", "d", "e"]);
+    }
+
+    #[test]
+    fn lines_separate_labels_and_a_blank_stays_in_its_value_with_a_warning_if_it_is_doubtful() {
+        for (given, expected, doubt) in [
+            ("a=1\r\nb=2\tc=3, d=4,\n", "a=1|b=2|c=3|d=4", None),
+            ("a=two words,b=x=y", "a=two words|b=x=y", None),
+            ("rack=r7 zone=a", "rack=r7 zone=a", Some("separate labels with commas")),
+            ("zone = a", "zone= a", Some("remove the blanks")),
+            ("zone=a , rack=r7", "rack=r7|zone=a ", Some("remove the blanks")),
+        ] {
+            let overrides = Overrides { labels: vec![given.to_owned()], ..Overrides::default() };
+            let doubts: Vec<_> = overrides.doubts().collect();
+            assert!(
+                doubts.len() == doubt.iter().len() && doubt.is_none_or(|text| doubts[0].contains(text)),
+                "{doubts:?}"
+            );
+            let labels = Settings::build(File::default(), overrides).unwrap().labels;
+            assert_eq!(Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}={value}"))).join("|"), expected);
+        }
     }
 }

@@ -209,6 +209,7 @@ fn internal(error: impl std::fmt::Display) -> RunError {
 pub fn run(overrides: &Overrides) -> Result<(), RunError> {
     let mut settings = Settings::load(overrides)?;
     let reload = logging::start(&settings.log_filter, settings.log_format).map_err(internal)?;
+    overrides.doubts().for_each(|doubt| tracing::warn!("{doubt}"));
     instance_data::add_place(&settings.instance_data, &mut settings.labels);
     raise_descriptor_limit();
     forbid_core_dumps();

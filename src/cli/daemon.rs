@@ -96,15 +96,15 @@ struct RunArgs {
     /// Forget nodes that are down after this time, in a group whose machines come and go [default: off]
     #[arg(long, value_name = "DURATION", env = "GOSSIPD_FORGET_AFTER")]
     forget_after: Option<String>,
-    /// Members to join through, comma-separated: HOST, HOST:PORT or file:PATH. Needs --token-file, or the token in the
+    /// Members to join through, separated by commas or white space: HOST, HOST:PORT or file:PATH. Needs --token-file, or the token in the
     /// variable GOSSIPD_JOIN_TOKEN
     #[arg(long, value_name = "SEED", env = "GOSSIPD_SEEDS")]
     seed: Vec<String>,
     /// File with a join token or a founder's token
     #[arg(long, value_name = "FILE", env = "GOSSIPD_JOIN_TOKEN_FILE")]
     token_file: Option<PathBuf>,
-    /// Daemon labels, comma-separated, in addition to those of the configuration file
-    #[arg(long, value_name = "KEY=VALUE", env = "GOSSIPD_LABELS", value_delimiter = ',')]
+    /// Daemon labels, separated by commas or line ends, in addition to those of the configuration file
+    #[arg(long, value_name = "KEY=VALUE", env = "GOSSIPD_LABELS")]
     label: Vec<String>,
     /// Address of the DNS server for programs on this machine, such as 127.0.0.1:8600 [default: none]
     #[arg(long, value_name = "ADDR:PORT", env = "GOSSIPD_DNS_LISTEN")]

@@ -1,6 +1,6 @@
 //! Seeds: where the configuration says that members are, and which nodes answer there.
 //!
-//! A seed is `HOST[:PORT]`, or `file:PATH` with one `HOST[:PORT]` on each line.
+//! A seed is `HOST[:PORT]`, or `file:PATH` with a [`list`] of such hosts.
 
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr};
@@ -16,9 +16,9 @@ use super::addresses::{AddrError, Remote};
 use super::tcp::{Connection, StreamError, TIMEOUT_MAX};
 use super::tls;
 
-/// Lines of a file, and addresses of a survey, at most.
+/// Hosts of a file, and addresses of a survey, at most.
 const SEEDS_MAX: usize = 256;
-const FILE_BYTES_MAX: u64 = 64 * 1024;
+const FILE_BYTES_MAX: usize = 64 * 1024;
 /// How long a survey waits for further answers after the answer that it was looking for.
 const STRAGGLERS: Duration = Duration::from_millis(300);
 
@@ -27,22 +27,45 @@ pub(crate) fn file_of(seed: &str) -> Option<&str> {
     seed.strip_prefix("file:").filter(|path| !path.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// The hosts in a file of seeds, or the number of a line with something else. Its text is not shown: the file may be a token by mistake.
-pub(crate) fn parse_file(text: &str) -> impl Iterator<Item = Result<&str, usize>> {
-    let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim()).zip(1..);
-    let is_host = |line: &str| line.parse::<Remote>().is_ok() && !line.starts_with("GDTKN-");
-    lines
-        .filter(|(line, _)| !line.is_empty())
-        .take(SEEDS_MAX)
-        .map(move |(line, at)| is_host(line).then_some(line).ok_or(at))
+/// The seeds in a flag, a variable or a line of a file. Commas and white space separate them.
+pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(is_separator).filter(|seed| !seed.is_empty())
 }
 
-fn read_file(path: &str) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    match std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
-        _ => decode_text(&bytes),
+fn is_separator(letter: char) -> bool {
+    letter == ',' || letter.is_whitespace()
+}
+
+/// The hosts in a file of seeds, or the number of a line with something else. Its text is not shown: the file may be a token by mistake.
+pub(crate) fn parse_file(text: &str) -> impl Iterator<Item = Result<&str, usize>> {
+    let is_host = |word: &str| word.parse::<Remote>().is_ok() && !word.starts_with("GDTKN-");
+    text.lines().zip(1..).flat_map(move |(line, at)| {
+        let line = line.split('#').next().unwrap_or_default();
+        if list(line).all(is_host) { list(line).map(Ok).collect() } else { vec![Err(at)] }
+    })
+}
+
+/// The hosts of a file, and what is wrong with the file.
+fn read_file(path: &str) -> Result<(Vec<String>, Vec<String>), String> {
+    let (mut bytes, mut faults) = (Vec::new(), Vec::new());
+    match std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.to_string()),
+        _ => {}
     }
+    if bytes.len() > FILE_BYTES_MAX {
+        // A part of an address may be another address.
+        let end = bytes.iter().rposition(|byte| byte.is_ascii() && is_separator(char::from(*byte)));
+        // In UTF-16, a character begins at an even position.
+        let is_utf16 = matches!(bytes.first(), Some(0xfe | 0xff));
+        bytes.truncate(end.map_or(0, |end| if is_utf16 { end - end % 2 } else { end }));
+        faults.push(format!("only its first {} KiB are read: shorten it", FILE_BYTES_MAX / 1024));
+    }
+    let text = decode_text(&bytes)?;
+    let mut hosts = parse_file(&text).flatten();
+    let used = hosts.by_ref().take(SEEDS_MAX).map(str::to_owned).collect();
+    faults.extend(hosts.next().map(|_| format!("only its first {SEEDS_MAX} hosts are used: list the managers first")));
+    faults.extend(parse_file(&text).find_map(Result::err).map(|line| format!("line {line} is not HOST or HOST:PORT")));
+    Ok((used, faults))
 }
 
 /// As [`resolve`], and reads files of seeds first.
@@ -54,15 +77,17 @@ pub(crate) async fn look_up(seeds: &[String], port: u16) -> (Vec<SocketAddr>, Ve
             continue;
         };
         match spawn_blocking(move || read_file(&path)).await.unwrap_or_else(|error| Err(error.to_string())) {
-            Ok(text) => {
-                hosts.extend(parse_file(&text).flatten().map(str::to_owned));
-                let wrong = parse_file(&text).find_map(Result::err);
-                failures.extend(wrong.map(|line| format!("{seed} (line {line} is not HOST or HOST:PORT)")));
+            Ok((listed, faults)) => {
+                hosts.extend(listed);
+                failures.extend(faults.iter().map(|fault| format!("{seed} ({fault})")));
             }
             Err(error) => failures.push(format!("{seed} ({error})")),
         }
     }
     let (found, unresolved) = resolve(&hosts, port).await;
+    if let Some(first) = found.get(SEEDS_MAX) {
+        failures.push(format!("{first} and later seeds (only {SEEDS_MAX} seeds are asked: list the managers first)"));
+    }
     (found, [failures, unresolved].concat())
 }
 
@@ -140,8 +165,31 @@ mod tests {
 
     #[test]
     fn file_has_hosts_and_comments_and_other_lines_are_named_by_number() {
-        let text = "# managers\r\n10.0.0.1\r\n\r\n  m2.example.org:7000 # new\n10.0.0.3 10.0.0.4\nGDTKN-1-abc\n";
-        assert_eq!(Vec::from_iter(parse_file(text)), [Ok("10.0.0.1"), Ok("m2.example.org:7000"), Err(5), Err(6)]);
+        let text = "# managers\r\n10.0.0.1\r\n\r\n  m2.example.org:7000 # new\n10.0.0.3 10.0.0\nGDTKN-1-abc\na\tb, c\n";
+        assert_eq!(
+            Vec::from_iter(parse_file(text)),
+            [Ok("10.0.0.1"), Ok("m2.example.org:7000"), Err(5), Err(6), Ok("a"), Ok("b"), Ok("c")]
+        );
         assert_eq!(["file:/a", "file:7946", "a"].map(file_of), [Some("/a"), None, None]);
+    }
+
+    #[tokio::test]
+    async fn seeds_beyond_a_limit_are_reported_and_no_address_is_cut() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("seeds");
+        let hosts = |count: usize| String::from_iter((1..=count).map(|port| format!("10.0.0.1:{port}\n")));
+        let cut = format!("10.0.0.1\n{}\n10.0.0.123\n", "#".repeat(FILE_BYTES_MAX - 18));
+        for (text, more, count, fault) in [
+            (hosts(256), None, 256, None),
+            (hosts(257), None, 256, Some("first 256 hosts")),
+            (hosts(256), Some("10.0.0.2"), 257, Some("10.0.0.2:7946 and later seeds")),
+            (cut, None, 1, Some("first 64 KiB")),
+        ] {
+            std::fs::write(&path, text).unwrap();
+            let seeds = Vec::from_iter([format!("file:{}", path.display())].into_iter().chain(more.map(str::to_owned)));
+            let (found, failures) = look_up(&seeds, 7946).await;
+            assert_eq!((found.len(), failures.len()), (count, fault.iter().len()), "{failures:?}");
+            assert!(fault.is_none_or(|fault| failures[0].contains(fault)), "{failures:?}");
+        }
     }
 }
