@@ -103,13 +103,24 @@ fn restarted_manager_is_a_member_without_rights_until_it_gets_the_key() {
     }
     locked.ctl(&["network", "attach", "web"]).ok();
     locked.ctl(&["endpoint", "set", "--wait", "--network", "web", "--task", "t", "--address", "10.0.9.1/24"]).ok();
-    for words in
-        [&["join-token", "worker"][..], &["node", "drain", "w"], &["unlock-key"], &["leave"], &["ca", "--rotate"]]
-    {
+    locked.ctl(&["node", "drain", "self"]).ok();
+    for words in [
+        &["join-token", "worker"][..],
+        &["node", "drain", "w"],
+        &["node", "update", "--availability", "active", "self"],
+        &["node", "update", "--label-add", "a=b", "self"],
+        &["node", "rm", "--force", "w"],
+        &["register", "set", "r", "1"],
+        &["ask", "disk"],
+        &["unlock-key"],
+        &["leave"],
+        &["ca", "--rotate"],
+    ] {
         let output = locked.ctl(words);
         assert!(output.code != 0 && output.stderr.contains("locked"), "{words:?}: {output:?}");
     }
-    assert_ne!(locked.put("/v1/registers/r", r#"{"value":"1"}"#).status, 200);
+    assert!(locked.post("/v1/leader", r#"{"term":1}"#).body.contains("gossipctl unlock"));
+    assert!(locked.ctl(&["status"]).stdout.contains("manager (locked)"));
     // Another promotion would give a worker the keys of a manager.
     first.ctl(&["node", "update", "--role", "manager", "--wait", "m2"]);
     crate::harness::wait_for_probes(locked);

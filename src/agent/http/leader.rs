@@ -14,6 +14,7 @@ use gossipd_core::record::Role;
 use tokio::sync::watch;
 
 use super::extract::{App, Body, MayWrite};
+use super::nodes::check_unlocked;
 #[cfg(test)]
 use super::openapi;
 use super::routes::{Routes, routes};
@@ -38,6 +39,7 @@ async fn lead(State(daemon): App, _: MayWrite, Body(request): Body<LeaderRequest
 }
 
 async fn publish(membership: &Membership, term: u64) -> Result<Response, Problem> {
+    check_unlocked(membership)?;
     if membership.trust.role() != Role::Manager {
         return Err(ProblemKind::NotManager.problem("this node is a worker: only a manager's scheduler leads"));
     }

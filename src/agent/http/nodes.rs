@@ -90,8 +90,8 @@ async fn update(membership: &Membership, reference: &str, request: UpdateRequest
             ProblemKind::BadRequest.problem("nothing to change: give availability, role, labels_add or labels_rm")
         );
     }
-    if membership.trust.is_locked() && (role.is_some() || !listed.is_self) {
-        return Err(ProblemKind::NotManager.problem(LOCKED));
+    if role.is_some() || !listed.is_self {
+        check_unlocked(membership)?;
     }
     let would_be_open = move |known: &core_node::Node| {
         let is_earlier = |one: &core_node::Member| one.swim.identity.id == node && has_earlier_version(one);
@@ -112,11 +112,25 @@ async fn update(membership: &Membership, reference: &str, request: UpdateRequest
         let _handover = check_handover(membership, node, otherwise).await?;
         change_and_rotate_ca(membership, &listed, changes, "demoted").await?
     } else {
-        (membership.core.change_specs(changes).await?, false)
+        (change_specs(membership, changes).await?, false)
     };
     let unconfirmed = wait_for_acks(membership, &signed, wait).await?;
     let member = find(membership.members().await?.members, &node.to_string())?;
     Ok(UpdateResponse { member, changes_ca: rotates_ca, unconfirmed })
+}
+
+/// Refuses a locked manager, which other checks would call a worker.
+pub(super) fn check_unlocked(membership: &Membership) -> Result<(), Problem> {
+    if membership.trust.is_locked() { Err(ProblemKind::NotManager.problem(LOCKED)) } else { Ok(()) }
+}
+
+/// A locked manager may make the changes of a worker. For other changes, it is told to unlock.
+async fn change_specs(membership: &Membership, changes: Vec<SpecChange>) -> Result<Vec<SignedSpec>, Problem> {
+    let changed = membership.core.change_specs(changes).await.map_err(Problem::from);
+    if changed.as_ref().is_err_and(|problem| problem.known_kind() == Some(ProblemKind::NotManager)) {
+        check_unlocked(membership)?;
+    }
+    changed
 }
 
 /// Demotes or removes a node with `changes`. If the node is a manager, its machine has had the CA's key, so a CA
@@ -137,7 +151,7 @@ async fn change_and_rotate_ca(
         let reason = format!("manager {} was {action}", name.unwrap_or(&node.id.to_string()));
         changes.push(new_ca(trust, Some(reason))?);
     }
-    Ok((membership.core.change_specs(changes).await?, rotates_ca))
+    Ok((change_specs(membership, changes).await?, rotates_ca))
 }
 
 async fn remove(membership: &Membership, reference: &str, request: RemoveRequest) -> Result<RemoveResponse, Problem> {

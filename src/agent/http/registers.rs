@@ -9,7 +9,7 @@ use gossipd_core::node::SpecChange;
 use gossipd_core::record::spec::{self, SpecField, SpecKey, SpecValue, Subject};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, uncancelled};
-use super::nodes::wait_for_acks;
+use super::nodes::{check_unlocked, wait_for_acks};
 #[cfg(test)]
 use super::openapi;
 use super::routes::{Routes, routes};
@@ -53,6 +53,7 @@ async fn set_register(
 async fn set(membership: &Membership, name: String, request: RegisterRequest) -> Result<RegisterResponse, Problem> {
     let RegisterRequest { value, if_version, reason, wait } = request;
     let wait = parse_wait(wait.as_deref())?;
+    check_unlocked(membership)?;
     let lock = &membership.register_lock;
     let held = if if_version.is_some() { (Some(lock.write().await), None) } else { (None, Some(lock.read().await)) };
     if let Some(expected) = if_version {

@@ -157,7 +157,13 @@ async fn nodes(client: &Client, args: &AskArgs, task: &str) -> Result<(Vec<Targe
     let members = client.members(&wanted).await?.members;
     let refuse = |message: &str| Err(Failure::new(Exit::Failed, message));
     match client.self_info().await?.cluster {
-        Some(own) if own.role != Role::Manager => return refuse("only managers can ask: run this on a manager"),
+        Some(own) if own.role != Role::Manager => {
+            return refuse(if client.settings().await.is_ok_and(|settings| settings.locked) {
+                "this manager is locked: run 'gossipctl unlock' here"
+            } else {
+                "only managers can ask: run this on a manager"
+            });
+        }
         Some(own) if !own.joined => {
             return refuse("this node has not synced yet, so it does not know which nodes to ask");
         }

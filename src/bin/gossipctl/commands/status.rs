@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::Args;
 use gossipd::cli::table::printable;
 
-use crate::api::{ClusterStatus, NodeCounts, StatusReport, Upgrade};
+use crate::api::{ClusterStatus, FindingCode, NodeCounts, StatusReport, Upgrade};
 use crate::client::Client;
 use crate::findings;
 use crate::options::TextFormat;
@@ -32,15 +32,19 @@ pub(crate) struct StatusArgs {
 
 /// Runs `status`.
 pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Failure> {
-    let report = Client::connect(socket).await?.status().await?;
+    let client = Client::connect(socket).await?;
+    let report = client.status().await?;
     let out = match args.format {
         TextFormat::Json => json(&report)?,
-        TextFormat::Text => text(&report),
+        TextFormat::Text => {
+            let has_locked = report.findings.iter().any(|finding| finding.code == FindingCode::ManagerLocked);
+            text(&report, has_locked && client.settings().await.is_ok_and(|settings| settings.locked))
+        }
     };
     Ok(Outcome { out, findings_exit: findings::exit(&report.findings), ..Outcome::default() })
 }
 
-fn text(report: &StatusReport) -> String {
+fn text(report: &StatusReport, is_locked: bool) -> String {
     let StatusReport { id, hostname, version, state: _, cluster, findings } = report;
     let mut out = String::new();
     let mut line = |name: &str, value: &str| out.push_str(&format!("{name:12}{}\n", printable(value)));
@@ -49,6 +53,7 @@ fn text(report: &StatusReport) -> String {
         None => line("Cluster:", "none"),
         Some(ClusterStatus { id, advertise_addr, role, availability, nodes, managers, upgrade, protocol: _ }) => {
             line("Address:", &advertise_addr.to_string());
+            let role = if is_locked { "manager (locked)" } else { role.word() };
             line("Role:", &format!("{role}, {availability}"));
             line("Cluster:", &id.to_string());
             line("Nodes:", &by_status(*nodes));
@@ -93,7 +98,7 @@ mod tests {
 
     #[test]
     fn status_of_a_healthy_cluster() {
-        insta::assert_snapshot!(text(&report()), @"
+        insta::assert_snapshot!(text(&report(), false), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -108,7 +113,7 @@ mod tests {
     fn upgrade_in_progress_is_shown() {
         let mut report = report();
         report.cluster.as_mut().unwrap().upgrade = Some(Upgrade { version: "0.2.0".to_owned(), nodes: 3, total: 5 });
-        assert!(text(&report).contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n"));
+        assert!(text(&report, false).contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n"));
     }
 
     #[test]
@@ -120,7 +125,7 @@ mod tests {
         ]))
         .unwrap();
         report.cluster.as_mut().unwrap().nodes.down = 1;
-        insta::assert_snapshot!(text(&report), @"
+        insta::assert_snapshot!(text(&report, false), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -143,7 +148,7 @@ mod tests {
             "what": "this node is in no cluster", "remedy": "run 'gossipctl init'",
         }]);
         let report = StatusReport { cluster: None, findings: serde_json::from_value(findings).unwrap(), ..report() };
-        insta::assert_snapshot!(text(&report), @"
+        insta::assert_snapshot!(text(&report, false), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Cluster:    none
         Findings:   0 problems, 1 warning
