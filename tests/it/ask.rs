@@ -145,3 +145,30 @@ fn watched_register_reaches_a_node_that_was_away_once() {
     assert_eq!(wait_for_file(&nodes[1], "deployed", "v3\n"), "v1\nv2\nv3\n");
     nodes[0].ctl(&["register", "rm", "services/web"]).fails(2, &["below services/"]);
 }
+
+#[test]
+fn failed_command_of_a_watch_is_a_finding_until_it_succeeds() {
+    let nodes = start_cluster(&["a"]);
+    let mut watch = nodes[0].ctl_command(&["register", "watch", "apps/release", "--exec", "grep -q v2"]);
+    let _watch = Running(watch.stderr(Stdio::null()).spawn().unwrap());
+    nodes[0].ctl(&["register", "set", "apps/release", "v1"]).ok();
+    let status = wait_for_output(&nodes[0], &["status"], "watch apps/release' has failed (exit status: 1)");
+    assert!(status.contains("gossipctl register set apps/release") && !status.contains("grep"), "{status}");
+    nodes[0].ctl(&["register", "set", "apps/release", "v2"]).ok();
+    wait_for_output(&nodes[0], &["status"], "Findings: none");
+}
+
+#[test]
+fn list_has_the_registers_of_users_and_with_all_the_reserved_names() {
+    let nodes = start_cluster(&["a"]);
+    for name in ["release", "deleted", "color"] {
+        nodes[0].ctl(&["register", "set", name, "v 1"]).ok();
+    }
+    nodes[0].ctl(&["register", "rm", "deleted"]).ok();
+    assert_eq!(nodes[0].put("/v1/registers/vips%2Fx", r#"{"value":"1"}"#).status, 200);
+    assert_eq!(nodes[0].ctl(&["register", "ls", "-q"]).ok(), "color\nrelease\n");
+    assert!(nodes[0].ctl(&["register", "ls", "-q", "--all"]).ok().ends_with("release\nvips/x\n"));
+    assert!(squeezed(&nodes[0].ctl(&["register", "ls"]).ok()).ends_with("Z a v 1\n"));
+    let listed: Value = serde_json::from_str(&nodes[0].ctl(&["register", "ls", "-o", "json"]).ok()).unwrap();
+    assert!(listed[1]["key"] == "release" && listed[1]["value"] == "v 1", "{listed}");
+}

@@ -1,25 +1,33 @@
 //! `gossipctl register`: small values for the whole cluster, which also reach nodes that are away.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, Write as _};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use gossipd::cli::table::{printable, table};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::api::watch::{Topic, Values};
-use crate::api::{RegisterRequest, SpecEntry};
+use crate::api::{MemberFilter, ProgramReport, RegisterRequest, SpecEntry};
 use crate::client::{Client, Notice, Update, WatchOptions};
 use crate::follow::next_notice;
-use crate::names::unconfirmed;
-use crate::options::WaitArgs;
+use crate::names::{Names, unconfirmed};
+use crate::options::{ListArgs, WaitArgs};
 use crate::output::{Exit, Failure, Outcome, warn};
 
 /// The registers of the services agent and of the daemon are below these names.
 const RESERVED: [&str; 9] =
     ["services", "networks", "configs", "secrets", "swarm", "vips", "jobs", "gossipd", "gossipd.cluster"];
+/// Time between two reports of a failed command. The daemon forgets them when it restarts.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the daemon lists the failure after a report, in seconds.
+const REPORT_S: u32 = 30;
 
 /// Subcommands of `register`.
 #[derive(Debug, Subcommand)]
@@ -36,11 +44,20 @@ pub(crate) enum RegisterCommand {
         /// Name of the register
         name: String,
     },
+    /// List registers
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Also list the registers of gossipd and of the services agent
+        #[arg(long, short)]
+        all: bool,
+        #[command(flatten)]
+        list: ListArgs,
+    },
     /// Delete a register, on a manager
     Rm(WriteArgs),
     /// Print the value now, and after each change. Values in between may be skipped
     Watch {
-        /// Run this shell command instead, with the value on stdin
+        /// Run this shell command instead, with the value on stdin. 'gossipctl status' reports its failure
         #[arg(long, value_name = "COMMAND")]
         exec: Option<String>,
         /// Name of the register
@@ -60,9 +77,13 @@ pub(crate) struct WriteArgs {
     name: String,
 }
 
+fn reserved_prefix(name: &str) -> Option<&str> {
+    name.split_once('/').map(|(first, _)| first).filter(|first| RESERVED.contains(first))
+}
+
 fn own_name(name: &str) -> Result<String, String> {
-    match name.split_once('/').filter(|(first, _)| RESERVED.contains(first)) {
-        Some((first, _)) => Err(format!("gossipd itself uses the names below {first}/: take another name")),
+    match reserved_prefix(name) {
+        Some(first) => Err(format!("gossipd itself uses the names below {first}/: take another name")),
         None => Ok(name.to_owned()),
     }
 }
@@ -74,11 +95,13 @@ pub(crate) async fn run(socket: &Path, command: RegisterCommand) -> Result<Outco
         RegisterCommand::Get { name } => {
             return Ok(Outcome::data(client.register(&name).await?.value.unwrap_or_default() + "\n"));
         }
+        RegisterCommand::Ls { all, list } => return ls(&client, all, &list).await,
         RegisterCommand::Watch { exec, name } => {
-            let (values, latest) = watch::channel(None);
+            let ((values, latest), (ends, last_end)) = (watch::channel(None), watch::channel(None));
             return tokio::select! {
                 result = follow(&client, &name, &values) => result,
-                result = apply(latest, exec.as_deref()) => result,
+                result = apply(latest, exec.as_deref(), &ends) => result,
+                () = report(&client, &name, exec.as_deref(), last_end) => Ok(Outcome::default()),
             };
         }
         RegisterCommand::Set { write, value } => (write, Some(value)),
@@ -93,6 +116,60 @@ pub(crate) async fn run(socket: &Path, command: RegisterCommand) -> Result<Outco
         failures: Vec::from_iter(unconfirmed(&client, &name, &written.unconfirmed).await),
         ..Outcome::default()
     })
+}
+
+async fn ls(client: &Client, all: bool, list: &ListArgs) -> Result<Outcome, Failure> {
+    let name = |spec: &SpecEntry| spec.key.clone().unwrap_or_default();
+    let is_synced = client.self_info().await?.cluster.is_none_or(|own| own.joined);
+    let mut registers = client.specs().await?.specs;
+    registers.retain(|spec| {
+        spec.field == "register" && spec.value.is_some() && (all || reserved_prefix(&name(spec)).is_none())
+    });
+    registers.sort_by(|one, other| one.key.cmp(&other.key));
+    let out = match list.text(&registers, |all| all.iter().map(|spec| name(spec) + "\n").collect())? {
+        Some(text) => text,
+        None => {
+            let names = Names::new(client.members(&MemberFilter::default()).await?.members, &[]);
+            let row = |spec: &SpecEntry| {
+                vec![
+                    printable(&name(spec)),
+                    spec.at.clone(),
+                    names.host(spec.by),
+                    printable(spec.value.as_deref().unwrap_or_default()),
+                ]
+            };
+            table(&["NAME", "SET AT", "BY", "VALUE"], registers.iter().map(row))
+        }
+    };
+    let warning =
+        (!is_synced).then(|| "this node has not synced yet: the list may be incomplete or outdated".to_owned());
+    Ok(Outcome { warnings: Vec::from_iter(warning), ..Outcome::data(out) })
+}
+
+/// Keeps the finding `program-report` up to date with the last end of the command.
+async fn report(client: &Client, name: &str, command: Option<&str>, mut last_end: watch::Receiver<Option<ExitStatus>>) {
+    // Several programs may watch one register. A command may have secrets, and all users read the status.
+    let mut hasher = DefaultHasher::new();
+    command.hash(&mut hasher);
+    let key = format!("register watch {name} {:04x}", hasher.finish() >> 48);
+    let mut pause = Duration::MAX;
+    loop {
+        if timeout(pause, last_end.changed()).await.is_ok_and(|changed| changed.is_err()) {
+            return;
+        }
+        let failure = last_end.borrow_and_update().filter(|status| !status.success());
+        let report = ProgramReport {
+            what: failure
+                .map(|status| format!("the command of 'gossipctl register watch {name}' has failed ({status})")),
+            remedy: format!(
+                "repair the command of --exec, then restart the watch, or run 'gossipctl register set {name} VALUE' on a manager"
+            ),
+            for_s: REPORT_S,
+        };
+        // Without write access, the warning on stderr is all. A report that is not ended expires.
+        let _ = client.report_problem(&key, &report).await;
+        pause = failure.map_or(Duration::MAX, |_| REPORT_INTERVAL);
+    }
 }
 
 /// Keeps the version and the value of the register in `values`.
@@ -120,7 +197,11 @@ async fn follow(
 }
 
 /// A deletion is no value: a deployment must not run with an empty version.
-async fn apply(mut latest: watch::Receiver<Option<(u64, String)>>, command: Option<&str>) -> Result<Outcome, Failure> {
+async fn apply(
+    mut latest: watch::Receiver<Option<(u64, String)>>,
+    command: Option<&str>,
+    ends: &watch::Sender<Option<ExitStatus>>,
+) -> Result<Outcome, Failure> {
     let failed = |error: io::Error| Failure::new(Exit::Failed, format!("cannot run sh: {error}"));
     while latest.changed().await.is_ok() {
         let Some((_, value)) = latest.borrow_and_update().clone() else { continue };
@@ -135,6 +216,7 @@ async fn apply(mut latest: watch::Receiver<Option<(u64, String)>>, command: Opti
             let _ = stdin.write_all(format!("{value}\n").as_bytes()).await;
         }
         let status = child.wait().await.map_err(failed)?;
+        ends.send_replace(Some(status));
         if !status.success() {
             warn(&format!("the command ended with {status}; it runs again when the register is set again"));
         }
