@@ -43,7 +43,6 @@ pub(super) fn api_endpoint(name: EndpointName, endpoint: &record::Endpoint, down
     let EndpointName { network, owner, id } = name;
     let record::Endpoint { service, task, state, addresses, mac, ports, aliases, task_aliases, labels } =
         endpoint.clone();
-    let port = |PublishedPort { protocol, published, target, mode }| Port { protocol, published, target, mode };
     Endpoint {
         id,
         network,
@@ -58,7 +57,7 @@ pub(super) fn api_endpoint(name: EndpointName, endpoint: &record::Endpoint, down
         state,
         addresses: addresses.iter().map(ToString::to_string).collect(),
         mac: mac.map(|mac| mac.to_string()),
-        ports: ports.into_iter().map(port).collect(),
+        ports: ports.into_iter().map(Port::from).collect(),
         aliases,
         task_aliases,
         labels,

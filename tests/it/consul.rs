@@ -141,6 +141,26 @@ fn idle_connection_outlasts_a_connection_that_has_sent_nothing() {
 }
 
 #[test]
+fn port_with_mode_host_is_listed_as_published_at_the_address_of_its_node() {
+    let nodes = start_cluster(&["a"]);
+    let (node, (api, _server)) = (&nodes[0], serve(&nodes[0]));
+    let own = node.ip.to_string();
+    for (name, address, mode, port) in
+        [("own", &*own, "host", 8080), ("box", "10.0.9.5", "host", 80), ("mesh", &*own, "ingress", 80)]
+    {
+        let set = format!(
+            "endpoint set --network host --service {name} --task {name} --address {address}/32 -p 8080:80,mode={mode}"
+        );
+        node.ctl(&Vec::from_iter(set.split(' '))).ok();
+        assert_eq!(wait_for_instances(api, &format!("catalog/service/{name}"), 1).json()[0]["ServicePort"], port);
+        let file = node.ctl(&["render", "--once", "--template", "nginx", "--service", name, "--output", "-"]).ok();
+        let targets = node.get(&format!("/v1/discovery/prometheus?service={name}")).json();
+        assert!(file.contains(&format!("server {address}:{port};")), "{file}");
+        assert_eq!(targets[0]["targets"], json!([format!("{address}:{port}")]));
+    }
+}
+
+#[test]
 fn request_that_would_be_answered_wrongly_is_refused() {
     let nodes = start_cluster(&["a"]);
     let (api, _server) = serve(&nodes[0]);

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use gossipd_client::api::{Member, Nearness, nearness, tags, weight};
+use gossipd_client::api::{Member, Port, nearness, tags, weight};
 use gossipd_core::dns::{Answer, Code, Data, Query, Record, Transport, fail, is_truncated, kind};
 use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::{NodeId, Status};
@@ -100,7 +100,7 @@ impl Zone {
                 nodes.entry(hostname).or_insert(addresses);
             }
         }
-        let services = services(&nearness(members.iter()), usable);
+        let services = services(members, usable);
         let empty = empty_names(&nodes, &services);
         let me = members.iter().find(|member| member.is_self).map(|member| member.id);
         Self {
@@ -262,9 +262,11 @@ impl Zone {
 
 /// The endpoints of each name of a service, tags included.
 fn services<'a>(
-    near: &Nearness,
+    members: &[Member],
     usable: impl IntoIterator<Item = (NodeId, &'a Endpoint)>,
 ) -> BTreeMap<String, Vec<Target>> {
+    let near = nearness(members.iter());
+    let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, member)).collect();
     let (mut named, mut tagged) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     for (node, endpoint) in usable {
         let names = endpoint.service.iter().map(|service| &service.name).chain(&endpoint.aliases);
@@ -280,12 +282,15 @@ fn services<'a>(
     }
     let targets = |endpoints: Vec<(NodeId, &Endpoint)>| -> Vec<Target> {
         let priorities = near.priorities(endpoints.iter().map(|(node, endpoint)| (*node, &endpoint.labels)));
-        let targets = endpoints.into_iter().zip(priorities).flat_map(|((_, endpoint), priority)| {
-            let ports: Vec<_> = endpoint.ports.iter().map(|port| (port.protocol, port.target)).collect();
-            let weight = weight(&endpoint.labels);
+        let targets = endpoints.into_iter().zip(priorities).flat_map(|((node, endpoint), priority)| {
+            let (owner, weight) = (owners.get(&node).copied(), weight(&endpoint.labels));
             endpoint.addresses.iter().map(move |cidr| Target {
                 addr: cidr.addr,
-                ports: ports.clone(),
+                ports: endpoint
+                    .ports
+                    .iter()
+                    .map(|port| (port.protocol, Port::from(*port).at(cidr.addr, owner)))
+                    .collect(),
                 priority,
                 weight,
             })
@@ -657,6 +662,20 @@ mod tests {
             let mut bytes = query("web.service.gossip.internal", QTYPE::ANY, Some(1_000));
             bytes[at] = byte;
             let _ = zone(1).answer(&bytes, Transport::Datagram, 1);
+        }
+    }
+
+    #[test]
+    fn srv_record_has_the_published_port_of_mode_host_at_the_address_of_the_node() {
+        let members = [Member { id: ME, ..member("swarm1", "10.0.0.1", Status::Ready) }];
+        for (address, expected) in [("10.0.0.1/32", "8080 0a000001"), ("10.0.9.5/24", "80 0a000905")] {
+            let mut web = endpoint("web", address, 8080);
+            web.ports[0].target = 80;
+            let zone = Zone::new("gossip.internal", 7, &members, [(ME, &web)]);
+            assert_eq!(
+                ask(&zone, "web.service.gossip.internal", TYPE::SRV),
+                Ok(vec![format!("{expected}.addr.gossip.internal")])
+            );
         }
     }
 }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue};
-use gossipd_client::api::{Member, Problem, PrometheusQuery, PrometheusTargets};
+use gossipd_client::api::{Member, Port, Problem, PrometheusQuery, PrometheusTargets};
 use gossipd_core::record::network::{Endpoint, Protocol};
 
 use super::extract::{App, Json, Params, parse_list};
@@ -71,9 +71,10 @@ fn of_endpoint(endpoint: &Endpoint, owner: &Member, port: Option<u16>) -> Promet
     labels.extend(service.map(|name| (meta("service"), name)));
     labels.extend(endpoint.task.clone().map(|task| (meta("task"), task)));
     labels.extend(endpoint.labels.iter().map(|(key, value)| (meta_label("endpoint_label", key), value.clone())));
-    let published = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp).map(|port| port.target);
-    let ports = port.map_or_else(|| published.collect(), |port| vec![port]);
     let addr = endpoint.addresses.first().map(|cidr| cidr.addr);
+    let tcp = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+    let published = tcp.filter_map(|port| Some(Port::from(*port).at(addr?, Some(owner))));
+    let ports = port.map_or_else(|| published.collect(), |port| vec![port]);
     let targets = addr.iter().flat_map(|addr| ports.iter().map(|port| SocketAddr::new(*addr, *port).to_string()));
     PrometheusTargets { targets: targets.collect(), labels }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[cfg(feature = "schema")]
 use super::schema;
 use crate::record::NodeId;
-use crate::record::network::{Cidr, EndpointId, EndpointState, NetworkId, Protocol, PublishMode};
+use crate::record::network::{Cidr, EndpointId, EndpointState, NetworkId, Protocol, PublishMode, PublishedPort};
 
 /// Label with the file in the services directory that defines the endpoint. Set by the daemon.
 pub const FILE_LABEL: &str = "gossipd.file";
@@ -228,6 +228,19 @@ impl Port {
     /// A port that a service of a machine listens on.
     pub const fn of_machine(protocol: Protocol, port: u16) -> Self {
         Self { protocol, published: port, target: port, mode: PublishMode::Host }
+    }
+
+    /// The port to which clients connect at an address of the endpoint, which runs on `owner`. With the mode `host`, the node's
+    /// own address has the published port. Each other address has the target.
+    pub fn at(&self, address: IpAddr, owner: Option<&super::Member>) -> u16 {
+        let is_of_node = owner.is_some_and(|node| node.address.ip() == address || node.data_path_addr == Some(address));
+        if self.mode == PublishMode::Host && is_of_node { self.published } else { self.target }
+    }
+}
+
+impl From<PublishedPort> for Port {
+    fn from(PublishedPort { protocol, published, target, mode }: PublishedPort) -> Self {
+        Self { protocol, published, target, mode }
     }
 }
 

@@ -79,15 +79,15 @@ fn from_zero(mut endpoints: Vec<EndpointView>) -> Vec<EndpointView> {
 }
 
 /// One view for each port of the endpoint.
-fn views(endpoint: &Endpoint, node: &str, priority: u16) -> Vec<EndpointView> {
+fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView> {
     let task = endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string());
     let Some(cidr) = endpoint.cidrs().next() else { return Vec::new() };
     let view = |port: &Port| EndpointView {
         address: cidr.addr,
-        port: port.target,
+        port: port.at(cidr.addr, Some(owner)),
         protocol: port.protocol,
-        hostport: SocketAddr::new(cidr.addr, port.target).to_string(),
-        node: node.to_owned(),
+        hostport: SocketAddr::new(cidr.addr, port.at(cidr.addr, Some(owner))).to_string(),
+        node: hostname(owner),
         task: task.clone(),
         labels: endpoint.labels.clone(),
         priority,
@@ -141,7 +141,7 @@ impl Context {
         let members: Vec<_> = members.collect();
         // The usable endpoints, as the daemon's filter defines them.
         let takes_traffic = |member: &&&Member| member.status.takes_traffic(member.availability);
-        let serving = members.iter().filter(takes_traffic).map(|member| (member.id, hostname(member)));
+        let serving = members.iter().filter(takes_traffic).map(|member| (member.id, *member));
         let serving: BTreeMap<_, _> = serving.collect();
         let mut by_service: BTreeMap<_, Vec<_>> = wanted.iter().map(|name| (name.clone(), Vec::new())).collect();
         for endpoint in endpoints {

@@ -43,7 +43,7 @@ pub(super) struct Catalog {
     instances: BTreeMap<String, Vec<Instance>>,
 }
 
-fn instances(endpoint: &Endpoint) -> Option<impl Iterator<Item = Instance>> {
+fn instances<'a>(endpoint: &'a Endpoint, owner: Option<&Member>) -> Option<impl Iterator<Item = Instance> + use<'a>> {
     let (service, labels) = (endpoint.service.as_ref()?, &endpoint.labels);
     let address = endpoint.cidrs().map(|cidr| cidr.addr).min_by_key(IpAddr::is_ipv6)?;
     let public = || labels.iter().filter(|(key, _)| !key.starts_with("gossipd."));
@@ -53,7 +53,7 @@ fn instances(endpoint: &Endpoint) -> Option<impl Iterator<Item = Instance>> {
     // An instance has no protocol, and clients connect to it with TCP.
     let has_tcp = endpoint.ports.iter().any(|port| port.protocol == Protocol::Tcp);
     let ports = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp || !has_tcp);
-    let ports = ports.map(|port| port.target).chain(endpoint.ports.is_empty().then_some(0));
+    let ports = ports.map(|port| port.at(address, owner)).chain(endpoint.ports.is_empty().then_some(0));
     Some(BTreeSet::from_iter(ports).into_iter().map(move |port| Instance {
         node: endpoint.node,
         id: format!("{}-{port}", endpoint.id),
@@ -86,7 +86,9 @@ impl Catalog {
             let meta = member.daemon_labels.clone().into_iter().chain(member.labels.clone()).collect();
             nodes.insert(member.id, Node { member: member.clone(), name, meta });
         }
-        for instance in endpoints.filter_map(instances).flatten() {
+        for instance in
+            endpoints.filter_map(|one| instances(one, nodes.get(&one.node).map(|node| &node.member))).flatten()
+        {
             all.entry(instance.service.to_lowercase()).or_default().push(instance);
         }
         Self { datacenter: datacenter.to_owned(), own, nodes, instances: all }
