@@ -18,7 +18,7 @@ use super::time::{Instant, Now};
 use crate::record::spec::{Hlc, NodeSpec, SpecEntry, SpecKey};
 use crate::record::{NodeId, Role, Status};
 use crate::wire::protocol::Protocol;
-use crate::wire::rpc::MemberEntry;
+use crate::wire::rpc::{MemberEntry, Reply, Request};
 use crate::wire::signed_spec::SignedSpec;
 
 impl Node {
@@ -118,6 +118,11 @@ impl Node {
         self.core.config.forget_after.is_some()
     }
 
+    /// Whether `forget_after` is set and has no effect, because this node may be on the smaller side of a partition.
+    pub fn keeps_lost_members(&self) -> bool {
+        self.forgets_early() && self.members.may_be_cut_off(self.detector.health().is_isolated())
+    }
+
     /// Managers other than this node that can be asked: their ids and addresses.
     pub fn managers(&self) -> Vec<(NodeId, SocketAddr)> {
         self.members
@@ -166,6 +171,17 @@ impl Node {
     /// Everything that this node tells a joining node about members.
     pub fn member_entries(&self, now: Now) -> Vec<MemberEntry> {
         self.members.member_entries(&self.core, now)
+    }
+
+    /// A request whose reply tells [`Node::has_state_of`] whether another node knows the same.
+    pub fn comparison(&self) -> Request {
+        self.members.comparison(&self.core, &self.spec)
+    }
+
+    /// Whether the reply of `peer` to [`Node::comparison`] shows the members, spec entries and endpoints of this node.
+    pub fn has_state_of(&self, peer: NodeId, reply: &Reply) -> bool {
+        let specs = self.spec.digest(self.members.list().protocol_of(peer)).to_be_bytes();
+        *reply == Reply::State { members: None, specs, endpoints: self.endpoints.digest(peer) }
     }
 
     /// What this node tells others about itself.

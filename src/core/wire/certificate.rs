@@ -200,6 +200,12 @@ impl Anchor {
         self.anchor.subject.as_ref().windows(name.len()).any(|part| part == name.as_bytes())
     }
 
+    /// The cluster that the CA names. Its id is the end of the subject.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        let (subject, length) = (self.anchor.subject.as_ref(), ClusterId::from_bytes([0xff; 16]).to_string().len());
+        std::str::from_utf8(subject.get(subject.len().checked_sub(length)?..)?).ok()?.parse().ok()
+    }
+
     /// Whether `public` (Ed25519) is the CA's own key.
     pub fn has_key(&self, public: &[u8; 32]) -> bool {
         self.anchor.subject_public_key_info.as_ref().ends_with(public)

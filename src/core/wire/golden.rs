@@ -408,6 +408,12 @@ fn replies_of_members() {
     }
 }
 
+fn standing() -> super::join_rpc::Standing {
+    let addr = ([10, 0, 0, 5], 7946).into();
+    let (alone_since_ms, newer_ca, trusted, seeds) = (Some(300), Some(addr), vec![7], vec![addr]);
+    super::join_rpc::Standing { process: [0xaa; 16], is_joined: true, alone_since_ms, newer_ca, trusted, seeds }
+}
+
 #[test]
 fn joins_renewals_and_sync_of_managers() {
     use join_rpc::{Admission, CaSecret, FormerMember, Joiner, ManagerSecrets, Reply, Request, TokenRecord};
@@ -436,6 +442,7 @@ fn joins_renewals_and_sync_of_managers() {
         ("join: reach an address", Request::Reach { secret: [0xaa; 16], addr: ([10, 0, 0, 5], 7946).into() }),
         ("join: diagnose", Request::Diagnose(id(3))),
         ("join: settings?", Request::Settings { ca: vec![0xca; 5], specs: Vec::new() }),
+        ("join: standing?", Request::Standing),
     ];
     for (name, request) in requests {
         assert!(Request::from_bytes(&golden(name, &request.to_bytes())) == Ok(request), "{name}");
@@ -468,6 +475,7 @@ fn joins_renewals_and_sync_of_managers() {
     let answers = [
         ("join: diagnosed", "join: diagnose", Reply::Diagnosed { now_ms: 300, is_removed: true }),
         ("join: settings", "join: settings?", Reply::Settings(Vec::new())),
+        ("join: standing", "join: standing?", Reply::Standing(standing())),
     ];
     for (name, request, reply) in answers {
         assert!(Reply::from_bytes(&golden(name, &reply.answer_to(&recorded(request)))) == Ok(reply), "{name}");

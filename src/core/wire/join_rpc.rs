@@ -55,6 +55,8 @@ pub enum Request {
         /// The requester's entries.
         specs: Vec<Batch>,
     },
+    /// Asks for the [`Standing`] of a node. Needs no certificate. Since protocol 4.
+    Standing,
 }
 
 /// A node that asks to join.
@@ -117,6 +119,25 @@ pub enum Reply {
     },
     /// Answers [`Request::Settings`]: the manager's entries.
     Settings(Vec<Batch>),
+    /// Answers [`Request::Standing`].
+    Standing(Standing),
+}
+
+/// How far a node can speak for its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Standing {
+    /// Random for each start. It tells a node from a copy of its disk.
+    pub process: [u8; 16],
+    /// Its lists are complete.
+    pub is_joined: bool,
+    /// When its group was founded, in milliseconds since the Unix epoch, as long as the cluster may have another part.
+    pub alone_since_ms: Option<u64>,
+    /// A seed that claims a newer CA, if the node reaches too few managers to doubt that.
+    pub newer_ca: Option<SocketAddr>,
+    /// The tags of the CAs that it trusts.
+    pub trusted: Vec<u32>,
+    /// The addresses of its seeds. Only members get them.
+    pub seeds: Vec<SocketAddr>,
 }
 
 /// Everything that a new member needs.
@@ -197,6 +218,7 @@ impl Request {
             Self::Managers | Self::Join(_) | Self::Renew { .. } | Self::ManagerSync { .. } => Protocol::OLDEST,
             Self::Reach { .. } => Protocol(2),
             Self::Diagnose(_) | Self::Settings { .. } => Protocol(3),
+            Self::Standing => Protocol(4),
         };
         codec::encode_message(protocol, self)
     }

@@ -119,12 +119,15 @@ impl Members {
     /// and must not take itself for the whole cluster.
     fn down_retention(&self, parts: &Parts<'_>) -> Duration {
         let Config { down_retention, forget_after, .. } = parts.core.config;
-        let Some(forget_after) = forget_after else { return down_retention };
+        let forget_after = forget_after.filter(|_| !self.may_be_cut_off(parts.detector.health().is_isolated()));
+        forget_after.map_or(down_retention, |forget_after| forget_after.min(down_retention))
+    }
+
+    /// Whether this node may be on the smaller side of a partition.
+    pub(in crate::node) fn may_be_cut_off(&self, is_isolated: bool) -> bool {
         let ready = 1 + self.list.iter().filter(|member| member.status == Status::Ready).count();
         let lost = self.list.iter().filter(|member| matches!(member.status, Status::Down | Status::Suspect));
-        let may_be_cut_off = parts.detector.health().is_isolated()
-            || has_lost_half_at_once(ready, lost.map(|member| member.since_ms).collect());
-        if may_be_cut_off { down_retention } else { forget_after.min(down_retention) }
+        is_isolated || has_lost_half_at_once(ready, lost.map(|member| member.since_ms).collect())
     }
 
     /// Members to be removed now, and why.

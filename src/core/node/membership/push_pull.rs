@@ -205,10 +205,19 @@ impl Members {
 
     fn start_sync_within(&self, parts: &mut Parts<'_>, to: SocketAddr, peer: Option<NodeId>, timeout: Duration) {
         let members = parts.core.phase.is_joined().then(|| self.digest(parts.core).to_be_bytes());
-        // Responders do not look at it: they do not know yet which digests this node compares.
-        let specs = parts.spec.digest(Protocol::OLDEST).to_be_bytes();
-        let request = Request::Sync { sender: Box::new(self.own_entry(parts.core)), members, specs };
+        let request = self.sync_request(parts.core, parts.spec, members);
         parts.core.rpc(to, peer, RpcPurpose::Sync, &request, timeout);
+    }
+
+    fn sync_request(&self, core: &Context, spec: &Spec, members: Option<Digest>) -> Request {
+        // Responders do not look at it: they do not know yet which digests this node compares.
+        let specs = spec.digest(Protocol::OLDEST).to_be_bytes();
+        Request::Sync { sender: Box::new(self.own_entry(core)), members, specs }
+    }
+
+    /// The request of a sync that draws no member list from a node with the same members.
+    pub(in crate::node) fn comparison(&self, core: &Context, spec: &Spec) -> Request {
+        self.sync_request(core, spec, Some(self.digest(core).to_be_bytes()))
     }
 
     /// Sends this node's own entry to `targets` over TLS: it leaves.
