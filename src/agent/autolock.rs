@@ -1,4 +1,6 @@
-//! The findings `manager-locked` and `manager-unsealed`. Pure.
+//! The findings `manager-locked`, `manager-unsealed` and `autolock-token-file`. Pure.
+
+use std::path::PathBuf;
 
 use gossipd_core::node::Member;
 
@@ -15,10 +17,17 @@ pub(super) struct Autolock {
     pub is_open_here: bool,
     /// With autolock, managers whose version does not know it.
     pub earlier: Vec<String>,
+    /// With autolock, the token file on the disk that has the key of the CA.
+    pub token_file: Option<PathBuf>,
 }
 
 impl Autolock {
-    pub(super) fn of(trust: &Trust, registers: &Registers, members: &[Member]) -> Self {
+    pub(super) fn of(
+        trust: &Trust,
+        registers: &Registers,
+        members: &[Member],
+        token_file: impl FnOnce() -> Option<PathBuf>,
+    ) -> Self {
         let locked = members.iter().filter(|one| one.swim.identity.id != trust.me && registers.is_locked(one));
         let is_on = registers.key_id().is_some();
         Self {
@@ -26,6 +35,7 @@ impl Autolock {
             locked: locked.filter_map(|one| Some(one.meta.as_ref()?.hostname.clone())).collect(),
             is_open_here: is_on && trust.cert_expiry_s().is_some() && trust.unlock_key().is_none(),
             earlier: if is_on { earlier_managers(members) } else { Vec::new() },
+            token_file: is_on.then(token_file).flatten(),
         }
     }
 
@@ -40,6 +50,16 @@ impl Autolock {
             let what = format!("locked managers act as workers, and get no secrets for tasks: {names}");
             (what, format!("on {names}: run 'gossipctl unlock' or 'docker swarm unlock', and enter the unlock key"))
         })
+    }
+
+    pub(super) fn report_token_file(&self) -> Option<(String, String)> {
+        let file = self.token_file.as_ref()?.display();
+        Some((
+            format!("autolock does not protect this disk: the founder's token in {file} is the key of the CA"),
+            format!(
+                "run 'shred -u {file}' here, as a member needs no token; on new machines, keep the token file in /run"
+            ),
+        ))
     }
 
     pub(super) fn report_unsealed(&self) -> Option<(String, String)> {

@@ -9,7 +9,7 @@ use super::daemon::unattended::SeedState;
 use super::refusals::list;
 use super::security::join::token_spec;
 
-const NEW_TOKEN: &str = "write the output of 'gossipctl join-token -q founder' on a manager of that cluster into the token file here, and into the launch template";
+const NEW_TOKEN: &str = "write the output of 'gossipctl join-token -q worker' (for managers: 'gossipctl join-token -q founder') on a manager of that cluster into the token file here, and into the launch template";
 
 /// What a member knows of that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,6 +19,12 @@ pub(super) struct Autoscaling {
     pub forgotten: Vec<String>,
     /// This manager lacks the join token of a role, and the manager that has made it is away.
     pub lost_token: Option<Role>,
+    /// This node has issued its own certificate, and has not met its cluster since.
+    pub is_lone_founder: bool,
+    /// A manager of each of two groups that have merged lately.
+    pub merged: Option<String>,
+    /// `forget_after` is set and has no effect.
+    pub keeps_lost_members: bool,
 }
 
 /// The last rotations of join tokens, as far as the managers that made them are away.
@@ -37,7 +43,7 @@ pub(super) fn orphaned_rotations(node: &Node, members: &[Member]) -> Vec<(Role, 
 pub(super) fn report_outside(seeds: &SeedState, code: FindingCode) -> Option<(String, String)> {
     let (what, remedy) = match (code, &seeds.join_error) {
         (FindingCode::TokenOutdated, _) => {
-            (format!("the founder's token is outdated: the member at {} has a newer CA", seeds.newer_ca?), NEW_TOKEN)
+            (format!("the token of this node is outdated: the member at {} has a newer CA", seeds.newer_ca?), NEW_TOKEN)
         }
         (FindingCode::NotInCluster, Some(error)) => (
             format!("this node is in no cluster, because its join fails: {error}"),
@@ -53,22 +59,58 @@ pub(super) fn report_outside(seeds: &SeedState, code: FindingCode) -> Option<(St
 }
 
 impl Autoscaling {
-    pub(super) fn report_outdated(&self) -> Option<(String, String)> {
-        let what = format!(
-            "this node has founded a cluster of its own with an outdated token: the member at {} has a newer CA",
-            self.seeds.newer_ca?
-        );
-        Some((what, format!("{NEW_TOKEN}; then run 'gossipctl leave --force' and 'systemctl restart gossipd' here")))
+    /// `is_apart`: more than the claim of a seed shows that this node may have lost its cluster.
+    pub(super) fn report_outdated(&self, is_apart: bool) -> Option<(String, String)> {
+        let newer = format!("the member at {} has a newer CA", self.seeds.newer_ca?);
+        if self.is_lone_founder {
+            return Some((
+                format!("this node has founded a cluster of its own with an outdated token: {newer}"),
+                format!("{NEW_TOKEN}; then run 'gossipctl leave --force' and 'systemctl restart gossipd' here"),
+            ));
+        }
+        let error = self.seeds.join_error.as_ref().filter(|_| is_apart)?;
+        Some((
+            format!("{newer}, and this node cannot join again: {error}"),
+            format!("{NEW_TOKEN}; this node then joins again by itself, and keeps its id"),
+        ))
     }
 
     pub(super) fn report_alone(&self) -> Option<(String, String)> {
         (!self.seeds.unmet.is_empty() && self.seeds.newer_ca.is_none()).then(|| {
             let what = format!(
-                "this founder has met no other manager, so the cluster may have another part; no member answers at {}",
+                "most seeds have not answered since this group was founded, so the cluster may have another part; no member answers at {}",
                 list(&self.seeds.unmet)
             );
-            (what, "start the other managers, or correct the seeds; 'gossipctl doctor HOST' tests a seed".to_owned())
+            let remedy = "start the other managers, or correct the seeds; 'gossipctl doctor HOST' tests a seed. This warning ends a day after the group was founded";
+            (what, remedy.to_owned())
         })
+    }
+
+    pub(super) fn report_copy(&self) -> Option<(String, String)> {
+        let what = format!(
+            "this machine and the seed at {} have the same identity, because gossipd has run on the disk that they were copied from: each machine is a cluster of its own",
+            self.seeds.copy?
+        );
+        let remedy = "run 'gossipctl leave --force' and 'systemctl restart gossipd' on all of these machines but one; delete the state directory before you make an image";
+        Some((what, remedy.to_owned()))
+    }
+
+    pub(super) fn report_merged(&self) -> Option<(String, String)> {
+        let what = format!(
+            "two groups with the same tokens and different seeds have merged, with the managers at {}: they share all settings and services now",
+            self.merged.as_ref()?.replace(' ', " and ")
+        );
+        let remedy = "if they are meant to be two clusters, give one group new machines with the tokens of another 'gossipctl prepare', and check the settings of the other group. This warning ends a day after the merge";
+        Some((what, remedy.to_owned()))
+    }
+
+    /// The end of the finding `members-down`.
+    pub(super) const fn why_not_forgotten(&self) -> &'static str {
+        if self.keeps_lost_members {
+            "; forget_after has no effect, because this node is isolated or has lost half of the members at once, as on the smaller side of a partition"
+        } else {
+            ""
+        }
     }
 
     pub(super) fn report_forgotten(&self) -> Option<(String, String)> {
@@ -79,7 +121,7 @@ impl Autoscaling {
             );
             (
                 what,
-                "run 'gossipctl ca --rotate' on a manager, and put the new tokens into your launch templates"
+                "run 'gossipctl ca --rotate --wait 2m' on a manager, and put the new tokens into your launch templates"
                     .to_owned(),
             )
         })

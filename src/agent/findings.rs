@@ -25,8 +25,9 @@ use super::autolock::Autolock;
 use super::autoscaling::{self, Autoscaling};
 use super::broken_links;
 use super::convert::manager_status;
-use super::daemon::Daemon;
+use super::daemon::token_source::ca_key_on_disk;
 use super::daemon::unattended::SeedState;
+use super::daemon::{Daemon, meetings};
 use super::membership::Membership;
 use super::mutex::lock;
 use super::net::refused::{WRONG_CLOCK, differs_from, rejoin_here};
@@ -86,6 +87,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::VersionSkew
         | Code::IdentityConflict
         | Code::ManagerLocked
+        | Code::AutolockTokenFile
         | Code::ManagerUnsealed => (Severity::Problem, false),
         Code::NotInCluster
         | Code::StoreLost
@@ -103,6 +105,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::FounderAlone
         | Code::ManagerForgotten
         | Code::TokenLost
+        | Code::GroupsMerged
         | Code::ListenFailed => (Severity::Warning, false),
         // Those of `doctor`, as a test says.
         _ => return None,
@@ -159,6 +162,8 @@ pub(super) struct MemberFacts {
     clocks: Vec<(String, i64)>,
     /// A full-state sync has succeeded, or there was no member to sync with.
     pub is_joined: bool,
+    /// This node is in a new group that waits for its seeds.
+    is_forming: bool,
     /// A known address of another member.
     contact: Option<SocketAddr>,
     versions: Versions,
@@ -262,7 +267,7 @@ struct CoreFacts {
     clocks: Vec<(String, i64)>,
     cas: Authorities,
     registers: Registers,
-    forgotten: Vec<String>,
+    autoscaling: Autoscaling,
     orphaned_rotations: Vec<(Role, Timestamp)>,
     contact: Option<SocketAddr>,
     false_reporters: Vec<NodeId>,
@@ -274,7 +279,12 @@ impl CoreFacts {
     fn of(node: &Node) -> Self {
         let (members, cas) = (node.members(), node.authorities());
         Self {
-            forgotten: lost_managers::forgotten(node, &cas.trusted, &members),
+            autoscaling: Autoscaling {
+                forgotten: lost_managers::forgotten(node, &cas.trusted, &members),
+                merged: meetings::recent(node, unix_ms(SystemTime::now())),
+                keeps_lost_members: node.keeps_lost_members(),
+                ..Autoscaling::default()
+            },
             orphaned_rotations: autoscaling::orphaned_rotations(node, &members),
             versions: Versions::of(node, &members),
             clocks: differing_clocks(node, &members),
@@ -336,7 +346,10 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         (state.write_error(), state.lost_database())
     };
     let others_listed: Vec<_> = others().collect();
-    let refusals = Refusals::among(&others_listed, &trusted, trust, &membership.core.untrusted);
+    let (seeds, is_lone_founder) = (daemon.seed_state(), daemon.is_lone_founder());
+    let refusals =
+        Refusals::among(&others_listed, &trusted, trust, &membership.core.untrusted, seeds.has_newer_manager);
+    let token_file = || ca_key_on_disk(daemon.settings.join_token.as_ref()?, &trusted);
     let is_down = |member: &&&Member| member.status == Status::Down && !refusals.is_explained(member);
     let down = others_listed.iter().filter(is_down);
     let down = down.map(|member| (member.swim.identity.id, name(member))).collect();
@@ -363,6 +376,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         health,
         clocks,
         is_joined: membership.is_joined(),
+        is_forming: membership.core.progress().is_forming,
         contact,
         certificate_expires_at_ms: stored.certificate_expires_at_ms,
         renewal_error: trust.renewal_error().filter(|_| trust.is_renewal_due(now)),
@@ -375,8 +389,8 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         false_reporters: others().filter(is_false_reporter).map(name).collect(),
         conflict: membership.core.progress().conflict,
         broken_links: broken_links::links(&members, me),
-        autolock: Autolock::of(trust, &facts.registers, &members),
-        autoscaling: Autoscaling { seeds: daemon.seed_state(), forgotten: facts.forgotten, lost_token },
+        autolock: Autolock::of(trust, &facts.registers, &members, token_file),
+        autoscaling: Autoscaling { seeds, lost_token, is_lone_founder, ..facts.autoscaling },
         spec_store_percent: facts.spec_store_percent,
         managers_up: managers(true),
         managers_down: managers(false),
@@ -439,7 +453,7 @@ fn report(what: impl Into<String>, remedy: impl Into<String>) -> Option<(String,
 
 /// What is left to do after a restore from an old backup.
 fn report_restore(Restore { has_old_ca, lost }: &Restore) -> Option<(String, String)> {
-    const ROTATE: &str = "run 'gossipctl ca --rotate'";
+    const ROTATE: &str = "run 'gossipctl ca --rotate --wait 2m'";
     const KEY: &str = "a manager that was removed after the backup has the key of this CA";
     if lost.is_empty() {
         let what =
@@ -470,6 +484,10 @@ impl MemberFacts {
             Code::Isolated | Code::UdpBlocked | Code::Slow | Code::ClockSkew => self.check_health(code),
             Code::CertExpired | Code::CertExpiring => self.check_certificate(code),
             Code::NoManager | Code::ManagersDown => self.check_managers(code),
+            Code::NotSynced if self.is_forming => report(
+                "this node is in a new group that has not heard most of its seeds: its lists may lack a running cluster",
+                "wait: this ends when the seeds answer, or 60 s after this node has joined",
+            ),
             Code::NotSynced if !self.is_joined => report(
                 "no sync with another member has succeeded since gossipd started: the list of nodes may be incomplete",
                 match (self.cause_of_refusal(), self.contact) {
@@ -511,7 +529,8 @@ impl MemberFacts {
             Code::IdentityConflict => self
                 .conflict
                 .filter(|conflict| self.now_ms < conflict.at_ms + CONFLICT_MS)
-                .and_then(|conflict| self.report_conflict(conflict)),
+                .and_then(|conflict| self.report_conflict(conflict))
+                .or_else(|| self.autoscaling.report_copy()),
             Code::ProgramReport if !self.program_reports.is_empty() => {
                 let (what, remedies): (Vec<_>, Vec<_>) = self.program_reports.iter().cloned().unzip();
                 report(what.join("; "), remedies.join("; "))
@@ -531,9 +550,12 @@ impl MemberFacts {
             Code::ManagerLocked => self.autolock.report_locked(),
             Code::ManagerUnsealed => self.autolock.report_unsealed(),
             Code::CaChanging => self.ca_change.as_ref().map(CaRotation::report),
-            // A member that has missed a change of the CA keeps its state when it joins again.
-            Code::TokenOutdated if self.check(Code::CaUnknown).is_none() => self.autoscaling.report_outdated(),
-            Code::FounderAlone if self.managers_up.is_empty() => self.autoscaling.report_alone(),
+            Code::AutolockTokenFile => self.autolock.report_token_file(),
+            Code::TokenOutdated => {
+                self.autoscaling.report_outdated(self.managers_up.is_empty() || self.check(Code::CaUnknown).is_some())
+            }
+            Code::FounderAlone if self.role == Role::Manager => self.autoscaling.report_alone(),
+            Code::GroupsMerged => self.autoscaling.report_merged(),
             Code::ManagerForgotten if self.role == Role::Manager && self.ca_change.is_none() => {
                 self.autoscaling.report_forgotten()
             }
@@ -604,7 +626,7 @@ impl MemberFacts {
             count if count >= names.len() => needs,
             _ => format!("{needs}; for the others, {start}"),
         };
-        report(format!("{} {are} down: {}", names.len(), list(&names)), remedy)
+        report(format!("{} {are} down: {}{}", names.len(), list(&names), self.autoscaling.why_not_forgotten()), remedy)
     }
 
     /// The finding that says why members refuse this node's certificate, or this node theirs.
@@ -777,6 +799,7 @@ mod tests {
             health: Health::default(),
             clocks: Vec::new(),
             is_joined: true,
+            is_forming: false,
             contact: Some(([10, 0, 0, 1], 7946).into()),
             versions: Versions::EQUAL,
             certificate_expires_at_ms: NOW_MS + 1,
@@ -873,10 +896,15 @@ mod tests {
             (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
             (Code::ManagerLocked, facts(|known| known.autolock.is_locked_here = true)),
             (Code::ManagerUnsealed, facts(|known| known.autolock.earlier = vec!["m2".to_owned()])),
-            (Code::TokenOutdated, facts(|known| known.autoscaling.seeds.newer_ca = known.contact)),
+            (
+                Code::TokenOutdated,
+                only_manager(|known| (known.is_lone_founder, known.seeds.newer_ca) = (true, well().contact)),
+            ),
             (Code::FounderAlone, only_manager(|known| known.seeds.unmet = vec!["m2".to_owned()])),
             (Code::ManagerForgotten, only_manager(|known| known.forgotten = vec!["m3".to_owned()])),
             (Code::TokenLost, only_manager(|known| known.lost_token = Some(Role::Worker))),
+            (Code::AutolockTokenFile, facts(|known| known.autolock.token_file = Some("/x/token".into()))),
+            (Code::GroupsMerged, facts(|known| known.autoscaling.merged = Some("10.0.0.1:1 10.0.0.2:1".to_owned()))),
         ]
     }
 
@@ -900,6 +928,11 @@ mod tests {
             // Managers issue their own certificates, and admit nodes.
             without_managers(&[], Role::Manager),
             without_managers(&["m2"], Role::Manager),
+            // Any machine at a seed can claim a newer CA.
+            facts(|known| {
+                let seeds = &mut known.autoscaling.seeds;
+                (seeds.newer_ca, seeds.join_error) = (known.contact, Some("its token is outdated".to_owned()));
+            }),
         ];
         for facts in cases {
             assert_eq!(facts.findings(), [], "{facts:?}");

@@ -148,17 +148,23 @@ pub(super) struct SavedContacts {
     contacts: Vec<SocketAddr>,
     /// Each member with its generation, and since when it is down.
     members: Vec<(NodeId, u64, Option<u64>)>,
+    /// This node knows that it is the only member.
+    is_only_member: bool,
 }
 
 /// Stores the addresses of other members and the member list, unless `saved` is the same. Other changes of node
 /// metadata do not cause a write: they are stored with the next one.
 pub(super) async fn save_contacts(core: &CoreHandle, state: &SharedState, saved: &mut SavedContacts) {
     let known = |node: &Node| (node.contacts(), node.known_members());
+    let is_complete = core.progress().is_complete;
     let Ok((contacts, members)) = core.query(known).await else { return };
     let key =
         |member: &KnownMember| (member.meta.head.owner, member.meta.head.version.generation, member.down_since_ms);
-    let to_save = SavedContacts { contacts, members: members.iter().map(key).collect() };
-    if to_save.contacts.is_empty() || to_save == *saved {
+    let is_only_member = is_complete && members.is_empty();
+    let to_save = SavedContacts { contacts, members: members.iter().map(key).collect(), is_only_member };
+    let members = Some(members).filter(|members| is_only_member || !members.is_empty());
+    let replaces_members = is_only_member && lock(state).had_contacts();
+    if to_save.contacts.is_empty() && !replaces_members || to_save == *saved {
         return;
     }
     let (state, contacts) = (Arc::clone(state), to_save.contacts.clone());

@@ -20,6 +20,7 @@ use super::net::addresses::{Addresses, SharedAddresses, address_problem};
 use super::protocol_task::errors::Stopped;
 use super::protocol_task::handle::CoreHandle;
 use super::security::Trust;
+use super::security::standing::Surroundings;
 
 /// A running membership.
 pub(super) struct Membership {
@@ -27,6 +28,8 @@ pub(super) struct Membership {
     pub trust: Arc<Trust>,
     /// The protocol task.
     pub core: CoreHandle,
+    /// What this node knows of its seeds.
+    pub surroundings: Arc<Surroundings>,
     /// The leader term that this node publishes.
     pub leadership: Arc<Leadership>,
     /// Held until the new value of a register is in force. A write that compares versions holds it alone; others go to the disk together.
@@ -81,7 +84,7 @@ impl Membership {
         needed.into_iter().filter_map(address_problem).collect()
     }
 
-    /// Whether the member list is complete: a full-state sync has succeeded, or there was no member to sync with.
+    /// Whether the member list is complete: a full-state sync has succeeded, or `daemon::completion` has another reason.
     pub(super) fn is_joined(&self) -> bool {
         self.event_log.view().joined
     }

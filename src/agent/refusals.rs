@@ -36,8 +36,15 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    /// `others`: all members but this node. `trusted`: the CAs that this node trusts.
-    pub(super) fn among(others: &[&Member], trusted: &[Vec<u8>], trust: &Trust, untrusted: &Untrusted) -> Self {
+    /// `others`: all members but this node. `trusted`: the CAs that this node trusts. `has_newer_manager`: a manager among the seeds
+    /// has a newer CA.
+    pub(super) fn among(
+        others: &[&Member],
+        trusted: &[Vec<u8>],
+        trust: &Trust,
+        untrusted: &Untrusted,
+        has_newer_manager: bool,
+    ) -> Self {
         let trusted: Vec<_> = trusted.iter().map(|ca| ca_tag(ca)).collect();
         let refusal = |member: &&&Member| {
             let ca = member.meta.as_ref().map_or(0, |record| record.details.certificate_ca);
@@ -65,7 +72,11 @@ impl Refusals {
         let is_accepted = others
             .iter()
             .any(|member| member.status.is_up() && all.iter().all(|one| one.id != member.swim.identity.id));
-        Self { all, is_accepted, restored_manager: None }.following_managers(trust.role(), others)
+        // With a manager, the newer CA is that of the cluster, whichever manager this node still reaches.
+        let is_behind =
+            has_newer_manager || all.iter().any(|one| one.role == Role::Manager && one.cause == Cause::Ca(Side::Here));
+        let found = Self { all, is_accepted, restored_manager: None };
+        if is_behind { found } else { found.following_managers(trust.role(), others) }
     }
 
     /// Workers follow the managers. If the only one was restored from an old backup, they have to join it again, though their CA is

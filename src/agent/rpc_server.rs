@@ -16,6 +16,7 @@ use super::mutex::lock;
 use super::net::addresses::SharedAddresses;
 use super::net::tcp::{Request, Topic};
 use super::protocol_task::handle::CoreHandle;
+use super::security::standing::Surroundings;
 use super::security::{Trust, join};
 use super::{metrics, program_calls};
 
@@ -32,6 +33,8 @@ pub(super) struct Service {
     pub trust: Arc<Trust>,
     /// The protocol task.
     pub core: CoreHandle,
+    /// What this node knows of its seeds.
+    pub surroundings: Arc<Surroundings>,
     /// This node's addresses.
     pub addresses: SharedAddresses,
     /// Limits calls to programs.
@@ -186,7 +189,8 @@ async fn handle(tcp: TcpStream, from: SocketAddr, service: &Service) -> bool {
     let reply = match (request.topic, request.peer) {
         (Topic::Join, peer) => {
             let advertise = lock(&service.addresses).advertise;
-            join::answer(&service.trust, &service.core, advertise, (peer, request.is_locked), &request.body).await
+            let Service { trust, core, surroundings, .. } = service;
+            join::answer(trust, core, surroundings, advertise, (peer, request.is_locked), &request.body).await
         }
         (Topic::Rpc, Some(peer)) => match service.core.request(peer, std::mem::take(&mut request.body)).await {
             Ok(Ok(reply)) => reply,

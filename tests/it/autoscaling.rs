@@ -1,5 +1,8 @@
 //! Clusters that form, grow and shrink without an operator.
 
+mod apart;
+mod forming;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
@@ -29,11 +32,23 @@ impl Group {
         self.0.path().join(name)
     }
 
-    /// Starts a machine. Names that begin with `m` get the founder's token.
-    fn start_with(&self, name: &str, flags: &[&str]) -> Node {
+    /// The same tokens, and another file of seeds.
+    fn with_other_seeds(&self) -> Self {
+        let other = Self(tempfile::tempdir().unwrap());
+        for name in ["founder-token", "worker-token"] {
+            fs::copy(self.file(name), other.file(name)).unwrap();
+        }
+        other
+    }
+
+    /// Names that begin with `m` get the founder's token.
+    fn config(&self, name: &str) -> String {
         let token = self.file(if name.starts_with('m') { "founder-token" } else { "worker-token" });
-        let config = format!("[join]\nremotes = ['file:{}']\ntoken_file = {token:?}", self.file("seeds").display());
-        let mut node = with_fixed_port(Node::new(name)).with_config(&config).with_flags(flags);
+        format!("[join]\nremotes = ['file:{}']\ntoken_file = {token:?}", self.file("seeds").display())
+    }
+
+    fn start_with(&self, name: &str, flags: &[&str]) -> Node {
+        let mut node = with_fixed_port(Node::new(name)).with_config(&self.config(name)).with_flags(flags);
         node.start();
         node
     }
@@ -47,7 +62,10 @@ impl Group {
     }
 
     fn set_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a Node>) {
-        let lines: String = nodes.into_iter().map(|node| format!("{}\n", node.addr())).collect();
+        self.write_seeds(&nodes.into_iter().map(|node| format!("{}\n", node.addr())).collect::<String>());
+    }
+
+    fn write_seeds(&self, lines: &str) {
         fs::write(self.file("seeds.new"), lines).unwrap();
         fs::rename(self.file("seeds.new"), self.file("seeds")).unwrap();
     }
@@ -231,8 +249,10 @@ fn workers_keep_their_last_manager_until_a_founder_has_named_it() {
     sleep(Duration::from_secs(18));
     let founder = joined(group.start_with("m2", &["--forget-after", "5s"]));
     wait_for_text(&founder, "on their disks: m1", true);
-    // That manager may only be cut off, and it is still a seed.
-    wait_for_text(&founder, "founder-alone", true);
+    wait_for_text(&founder, "founder-alone", false);
+    let status = wait_for_text(&founder, "'gossipctl ca --rotate --wait 2m'", true);
+    assert_eq!(founder.ctl(&["ca", "--rotate", "--wait", "2m"]).code, 0, "{status}");
+    wait_for_text(&founder, "Findings: none", true);
 }
 
 #[test]
@@ -262,6 +282,37 @@ fn node_that_has_lost_half_of_the_members_at_once_forgets_none() {
     // Members are reaped every 10 s.
     sleep(Duration::from_secs(20));
     assert_eq!(nodes[0].members().unwrap().len(), 4);
+    wait_for_text(&nodes[0], "forget_after has no effect", true);
+    nodes[0].ctl(&["node", "rm", "w2", "w3"]).ok();
+    wait_for_text(&nodes[0], "Findings: none", true);
+}
+
+#[test]
+fn founder_token_joins_a_manager_by_hand() {
+    let group = Group::prepare();
+    let (manager, node) = (group.member("m1"), Node::started("m2"));
+    let (token, remote) = (group.file("founder-token"), manager.addr().to_string());
+    node.try_join(&manager.token("founder")[..200], &[&remote]).fails(1, &["cut off or mistyped"]);
+    let said = node.ctl(&["join", "--token-file", token.to_str().unwrap(), &remote]).ok();
+    assert_eq!(said, "This node joined a cluster as a manager.\n");
+}
+
+#[test]
+fn founder_token_on_the_disk_is_a_finding_with_autolock_until_it_is_deleted() {
+    // The usual temporary directory may be in memory.
+    let group = Group(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
+    Output::of(command(GOSSIPCTL).arg("prepare").arg(group.0.path())).ok();
+    let mut manager = group.form(&["m1"], &[]).remove(0);
+    wait_for_text(&manager, "Findings: none", true);
+    let printed = manager.ctl(&["update", "--autolock"]).ok();
+    wait_for_text(&manager, "'shred -u", true);
+    Output::of(command("shred").arg("-u").arg(group.file("founder-token"))).ok();
+    wait_for_text(&manager, "Findings: none", true);
+
+    manager.terminate_and_restart();
+    let key = printed.split_whitespace().find(|word| word.starts_with("GDKEY-1-")).unwrap();
+    assert_eq!(manager.post("/v1/cluster/unlock", &format!(r#"{{"key":"{key}"}}"#)).status / 100, 2);
+    wait_for_text(&manager, "Findings: none", true);
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn join_with_an_invalid_token_is_refused_and_changes_nothing() {
     refused(&first.to_uppercase(), 1, mistyped);
     refused(&format!("{}{}", &first[..first.len() - 25], "z".repeat(25)), 1, mistyped);
     refused(&first.to_lowercase(), 1, &["join token is malformed: it does not start with GDTKN-1-"]);
-    refused(&first.replace("GDTKN-1-", "GDTKN-2-"), 1, &["later version", "upgrade gossipd"]);
+    refused(&first.replace("GDTKN-1-", "GDTKN-3-"), 1, &["later version", "upgrade gossipd"]);
     refused("hello", 1, &["join token is malformed: it does not start with GDTKN-1-"]);
     let swarm = "SWMTKN-1-49x7ir3ihge066dretzivcu2gmdbwtys7v6h1yvybx784e5g5v-734ruykh451rsguxdjfhonuxn";
     refused(swarm, 1, &["this is a join token of Docker Swarm", "gossipctl join-token worker"]);

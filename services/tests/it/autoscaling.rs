@@ -10,7 +10,7 @@ use crate::three_hosts::{TOOLS, import_small, wait_for_replicas};
 
 const CREATE: &str = "service create --detach --no-resolve-image --stop-grace-period 1s";
 
-/// Three founders whose file of seeds is missing. The test gets its path.
+/// Three founders that are their own seeds, and whose file of further seeds is missing. The test gets its path.
 fn on_three_founders(test: impl FnOnce(&Cluster, &mut [Machine<'_>], &Path)) {
     if let Some(reason) = unmet_requirement(&[&TOOLS[..], &["curl --version"]].concat()) {
         return skip(&reason);
@@ -18,9 +18,9 @@ fn on_three_founders(test: impl FnOnce(&Cluster, &mut [Machine<'_>], &Path)) {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, folder) = (Cluster::apart(dir.path(), present_programs()), dir.path().display());
     cluster.hosts[0].ctl(&format!("prepare {folder}"));
-    for host in &mut cluster.hosts {
+    for (host, number) in cluster.hosts.iter_mut().zip(1..) {
         host.daemon_variables = vec![
-            ("GOSSIPD_SEEDS", format!("file:{folder}/seeds")),
+            ("GOSSIPD_SEEDS", format!("10.130.0.{number},file:{folder}/seeds")),
             ("GOSSIPD_JOIN_TOKEN_FILE", format!("{folder}/founder-token")),
             ("GOSSIPD_ADVERTISE_ADDR", "eth1".to_owned()),
             ("GOSSIPD_FORGET_AFTER", "5s".to_owned()),

@@ -92,7 +92,8 @@ impl Daemon {
             |token: &Token| stored.trusted.iter().any(|anchor| ca_digest(&anchor.certificate) == token.ca_digest);
         match token {
             Some(token) if is_expired || !is_known(&token) => {
-                self.join_with_token(membership, token, found, failures).await
+                let joined = self.ask_to_return(membership, token, found).await;
+                self.finish_return(membership, joined.map_err(|error| join_problem(error, failures))?).await
             }
             None if is_expired => Err(ProblemKind::Refused.problem(format!(
                 "the certificate of this node has expired, so a join token is needed: {}",
@@ -179,15 +180,14 @@ impl Daemon {
         Err(join_problem(JoinError::Unreachable { tried: Vec::new(), unanswered }, failures))
     }
 
-    /// Gets a new certificate from a manager.
-    async fn join_with_token(
+    /// Asks a manager for a new certificate. Changes nothing on this node.
+    pub(super) async fn ask_to_return(
         &self,
         membership: &Membership,
         token: Token,
         found: Vec<SocketAddr>,
-        failures: Vec<String>,
-    ) -> Result<JoinResponse, Problem> {
-        let (trust, core) = (&membership.trust, &membership.core);
+    ) -> Result<Joined, JoinError> {
+        let trust = &membership.trust;
         let cluster_id = trust.stored().cluster_id;
         // Runs before the token's secret is sent.
         let check_cluster = |connection: &Connection| {
@@ -197,7 +197,12 @@ impl Daemon {
         let former = trust.credential();
         let options = NodeOptions::default();
         let asked = Box::pin(join::ask_to_join(trust.me, token, found, options, Some(&former), check_cluster));
-        let joined = self.within_join_deadline(asked).await.map_err(|error| join_problem(error, failures))?;
+        self.within_join_deadline(asked).await
+    }
+
+    /// Puts the new certificate in force. The caller holds `membership_lock`.
+    pub(super) async fn finish_return(&self, membership: &Membership, joined: Joined) -> Result<JoinResponse, Problem> {
+        let (trust, core) = (&membership.trust, &membership.core);
         let Joined { membership: new, role, by, mut contacts } = joined;
         let before = trust.stored();
         {
@@ -209,7 +214,7 @@ impl Daemon {
         core.command(Command::AddContacts(contacts)).await?;
         tracing::info!(%role, %by, "joined the cluster again, with a new certificate");
         let nodes = count_nodes(core).await;
-        let former_role = Some(before.role);
+        let (cluster_id, former_role) = (before.cluster_id, Some(before.role));
         Ok(JoinResponse { node_id: trust.me, cluster_id, role, former_role, admitted_by: by, nodes })
     }
 }

@@ -4,9 +4,13 @@
 //! Each operation happens completely or not at all. It takes effect with the write of `cluster.json`; everything that
 //! can fail, such as binding sockets, is done before that write.
 
+mod completion;
 mod force_new_cluster;
 mod join_again;
+pub(super) mod meetings;
 mod node_meta;
+mod seed_watch;
+pub(super) mod token_source;
 pub(super) mod unattended;
 
 use std::collections::BTreeMap;
@@ -25,9 +29,12 @@ use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
 use gossipd_core::record::{ClusterId, NodeId, Role, mistyped};
 use gossipd_core::wire::certificate::ca_tag;
+use tokio::net::TcpListener;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, mpsc, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use self::completion::{Completion, FORMING};
 use self::unattended::SeedState;
 use super::address_watch::{AddressConfig, AddressWatch};
 use super::boot;
@@ -52,16 +59,17 @@ use super::protocol_task::clock::Clock;
 use super::protocol_task::messages::CoreProgress;
 use super::protocol_task::{self, TaskEnv};
 use super::rpc_server::{self, Service};
-use super::security::founder::FounderToken;
+use super::security::founder::{self, Damaged, FounderToken};
 use super::security::join::{self, JoinError, Joined};
 use super::security::join_token::{Token, TokenError};
 use super::security::seal::LOCKED;
+use super::security::standing::{self, Surroundings};
 use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
 use super::services_data;
 use super::storage::files::StateError;
-use super::storage::state_dir::{Mark, SharedState, StateDir};
-use super::time::{parse_duration, rfc3339};
+use super::storage::state_dir::{Mark, SharedState, StateDir, StoredCluster};
+use super::time::{parse_duration, rfc3339, unix_ms};
 
 /// How long a join, and a start of a member, wait for the first full-state sync. After that time they succeed without one.
 const FIRST_SYNC_DEADLINE: Duration = Duration::from_secs(5);
@@ -90,8 +98,12 @@ struct StartState {
     specs: Vec<LoadedSpec>,
     collected: Vec<(u64, Hlc)>,
     tables: Vec<StoredTable>,
-    /// The members that were known before the restart.
-    members: Vec<KnownMember>,
+    /// The members before the restart, if they were known.
+    members: Option<Vec<KnownMember>>,
+    /// Tells this start from that of a copy of the disk.
+    process: [u8; 16],
+    /// The manager that has admitted this node has not shown that its lists are complete.
+    is_admitted_early: bool,
     /// There was another member, so a node without contacts has lost them.
     had_contacts: bool,
 }
@@ -307,7 +319,8 @@ impl Daemon {
                 "the database was missing or empty: this node's networks and endpoints are lost; attach it and register them again. Spec entries come back from the other nodes"
             );
         }
-        let had_contacts = trust.role() == Role::Worker || lock(&self.state).had_contacts();
+        // A locked manager has the certificate of a worker, and may be the only member.
+        let had_contacts = trust.role() == Role::Worker && !trust.is_locked() || lock(&self.state).had_contacts();
         let (contacts, members) = lock(&self.state).contacts();
         let start = StartState { members, had_contacts, ..start };
         self.start(trust, sockets, addresses, contacts, start);
@@ -320,7 +333,7 @@ impl Daemon {
         let Some(membership) = self.membership().filter(|membership| !membership.is_joined()) else { return };
         let left = FIRST_SYNC_DEADLINE.saturating_sub(membership.started.elapsed());
         tokio::select! {
-            _ = timeout(left, membership.core.wait(|progress| progress.joined)) => {}
+            _ = timeout(left, membership.core.wait(|progress| progress.is_complete)) => {}
             () = self.stopping() => {}
         }
     }
@@ -422,9 +435,14 @@ impl Daemon {
             bound.ok_or_else(|| Problem::internal("no address was chosen"))?;
         contacts.push(by);
         contacts.retain(|addr| *addr != addresses.advertise);
-        let start = self.load_start_state().map_err(Problem::internal)?;
+        let told = standing::ask_as_joiner(token.ca_digest, by).await;
+        let is_admitted_early = !told.as_ref().is_ok_and(|told| told.as_ref().is_none_or(|told| told.is_joined));
+        let start = StartState { is_admitted_early, ..self.load_start_state().map_err(Problem::internal)? };
+        if let Some(since_ms) = told.ok().flatten().and_then(|told| told.alone_since_ms) {
+            lock(&self.state).begin_solitude(me, since_ms).map_err(Problem::internal)?;
+        }
         // Before the commit: a member needs contacts to find its cluster after a crash.
-        lock(&self.state).save_contacts(contacts.clone(), Vec::new()).map_err(Problem::internal)?;
+        lock(&self.state).save_contacts(contacts.clone(), None).map_err(Problem::internal)?;
         let trust = self.commit(me, new.with_chosen_addr(chosen))?;
         let cluster_id = trust.stored().cluster_id;
         let membership = self.start(trust, sockets, addresses, contacts, start);
@@ -487,9 +505,20 @@ impl Daemon {
     fn load_start_state_with(&self, clock: Clock, generation: u64) -> Result<StartState, ResumeError> {
         let database = lock(&self.state).database();
         let (specs, collected, tables) = (database.specs()?, database.collected()?, database.tables()?);
-        let seed = random()?;
-        let (members, had_contacts) = (Vec::new(), false);
-        Ok(StartState { clock, generation, seed, specs, collected, tables, members, had_contacts })
+        let (seed, process) = (random()?, random()?);
+        let (members, is_admitted_early, had_contacts) = (None, false, false);
+        Ok(StartState {
+            clock,
+            generation,
+            seed,
+            specs,
+            collected,
+            tables,
+            members,
+            process,
+            is_admitted_early,
+            had_contacts,
+        })
     }
 
     /// Resolves `HOST` and `HOST:PORT`. Returns each address once, and the remotes that could not be resolved.
@@ -499,7 +528,7 @@ impl Daemon {
 
     /// Creates the protocol core, with the changes that each start makes.
     fn node(&self, trust: &Trust, addresses: Addresses, contacts: Vec<SocketAddr>, start: StartState) -> Node {
-        let StartState { clock, generation, seed, specs, collected, tables, members, had_contacts: _ } = start;
+        let StartState { clock, generation, seed, specs, collected, tables, members, .. } = start;
         let stored = trust.stored();
         let start = Start {
             cluster: stored.cluster_id,
@@ -514,7 +543,7 @@ impl Daemon {
             tables,
             seed,
             contacts,
-            known_members: members,
+            known_members: members.unwrap_or_default(),
             config: self.settings.protocol.clone(),
         };
         let mut node = Node::new(start, clock.now());
@@ -525,6 +554,37 @@ impl Daemon {
             node.handle_command(clock.now(), Command::Applied(Some(0)));
         }
         node
+    }
+
+    /// What a starting member knows of its seeds, and how long its group still counts as new.
+    fn surroundings(&self, stored: &StoredCluster, start: &StartState) -> (Arc<Surroundings>, Option<Duration>) {
+        let alone_since_ms = lock(&self.state).alone_since_ms(stored.joined_at_ms);
+        let age = Duration::from_millis(unix_ms(SystemTime::now()).abs_diff(stored.joined_at_ms));
+        // Without seeds, nothing would end the solitude.
+        let alone_since_ms = alone_since_ms.filter(|_| self.settings.join_token.is_some());
+        // After its first minute, a group that is alone has complete lists.
+        let is_new = |since_ms: u64| u128::from(stored.joined_at_ms.saturating_sub(since_ms)) < FORMING.as_millis();
+        let forming =
+            FORMING.checked_sub(age).filter(|_| start.is_admitted_early || alone_since_ms.is_some_and(is_new));
+        (Arc::new(Surroundings::new(start.process, alone_since_ms)), forming)
+    }
+
+    /// Starts the task that follows the addresses of this machine, if they may change. Returns whether an interface has to have the
+    /// advertised address.
+    fn watch_addresses(
+        &self,
+        service: &Service,
+        listeners: mpsc::Sender<TcpListener>,
+        stopped: watch::Receiver<bool>,
+        tasks: &mut Vec<JoinHandle<()>>,
+    ) -> bool {
+        let config = AddressConfig::of_member(&service.trust.stored(), &self.settings).ok();
+        let Some(config) = config.filter(AddressConfig::may_change) else { return false };
+        let advertises_interface = config.advertises_interface();
+        let (addresses, core, trust) =
+            (Arc::clone(&service.addresses), service.core.clone(), Arc::clone(&service.trust));
+        tasks.push(tokio::spawn(AddressWatch { config, addresses, core, trust, listeners }.run(stopped)));
+        advertises_interface
     }
 
     /// Starts the tasks of a membership.
@@ -538,15 +598,16 @@ impl Daemon {
     ) -> Arc<Membership> {
         let stored = trust.stored();
         metrics::certificate_expiry(stored.certificate_expires_at_ms);
-        let is_first = contacts.is_empty() && !start.had_contacts;
-        let (clock, generation) = (start.clock, start.generation);
+        let (surroundings, forming) = self.surroundings(&stored, &start);
+        // Without another member, there is no full-state sync to wait for.
+        let is_complete = contacts.is_empty() && !start.had_contacts && forming.is_none();
+        let first = CoreProgress { is_complete, is_forming: forming.is_some(), ..CoreProgress::default() };
+        let (clock, generation, knows_members) = (start.clock, start.generation, start.members.is_some());
         let node = self.node(&trust, addresses, contacts, start);
         let trust = Arc::new(trust);
         let Sockets { udp, tcp, addr } = sockets;
         let (stop, stopped) = watch::channel(false);
         let event_log = Arc::new(EventLog::new(node.revision()));
-        // Without another member, there is no full-state sync to wait for.
-        event_log.change_view(|view| view.joined = is_first);
         let env = TaskEnv {
             cluster: stored.cluster_id,
             clock,
@@ -556,16 +617,17 @@ impl Daemon {
             event_log: Arc::clone(&event_log),
             removed: self.removed.clone(),
         };
-        let (core, core_task) = protocol_task::spawn(node, env, stopped.clone());
+        let (core, core_task) = protocol_task::spawn(node, env, first, stopped.clone());
         let shared: SharedAddresses = Arc::new(Mutex::new(addresses));
         let service = Arc::new(Service {
             trust: Arc::clone(&trust),
             core: core.clone(),
+            surroundings: Arc::clone(&surroundings),
             addresses: Arc::clone(&shared),
             calls: Semaphore::new(CALLS_MAX),
         });
         let (listeners, moved) = mpsc::channel(1);
-        let server = tokio::spawn(rpc_server::serve(tcp, moved, service, stopped.clone()));
+        let server = tokio::spawn(rpc_server::serve(tcp, moved, Arc::clone(&service), stopped.clone()));
         let maintenance =
             tokio::spawn(maintain(Arc::clone(&trust), core.clone(), Arc::clone(&self.state), stopped.clone()));
         let leases = Leases::resume(core.clone(), lock(&self.state).database());
@@ -573,15 +635,11 @@ impl Daemon {
         let restore = services_data::restore(core.clone(), Arc::clone(&self.state), stopped.clone());
         let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
         let system = interface_addrs();
-        let mut must_have_address = is_local(addresses.advertise.ip(), &system);
-        if let Ok(config) = AddressConfig::of_member(&stored, &self.settings)
-            && config.may_change()
-        {
-            must_have_address |= config.advertises_interface();
-            let (addresses, core, trust) = (Arc::clone(&shared), core.clone(), Arc::clone(&trust));
-            let watch = AddressWatch { config, addresses, core, trust, listeners };
-            tasks.push(tokio::spawn(watch.run(stopped)));
-        }
+        let is_founder = self.is_lone_founder();
+        let completion = Completion::new(&service, forming, is_founder, knows_members);
+        tasks.push(tokio::spawn(completion.run(stopped.clone())));
+        let advertises_interface = self.watch_addresses(&service, listeners, stopped, &mut tasks);
+        let must_have_address = advertises_interface || is_local(addresses.advertise.ip(), &system);
         if let Some(warning) = addresses.warning(&system) {
             tracing::warn!(%addr, advertise = %addresses.advertise, "{warning}");
         }
@@ -591,6 +649,7 @@ impl Daemon {
             handover_lock: tokio::sync::Mutex::default(),
             trust,
             core,
+            surroundings,
             leadership: Arc::default(),
             leases,
             event_log,
@@ -717,11 +776,11 @@ async fn announce(membership: &Membership, command: Command, deadline: Duration)
     timeout(deadline, acknowledged).await.ok().flatten().unwrap_or(false)
 }
 
+/// A founder's token stands for its join token for managers.
 fn parse_token(text: &str) -> Result<Token, Problem> {
-    if text.parse::<FounderToken>().is_ok() {
-        return Err(ProblemKind::BadRequest.problem(
-            "this is a founder's token, for join.token_file of the daemon; to join by hand, take the token of 'gossipctl join-token manager'",
-        ));
+    if text.starts_with(founder::PREFIX) {
+        let token = text.parse::<FounderToken>().ok().and_then(|founder| founder.join_token(Role::Manager));
+        return token.ok_or_else(|| ProblemKind::BadRequest.problem(Damaged.to_string()));
     }
     if let Some(mistyped) = mistyped(text) {
         return Err(ProblemKind::BadRequest.problem(format!("the join token was copied wrongly: {mistyped}")));

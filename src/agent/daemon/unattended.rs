@@ -1,4 +1,4 @@
-//! Joins or founds the configured cluster without an operator, and then keeps the seeds of the member up to date.
+//! Joins or founds the configured cluster without an operator. `seed_watch` goes on from there.
 //!
 //! With a [founder's token](FounderToken), the answers of the seeds decide:
 //!
@@ -6,56 +6,67 @@
 //! |---|---|
 //! | a member of this cluster with a newer CA | waits: the token is outdated |
 //! | a manager of the token's CA | joins as a manager, and waits if it is refused |
-//! | only workers of that CA that know no running manager, or no node | issues its own certificate |
+//! | only workers of that CA that know no running manager, or no node | issues its own certificate, unless a file of seeds is unreadable |
 //!
-//! Managers that have started apart are the sides of a partition. It heals as soon as a seed leads to the other side.
+//! The first row holds for all tokens. Managers that have started apart are the sides of a partition. It heals as soon as a seed leads to the other side.
 
-use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use gossipd_client::api::{JoinRequest, NodeOptions, Problem, ProblemKind};
-use gossipd_core::node::{Command, Node, RpcError};
-use gossipd_core::record::{Role, decode_text};
-use gossipd_core::wire::certificate::{ca_digest, ca_tag};
+use gossipd_core::node::RpcError;
+use gossipd_core::record::Role;
+use gossipd_core::wire::certificate::{Anchor, ca_digest, ca_tag};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::{BoundSockets, Daemon, FIRST_SYNC_DEADLINE, join_problem, new_id, parse_token};
+use super::token_source::read_token;
+use super::{BoundSockets, Daemon, FIRST_SYNC_DEADLINE, join_problem, new_id};
 use crate::agent::config::TokenSource;
-use crate::agent::membership::Membership;
 use crate::agent::mutex::lock;
 use crate::agent::net::seeds::{self, Answer};
 use crate::agent::net::tcp::StreamError;
-use crate::agent::protocol_task::messages::CoreProgress;
-use crate::agent::security::founder::{self, Damaged, FounderToken};
+use crate::agent::security::founder::FounderToken;
 use crate::agent::security::join::JoinError;
 use crate::agent::security::join_token::Token;
+use crate::agent::security::standing;
 use crate::agent::storage::state_dir::Mark;
 
 /// Pause between two joins, for so many tries. Then it doubles, up to [`JOIN_PAUSE_MAX`].
 const JOIN_PAUSE: (Duration, u32) = (Duration::from_secs(1), 120);
 const JOIN_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Time between two look-ups of the seeds while this member reaches no other manager.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
-/// The same otherwise.
-const LOOK_UP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the last look at the seeds has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::agent) struct SeedState {
-    /// Why this node has not joined yet.
+    /// Why this node has not joined yet, or not joined again.
     pub join_error: Option<String>,
-    /// The member at this address has a newer CA than the founder's token of this node.
+    /// The member at this address has a newer CA than this node, or than its token.
     pub newer_ca: Option<SocketAddr>,
-    /// On a founder that has met no other manager: the seeds behind which another manager may be.
+    /// A manager among the seeds has a newer CA than this member.
+    pub has_newer_manager: bool,
+    /// In a group that is alone: the seeds behind which the cluster may be.
     pub unmet: Vec<String>,
+    /// Another machine answers at this seed with the identity of this node.
+    pub copy: Option<SocketAddr>,
+}
+
+impl SeedState {
+    /// Whether there is anything to report.
+    pub(super) fn has_news(&self) -> bool {
+        *self != Self::default()
+    }
 }
 
 impl Daemon {
     pub(in crate::agent) fn seed_state(&self) -> SeedState {
         lock(&self.seed_state).clone()
+    }
+
+    /// Whether this node has issued its own certificate, and has not met its cluster since.
+    pub(in crate::agent) fn is_lone_founder(&self) -> bool {
+        lock(&self.state).mark() == Some(Mark::LoneFounder)
     }
 
     /// Runs until `stop`.
@@ -74,7 +85,11 @@ impl Daemon {
                 tokio::select! {
                     biased;
                     _ = memberships.changed() => {}
-                    Some(()) = async { self.keep_seeds(&*membership?).await } => {}
+                    Some(()) = async {
+                        let of = &*membership?;
+                        // They end when the protocol core stops, and a change of the membership follows that.
+                        tokio::join!(self.keep_seeds(of, source), self.end_solitude(of), self.watch_meetings(of)).0
+                    } => {}
                 }
             }
         };
@@ -119,15 +134,14 @@ impl Daemon {
         let is_ours = |answer: &Answer| ca_digest(&answer.ca) == token.ca_digest;
         let (answers, failed) = seeds::survey(&found, |one| is_ours(one) && one.role == Role::Manager).await;
         let (mut members, others): (Vec<_>, Vec<_>) = answers.into_iter().partition(is_ours);
-        let is_newer = |one: &&Answer| founder.as_ref().is_some_and(|own| one.has_newer_ca(own.cluster, own.ca()));
-        *newer_ca = others.iter().filter(is_newer).map(|one| one.addr).min();
+        members.sort_by_key(|one| one.role != Role::Manager);
+        *newer_ca = newer_ca_than((&token, founder.as_ref()), &members, &others).await;
         if let Some(addr) = newer_ca {
-            return Err(ProblemKind::Refused.problem(format!("{addr} has a newer CA than the founder's token")));
+            return Err(ProblemKind::Refused.problem(format!("{addr} has a newer CA than the token of this node")));
         }
         if self.membership().is_some() {
             return Ok(());
         }
-        members.sort_by_key(|one| one.role != Role::Manager);
         let problem = if members.is_empty() {
             tried.extend(others.iter().map(|one| format!("{} ({})", one.addr, StreamError::WrongCluster)));
             tried.extend(failed.iter().map(|(addr, error)| format!("{addr} ({error})")));
@@ -147,6 +161,12 @@ impl Daemon {
         let Some(founder) = founder.filter(|_| has_no_manager) else { return Err(problem) };
         if matches!(mark, Some(Mark::Removed(_))) {
             let why = format!("this machine was removed from its cluster, so it founds none; {}", problem.detail);
+            return Err(ProblemKind::Refused.problem(why));
+        }
+        if members.is_empty()
+            && let Some(failure) = self.unreadable_seeds().await
+        {
+            let why = format!("this founder starts no cluster while it cannot read its seeds: {failure}");
             return Err(ProblemKind::Refused.problem(why));
         }
         let local = members.first().map(|one| one.local).or_else(|| found.iter().find_map(source_address));
@@ -171,7 +191,7 @@ impl Daemon {
         let start = self.load_start_state().map_err(Problem::internal)?;
         lock(&self.state).set_mark(me, Mark::LoneFounder).map_err(Problem::internal)?;
         if !workers.is_empty() {
-            lock(&self.state).save_contacts(workers.clone(), Vec::new()).map_err(Problem::internal)?;
+            lock(&self.state).save_contacts(workers.clone(), None).map_err(Problem::internal)?;
         }
         let mut trust = self.commit(me, new)?;
         trust.admits_from = (!workers.is_empty()).then(|| Instant::now() + FIRST_SYNC_DEADLINE);
@@ -180,90 +200,33 @@ impl Daemon {
         Ok(())
     }
 
-    /// Gives the protocol core the present addresses of the seeds, until it stops.
-    async fn keep_seeds(&self, membership: &Membership) -> Option<()> {
-        let (mut due, mut logged) = (Instant::now(), Vec::new());
-        loop {
-            let has_manager = self.note_managers(membership).await?;
-            if !has_manager || Instant::now() >= due || self.seed_state() != SeedState::default() {
-                due = Instant::now() + LOOK_UP_INTERVAL;
-                let (found, failures) = seeds::look_up(&self.settings.join_remotes, self.settings.remote_port()).await;
-                if failures != logged && !failures.is_empty() {
-                    tracing::warn!(seeds = failures.join("; "), "seeds cannot be looked up");
-                }
-                logged.clone_from(&failures);
-                membership.core.command(Command::Seeds(found.clone())).await.ok()?;
-                let state = self.founder_state(membership, found, failures).await?;
-                *lock(&self.seed_state) = state;
-            }
-            // A manager may be gone again before the next look.
-            let _ = timeout(SEARCH_INTERVAL, self.meet_manager(membership)).await;
-        }
-    }
-
-    /// Whether another manager runs. A founder notes on its disk that it has met a manager.
-    async fn note_managers(&self, of: &Membership) -> Option<bool> {
-        let has_manager = !of.core.query(Node::managers).await.ok()?.is_empty();
-        let mut state = lock(&self.state);
-        if has_manager && state.mark() == Some(Mark::LoneFounder) {
-            // If the write fails, the next look tries again.
-            let _ = state.set_mark(of.trust.me, Mark::Founder);
-        }
-        Some(has_manager)
-    }
-
-    /// Never ends. Until a founder has met a manager, it looks at each change of the members.
-    async fn meet_manager(&self, of: &Membership) {
-        let count = |progress: &CoreProgress| progress.changes + progress.specs;
-        while lock(&self.state).mark() == Some(Mark::LoneFounder) {
-            let seen = count(&of.core.progress());
-            if self.note_managers(of).await != Some(false) || of.core.wait(|now| count(now) > seen).await.is_err() {
-                break;
+    /// Why a file of seeds gives no address although it is not empty.
+    async fn unreadable_seeds(&self) -> Option<String> {
+        for seed in self.settings.join_remotes.iter().filter(|seed| seeds::file_of(seed).is_some()) {
+            let (found, failures) = seeds::look_up(std::slice::from_ref(seed), self.settings.remote_port()).await;
+            if let Some(failure) = failures.into_iter().find(|failure| found.is_empty() && failure.starts_with(seed)) {
+                return Some(failure);
             }
         }
-        pending().await
-    }
-
-    /// Whether this node has founded a cluster beside the one that it was meant for.
-    async fn founder_state(&self, of: &Membership, found: Vec<SocketAddr>, failures: Vec<String>) -> Option<SeedState> {
-        let (mut state, mark) = (SeedState::default(), lock(&self.state).mark());
-        if !matches!(mark, Some(Mark::LoneFounder | Mark::Founder)) {
-            return Some(state);
-        }
-        let members = of.core.query(Node::members).await.ok()?;
-        let is_unknown = |addr: &SocketAddr| members.iter().all(|one| one.swim.identity.addr != *addr);
-        let unknown: Vec<_> = found.iter().copied().filter(is_unknown).collect();
-        let (answers, _) = seeds::survey(&unknown, |_| false).await;
-        let stored = of.trust.stored();
-        let is_newer =
-            |one: &&Answer| stored.trusted.iter().all(|ca| one.has_newer_ca(stored.cluster_id, &ca.certificate));
-        state.newer_ca = answers.iter().filter(is_newer).map(|one| one.addr).min();
-        match mark {
-            Some(Mark::LoneFounder) if found.is_empty() && failures.is_empty() => {
-                state.unmet.clone_from(&self.settings.join_remotes);
-            }
-            Some(Mark::LoneFounder) => state.unmet = unknown.iter().map(ToString::to_string).chain(failures).collect(),
-            _ => {}
-        }
-        Some(state)
+        None
     }
 }
 
-/// The token to join with, and the founder's token that it is part of.
-fn read_token(source: &TokenSource) -> Result<(Token, Option<FounderToken>), Problem> {
-    let text = match source {
-        TokenSource::Variable(text) => text.0.clone(),
-        TokenSource::File(path) => {
-            let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| decode_text(&bytes));
-            text.map_err(|error| Problem::internal(format!("cannot read join.token_file {}: {error}", path.display())))?
-        }
+/// A node that claims a newer CA than the token has. `members` have the token's CA, managers first.
+async fn newer_ca_than(
+    (token, founder): (&Token, Option<&FounderToken>),
+    members: &[Answer],
+    others: &[Answer],
+) -> Option<SocketAddr> {
+    let (told, ca) = match members.first() {
+        Some(one) => (standing::ask_as_joiner(token.ca_digest, one.addr).await.ok().flatten(), one.ca.as_slice()),
+        None => (None, founder?.ca()),
     };
-    if !text.trim().starts_with(founder::PREFIX) {
-        return Ok((parse_token(text.trim())?, None));
-    }
-    let founder = text.parse::<FounderToken>().ok();
-    let token = founder.as_ref().and_then(|founder| founder.join_token(Role::Manager));
-    Ok((token.ok_or_else(|| ProblemKind::BadRequest.problem(Damaged.to_string()))?, founder))
+    let cluster = Anchor::new(ca).ok()?.cluster()?;
+    // During a change of the CA, the members trust the new CA already.
+    let is_trusted = |one: &Answer| told.as_ref().is_some_and(|told| told.trusted.contains(&ca_tag(&one.ca)));
+    let newer = others.iter().filter(|one| one.has_newer_ca(cluster, ca) && !is_trusted(one));
+    newer.map(|one| one.addr).min().or(told.and_then(|told| told.newer_ca))
 }
 
 /// The address from which this machine would send to a seed. Sends nothing. A machine's own name often resolves to loopback.

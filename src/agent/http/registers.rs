@@ -2,11 +2,17 @@
 //!
 //! A write may name the version that it replaces. The manager compares that with its own view, and makes one write after the
 //! other. Two managers do not ask each other: if both write at the same time, the later write wins everywhere.
+//!
+//! A group that is alone may lack the registers of its cluster. So its new registers get a time in 1970, and lose when both meet.
+
+use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
 use gossipd_client::api::{Problem, ProblemKind, RegisterRequest, RegisterResponse, SpecEntry};
 use gossipd_core::node::SpecChange;
-use gossipd_core::record::spec::{self, SpecField, SpecKey, SpecValue, Subject};
+use gossipd_core::record::spec::{self, Hlc, SpecField, SpecKey, SpecValue, Subject};
+use gossipd_core::wire::signed_spec::SignedSpec;
+use tokio::time::{Instant, timeout};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, uncancelled};
 use super::nodes::{check_unlocked, wait_for_acks};
@@ -15,6 +21,15 @@ use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::convert::api_spec;
 use crate::agent::membership::Membership;
+use crate::agent::time::unix_ms;
+
+/// How long a conditional write without `wait` waits for a new node to join.
+const JOIN_PATIENCE: Duration = Duration::from_secs(5);
+/// The times of registers that a lone group has created are below this number of milliseconds since the Unix epoch: February 1970.
+const EARLY_MS: u64 = 1 << 32;
+/// The registers below these names keep their real times. The services agent and the daemon compare the times of their registers.
+const RESERVED: [&str; 9] =
+    ["services", "networks", "configs", "secrets", "swarm", "vips", "jobs", "gossipd", "gossipd.cluster"];
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!("/v1/registers/{reference}", get(get_register), put(set_register)))
@@ -39,6 +54,8 @@ async fn get_register(State(daemon): App, Reference(name): Reference) -> Answer<
 /// Set or delete a register. Only on managers.
 ///
 /// This is no lock: of two managers that write at the same time, both may succeed, and the later write stays.
+///
+/// On a new node that has not `joined` yet, a write with `if_version` waits for `wait`, or for 5 s, and then fails with `busy`.
 #[cfg_attr(test, utoipa::path(put, path = "/v1/registers/{reference}", params(("reference" = String, Path, example = "scheduler")),
     request_body = RegisterRequest, responses((status = 200, description = "Set.", body = RegisterResponse), openapi::OfSpec)))]
 async fn set_register(
@@ -47,15 +64,63 @@ async fn set_register(
     Reference(name): Reference,
     Body(request): Body<RegisterRequest>,
 ) -> Answer<RegisterResponse> {
-    uncancelled(async move { set(&*daemon.member()?, name, request).await }).await
+    let (membership, mut wait) = (daemon.member()?, parse_wait(request.wait.as_deref())?);
+    if request.if_version.is_some() && membership.core.progress().is_forming {
+        let started = Instant::now();
+        let joined = timeout(wait.unwrap_or(JOIN_PATIENCE), membership.core.wait(|progress| progress.is_complete));
+        joined.await.map_err(|_| {
+            ProblemKind::Busy.problem(format!(
+                "register {name} was not written: this new node waits for its seeds, so it cannot compare versions yet; try again, the wait ends within 60 s"
+            ))
+        })??;
+        wait = wait.map(|wait| wait.saturating_sub(started.elapsed()));
+    }
+    uncancelled(async move { set(&membership, name, request, wait).await }).await
 }
 
-async fn set(membership: &Membership, name: String, request: RegisterRequest) -> Result<RegisterResponse, Problem> {
-    let RegisterRequest { value, if_version, reason, wait } = request;
-    let wait = parse_wait(wait.as_deref())?;
+/// The time for a write of a lone group; `None`: the register is older than the solitude, and the write gets the present time.
+/// Of two lone groups, the group that has created the register first wins.
+fn early_time(changed_at: Option<Hlc>, now_ms: u64) -> Option<Hlc> {
+    match changed_at {
+        None => Some(Hlc::from_ms(EARLY_MS.saturating_sub(now_ms / 1_000).max(1))),
+        Some(at) => at.next().filter(|_| at.ms() < EARLY_MS),
+    }
+}
+
+/// Writes a register so that it loses against the register of a cluster that this group has not met.
+async fn write_early(membership: &Membership, change: SpecChange) -> Result<Vec<SignedSpec>, Problem> {
+    let Membership { trust, core, .. } = membership;
+    let key = SpecKey { subject: change.subject, field: change.value.field() };
+    let changed_at = core.query(move |node| node.spec_changed_at(&key)).await?;
+    let Some(at) = early_time(changed_at, unix_ms(SystemTime::now())) else {
+        return Ok(core.change_specs(vec![change]).await?);
+    };
+    // The protocol core checks the change as any other.
+    let (credential, mut early) = (trust.credential(), Vec::new());
+    for checked in core.sign(credential.clone(), vec![change]).await? {
+        let mut entry = checked.entry().map_err(Problem::internal)?;
+        entry.timestamp.at = at;
+        early.push(SignedSpec::sign(&entry, trust.stored().cluster_id, &credential));
+    }
+    Ok(core.store_specs(early).await?)
+}
+
+async fn set(
+    membership: &Membership,
+    name: String,
+    request: RegisterRequest,
+    wait: Option<Duration>,
+) -> Result<RegisterResponse, Problem> {
+    let RegisterRequest { value, if_version, reason, wait: _ } = request;
     check_unlocked(membership)?;
+    let is_reserved = name.split_once('/').is_some_and(|(first, _)| RESERVED.contains(&first));
+    let is_early = !is_reserved && membership.surroundings.alone_since_ms(SystemTime::now()).is_some();
     let lock = &membership.register_lock;
-    let held = if if_version.is_some() { (Some(lock.write().await), None) } else { (None, Some(lock.read().await)) };
+    let held = if if_version.is_some() || is_early {
+        (Some(lock.write().await), None)
+    } else {
+        (None, Some(lock.read().await))
+    };
     if let Some(expected) = if_version {
         let present = entry(membership, &name).await?.filter(|entry| entry.value.is_some());
         let found = present.as_ref().map_or(0, |entry| entry.version);
@@ -70,10 +135,28 @@ async fn set(membership: &Membership, name: String, request: RegisterRequest) ->
     }
     let value = SpecValue::Register(name, value);
     let change = SpecChange { subject: Subject::Cluster, value, reason, deadline_ms: None };
-    let signed = membership.core.change_specs(vec![change]).await?;
+    let signed = if is_early {
+        write_early(membership, change).await?
+    } else {
+        membership.core.change_specs(vec![change]).await?
+    };
     drop(held);
     let unconfirmed = wait_for_acks(membership, &signed, wait).await?;
     let entry: Option<spec::SpecEntry> = signed.first().and_then(|signed| signed.entry().ok());
     let register = entry.map(|entry| api_spec(&entry)).ok_or_else(|| Problem::internal("no entry was signed"))?;
     Ok(RegisterResponse { register, unconfirmed })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn register_of_a_lone_group_stays_earlier_than_real_times_and_the_first_creation_wins() {
+        const NOW_MS: u64 = 1_800_000_000_000;
+        let [first, second] = [NOW_MS, NOW_MS + 1_000].map(|now_ms| early_time(None, now_ms).unwrap());
+        let changed = early_time(Some(second), NOW_MS + 2_000).unwrap();
+        assert!(second < changed && changed < first && first.ms() < EARLY_MS);
+        assert_eq!(early_time(Some(Hlc::from_ms(NOW_MS)), NOW_MS), None);
+    }
 }

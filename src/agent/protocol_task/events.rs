@@ -47,8 +47,10 @@ impl Task {
             }
             Event::Joined { with } => {
                 tracing::info!(%with, "first full-state sync succeeded");
-                self.event_log.change_view(|view| view.joined = true);
                 self.progress.send_modify(|progress| progress.joined = true);
+                if !self.progress.borrow().is_forming {
+                    self.complete();
+                }
             }
             Event::LeaveDone { acknowledged } => {
                 self.progress.send_modify(|progress| progress.left = Some(acknowledged));
@@ -69,6 +71,12 @@ impl Task {
                 self.progress.send_modify(|progress| progress.conflict = Some(conflict));
             }
         }
+    }
+
+    /// The lists are complete from now on.
+    pub(super) fn complete(&self) {
+        self.event_log.change_view(|view| view.joined = true);
+        self.progress.send_modify(|progress| (progress.is_complete, progress.is_forming) = (true, false));
     }
 
     fn member_changed(&self, revision: u64, cause: Cause, old: Option<Box<Member>>, new: Option<Box<Member>>) {

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::callers::Callers;
 use super::clock::Clock;
 use super::errors::{SpecError, Stopped, WriteRefused};
-use super::messages::{AckTarget, CoreProgress, Input};
+use super::messages::{AckTarget, CoreProgress, Input, SpecReceipt};
 use super::rpc_client::Untrusted;
 use crate::agent::net::udp::Udp;
 
@@ -70,7 +70,20 @@ impl CoreHandle {
     pub(crate) async fn change_specs(&self, changes: Vec<SpecChange>) -> Result<Vec<SignedSpec>, SpecError> {
         let (reply, receiver) = oneshot::channel();
         self.inputs.send(Input::ChangeSpecs { changes, reply }).await.map_err(|_| Stopped)?;
-        let receipt = receiver.await.map_err(|_| Stopped)??;
+        self.stored(receiver.await.map_err(|_| Stopped)??).await
+    }
+
+    /// The same for entries that this node has signed already.
+    ///
+    /// # Errors
+    /// [`SpecError`].
+    pub(crate) async fn store_specs(&self, specs: Vec<SignedSpec>) -> Result<Vec<SignedSpec>, SpecError> {
+        let (reply, receipt) = oneshot::channel();
+        self.inputs.send(Input::StoreSpecs { specs, reply }).await.map_err(|_| Stopped)?;
+        self.stored(receipt).await
+    }
+
+    async fn stored(&self, receipt: SpecReceipt) -> Result<Vec<SignedSpec>, SpecError> {
         let made = receipt.await.map_err(|_| Stopped)??;
         self.callers.note(&made);
         self.check_in_force(&made).await?;
@@ -118,6 +131,15 @@ impl CoreHandle {
     /// [`Stopped`].
     pub(crate) async fn rebind(&self, udp: Udp) -> Result<(), Stopped> {
         self.inputs.send(Input::Rebind(udp)).await.map_err(|_| Stopped)
+    }
+
+    /// Declares the lists complete.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub(crate) async fn complete(&self, reason: &str) -> Result<(), Stopped> {
+        tracing::info!(reason, "the lists of this node count as complete");
+        self.inputs.send(Input::Complete).await.map_err(|_| Stopped)
     }
 
     /// The current progress.

@@ -30,6 +30,10 @@ pub(super) enum Input {
         changes: Vec<SpecChange>,
         reply: oneshot::Sender<Result<SpecReceipt, SpecChangeError>>,
     },
+    StoreSpecs {
+        specs: Vec<SignedSpec>,
+        reply: oneshot::Sender<Result<Vec<SignedSpec>, StoreError>>,
+    },
     Sign {
         credential: Credential,
         changes: Vec<SpecChange>,
@@ -45,6 +49,7 @@ pub(super) enum Input {
     },
     EndAckWait(u32),
     Rebind(Udp),
+    Complete,
 }
 
 /// What members are asked to acknowledge.
@@ -67,6 +72,10 @@ pub(super) type WriteReceipt = oneshot::Receiver<Result<Option<VersionRef>, Stor
 pub(crate) struct CoreProgress {
     /// A full-state sync has succeeded.
     pub joined: bool,
+    /// The lists are complete: `joined` in the API.
+    pub is_complete: bool,
+    /// This node is in a new group that waits for its seeds, so a sync does not complete its lists.
+    pub is_forming: bool,
     /// The node has announced that it leaves or restarts; `true` if another member acknowledged it.
     pub left: Option<bool>,
     /// How often a member's status or identity has changed.

@@ -80,14 +80,16 @@ pub(super) struct TaskEnv {
     pub removed: mpsc::Sender<Arc<SpecEntry>>,
 }
 
-/// Starts the task. It ends when `stop` becomes true or its sender is dropped.
+/// Starts the task with the progress `first`. It ends when `stop` becomes true or its sender is dropped.
 pub(super) fn spawn(
     node: Node,
     env: TaskEnv,
+    first: CoreProgress,
     stop: watch::Receiver<bool>,
 ) -> (CoreHandle, tokio::task::JoinHandle<()>) {
     let (inputs, receiver) = mpsc::channel(INPUTS_MAX);
-    let (progress_sender, progress) = watch::channel(CoreProgress::default());
+    let (progress_sender, progress) = watch::channel(first);
+    env.event_log.change_view(|view| view.joined = first.is_complete);
     let clock = env.clock;
     let untrusted = Untrusted::default();
     let task = Task::new(node, env, receiver, inputs.downgrade(), progress_sender, untrusted.clone());
@@ -262,6 +264,7 @@ impl Task {
                 });
                 let _ = reply.send(receipt);
             }
+            Input::StoreSpecs { specs, reply } => self.write_behind.store_own_specs(PendingSpecs { specs, reply }),
             Input::Sign { credential, changes, reply } => {
                 let _ = reply.send(self.node.handle_spec_changes_as(now, credential, changes));
             }
@@ -280,6 +283,11 @@ impl Task {
             }
             Input::EndAckWait(nonce) => self.node.stop_awaiting_acks(nonce),
             Input::Rebind(udp) => self.udp = udp,
+            Input::Complete => {
+                // Readers get the changes so far before the new view.
+                self.flush();
+                self.complete();
+            }
         }
     }
 

@@ -23,6 +23,7 @@ use tokio::time::{timeout, timeout_at};
 
 use super::join_token::{Refusal, Token};
 use super::restored::settings;
+use super::standing::Surroundings;
 use super::{NewMembership, RenewalRequest, Trust, TrustError, admitted};
 use crate::agent::metrics;
 use crate::agent::net::tcp::{Connection, Stage, StreamError, TIMEOUT_MAX, Topic};
@@ -48,6 +49,7 @@ const REMOTES_MAX: usize = 64;
 pub(crate) async fn answer(
     trust: &Arc<Trust>,
     core: &CoreHandle,
+    surroundings: &Surroundings,
     me: SocketAddr,
     (peer, is_locked): (Option<Peer>, bool),
     body: &[u8],
@@ -64,6 +66,7 @@ pub(crate) async fn answer(
             let is_removed = core.query(move |known| known.removal(node).is_some()).await.unwrap_or_default();
             Reply::Diagnosed { now_ms: unix_ms(SystemTime::now()), is_removed }
         }
+        Ok(Request::Standing) => Reply::Standing(surroundings.standing(trust, core, peer.is_some())),
         Ok(Request::Settings { ca, specs }) => match peer {
             Some(_) => settings(trust, core, &ca, specs).await,
             None => Reply::Refused("only a member can compare settings".to_owned()),

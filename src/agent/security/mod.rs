@@ -11,6 +11,7 @@ pub(super) mod lost_managers;
 pub(super) mod restored;
 pub(super) mod seal;
 pub(super) mod settings;
+pub(super) mod standing;
 pub(super) mod token_rotation;
 pub(super) mod unlock_key;
 

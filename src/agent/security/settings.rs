@@ -84,7 +84,7 @@ pub(super) fn register_value(node: &Node, name: &str) -> Option<String> {
     if let SpecValue::Register(_, value) = &node.spec(&key)?.value { value.clone() } else { None }
 }
 
-pub(super) fn register(name: &str, value: String) -> SpecChange {
+pub(crate) fn register(name: &str, value: String) -> SpecChange {
     let value = SpecValue::Register(name.to_owned(), Some(value));
     SpecChange { subject: Subject::Cluster, value, reason: None, deadline_ms: None }
 }

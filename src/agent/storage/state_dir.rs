@@ -99,6 +99,9 @@ struct NodeFile {
     /// With the id that it is about: the version before keeps the field when it takes a new id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     mark: Option<(NodeId, Mark)>,
+    /// When the group that has admitted this node was founded, as long as that group is alone. With the id that it is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    alone_since_ms: Option<(NodeId, u64)>,
     #[serde(flatten)]
     unknown: Unknown,
 }
@@ -107,9 +110,9 @@ struct NodeFile {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Mark {
-    /// This node has issued its own certificate with a founder's token, and has met no other manager.
+    /// This node has issued its own certificate with a founder's token, and its group is alone.
     LoneFounder,
-    /// The same, after it has met another manager.
+    /// The same, after the group has met most of its seeds, or an older cluster.
     Founder,
     /// An operator has removed this node while the CA with this tag was in use.
     Removed(u32),
@@ -144,6 +147,9 @@ struct ContactsFile {
     format: u32,
     contacts: Vec<SocketAddr>,
     members: Vec<StoredMember>,
+    /// The members were known. Otherwise an empty list only means that this node has not synced yet.
+    #[serde(default)]
+    is_complete: bool,
     #[serde(flatten)]
     unknown: Unknown,
 }
@@ -391,6 +397,7 @@ impl StateDir {
                     generation: 0,
                     database_key: new_key(),
                     mark: None,
+                    alone_since_ms: None,
                     unknown: Unknown::new(),
                 };
                 write(path, NODE_FILE, &node)?;
@@ -473,6 +480,32 @@ impl StateDir {
     /// [`StateError`]; the old mark stays.
     pub(crate) fn set_mark(&mut self, id: NodeId, mark: Mark) -> Result<(), StateError> {
         self.save_node(NodeFile { mark: Some((id, mark)), ..self.node.clone() })
+    }
+
+    /// When the group of this member was founded, if that group is alone. A founder has founded it when it joined.
+    pub(crate) fn alone_since_ms(&self, joined_at_ms: u64) -> Option<u64> {
+        let inherited = self.node.alone_since_ms.filter(|(id, _)| *id == self.node.id).map(|(_, since_ms)| since_ms);
+        inherited.or((self.mark() == Some(Mark::LoneFounder)).then_some(joined_at_ms))
+    }
+
+    /// Stores that the membership with this node id begins in a group that is alone.
+    ///
+    /// # Errors
+    /// [`StateError`]; nothing was changed.
+    pub(crate) fn begin_solitude(&mut self, id: NodeId, since_ms: u64) -> Result<(), StateError> {
+        self.save_node(NodeFile { alone_since_ms: Some((id, since_ms)), ..self.node.clone() })
+    }
+
+    /// Stores that the group of this member is not alone.
+    ///
+    /// # Errors
+    /// [`StateError`]; nothing was changed.
+    pub(crate) fn end_solitude(&mut self) -> Result<(), StateError> {
+        if self.alone_since_ms(0).is_none() {
+            return Ok(());
+        }
+        let mark = self.node.mark.map(|(id, mark)| (id, if mark == Mark::LoneFounder { Mark::Founder } else { mark }));
+        self.save_node(NodeFile { mark, alone_since_ms: None, ..self.node.clone() })
     }
 
     fn save_node(&mut self, node: NodeFile) -> Result<(), StateError> {
@@ -615,20 +648,22 @@ impl StateDir {
     }
 
     /// Addresses of other members, and the members as they were last known. Without them, a node that is started takes itself
-    /// for the whole cluster. So all addresses are taken from a file that this version cannot read.
-    pub(crate) fn contacts(&mut self) -> (Vec<SocketAddr>, Vec<KnownMember>) {
+    /// for the whole cluster. So all addresses are taken from a file that this version cannot read. `None`: the members are unknown.
+    pub(crate) fn contacts(&mut self) -> (Vec<SocketAddr>, Option<Vec<KnownMember>>) {
         let path = self.path.join(CONTACTS_FILE);
         let error = match read::<ContactsFile>(&path) {
             Ok(file) => {
-                let ContactsFile { contacts, members, unknown, format: _ } = file.unwrap_or_default();
+                let ContactsFile { contacts, members, is_complete, unknown, format: _ } = file.unwrap_or_default();
                 self.unknown_contacts = unknown;
-                return (contacts, members.into_iter().filter_map(StoredMember::known).collect());
+                let is_only_member = is_complete && members.is_empty();
+                let members: Vec<_> = members.into_iter().filter_map(StoredMember::known).collect();
+                return (contacts, Some(members).filter(|members| is_only_member || !members.is_empty()));
             }
             Err(error) => error,
         };
         let contacts = read_bytes(&path).ok().flatten().map(|bytes| addresses_in(&bytes)).unwrap_or_default();
         tracing::warn!(%error, found = contacts.len(), "using the addresses of other members that were found in the file");
-        (contacts, Vec::new())
+        (contacts, None)
     }
 
     /// Whether this node has known another member: contacts are stored from then on.
@@ -636,14 +671,19 @@ impl StateDir {
         self.path.join(CONTACTS_FILE).exists()
     }
 
-    /// Stores addresses of other members, and the members.
+    /// Stores addresses of other members, and the members if they are known.
     ///
     /// # Errors
     /// [`StateError`]; the old ones stay.
-    pub(crate) fn save_contacts(&self, contacts: Vec<SocketAddr>, members: Vec<KnownMember>) -> Result<(), StateError> {
-        let members = members.into_iter().map(StoredMember::from).collect();
+    pub(crate) fn save_contacts(
+        &self,
+        contacts: Vec<SocketAddr>,
+        members: Option<Vec<KnownMember>>,
+    ) -> Result<(), StateError> {
+        let is_complete = members.is_some();
+        let members = members.into_iter().flatten().map(StoredMember::from).collect();
         let unknown = self.unknown_contacts.clone();
-        write(&self.path, CONTACTS_FILE, &ContactsFile { format: FORMAT, contacts, members, unknown })
+        write(&self.path, CONTACTS_FILE, &ContactsFile { format: FORMAT, contacts, members, is_complete, unknown })
     }
 }
 
@@ -784,7 +824,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
         let state = StateDir::open(&path, id(1)).unwrap();
-        state.save_contacts(vec![([127, 0, 0, 1], 1).into()], Vec::new()).unwrap();
+        state.save_contacts(vec![([127, 0, 0, 1], 1).into()], None).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path), 0o700);
         for entry in fs::read_dir(&path).unwrap() {
@@ -829,7 +869,7 @@ mod tests {
         for name in [CONTACTS_FILE, "contacts.json.new"] {
             std::os::unix::fs::symlink(&outside, path.join(name)).unwrap();
         }
-        state.save_contacts(vec![([127, 0, 0, 1], 1).into()], Vec::new()).unwrap();
+        state.save_contacts(vec![([127, 0, 0, 1], 1).into()], None).unwrap();
         assert_eq!(fs::read(&outside).unwrap(), b"");
         assert_eq!(state.contacts().0.len(), 1);
     }

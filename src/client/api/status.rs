@@ -254,14 +254,18 @@ finding_codes! {
     ManagerLocked = "manager-locked" by "status",
     /// Autolock is on, but a manager has not sealed its secrets.
     ManagerUnsealed = "manager-unsealed" by "status",
-    /// The cluster has a newer CA than the founder's token of this node.
+    /// The cluster has a newer CA than the token of this node.
     TokenOutdated = "token-outdated" by "status",
-    /// This founder has met no other manager, and some of its seeds do not answer.
+    /// This manager is in a new group, and most of its seeds have not answered yet.
     FounderAlone = "founder-alone" by "status",
     /// A manager that is no longer listed has had the key of the present CA.
     ManagerForgotten = "manager-forgotten" by "status",
     /// This manager lacks a join token, and the manager that made it is away.
     TokenLost = "token-lost" by "status",
+    /// Autolock is on, but the token file of this node has the key of the CA.
+    AutolockTokenFile = "autolock-token-file" by "status",
+    /// Two groups with the same tokens and different seeds have merged within the last day.
+    GroupsMerged = "groups-merged" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until

@@ -14,7 +14,7 @@ use crate::record::Role;
 
 /// Environment variable with the join token.
 const TOKEN_VARIABLE: &str = "GOSSIPD_JOIN_TOKEN";
-/// Largest token file, in bytes. A token has about 100.
+/// Largest token file, in bytes. A join token has about 100, and a founder's token about 1,300.
 const TOKEN_FILE_BYTES_MAX: u64 = 4096;
 
 /// What an address ends with that names the port of Docker Swarm.
@@ -45,7 +45,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_name = "TOKEN", value_parser = NonEmptyStringValueParser::new())]
     token: Option<String>,
 
-    /// File with the join token; - for stdin
+    /// File with the join token, or with the founder's token; - for stdin
     #[arg(long, value_name = "PATH", conflicts_with = "token")]
     token_file: Option<PathBuf>,
 
