@@ -1,10 +1,10 @@
 #!/bin/bash
 # Records what the programs of a released version store, answer and print. README.md lists the files.
 #
-#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.3.0/bin 0.3.0
+#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.4.0/bin 0.4.0
 #
 # Needs root, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
-# wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes two minutes.
+# wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes three minutes.
 set -euo pipefail
 if [ -z "${INSIDE:-}" ]; then
   # All processes and files end with these namespaces.
@@ -14,8 +14,8 @@ fi
 PATH=$1:$PATH out=$2 run=/run
 ip link set lo up
 mount -t tmpfs none $run
-rm -rf "${out:?}"/{state,agent,*.ndjson,*.json,*.txt}
-mkdir -p "$out/state"
+rm -rf "${out:?}"/{state,agent,group,*.ndjson,*.json,*.txt}
+mkdir -p "$out/state" "$out/group"
 declare -A pid
 
 # ---- helpers ---------------------------------------------------------------------------------------------------------
@@ -28,14 +28,20 @@ ctl() { gossipctl --socket "$run/$1/socket" "${@:2}"; }
 # get NODE PATH [OPTION...]: a request with these options of curl
 get() { curl -sSN --unix-socket "$run/$1/socket" "${@:3}" "http://gossipd$2"; }
 json=(-H 'content-type: application/json' -d)
+# start NODE [OPTION...]
 start() {
   mkdir -p "$run/$1"
   # A suspicion lasts until a busy machine has read of it.
   printf '[protocol]\ndown_retention_s = 2\nleft_retention_s = 2\nsuspect_timeout_ms = 3000\n' >"$run/$1/toml"
   gossipd run --config "$run/$1/toml" --state-dir "$run/$1/state" --socket "$run/$1/socket" --profile local \
-    --hostname "swarm$1" --listen-addr "127.0.77.$1" 2>>"$run/$1/log" &
+    --hostname "swarm$1" --listen-addr "127.0.77.$1" "${@:2}" 2>>"$run/$1/log" &
   pid[$1]=$!
   await "get $1 /v1/self"
+}
+# store NODE FOLDER: copies the state directory of a node that has ended.
+store() {
+  cp -r "$run/$1/state" "$out/$2"
+  rm "$out/$2/lock"
 }
 # request SOCKET FILE METHOD PATH [BODY]: appends the request and its answer to the file, and prints the answer. jq would round
 # long numbers, so it does not write answers.
@@ -176,7 +182,7 @@ await "docker -H unix://$run/docker/socket version"
 cp "$(command -v busybox)" $run/image
 tar -C $run/image -c . | docker -H unix://$run/docker/socket import - busybox
 gossipctl-service --socket $run/1/socket agent --docker $run/docker/socket --docker-api $run/docker/api --state-dir $run/state \
-  &>$run/agent &
+  --metrics-listen 127.0.77.1:9947 &>$run/agent &
 swarm() { docker -H unix://$run/docker/api "$@"; }
 await "swarm node ls && ctl 1 endpoint ls --network ingress | grep worker"
 swarm network create --driver overlay front
@@ -259,17 +265,19 @@ engine POST /services/create '{"Name": "web"}'
 # ---- answers ---------------------------------------------------------------------------------------------------------
 for path in self status health members members/swarm2 specs registers/example networks networks/blue networks/blue/seen endpoints \
   endpoints/shop.1 join-tokens join-tokens/worker ca discovery/prometheus 'discovery/prometheus?service=web' members/none \
-  'members?status=lost' 'endpoints?service=shop&near=true'; do
+  'members?status=lost' 'endpoints?service=shop&near=true' cluster/settings; do
   api 1 GET "/v1/$path"
 done
 api 1 POST /v1/doctor '{}'
 get 1 /metrics >"$out/metrics.txt"
+curl -fsS --noproxy '*' http://127.0.77.1:9947/metrics >"$out/agent-metrics.txt"
+get 1 /v1/history >"$out/history.ndjson"
 # Without descriptions, which a field could be called, too.
 get 1 /openapi.json |
   jq -c 'walk(if type == "object" then with_entries(select(.key != "description" or (.value | type) != "string")) else . end)' \
     >"$out/openapi.json"
 cd "$out"
-output() { printf '$ %s\n%s\n' "$*" "$(GOSSIPD_SOCKET=$run/1/socket "$@")" >>output.txt; }
+output() { printf '$ %s\n%s\n' "$*" "$(GOSSIPD_SOCKET=$run/${asked:-1}/socket "$@")" >>output.txt; }
 for format in table json; do
   output gossipctl members --format $format
   output gossipctl endpoint ls --network blue --format $format
@@ -282,6 +290,7 @@ output gossipctl endpoint ls --network blue --quiet
 output gossipctl status --format json
 output gossipctl ca --format json
 output gossipctl version --format json
+output gossipctl register get example
 output gossipctl node inspect swarm2
 output gossipctl network inspect blue
 output gossipctl endpoint inspect shop.1
@@ -300,12 +309,76 @@ kill -9 "${pid[1]}"
 kill "${pid[2]}"
 await "grep shutdown $run/2/watch"
 wait "${pid[2]}"
-for node in 1 2; do
-  cp -r $run/$node/state state/$node
-  rm state/$node/lock
-done
+for node in 1 2; do store $node state/$node; done
 cp -r $run/state agent
 # One line of each kind.
 cat $run/*/watch $run/slow $run/snapshot >$run/lines
 jq -c '[.type, .topic, .cause, .reason, .old == null, ((.new // .value // {}) | .status, .state, .field,
   (.labels["gossipd.task"]? // "{}" | fromjson | .state))]' $run/lines | paste - $run/lines | sort -s -u -t $'\t' -k 1,1 | cut -f 2- >watch.ndjson
+
+# ---- a second cluster: a founder, volumes on two machines, autolock --------------------------------------------------
+cd group
+group=$run/group
+mkdir $group
+gossipctl prepare --cert-expiry 175200h .
+found() { start 5 --seed 127.0.77.5 --seed 127.0.77.7 --token-file "$out/group/founder-token"; }
+join() { ctl 6 join --token "$(cat worker-token)" 127.0.77.5; }
+local_engine() { docker -H "unix://$group/$1/socket" "${@:2}"; }
+manager() { docker -H unix://$group/5/api "$@"; }
+volumes() { gossipctl-service --socket $run/5/socket volume "$@"; }
+# machine NODE: an engine and an agent, with a network and a /run of their own
+machine() {
+  local dir=$group/$1
+  mkdir "$dir"
+  # shellcheck disable=SC2016
+  unshare --net --mount bash -ec '
+    exec 3<"$1" 4<"$2"
+    mount -t tmpfs none /run
+    mkdir -p "$1" "$2"
+    mount --no-canonicalize --bind /proc/self/fd/3 "$1"
+    mount --no-canonicalize --bind /proc/self/fd/4 "$2"
+    ip link set lo up
+    echo {} >"$1/config"
+    dockerd --data-root "$1/root" --config-file "$1/config" -H "unix://$1/socket" &
+    until docker -H "unix://$1/socket" version; do sleep 0.1; done
+    exec gossipctl-service --socket "$2/socket" agent --docker "$1/socket" --docker-api "$1/api" --state-dir "$1/state"
+  ' machine "$dir" "$run/$1" &>"$dir/log" &
+  await "docker -H unix://$dir/api version"
+  tar -C $run/image -c . | local_engine "$1" import - busybox
+}
+found
+await "ctl 5 join-token worker"
+start 6
+join
+machine 5
+machine 6
+# service NAME NODE OPTION...
+service() { manager service create --quiet --name "$1" --constraint "node.hostname==swarm$2" --stop-grace-period 1s "${@:3}" busybox /busybox sleep 10000; }
+await "printf secret | manager secret create password -"
+service near 5 --mount source=rows,target=/rows --secret password
+service reader 5 --mount source=static,target=/static,readonly
+# Machine 6 has had another id, and is down at the end.
+local_engine 6 volume create spare
+await "volumes ls | grep spare"
+ctl 6 leave
+join
+service far 6 --mount source=files,target=/files
+await "volumes ls | grep 'files .* far.1'"
+volumes forget --node swarm6 spare
+await "grep far $group/5/state/volumes.json"
+kill -9 "${pid[6]}"
+await "get 5 /v1/endpoints | grep absent"
+await "manager service ps --no-trunc far | grep waits"
+group_api() { request $run/5/socket group/api.ndjson GET "/v1/$1"; }
+for path in self members specs networks endpoints ca join-tokens cluster/founder-token; do group_api $path; done
+asked=5 output gossipctl-service volume ls
+kill "${pid[5]}"
+wait "${pid[5]}"
+store 5 group/founder
+found
+await "ctl 5 update --autolock"
+await "test -e $group/5/state/sealed-key -a ! -e $group/5/state/key"
+for path in cluster/settings cluster/unlock-key self/data-key; do group_api $path; done
+kill -9 "${pid[5]}"
+store 5 group/locked
+cp -r $group/5/state agent

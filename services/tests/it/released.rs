@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use serde_json::Value;
-use testkit::released::recorded::{is_before, lost, read, versions};
+use testkit::released::recorded::{groups, is_before, lost, read, versions};
 use testkit::released::{fake, help};
 
 use crate::cluster::AGENT;
@@ -54,5 +54,22 @@ fn tables_of_released_versions_are_the_same() {
             count += 1;
         }
         assert!(count > 2);
+    }
+}
+
+#[test]
+fn table_of_volumes_begins_with_the_released_columns() {
+    let cells = |row: &str| -> Vec<String> {
+        row.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).map(str::to_owned).collect()
+    };
+    for group in groups() {
+        let daemon = fake::FakeDaemon::start(&group);
+        let new = run(Command::new(AGENT).arg("--socket").arg(&daemon.socket).args(["volume", "ls"]));
+        let text = read(&group, "output.txt");
+        let old = text.strip_prefix("$ gossipctl-service volume ls\n").unwrap();
+        assert_eq!((old.lines().count(), new.lines().count()), (5, 5), "{new}");
+        for (old, new) in old.lines().zip(new.lines()) {
+            assert!(cells(new).starts_with(&cells(old)), "was: {old}\nis:  {new}");
+        }
     }
 }

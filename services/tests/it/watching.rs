@@ -3,6 +3,7 @@
 use std::fs;
 
 use serde_json::Value;
+use testkit::released::recorded::{is_before, read, versions};
 
 use crate::cluster::{Cluster, Running, present_programs, unmet_requirement, wait_for};
 use crate::engine::{Engine, Swarm, pack};
@@ -49,6 +50,13 @@ fn agent_serves_metrics_and_logs_json_if_options_ask_for_it() {
             |line: &str| line.strip_prefix("gossipd_services_mesh_passes_total{result=\"done\"} ")?.parse().ok();
         metrics.lines().find_map(passes).filter(|passes: &u32| *passes > 0).ok_or(metrics.clone())
     });
+    let metrics = host.namespace.sh("curl --silent --fail http://127.0.0.1:9947/metrics").unwrap();
+    for version in versions().iter().filter(|version| !is_before(version, "0.4.0")) {
+        for line in read(version, "agent-metrics.txt").lines().filter(|line| !line.starts_with("# HELP")) {
+            let series = line.split_inclusive('}').next().unwrap();
+            assert!(metrics.lines().any(|found| found.starts_with(series)), "the released {series} is gone");
+        }
+    }
     let first = wait_for("a line of the log", || {
         fs::read_to_string(&log).unwrap().split_once('\n').map(|(line, _)| line.to_owned()).ok_or_else(String::new)
     });

@@ -116,6 +116,8 @@ structs! {
     near::Place { region, zone }
     record::Protocols { oldest, latest }
     network::Cidr { addr, prefix }
+    api::FounderToken { token }
+    api::UnlockRequest { key }
 }
 
 variants! {

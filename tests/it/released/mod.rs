@@ -2,7 +2,8 @@
 //!
 //! | module | promise |
 //! |---|---|
-//! | `client`, `client_0_2`, `client_0_3` | programs that use the released client compile |
+//! | `client`, `client_0_2`, `client_0_3`, `client_0_4` | programs that use the released client compile |
+//! | `group` | tokens of `prepare`, founders and locked managers go on working |
 //! | `openapi` | requests that were accepted are accepted, and answers have the fields that they had |
 //! | `state` | stored state opens, and says what it said |
 //!
@@ -11,7 +12,9 @@
 mod client;
 mod client_0_2;
 mod client_0_3;
+mod client_0_4;
 mod client_fields;
+mod group;
 mod openapi;
 mod state;
 
@@ -20,18 +23,19 @@ use std::path::Path;
 
 use gossipd::agent::config::{Overrides, Settings};
 use gossipd::agent::metrics;
-use gossipd::api::watch::Line;
+use gossipd::api::watch::{Line, View};
 use gossipd::api::{
-    AttachRequest, AttachResponse, CaResponse, Diagnosis, DoctorRequest, Endpoint, EndpointAcks, Endpoints,
-    EndpointsRequest, EndpointsResponse, Health, InitRequest, InitResponse, JoinRequest, JoinResponse, JoinToken,
-    LeaderLine, LeaseLine, LeaveRequest, LeaveResponse, Member, Members, Metadata, Network, Networks, Problem,
-    PrometheusTargets, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse, ReplaceRequest, RotateRequest,
-    SelfInfo, SpecEntry, Specs, StatusReport, UpdateRequest, UpdateResponse,
+    AttachRequest, AttachResponse, CaResponse, ClusterSettings, DataKey, Diagnosis, DoctorRequest, Endpoint,
+    EndpointAcks, Endpoints, EndpointsRequest, EndpointsResponse, FounderToken, Health, HistoryEntry, InitRequest,
+    InitResponse, JoinRequest, JoinResponse, JoinToken, LeaderLine, LeaseLine, LeaveRequest, LeaveResponse, Member,
+    Members, Metadata, Network, Networks, Problem, PrometheusTargets, RegisterRequest, RegisterResponse, RemoveRequest,
+    RemoveResponse, ReplaceRequest, RotateRequest, SelfInfo, SpecEntry, Specs, StatusReport, UnlockKey, UpdateRequest,
+    UpdateResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use testkit::released::recorded::{lines, lost, read, versions};
+use testkit::released::recorded::{groups, is_before, lines, lost, read, versions};
 use testkit::released::{help, recorded};
 
 use crate::harness::{GOSSIPCTL, GOSSIPD, Node, Output, command, wait_for};
@@ -89,6 +93,10 @@ const TYPES: &[(&str, Check)] = &[
     ("POST /v1/join-tokens/*/rotate", exchange::<RotateRequest, JoinToken>),
     ("GET /v1/ca", exchange::<(), CaResponse>),
     ("GET /v1/discovery/prometheus", exchange::<(), Vec<PrometheusTargets>>),
+    ("GET /v1/cluster/settings", exchange::<(), ClusterSettings>),
+    ("GET /v1/cluster/founder-token", exchange::<(), FounderToken>),
+    ("GET /v1/cluster/unlock-key", exchange::<(), UnlockKey>),
+    ("GET /v1/self/data-key", exchange::<(), DataKey>),
     ("POST /v1/doctor", exchange::<DoctorRequest, Diagnosis>),
 ];
 
@@ -104,7 +112,7 @@ fn check_of(request: &str) -> Check {
 
 #[test]
 fn requests_and_answers_of_released_versions_keep_their_fields() {
-    for version in versions() {
+    for version in [versions(), groups()].concat() {
         for line in lines(&version, "api.ndjson") {
             let (request, body, answer) = (line["request"].as_str().unwrap(), &line["body"], &line["answer"]);
             let is_problem = line["status"].as_u64().unwrap() >= 400;
@@ -112,6 +120,19 @@ fn requests_and_answers_of_released_versions_keep_their_fields() {
             assert_eq!(check(body, answer), [""; 0], "{request}");
         }
     }
+}
+
+/// The same for a line of the event stream. The fields of a [`View`] are read beside the [`Line`].
+fn lost_by_event(mut line: Value) -> Vec<String> {
+    let mut lost = Vec::new();
+    if line.get("isolated").is_some() {
+        let fields = ["joined", "isolated"].map(|name| line.as_object_mut().unwrap().remove_entry(name).unwrap());
+        lost = lost_by::<View>(&Value::from_iter(fields));
+    }
+    if line != serde_json::json!({ "type": "view" }) {
+        lost.extend(lost_by::<Line>(&line));
+    }
+    lost
 }
 
 #[test]
@@ -122,7 +143,12 @@ fn lines_of_released_streams_keep_their_fields() {
         }
     }
     for version in versions() {
-        check::<Line>(&version, "watch.ndjson");
+        for line in lines(&version, "watch.ndjson") {
+            assert_eq!(lost_by_event(line.clone()), [""; 0], "{line}");
+        }
+        if !is_before(&version, "0.4.0") {
+            check::<HistoryEntry>(&version, "history.ndjson");
+        }
         check::<LeaseLine>(&version, "lease.ndjson");
         check::<LeaderLine>(&version, "leader.ndjson");
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::recorded::{lines, lost, read, versions};
+use super::recorded::{copy_folder, is_before, lines, lost, read, versions};
 use crate::harness::{Node, free_port, wait_all_ready, wait_for};
 
 /// Requests whose answers stay the same, with the fields that change at each start or on another machine.
@@ -74,11 +74,7 @@ impl Moved {
             let port = free_port(node.ip);
             let old = format!("127.0.77.{number}");
             addresses.extend([(format!("{old}:7946"), format!("{}:{port}", node.ip)), (old, node.ip.to_string())]);
-            fs::create_dir(node.state_dir()).unwrap();
-            for file in fs::read_dir(version.join("state").join(number.to_string())).unwrap() {
-                let file = file.unwrap();
-                fs::copy(file.path(), node.state_dir().join(file.file_name())).unwrap();
-            }
+            copy_folder(&version.join("state").join(number.to_string()), &node.state_dir());
             nodes.push(node.on_port(port));
         }
         let mut moved = Self { nodes, addresses };
@@ -156,6 +152,27 @@ fn released_state_opens_and_says_what_it_said() {
             count += 1;
         }
         assert!(count > 15);
+    }
+}
+
+#[test]
+fn released_history_keeps_each_entry_and_goes_on() {
+    for version in versions().iter().filter(|version| !is_before(version, "0.4.0")) {
+        let (cluster, old) = (Moved::start(version), lines(version, "history.ndjson"));
+        let node = &cluster.nodes[0];
+        node.ctl(&["register", "set", "later", "yes"]).ok();
+        let since = old[0]["time"].as_str().unwrap();
+        let text = wait_for("the new entry", || {
+            let text = node.ctl(&["history", "--since", since, "--format", "ndjson"]).ok();
+            if text.contains("later") { Ok(text) } else { Err(text) }
+        });
+        let new: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert!(old.len() > 50 && new.len() > old.len());
+        for (old, new) in old.iter().zip(&new) {
+            assert_eq!(lost(old, new, &[]), [""; 0], "{old}");
+        }
+        let table = node.ctl(&["history", "--since", since, "--node", "swarm2"]).ok();
+        assert!(table.contains("kernel update"), "{table}");
     }
 }
 

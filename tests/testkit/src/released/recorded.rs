@@ -21,6 +21,20 @@ pub fn is_before(version: &Path, release: &str) -> bool {
     numbers(version.file_name().unwrap().to_str().unwrap()) < numbers(release)
 }
 
+/// The folders `group` of the released versions, with their second cluster.
+pub fn groups() -> Vec<PathBuf> {
+    versions().iter().filter(|version| !is_before(version, "0.4.0")).map(|version| version.join("group")).collect()
+}
+
+/// Copies a recorded folder, so that a program can change it.
+pub fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() { copy_folder(&from, &to) } else { _ = fs::copy(from, to).unwrap() }
+    }
+}
+
 /// The text of a file.
 pub fn read(version: &Path, file: &str) -> String {
     let path = version.join(file);
@@ -30,6 +44,12 @@ pub fn read(version: &Path, file: &str) -> String {
 /// The JSON documents of a file, one in each line.
 pub fn lines(version: &Path, file: &str) -> Vec<Value> {
     read(version, file).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// The last answer in `api.ndjson` to a `GET` of this path.
+pub fn answer(version: &Path, path: &str) -> Value {
+    let line = lines(version, "api.ndjson").into_iter().rfind(|line| line["request"] == format!("GET {path}"));
+    line.unwrap_or_else(|| panic!("no answer to {path} is recorded"))["answer"].take()
 }
 
 /// What `new` has lost of `old`: fields that are missing or have another value. `new` may have more fields. Fields that

@@ -1,0 +1,79 @@
+//! The second cluster of a released version: volumes on two machines, of which swarm6 is down, and a manager with autolock.
+
+use serde_json::Value;
+use testkit::released::fake::FakeDaemon;
+use testkit::released::recorded::{copy_folder, groups, lost, read};
+
+use super::tables;
+use crate::blobs::{Blobs, Reference};
+use crate::model::volumes::announcement::Announcement;
+use crate::model::volumes::known::{Machines, pages};
+use crate::tasks::volumes_file::{self, Memory};
+
+/// Each volume with its machine, what it counts as, and the slots that have used it.
+const VOLUMES: [&str; 4] =
+    ["swarm5 rows: home near.1", "swarm5 static: blank", "swarm6 files: home far.1", "swarm6 spare: given up"];
+
+fn volumes(machines: &Machines) -> Vec<String> {
+    let mut all = Vec::new();
+    for (node, machine) in machines.iter() {
+        for (name, volume) in &machine.volumes {
+            let state = match machines.home(node, name) {
+                Some(_) => "home",
+                None if machines.is_given_up(node, name) => "given up",
+                None => "blank",
+            };
+            let slots: Vec<_> = volume.uses.iter().map(|one| format!(" {}.{}", one.service, one.slot)).collect();
+            all.push(format!("{} {name}: {state}{}", machine.hostname, slots.concat()));
+        }
+    }
+    all.sort();
+    all
+}
+
+#[tokio::test]
+async fn announcements_of_released_agents_keep_their_fields_homes_and_given_up_volumes() {
+    for group in groups() {
+        let daemon = FakeDaemon::start(&group);
+        let tables = tables(&daemon).await.1.snapshot();
+        assert_eq!(volumes(&tables.volumes.machines), VOLUMES);
+        let mut texts = String::new();
+        for (node, _) in tables.volumes.machines.iter() {
+            let Some(page) = pages(&tables.network, node).remove(&0) else { continue };
+            let text = &page.labels["gossipd.volumes"];
+            let new = serde_json::to_value(Announcement::read([&page.labels].into_iter()).unwrap()).unwrap();
+            assert_eq!(lost(&serde_json::from_str(text).unwrap(), &new, &[]), [""; 0], "{text}");
+            texts += text;
+        }
+        assert!(texts.contains(r#""absent":"#) && texts.contains(r#""former":"#), "{texts}");
+    }
+}
+
+#[test]
+fn file_of_volumes_of_released_agents_keeps_its_fields_and_homes() {
+    for group in groups() {
+        let memory = Memory::read(&volumes_file::path(&group.join("agent"))).unwrap().unwrap();
+        let old: Value = serde_json::from_str(&read(&group, "agent/volumes.json")).unwrap();
+        assert_eq!(lost(&old, &serde_json::to_value(&memory).unwrap(), &[]), [""; 0]);
+        let mut machines = Machines::default();
+        memory.machines.iter().for_each(|(node, machine)| machines.learn(*node, machine));
+        // Only its register says that a volume is given up.
+        assert_eq!(volumes(&machines), VOLUMES.map(|line| line.replace("given up", "home")));
+    }
+}
+
+#[tokio::test]
+async fn sealed_secrets_of_released_agents_open_with_the_key_of_gossipd() {
+    for group in groups() {
+        let (daemon, copy) = (FakeDaemon::start(&group), tempfile::tempdir().unwrap());
+        // The agent may write its key again.
+        copy_folder(&group.join("agent"), copy.path());
+        let ((client, tables), blobs) = (tables(&daemon).await, Blobs::new(copy.path()));
+        let tables = tables.snapshot();
+        let data = tables.secrets.find("password").unwrap().content["Data"].as_str().unwrap();
+        let hash = Reference::parse(data).unwrap().hash;
+        assert!(blobs.is_locked() && blobs.read(&hash).unwrap().is_none());
+        blobs.follow_lock(&client).await.unwrap();
+        assert!(blobs.read(&hash).unwrap().unwrap().ends_with(b"secret"));
+    }
+}
