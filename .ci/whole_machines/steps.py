@@ -49,17 +49,15 @@ def fetch(name: str) -> str:
     return f"{ENGINE} exec {probe} /bin/busybox timeout 20 /bin/busybox wget -qO- http://{name}/"
 
 
-def check_cluster(lab: Lab, is_released: bool = False) -> None:
+def check_cluster(lab: Lab) -> None:
     """Waits until each port answers on each machine, tasks reach each other by name, and no node has a finding."""
-    # With 0.3.0, a node does not reach the tasks of an encrypted network itself.
-    local = [name for name in PORTS if not (is_released and name == "vault")]
 
     def attempt() -> None:
         for machine, (name, port) in itertools.product(lab.both, PORTS.items()):
             get(machine, port, f"page of {name}")
         lab.one.expect(f"{DOCKER} service ls --filter name=everywhere", " 2/2 ")
         lab.one.expect(f"{fetch('far')}; {fetch('vault')}", "page of far\npage of vault")
-        lab.one.sh("\n".join(f"curl -fsS -m 5 localhost:{PORTS[name]}" for name in local))
+        lab.one.sh("\n".join(f"curl -fsS -m 5 localhost:{port}" for port in PORTS.values()))
         on_each(lab.both, lambda machine: machine.sh("gossipctl status"))
 
     eventually(attempt)
@@ -275,14 +273,14 @@ def way_back(lab: Lab) -> None:
             machine.put(package, "released")
         follow_guide(lab, machine, "Go back", "released")
     replace_tasks(lab)
-    check_cluster(lab, is_released=True)
+    check_cluster(lab)
 
 
 def upgrade(lab: Lab) -> None:
     """the upgrade from the released packages, after a boot with them, and with new tasks"""
     lab.two.put(next(lab.packages.glob("gossipd_*.deb")), "new")
     on_each(lab.both, Machine.reboot)
-    check_cluster(lab, is_released=True)
+    check_cluster(lab)
     with no_request_fails(lab.one, PORTS["far"], "page of far"):
         for machine in reversed(lab.both):
             follow_guide(lab, machine, "Upgrade", "new")

@@ -235,29 +235,56 @@ fn manager_that_changes_its_address_stays_unlocked() {
     assert_eq!(nodes[0].ctl(&["unlock-key", "--quiet"]).ok().trim(), key);
 }
 
+/// Joins a manager whose services agent has the rules of gossipd 0.3.0.
+fn join_with_earlier_agent(name: &str, manager: &Node) -> Node {
+    let mut node = with_fixed_port(Node::new(name));
+    node.start();
+    node.join(manager, "manager");
+    assert_eq!(node.put("/v1/self/applied?services_agent=3", r#"{"revision":1}"#).status, 200);
+    wait_for("the number of the agent", || {
+        let known = manager.member(&node.id())?;
+        if known.services_agent == Some(3) { Ok(()) } else { Err(format!("{known:?}")) }
+    });
+    node
+}
+
 #[test]
 fn earlier_manager_prevents_autolock_and_is_a_finding_if_it_comes_later() {
-    let Some(released) = released_programs() else { return };
     let nodes = start_cluster_on_fixed_ports(&["m1"]);
-    let mut earlier = with_fixed_port(Node::new("earlier").with_programs(&released));
-    earlier.start();
-    earlier.join(&nodes[0], "manager");
-    wait_for("the refusal", || {
-        let known = nodes[0].member(&earlier.id())?;
-        if known.hostname.is_some() { Ok(()) } else { Err(format!("{known:?}")) }
-    });
+    let _earlier = join_with_earlier_agent("earlier", &nodes[0]);
     nodes[0].ctl(&["update", "--autolock"]).fails(1, &["upgrade earlier"]);
     assert_eq!(nodes[0].ctl(&["node", "demote", "--wait", "earlier"]).code, 0);
     nodes[0].ctl(&["ca", "--wait", "60s"]).ok();
     lock(&nodes);
     assert!(nodes[0].ctl(&["node", "promote", "earlier"]).stderr.contains("upgrade earlier first"));
 
-    let mut late = with_fixed_port(Node::new("late").with_programs(&released));
-    late.start();
-    late.join(&nodes[0], "manager");
+    let _late = join_with_earlier_agent("late", &nodes[0]);
     assert!(wait_for("the finding", || remedy(&nodes[0], "manager-unsealed")).contains("on late, or demote"));
     assert_eq!(nodes[0].ctl(&["node", "demote", "--wait", "late"]).code, 0);
     wait_for_end(&nodes[0], "manager-unsealed");
+}
+
+#[test]
+fn managers_of_both_versions_share_the_unlock_key_and_each_version_unlocks_the_disk_of_the_other() {
+    let Some(released) = released_programs() else { return };
+    let present = Path::new(crate::harness::GOSSIPD).parent().unwrap();
+    let mut nodes = start_cluster_on_fixed_ports(&["m1"]);
+    nodes.push(with_fixed_port(Node::new("m2").with_programs(&released)));
+    nodes[1].start();
+    nodes[1].join(&nodes[0], "manager");
+    wait_for_token(&nodes[1]);
+    wait_contacts_stored(&nodes[0], &[&nodes[1]]);
+    wait_contacts_stored(&nodes[1], &[&nodes[0]]);
+    let (key, token) = (lock(&nodes), nodes[0].token("founder"));
+    for (at, programs) in [(0, released.as_path()), (1, present)] {
+        assert_eq!(nodes[at].terminate(), 0);
+        nodes[at].set_programs(programs);
+        nodes[at].start();
+        wait_for("the finding", || remedy(&nodes[1 - at], "manager-locked"));
+        unlock(&nodes[at], &key).ok();
+        nodes.iter().for_each(|node| wait_for_end(node, "manager-locked"));
+        assert_eq!(nodes[at].token("founder"), token);
+    }
 }
 
 #[test]

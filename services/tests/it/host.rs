@@ -171,7 +171,6 @@ fn containers_of_either_version_find_names_after_an_upgrade_and_after_the_way_ba
             machine.install(present_programs());
             let new = create(machine, machine, "new", "");
             finds(machine, &old, "new", VIRTUAL);
-            // The released agent replaces a task that it finds starting.
             wait_for_replicas(&machine.swarm, "new", "1/1");
             machine.install(&released);
             finds(machine, &new, "old", VIRTUAL);

@@ -160,7 +160,7 @@ fn locked_managers_keep_their_tasks_and_give_no_secret_until_one_is_unlocked() {
 }
 
 #[test]
-fn released_version_has_the_secrets_after_autolock_was_switched_off_as_the_guide_says() {
+fn released_version_has_the_sealed_secrets_after_the_way_back_and_an_unlock() {
     let Some(released) = released_programs() else { return };
     on_three_machines(present_programs(), |machines| {
         let create = |name| {
@@ -169,16 +169,19 @@ fn released_version_has_the_secrets_after_autolock_was_switched_off_as_the_guide
         };
         let files = |machine: &Machine<'_>| format!("ls {}/services-state", machine.host.dir.display());
         create("before");
-        machines[0].swarm.docker("swarm update --autolock=true");
+        let printed = machines[0].swarm.docker("swarm update --autolock=true");
+        let key = printed.split_whitespace().find(|word| word.starts_with("GDKEY-1-")).unwrap();
         machines.iter().for_each(|machine| _ = machine.wait_for_text(&files(machine), "sealed-key"));
         create("during");
-        let mut guide = include_str!("../../../docs/upgrading.md").split('`');
-        machines[0].sh(guide.find(|part| part.starts_with("gossipctl update")).unwrap());
-        machines.iter().for_each(|machine| machine.wait_for_no_text(&files(machine), "sealed-key"));
 
         // No agent of the present version is left to hand the secrets over.
         machines.iter_mut().for_each(|machine| machine.swarm.agent = None);
         machines.iter_mut().for_each(|machine| machine.install(&released));
+        for machine in machines.iter() {
+            let unlock = format!("echo {key} | {} swarm unlock", machine.swarm.command());
+            wait_for("the unlock", || machine.host.namespace.sh(&unlock));
+        }
+        machines[0].wait_for_no_text("gossipctl status", "locked");
         let swarm = &machines[0].swarm;
         swarm.docker(&format!(
             "service create --detach --name db --mode global --secret before --secret during {SLEEP}"
