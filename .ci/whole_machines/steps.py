@@ -1,6 +1,7 @@
 """What happens to the two machines, in this order. Each step leaves the cluster as the next one needs it."""
 
 import itertools
+import json
 import re
 import shlex
 import shutil
@@ -26,6 +27,16 @@ echo "page of $1" >/data/index.html; trap exit TERM
 /bin/busybox httpd -f -h /data & wait
 end
 chmod +x image/bin/serve; tar -C image -c . | {ENGINE} import - tools
+"""
+# As unattended-upgrades at a first boot. cloud-init gives up on this lock, and the script of the user data has to wait.
+WAITING = "gossipd-droplet: waiting for the lock"
+HOLD_LOCK = f"""
+import fcntl, pathlib, time
+lock = open("/var/lib/dpkg/lock-frontend", "w")
+fcntl.lockf(lock, fcntl.LOCK_EX)
+while "{WAITING}" not in pathlib.Path("/var/log/cloud-init-output.log").read_text():
+    time.sleep(2)
+time.sleep(10)
 """
 
 
@@ -76,7 +87,7 @@ def walk_through(lab: Lab) -> None:
     )
 
 
-def boot_with_user_data(lab: Lab, machine: Machine, files: list[Path], **variables: str) -> None:
+def boot_with_user_data(lab: Lab, machine: Machine, files: list[Path], holds_lock: bool, **variables: str) -> None:
     """The files are in /mnt. Each variable is named without GOSSIPD_."""
     seed = machine.folder / "seed"
     seed.mkdir()
@@ -85,15 +96,21 @@ def boot_with_user_data(lab: Lab, machine: Machine, files: list[Path], **variabl
         text = re.sub(f" GOSSIPD_{name}=.*", f" GOSSIPD_{name}={shlex.quote(value)}", text, count=1)
     (seed / "user-data").write_text(text)
     (seed / "meta-data").write_text(f"instance-id: {machine.name}\nlocal-hostname: {machine.name}\n")
-    (seed / "vendor-data").write_text("#cloud-config\nbootcmd: [mount -o ro LABEL=CIDATA /mnt]\n")
+    commands = ["mount -o ro LABEL=CIDATA /mnt"]
+    if holds_lock:
+        (seed / "hold.py").write_text(HOLD_LOCK)
+        commands.append("setsid --fork python3 /mnt/hold.py >/dev/null 2>&1")
+    (seed / "vendor-data").write_text(f"#cloud-config\nbootcmd: {json.dumps(commands)}\n")
     for file in [*lab.packages.glob("*.deb"), *files]:
         shutil.copy(file, seed / re.sub(r"_.*\.deb$", ".deb", file.name))
     machine.switch_on(seed)
     machine.expect("cat /var/log/cloud-init-output.log", "gossipd-droplet: this node is in a cluster:")
+    if holds_lock:
+        machine.expect("cat /var/log/cloud-init-output.log", WAITING)
 
 
 def group(lab: Lab) -> None:
-    """two managers with the same user data form a cluster, and run a service"""
+    """two managers with the same user data wait for dpkg's lock, form a cluster, and run a service"""
     run("dpkg-deb", "-x", next(lab.packages.glob("gossipd_*.deb")), lab.work / "package")
     run(lab.work / "package/usr/bin/gossipctl", "prepare", lab.work / "tokens")
     variables = {
@@ -103,12 +120,24 @@ def group(lab: Lab) -> None:
         "CONFIG_LINES": 'forget_after = "10m"',
         "SERVICES_LINES": 'service = [{ name = "ssh", port = 22 }]',
     }
-    on_each(lab.both, lambda machine: boot_with_user_data(lab, machine, [lab.work / "tokens/founder-token"], **variables))
+    token = lab.work / "tokens/founder-token"
+    on_each(lab.both, lambda machine: boot_with_user_data(lab, machine, [token], True, **variables))
     on_each(lab.both, lambda machine: machine.sh(IMAGE))
     eventually(lambda: lab.one.expect("getent ahostsv4 ssh.service.gossip.internal", lab.two.address))
     lab.one.sh(f"{CREATE} --name far --constraint node.hostname==swarm2 --publish 8081:80 tools serve far")
     eventually(lambda: get(lab.one, PORTS["far"], "page of far"))
     on_each(lab.both, lambda machine: eventually(lambda: machine.expect("gossipctl status", "2 of 2 reachable")))
+
+
+def seeds_timer(lab: Lab) -> None:
+    """the timer asks for the seeds only when they are due; a start by hand asks at once"""
+    seeds, due = "/run/gossipd-seeds/addresses", "/run/gossipd-seeds/next"
+    last_check = "systemctl show --value --property InactiveEnterTimestampMonotonic gossipd-seeds-due"
+    lab.one.sh(f"systemctl start gossipd-seeds-due; rm {due} {seeds}")
+    eventually(lambda: lab.one.expect(f"cat {seeds}", lab.two.address))
+    checked = lab.one.sh(f"rm {seeds}; {last_check}")
+    eventually(lambda: lab.one.sh(f"[ $({last_check}) != {checked} ]"))
+    lab.one.expect(f"sleep 5; test ! -e {seeds}; systemctl start gossipd-seeds; cat {seeds}", lab.two.address)
 
 
 def optional_units(lab: Lab) -> None:
@@ -123,7 +152,7 @@ def optional_units(lab: Lab) -> None:
 def cloud_init(lab: Lab) -> None:
     """swarm2 joins by cloud-init/user-data.yaml"""
     token = lab.one.sh("gossipctl join-token -q worker")
-    boot_with_user_data(lab, lab.two, [], SEEDS=lab.one.address, JOIN_TOKEN=token, UFW_OPTIONS="--overlay")
+    boot_with_user_data(lab, lab.two, [], False, SEEDS=lab.one.address, JOIN_TOKEN=token, UFW_OPTIONS="--overlay")
     # Later boots are faster without it.
     lab.two.expect("touch /etc/cloud/cloud-init.disabled; ufw status", "gossipd on eth1")
     eventually(lambda: lab.one.expect("getent hosts swarm2.node.gossip.internal", lab.two.address))
@@ -310,4 +339,4 @@ STEPS = [
     option_encrypted,
 ]
 # These begin with empty machines, too.
-GROUP_STEPS = [group, optional_units]
+GROUP_STEPS = [group, seeds_timer, optional_units]

@@ -1,6 +1,6 @@
 #cloud-config
 # Makes a new droplet a node of a gossipd cluster at its first boot:
-#   doctl compute droplet create swarm2 … --user-data-file user-data.yaml
+#   doctl compute droplet create swarm2 ... --user-data-file user-data.yaml
 # Fill in the variables in the first file. All programs on a droplet can read its user data, so use a token that
 # expires: 'gossipctl join-token --rotate --expires 1h worker'.
 # For a whole group, use one copy for all managers and one for all workers: docs/autoscaling.md.
@@ -14,13 +14,15 @@ write_files:
       # The Debian package: a path or an https URL. The checksum is optional.
       GOSSIPD_PACKAGE=
       GOSSIPD_PACKAGE_SHA256=
-      # The same for the services agent, if the node is to run containers, and its options. Add docker.io to `packages`.
+      # The same for the services agent, if the node is to run containers, and its options.
       GOSSIPD_SERVICES_PACKAGE=
       GOSSIPD_SERVICES_PACKAGE_SHA256=
       GOSSIPD_SERVICES_OPTIONS="--docker-api /run/gossipd-docker.sock"
+      # More packages of the distribution, separated by spaces, such as "docker.io" for the services agent.
+      GOSSIPD_MORE_PACKAGES=""
       # Members to join through, separated by spaces, such as "10.130.27.207 10.130.39.87:7946".
       GOSSIPD_SEEDS=""
-      # Or a command that prints them. It runs each minute, with the variables of /etc/gossipd/seeds.env.
+      # Or a command that prints them. A timer runs it, with the variables of /etc/gossipd/seeds.env.
       GOSSIPD_SEEDS_COMMAND=""
       # The join token, or the file that contains it. A founder's token has to be in a file, from a secret store.
       GOSSIPD_JOIN_TOKEN=
@@ -41,8 +43,8 @@ write_files:
     permissions: "0755"
     content: |
       #!/bin/sh
-      # Makes this host a node of a gossipd cluster. Does nothing if it is one already. Reads its variables from the
-      # file in the first argument, or from the environment. Checks all of them before it changes anything.
+      # Makes this host a node of a gossipd cluster. A second run finishes what is missing. Reads its variables from
+      # the file in the first argument, or from the environment. Checks all of them before it changes anything.
       set -eu
 
       say() { printf 'gossipd-droplet: %s\n' "$*"; }
@@ -53,6 +55,7 @@ write_files:
         # shellcheck source=/dev/null
         . "$1"
       fi
+      variables=${1:-}
       interface=${GOSSIPD_INTERFACE:-eth1}
       seeds=${GOSSIPD_SEEDS:-}
       package=${GOSSIPD_PACKAGE:-}
@@ -66,8 +69,66 @@ write_files:
       unset GOSSIPD_JOIN_TOKEN GOSSIPD_JOIN_TOKEN_FILE GOSSIPD_SEEDS
       [ -z "$seeds_command" ] || seeds="$seeds file:/run/gossipd-seeds/addresses"
 
+      download=$(mktemp -d)
+      trap 'rm -rf "$download"' EXIT
+      # apt reads packages as the unprivileged user _apt.
+      chmod 755 "$download"
+      export DEBIAN_FRONTEND=noninteractive
+
+      has() { command -v "$1" >/dev/null 2>&1; }
       is_member() { gossipctl members -q >/dev/null 2>&1; }
+      is_installed() { dpkg-query --status "$1" 2>/dev/null | grep -q '^Status: .* installed$'; }
+      # At a first boot, another program often has a lock of dpkg or apt. apt's own option waits for dpkg's locks only.
+      apt_get() {
+        waited=0
+        until printed=$(LC_ALL=C apt-get -qy "$@" 2>&1); do
+          case $printed in
+            *"Could not get lock"* | *"locked by another process"*)
+              [ "$waited" -gt 0 ] || say "waiting for the lock of dpkg or apt" ;;
+            *"dpkg was interrupted"*) dpkg --configure -a || true ;;
+            *) printf '%s\n' "$printed" >&2; return 1 ;;
+          esac
+          [ "$waited" -lt 1800 ] || fail "apt is busy for 30 minutes; run 'gossipd-droplet${variables:+ $variables}' later: $printed"
+          sleep 3
+          waited=$((waited + 3))
+        done
+        printf '%s\n' "$printed"
+      }
+      # cloud-init gives up on a lock, so its `packages` may be missing, and the lists of packages may be old.
+      add() {
+        apt_get install "$@" || { apt_get update || true; apt_get install "$@"; } ||
+          fail "cannot install $*; correct that, and run 'gossipd-droplet${variables:+ $variables}'"
+      }
+      # NAME SOURCE CHECKSUM
+      fetch() {
+        [ ! -e "$download/$1.deb" ] || return 0
+        case $2 in
+          https://*) has curl || add curl ca-certificates; curl -fsSL --retry 5 -o "$download/$1.deb" "$2" ;;
+          *) cp -- "$2" "$download/$1.deb" ;;
+        esac
+        [ -z "$3" ] || echo "$3  $download/$1.deb" | sha256sum --check --quiet
+      }
+      add_more_packages() {
+        for name in ${GOSSIPD_MORE_PACKAGES:-}; do is_installed "$name" || add "$name"; done
+      }
+      fetch_services() { fetch gossipd-services "$services_package" "${GOSSIPD_SERVICES_PACKAGE_SHA256:-}"; }
+      add_services() {
+        if [ -z "$services_package" ] || is_installed gossipd-services; then return; fi
+        fetch_services
+        printf 'OPTIONS=%s\n' "${GOSSIPD_SERVICES_OPTIONS:-}" >/etc/default/gossipd-services
+        add "$download/gossipd-services.deb"
+      }
+      # A member no longer needs the token. Another token in that file is the operator's.
+      forget_token() {
+        given=${open_token:-${token:-$(cat "$token_file" 2>/dev/null || true)}}
+        [ "$(cat /etc/gossipd/join-token 2>/dev/null)" != "$given" ] || rm -f /etc/gossipd/join-token
+        [ -z "$variables" ] || sed -i -E 's/^(GOSSIPD_JOIN_TOKEN|GOSSIPD_FOUNDER_TOKEN[A-Z_]*)=.*/\1=/' "$variables"
+      }
+
       if is_member; then
+        forget_token
+        add_more_packages
+        add_services
         say "this node is in a cluster already"
         exit 0
       fi
@@ -103,25 +164,14 @@ write_files:
       fi
       ip link show dev "$interface" >/dev/null 2>&1 || fail "there is no interface $interface on this machine"
 
-      download=$(mktemp -d)
-      trap 'rm -rf "$download"' EXIT
-      # apt reads packages as the unprivileged user _apt.
-      chmod 755 "$download"
-      # NAME SOURCE CHECKSUM
-      fetch() {
-        case $2 in
-          https://*) curl -fsSL --retry 5 -o "$download/$1.deb" "$2" ;;
-          *) cp -- "$2" "$download/$1.deb" ;;
-        esac
-        [ -z "$3" ] || echo "$3  $download/$1.deb" | sha256sum --check --quiet
-      }
-      export DEBIAN_FRONTEND=noninteractive
-      [ -z "$services_package" ] || fetch gossipd-services "$services_package" "${GOSSIPD_SERVICES_PACKAGE_SHA256:-}"
-      if ! command -v gossipd >/dev/null 2>&1; then
+      [ -z "$services_package" ] || fetch_services
+      if ! has gossipd || { [ -n "$package" ] && ! is_installed gossipd; }; then
         [ -n "$package" ] || fail "gossipd is not installed, and GOSSIPD_PACKAGE does not say where the package is"
         fetch gossipd "$package" "${GOSSIPD_PACKAGE_SHA256:-}"
-        apt-get install -qy "$download/gossipd.deb"
+        add "$download/gossipd.deb"
       fi
+      has ufw || add ufw
+      add_more_packages
 
       # Split the options at spaces.
       # shellcheck disable=SC2086
@@ -148,16 +198,14 @@ write_files:
       fi
       if [ -n "$seeds_command" ]; then
         printf '%s\n' "$seeds_command" | install -m 0600 /dev/stdin /etc/gossipd/seeds-command
-        (umask 077 && printf '\nCOMMAND=. /etc/gossipd/seeds-command\n' >>/etc/gossipd/seeds.env)
+        line='COMMAND=. /etc/gossipd/seeds-command'
+        grep -sqxF "$line" /etc/gossipd/seeds.env || (umask 077 && printf '\n%s\n' "$line" >>/etc/gossipd/seeds.env)
         # Before the daemon starts, so that a founder finds the cluster.
         systemctl start gossipd-seeds || say "the command for the seeds fails: journalctl -u gossipd-seeds"
         systemctl enable --now gossipd-seeds.timer
       fi
       systemctl restart gossipd || fail "gossipd does not start, perhaps because of GOSSIPD_CONFIG_LINES: journalctl -u gossipd"
-      if [ -n "$services_package" ]; then
-        printf 'OPTIONS=%s\n' "${GOSSIPD_SERVICES_OPTIONS:-}" >/etc/default/gossipd-services
-        apt-get install -qy "$download/gossipd-services.deb"
-      fi
+      add_services
 
       tries=0
       until is_member; do
@@ -166,9 +214,7 @@ write_files:
         [ -n "$seeds" ] || gossipctl init >/dev/null 2>&1 || true
         sleep 1
       done
-      # The token is no longer needed.
-      rm -f /etc/gossipd/join-token
-      [ $# -eq 0 ] || sed -i -E 's/^(GOSSIPD_JOIN_TOKEN|GOSSIPD_FOUNDER_TOKEN[A-Z_]*)=.*/\1=/' "$1"
+      forget_token
       say "this node is in a cluster:"
       gossipctl members
 

@@ -58,6 +58,21 @@ fn user_data_is_valid() {
     assert!(text.ends_with("  - [/usr/local/sbin/gossipd-droplet, /root/gossipd.env]\n"));
 }
 
+/// A provider may pass each byte on as a character of its own. YAML forbids some of these, and cloud-init then drops the whole file.
+#[test]
+fn user_data_is_ascii() {
+    let guide = include_str!("../../docs/autoscaling.md");
+    let commands =
+        guide.lines().skip_while(|line| !line.starts_with("| seeds from")).take_while(|line| !line.is_empty());
+    let mut lines: Vec<_> = commands.map(str::to_owned).collect();
+    assert!(lines.len() > 4, "the guide has no commands for seeds");
+    for file in fs::read_dir(PathBuf::from(USER_DATA).parent().unwrap()).unwrap() {
+        lines.extend(fs::read_to_string(file.unwrap().path()).unwrap().lines().map(str::to_owned));
+    }
+    lines.retain(|line| !line.is_ascii());
+    assert_eq!(lines, [""; 0]);
+}
+
 /// A new droplet with the files of the user data.
 struct Droplet {
     sandbox: Sandbox,
@@ -164,6 +179,68 @@ fn first_droplet_creates_the_cluster() {
     assert!(droplet.sandbox.sh("ss -Hlun src 127.0.0.1:8600").ok().contains("8600"), "no DNS");
     let token = droplet.sandbox.sh("gossipctl join-token -q worker").ok();
     assert!(token.starts_with("GDTKN-1-"), "{token}");
+}
+
+/// Holds a lock until the script says that it waits.
+const HOLD_LOCK: &str = r#"
+import fcntl, subprocess, sys
+lock = open(sys.argv[1], "w")
+fcntl.lockf(lock, fcntl.LOCK_EX)
+script = subprocess.Popen(["/usr/local/sbin/gossipd-droplet", "/root/gossipd.env"], stdout=subprocess.PIPE, text=True)
+for line in script.stdout:
+    print(line, end="")
+    if "waiting for the lock" in line:
+        lock.close()
+sys.exit(script.wait())
+"#;
+
+#[test]
+fn droplet_waits_for_the_lock_of_dpkg_and_a_second_run_finishes_what_is_missing() {
+    if !can_use_namespaces(&[PROGRAMS, &["ufw", "apt-get", "python3"]].concat()) {
+        return;
+    }
+    let (droplet, tokens) = (Droplet::new(), tempfile::tempdir().unwrap());
+    let sandbox = &droplet.sandbox;
+    let run_with_lock = |lock: &str, code: i32| {
+        let output = Output::of(sandbox.command("python3").args(["-c", HOLD_LOCK, lock]));
+        assert!(output.code == code && output.stdout.contains("waiting for the lock"), "{output:#?}");
+        output
+    };
+    // A stand-in for the package of the agent. apt has no other source.
+    let services = |depends: &str| {
+        let fields = "Version: 1\nArchitecture: all\nMaintainer: ann <ann@example.org>\nDescription: stand-in";
+        let control = format!("Package: gossipd-services\n{fields}\nDepends: {depends}\n");
+        fs::create_dir_all(sandbox.path("/root/agent/DEBIAN")).unwrap();
+        fs::write(sandbox.path("/root/agent/DEBIAN/control"), control).unwrap();
+        sandbox.sh("rm -rf /etc/apt/sources.list*; dpkg-deb --build /root/agent /root/agent.deb 2>&1").ok();
+    };
+    Output::of(command(GOSSIPCTL).arg("prepare").arg(tokens.path())).ok();
+    fs::copy(tokens.path().join("founder-token"), sandbox.path("/root/token")).unwrap();
+    droplet.set("GOSSIPD_PACKAGE", PACKAGE.1.to_str().unwrap());
+    droplet.set("GOSSIPD_SERVICES_PACKAGE", "/root/agent.deb");
+    droplet.set("GOSSIPD_SEEDS", "10.130.27.207");
+    droplet.set("GOSSIPD_JOIN_TOKEN_FILE", "/root/token");
+
+    services("no-such-package");
+    let failed = run_with_lock("/var/lib/dpkg/lock-frontend", 1);
+    assert!(failed.stderr.contains("run 'gossipd-droplet /root/gossipd.env'"), "{failed:#?}");
+    wait_for("the cluster", || {
+        Some(sandbox.sh("gossipctl members")).filter(|listed| listed.code == 0).ok_or_else(String::new)
+    });
+    assert!(sandbox.path("/etc/gossipd/join-token").exists());
+
+    services("gossipd");
+    run_with_lock("/var/cache/apt/archives/lock", 0);
+    assert!(sandbox.sh("dpkg-query --status gossipd-services").ok().contains("install ok installed"));
+    assert!(!sandbox.path("/etc/gossipd/join-token").exists());
+
+    // A later run keeps what the operator has changed.
+    sandbox.sh("echo OPTIONS=--encrypted >/etc/default/gossipd-services; echo own >/etc/gossipd/join-token").ok();
+    assert_eq!(droplet.run().ok(), "gossipd-droplet: this node is in a cluster already\n");
+    assert_eq!(
+        sandbox.sh("cat /etc/default/gossipd-services /etc/gossipd/join-token").ok(),
+        "OPTIONS=--encrypted\nown\n"
+    );
 }
 
 #[test]

@@ -50,6 +50,7 @@ mod released;
 mod restart;
 mod returns;
 mod sandbox;
+mod seeds_timer;
 mod services;
 mod specs;
 mod standing;

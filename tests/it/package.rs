@@ -140,6 +140,7 @@ fn package_installs_removes_and_purges_cleanly() {
         "/usr/share/gossipd/ufw/setup.sh",
         "/usr/share/gossipd/cloud-init/user-data.yaml",
         "/usr/lib/sysusers.d/gossipd.conf",
+        "/etc/needrestart/conf.d/gossipd-package.conf",
         "/etc/ufw/applications.d/gossipd-overlay",
     ] {
         assert!(exists(path), "{path}");
@@ -149,6 +150,7 @@ fn package_installs_removes_and_purges_cleanly() {
     assert!(contents.contains(" ./usr/share/man/man1/gossipctl-node-update.1.gz\n"), "{contents}");
     sandbox.sh("systemd-analyze verify --man=no /lib/systemd/system/gossipd.service").ok();
     sandbox.sh("systemd-analyze verify --man=no /lib/systemd/system/gossipd-shutdown.service").ok();
+    sandbox.sh("cd /usr/lib/systemd/system; systemd-analyze verify --man=no gossipd-seeds*").ok();
     let conffiles = sandbox.sh("dpkg-query --show --showformat='${Conffiles}\n' gossipd").ok();
     for path in ["/etc/gossipd/gossipd.toml", "/etc/ufw/applications.d/gossipd "] {
         assert!(conffiles.contains(path), "{conffiles}");
@@ -177,6 +179,22 @@ fn package_installs_removes_and_purges_cleanly() {
     let left = sandbox.sh("find /etc /usr /var/lib -name '*gossip*' -not -path '*/dpkg/*' -xdev || true").ok();
     let ours = |line: &&str| sandbox.path(line).exists() && !Path::new(line).exists();
     assert_eq!(left.lines().filter(ours).collect::<Vec<_>>(), Vec::<&str>::new());
+}
+
+/// needrestart evaluates the file as Perl, after its own table of exceptions.
+#[test]
+fn needrestart_defers_the_daemon_and_no_other_unit() {
+    if !has_programs(&["perl"]) {
+        return;
+    }
+    let script = r#"use strict; my %nrconf = (override_rc => { qr(^docker) => 0 }); my $rules = shift;
+        eval do { local (@ARGV, $/) = $rules; <> }; die $@ if $@;
+        my $table = $nrconf{override_rc};
+        for my $unit (@ARGV) { print "$unit\n" if grep { $unit =~ /$_/ && !$table->{$_} } keys %$table }"#;
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/needrestart/gossipd-package.conf");
+    let units = ["docker.service", "gossipd.service", "gossipd-consul.service", "gossipd-services.service"];
+    let deferred = Output::of(command("perl").args(["-e", script, file]).args(units)).ok();
+    assert_eq!(deferred, "docker.service\ngossipd.service\n");
 }
 
 /// A restart announces itself to the other nodes. A stop would show as a failure there, or as a leave.

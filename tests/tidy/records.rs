@@ -215,5 +215,6 @@ fn packages_install_the_same_files_in_etc_as_the_released_version() {
         "etc/ufw/applications.d/gossipd 3e36bdfd4b8c8d74",
         "etc/ufw/applications.d/gossipd-overlay ef2941e3c138617d",
     ];
-    assert_eq!(manifests.lines().filter_map(in_etc).collect::<Vec<_>>(), released);
+    let new = ["etc/needrestart/conf.d/gossipd-package.conf e0d6da5218d2e220"];
+    assert_eq!(manifests.lines().filter_map(in_etc).collect::<Vec<_>>(), [&released[..], &new].concat());
 }
