@@ -72,6 +72,9 @@ pub(super) async fn serve(stream: UnixStream, api: Api) -> io::Result<()> {
     if request.path.starts_with("/containers/") {
         return serve_containers(stream, &head, request, api).await;
     }
+    if let Some(volume) = request.path.strip_prefix("/volumes/").filter(|_| request.method == "DELETE") {
+        api.release_volume(volume).await;
+    }
     if !is_swarm(&request.path) {
         return forward(stream, &head, Vec::new(), api).await;
     }

@@ -14,6 +14,7 @@
 //! | [`agents`] | what agents ask each other |
 //! | [`attach`], [`containers`] | containers in overlay networks: requests for them, and how clients see them |
 //! | [`networks`], [`files`] | overlay networks; configs and secrets |
+//! | [`volumes`] | the removal of a volume that ended tasks still have |
 //! | [`repairs`] | findings and repairs after writes that have met |
 //! | [`events`] | `docker events`, with those of the cluster |
 //!
@@ -44,3 +45,4 @@ pub(crate) mod sockets;
 mod swarm;
 #[cfg(test)]
 mod tests;
+mod volumes;
