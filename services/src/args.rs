@@ -56,7 +56,7 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
-    /// See which machines have named volumes, or give a volume up
+    /// See which machines have named volumes, choose a copy, or give a volume up
     #[command(subcommand)]
     Volume(VolumeCommand),
 }
@@ -66,7 +66,9 @@ pub(crate) enum VolumeCommand {
     /// List the named volumes of all machines, also of those that are away
     #[command(visible_alias = "list")]
     Ls,
-    /// Give up volumes of a machine: tasks that wait for them start without their data. Deletes nothing
+    /// Say which machine has the data of a slot. Undoes 'forget', and deletes nothing
+    Use(UseArgs),
+    /// Give up volumes of a machine, and print where their tasks start then. Deletes nothing
     Forget {
         /// The machine, by host name or id
         #[arg(long)]
@@ -75,6 +77,23 @@ pub(crate) enum VolumeCommand {
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
     },
+}
+
+/// Options of `volume use`.
+#[derive(clap::Args, Debug, Clone, Default)]
+pub(crate) struct UseArgs {
+    /// The machine, by host name or id
+    #[arg(long)]
+    pub(crate) node: String,
+    /// The slot, such as db.1. Needed if several slots have a volume of that name
+    #[arg(long, value_name = "SERVICE.N")]
+    pub(crate) slot: Option<String>,
+    /// End the task of the slot if it runs on another copy
+    #[arg(long)]
+    pub(crate) stop: bool,
+    /// Volumes, by name
+    #[arg(required = true, value_name = "VOLUME")]
+    pub(crate) volumes: Vec<String>,
 }
 
 /// Options of `agent`.

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 use gossipd_core::dns::{Code, Data, Outcome, Query, Transport, outcome};
 
 use crate::dns::answer::answer;
+use crate::engine::exports::Mounts;
 use crate::engine::settings::Settings;
 use crate::engine::unix_sockets;
 use crate::host::http::Head;
@@ -42,6 +43,7 @@ pub fn parse_any(data: &[u8]) {
     assert!(findings.check().is_err() || stored::stored(&present) == present);
     let _ = Flow::parse(text);
     Listening::parse(text);
+    Mounts::parse(text).export("/mnt/data");
     assert!(ResolvConf::parse(text).servers.iter().filter_map(NameServer::socket).count() <= 3);
     assert!(Settings::parse(text, |_| data.to_vec()).servers.len() <= data.len());
     assert!(unix_sockets::listening(text).all(|(_, path)| path.starts_with('/')));

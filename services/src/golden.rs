@@ -35,7 +35,7 @@ fn describe_plan(service: &Service) -> String {
     let Restart { after_failure, after_success, delay_ms, attempts_max } = service.restart;
     let nodes: Vec<_> =
         service.eligible.iter().map(|node| (node.as_bytes().first(), service.groups.get(node))).collect();
-    let volumes = service.volumes.as_ref().map(|volumes| (&volumes.sources, volumes.is_written));
+    let volumes = service.volumes.as_ref().map(|volumes| (volumes.foremost(), !volumes.written.is_empty()));
     let flags = [service.is_pinned, service.shares_data, service.is_exclusive, service.may_move].map(u8::from);
     format!(
         "{mode:?} job {:?}, on {nodes:?}, {per_node_max:?} each, reserves {} {}, update {parallelism} {update_pause_ms} {on_failure:?} \

@@ -1,7 +1,7 @@
 //! `gossipctl service ls, ps, inspect, scale, rm, volume`: to look at services and repair them without Docker's client. They talk to gossipd
 //! only, so they work on nodes without an agent, too.
 
-mod volumes;
+pub(crate) mod volumes;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -53,7 +53,11 @@ pub async fn run() -> ExitCode {
             Command::Volume(VolumeCommand::Ls) => print_table(&volumes::table(&connect().await?.tables.snapshot())),
             Command::Volume(VolumeCommand::Forget { node, volumes }) => {
                 let api = connect().await?;
-                volumes::forget(&api.client, &api.tables, &node, &volumes).await?;
+                print_lines(&volumes::forget::run(&api.client, &api.tables.snapshot(), &node, &volumes).await?);
+            }
+            Command::Volume(VolumeCommand::Use(args)) => {
+                let api = connect().await?;
+                print_lines(&volumes::choose::run(&api.client, &api.tables, &args).await?);
             }
         }
         anyhow::Ok(())
@@ -117,6 +121,10 @@ fn print_table(table: &[Vec<String>]) {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}   "));
         println!("{}", cells.collect::<String>().trim_end());
     }
+}
+
+fn print_lines(lines: &[String]) {
+    lines.iter().for_each(|line| println!("{line}"));
 }
 
 fn cells<const N: usize>(cells: [&str; N]) -> Vec<String> {

@@ -89,11 +89,19 @@ pub(crate) struct Change {
     pub(crate) is_rollback: bool,
     /// See [`Document::is_separated`].
     pub(crate) is_separated: bool,
+    /// The number of the rules by which new tasks start.
+    pub(crate) rules: u16,
 }
 
 impl Change {
     pub(crate) const fn new(now_ms: u64) -> Self {
-        Self { now_ms, replaces_tasks: true, is_rollback: false, is_separated: false }
+        Self { now_ms, replaces_tasks: true, is_rollback: false, is_separated: false, rules: AGENT_NUMBER }
+    }
+
+    /// The write of a service. `common`: the rules that all agents know. A reader that starts before all agents keep copies may start
+    /// apart from its writer, so its spec has to count as one from before that rule.
+    pub(crate) fn of_service(now_ms: u64, common: Rules) -> Self {
+        Self { rules: common.max(Rules::V4) as u16, ..Self::new(now_ms) }
     }
 }
 
@@ -355,7 +363,7 @@ impl<T: Spec> Documents<T> {
         (content, index): (&Value, u64),
         change: Change,
     ) -> Result<()> {
-        let Change { now_ms, replaces_tasks, is_rollback, is_separated } = change;
+        let Change { now_ms, replaces_tasks, is_rollback, is_separated, rules } = change;
         let text = content.to_string();
         ensure!(text.len() <= BYTES_MAX, "the spec has {} bytes; up to {BYTES_MAX} are possible", text.len());
         // The pieces are free only if the head is still the known one.
@@ -382,7 +390,7 @@ impl<T: Spec> Documents<T> {
         let rules = match &before {
             Some(head) if !replaces_tasks => head.text.rules,
             Some(Head { previous: Some(previous), .. }) if is_rollback => previous.rules,
-            _ => AGENT_NUMBER,
+            _ => rules,
         };
         let text = Location { at, pieces: pieces.len(), sum: fnv1a(text.bytes()), rules };
         let version = before.as_ref().map_or(now_ms, |head| {

@@ -18,6 +18,7 @@ pub(crate) mod view;
 pub(crate) mod virtual_addresses;
 pub(crate) mod writer;
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -45,12 +46,14 @@ use crate::model::protocol::{
 };
 use crate::model::record::TaskRecord;
 use crate::model::resources::Amounts;
+use crate::model::service::ServiceSpec;
 use crate::model::settings::{self, Settings};
 use crate::model::volumes::known::KnownVolumes;
 use crate::model::volumes::machine::Machine;
 use crate::model::{equality, placement};
 use crate::planner::plan::Service;
 use crate::planner::service::{Version, planned_service};
+use crate::planner::sharing;
 
 /// That of the interfaces of containers.
 const CONTAINER_MTU: u64 = 1_500;
@@ -315,7 +318,14 @@ impl Tables {
         let encrypting = self.are_encrypted(document.spec.membership.networks()).then(|| self.encrypting_workers());
         let members = members.filter(|member| encrypting.as_ref().is_none_or(|nodes| nodes.contains(&member.id)));
         let version = Version::of(document, self.common_rules());
-        self.completions.complete(planned_service(&document.id, version, &document.spec, members))
+        let (spec, reaching) = sharing::resolve(&self.volumes.machines, &document.id, &document.spec, version);
+        self.completions.complete(Service { reaching, ..planned_service(&document.id, version, &spec, members) })
+    }
+
+    /// The spec of a service, with what the engines say about its volumes ([`sharing`]).
+    pub(crate) fn resolved<'a>(&self, document: &'a Document) -> Cow<'a, ServiceSpec> {
+        let version = Version::of(document, self.common_rules());
+        sharing::resolve(&self.volumes.machines, &document.id, &document.spec, version).0
     }
 
     /// The endpoints with which nodes claim their subnets.

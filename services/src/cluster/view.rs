@@ -1,6 +1,7 @@
 //! The tables in the words of the planner. The runner adds when it has learned of each thing; answers to clients need no times.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use gossipd::api::Member;
@@ -8,6 +9,7 @@ use gossipd::record::{Availability, NodeId, Role, Status};
 
 use super::Tables;
 use crate::host::clock::now_unix_ms;
+use crate::model::document::Document;
 use crate::model::placement;
 use crate::model::protocol::Rules;
 use crate::model::resources::Resources;
@@ -15,7 +17,8 @@ use crate::model::volumes::announcement::Ending;
 use crate::planner::arrivals::Arrivals;
 use crate::planner::failures;
 use crate::planner::homes::Storage;
-use crate::planner::plan::{Node, Task, View};
+use crate::planner::plan::{Node, Service, Task, View};
+use crate::planner::service::{self, Version};
 
 /// See [`failures`]. The times are those of gossipd, so they outlast a restart of the agent.
 fn failed_alone(tables: &Tables) -> BTreeSet<NodeId> {
@@ -47,6 +50,7 @@ pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) ->
         let node = Node {
             down_since_ms: is_down.then_some(now_ms),
             has_failed_alone: alone.contains(&member.id),
+            is_shutting_down: member.is_shutting_down(),
             availability: member.availability.unwrap_or(Availability::Active),
             is_manager: member.role == Some(Role::Manager),
             is_worker,
@@ -74,7 +78,20 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     let orphans = writers.filter(|task| !tables.services.exists(&task.service_id, &task.service_name));
     let departed = ending.iter().map(|one| &one.service).filter(|id| tables.services.with_id(id).is_none());
     let removed = orphans.map(|task| &task.service_id).chain(departed).cloned().collect();
-    Storage { machines: tables.volumes.machines.clone(), ending, removed, informed_since_ms: 0 }
+    let rules = tables.common_rules();
+    let user = |document: &Arc<Document>| {
+        let (version, members) =
+            (Version::of(document, rules), tables.members.iter().filter(|one| nodes.contains_key(&one.id)));
+        service::user(&document.id, version, &tables.resolved(document), members)
+    };
+    let users = tables.services.all().filter(|one| !one.spec.mounts.is_empty() && one.spec.problem.is_none());
+    Storage {
+        machines: tables.volumes.machines.clone(),
+        users: users.filter_map(user).collect(),
+        ending,
+        removed,
+        informed_since_ms: 0,
+    }
 }
 
 /// What a [`View`] without times refers to.
@@ -93,6 +110,11 @@ impl ViewData {
         let records = tables.tasks().iter().cloned().map(|task| (task.node, task.name, task.service_id, task.record));
         let (tasks, storage) = (Arrivals::default().update(0, records), storage(tables, &nodes, Vec::new()));
         Self { nodes, tasks, rules: tables.common_rules(), silence_ms: tables.settings().silence_ms, storage }
+    }
+
+    /// A service whose tasks can run on all nodes of the view.
+    pub(crate) fn planned(&self, tables: &Tables, document: &Document) -> Service {
+        tables.planned(document, tables.members.iter().filter(|member| self.nodes.contains_key(&member.id)))
     }
 
     /// The view of no node in particular.

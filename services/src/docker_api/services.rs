@@ -28,7 +28,7 @@ use crate::model::protocol::Rules;
 use crate::model::service::ServiceSpec;
 use crate::model::task::TaskName;
 use crate::model::{equality, stored};
-use crate::status::TaskStatus;
+use crate::status::{Listing, TaskStatus};
 
 /// Published ports for services that name none, as in Docker Swarm.
 const RANDOM_PORTS: RangeInclusive<u16> = 30_000..=32_767;
@@ -314,6 +314,10 @@ impl Api {
         Ok(virtual_addresses::assign(writer.daemon, id, free).await?)
     }
 
+    fn change(&self) -> Change {
+        Change::of_service(now_unix_ms(), self.tables.snapshot().common_rules())
+    }
+
     pub(crate) async fn create_service(&self, request: &Request) -> Reply {
         self.create(request).await.map_err(|refusal| self.name_started_services(&request.body, refusal))
     }
@@ -340,7 +344,7 @@ impl Api {
             self.remove_login(&writer, &id).await?;
             return Err(refusal);
         }
-        self.write(&writer, &id, &content, (0, Change::new(now_unix_ms()))).await?;
+        self.write(&writer, &id, &content, (0, self.change())).await?;
         let tables = self.tables.snapshot();
         let shared = tables.services.find(&id).map(|service| shared_names(&tables, service)).unwrap_or_default();
         let warning = |(name, other): (String, String)| {
@@ -356,7 +360,15 @@ impl Api {
                 "the name {name} is that of a container on node {node}: until it ends, tasks there reach it by the name"
             )
         });
-        let warnings = shared.into_iter().map(warning).chain(container).chain(login).chain(unknown);
+        let with_volumes = tables.services.find(&id).filter(|service| !service.spec.mounts.is_empty());
+        let volumes = with_volumes.map(|service| Listing::new(Arc::clone(&tables)).volume_warnings(service));
+        let warnings = shared
+            .into_iter()
+            .map(warning)
+            .chain(container)
+            .chain(volumes.unwrap_or_default())
+            .chain(login)
+            .chain(unknown);
         Ok(json!({ "ID": id, "Warnings": Vec::from_iter(warnings) }))
     }
 
@@ -411,7 +423,7 @@ impl Api {
             self.assign_address(&writer, &document.id, &spec).await?;
         }
         let is_separated = was_separated || is_asked || document.is_separated;
-        let change = Change { now_ms: now_unix_ms(), replaces_tasks, is_rollback, is_separated };
+        let change = Change { replaces_tasks, is_rollback, is_separated, ..self.change() };
         self.write(&writer, &document.id, &content, (document.index, change)).await?;
         Ok(json!({ "Warnings": Vec::from_iter(login.into_iter().chain(unknown)) }))
     }

@@ -18,6 +18,7 @@ use crate::host::Pending;
 use crate::model::json::{field, list, text};
 use crate::model::net::Subnet;
 use crate::model::resources::Offer;
+use crate::model::volumes::inventory::{Found, Inventory, Questions};
 
 /// An image, and who needs it.
 #[derive(Debug)]
@@ -47,8 +48,11 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     /// Whether a container has ended while the engine ran. The engine remembers its last 256 events, until it ends.
     fn has_seen_end<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>>;
 
-    /// The names of all volumes.
-    fn volumes(&self) -> Pending<'_, Result<Vec<String>>>;
+    /// All named volumes.
+    fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>>;
+
+    /// None: the engine has no volume of that name.
+    fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>>;
 
     /// Fetches an image, unless the right one is here.
     fn ensure_image<'a>(&'a self, image: Image<'a>) -> Pending<'a, Result<()>>;
@@ -136,11 +140,12 @@ impl Engine for Docker {
         })
     }
 
-    fn volumes(&self) -> Pending<'_, Result<Vec<String>>> {
-        Box::pin(async {
-            let listed = self.get("/volumes").await?;
-            Ok(list(field(&listed, "Volumes")).iter().map(|volume| text(field(volume, "Name")).to_owned()).collect())
-        })
+    fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>> {
+        Box::pin(self.inventory(questions))
+    }
+
+    fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>> {
+        Box::pin(self.volume(name))
     }
 
     fn ensure_image<'a>(&'a self, Image { name, service, login }: Image<'a>) -> Pending<'a, Result<()>> {

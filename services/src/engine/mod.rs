@@ -6,6 +6,7 @@
 //! | [`containers`] | the answers, typed |
 //! | [`request`], [`name_servers`] | the request for the container of a task |
 //! | [`images`], [`network`] | fetching images; the one network of all containers |
+//! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
 //! | [`watcher`] | the one reader of the engine's events |
 //! | [`process`], [`settings`] | the settings that the API does not tell |
 //! | [`processes`] | the processes of a container, while the engine does not answer |
@@ -16,6 +17,7 @@
 mod activation;
 pub(crate) mod api;
 pub(crate) mod containers;
+pub(crate) mod exports;
 pub(crate) mod images;
 pub(crate) mod name_servers;
 pub(crate) mod namespace;
@@ -25,6 +27,7 @@ mod processes;
 pub(crate) mod request;
 pub(crate) mod settings;
 pub(crate) mod unix_sockets;
+mod volumes;
 pub(crate) mod watcher;
 
 use std::io;

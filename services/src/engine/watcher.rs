@@ -1,7 +1,8 @@
-//! The one reader of the engine's events. It only tells that something has happened: each part then asks the engine for the present state.
+//! The one reader of the engine's events. It only tells that something has happened, and which volumes were removed: each part then asks the engine for the present state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -11,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::escape;
+use super::volumes::is_anonymous;
 use super::{Docker, read_status};
 use crate::model::record::LABEL;
 
@@ -19,14 +21,18 @@ const FILTERS: &str = r#"{"type":["container","network","volume"]}"#;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before it is opened again.
 const RETRY: Duration = Duration::from_millis(100);
+/// Names of removed volumes that wait for the runner, at most. The next list tells of further removals.
+const REMOVED_MAX: usize = 16_384;
 
 /// Each of these has one listener.
 #[derive(Debug, Default)]
 pub(crate) struct Happened {
     /// To the container of a task.
     pub(crate) tasks: Notify,
-    /// A volume was created or removed.
+    /// A volume was created or removed, or a container has begun or ended to use it.
     pub(crate) volumes: Notify,
+    /// The names of the volumes that were removed.
+    removed_volumes: Mutex<BTreeSet<String>>,
     /// To the state, the name or the networks of any container.
     pub(crate) attached: Notify,
     /// The engine may have restarted.
@@ -56,9 +62,24 @@ impl Happened {
         [&self.tasks, &self.volumes, &self.attached, &self.restart].into_iter().for_each(Notify::notify_one);
     }
 
+    pub(crate) fn remove_volume(&self, name: &str) {
+        let mut removed = self.removed_volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        if removed.len() < REMOVED_MAX {
+            removed.insert(name.to_owned());
+        }
+        self.volumes.notify_one();
+    }
+
+    /// The volumes that were removed since the last call.
+    pub(crate) fn take_removed_volumes(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.removed_volumes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     fn tell(&self, Event { r#type, action, actor }: &Event) {
         match (r#type.as_str(), action.as_str()) {
-            ("volume", "create" | "destroy") => self.volumes.notify_one(),
+            ("volume", _) if is_anonymous(&actor.id) => {}
+            ("volume", "destroy") => self.remove_volume(&actor.id),
+            ("volume", "create" | "mount" | "unmount") => self.volumes.notify_one(),
             (_, "start" | "die" | "rename" | "connect" | "disconnect") => self.attached.notify_one(),
             _ => {}
         }

@@ -13,9 +13,10 @@ use serde_json::Value;
 use super::json::{field, is_blank, list, path, text};
 use super::schema::{CHOSEN_PORTS, CLUSTER, DROPPED, EMPTY, Field, Fill, INIT, SERVICE, Shape};
 
-/// Label of a service: [`CACHE`] if its tasks can start with empty volumes on any node.
+/// Label of a service: [`CACHE`] if its tasks can start with empty volumes on any node, [`SHARED`] if all machines reach its volumes.
 pub(super) const VOLUMES_LABEL: &str = "gossipd.volumes";
 pub(super) const CACHE: &str = "cache";
+pub(super) const SHARED: &str = "shared";
 /// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that.
 pub(super) const SOCKET_LABEL: &str = "gossipd.docker-socket";
 /// Label of a service: `false` if its tasks stay where they are when another node has fewer.
@@ -157,8 +158,10 @@ pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> 
         check_traffic_labels(&traffic_labels(&labels))?;
     }
     let volumes = labels.get(VOLUMES_LABEL);
-    if let Some(value) = volumes.filter(|value| *value != CACHE && volumes != known.get(VOLUMES_LABEL)) {
-        return Err(format!("label {VOLUMES_LABEL}={value}: expected {CACHE}, or leave the label out"));
+    if let Some(value) =
+        volumes.filter(|value| ![CACHE, SHARED].contains(&value.as_str()) && volumes != known.get(VOLUMES_LABEL))
+    {
+        return Err(format!("label {VOLUMES_LABEL}={value}: expected {CACHE} or {SHARED}, or leave the label out"));
     }
     if let Some(key) = unknown_labels(spec, before).find(|key| key.starts_with(PUBLISH_PREFIX)) {
         let known: Vec<_> = LABELS.into_iter().filter(|known| known.starts_with(PUBLISH_PREFIX)).collect();

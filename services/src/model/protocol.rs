@@ -15,6 +15,7 @@ pub(crate) enum Rules {
     V2,
     V3,
     V4,
+    V5,
 }
 
 impl Rules {
@@ -24,7 +25,8 @@ impl Rules {
             ..2 => Self::V1,
             2 => Self::V2,
             3 => Self::V3,
-            _ => Self::V4,
+            4 => Self::V4,
+            _ => Self::V5,
         }
     }
 
@@ -53,6 +55,11 @@ impl Rules {
         self >= Self::V4
     }
 
+    /// Whether a slot keeps its own copy of a volume. Before, any volume of that name would do.
+    pub(crate) fn keep_copies(self) -> bool {
+        self >= Self::V5
+    }
+
     /// Whether other nodes replace the claims, and the tasks without data, of a node whose agent is dead or hangs.
     pub(crate) fn replace_unmanaged_tasks(self) -> bool {
         self >= Self::V4
@@ -65,7 +72,7 @@ impl Rules {
 }
 
 /// The number of the latest rules that this agent knows. All nodes list it.
-pub(crate) const AGENT_NUMBER: u16 = Rules::V4 as u16;
+pub(crate) const AGENT_NUMBER: u16 = Rules::V5 as u16;
 
 /// The network for overlay subnets, and the task that claims one.
 pub(crate) const NETWORK: &str = "ingress";

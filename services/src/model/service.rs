@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::document::Spec;
 use super::fields::{REBALANCE_LABEL, SOCKET_LABEL};
-use super::json::{count, field, labels, list, path, text};
+use super::json::{count, field, is_blank, labels, list, path, text};
 use super::network::Membership;
 use super::placement::Placement;
 use super::protocol::Rules;
@@ -105,6 +105,10 @@ pub(crate) struct Mount {
     /// With templates.
     pub(crate) source: String,
     pub(crate) is_written: bool,
+    /// It has options for the driver, with which an engine that lacks the volume creates it.
+    pub(crate) has_options: bool,
+    /// The path of the host that these options bind.
+    pub(crate) device: Option<String>,
 }
 
 /// A config or secret of a service, and its file in the containers.
@@ -243,6 +247,11 @@ impl UpdateConfig {
     }
 }
 
+/// Whether the option `o` of a volume binds a path of the host.
+pub(crate) fn is_bind(options: &str) -> bool {
+    options.split(',').any(|option| matches!(option, "bind" | "rbind"))
+}
+
 impl Mount {
     fn parse(mount: &Value) -> Option<Self> {
         let (source, driver) = (text(field(mount, "Source")), path(mount, "VolumeOptions.DriverConfig"));
@@ -255,7 +264,9 @@ impl Mount {
             "volume" => MountKind::Volume,
             _ => return None,
         };
-        Some(Self { kind, source: source.to_owned(), is_written: *field(mount, "ReadOnly") != true })
+        let (has_options, is_written) = (!is_blank(field(driver, "Options")), *field(mount, "ReadOnly") != true);
+        let device = is_bind(text(path(driver, "Options.o"))).then(|| text(path(driver, "Options.device")).to_owned());
+        Some(Self { kind, source: source.to_owned(), is_written, has_options, device })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The rules about data that follow from a spec: where its tasks write, and whether two tasks of a slot may run at once.
 
 use super::data::Data;
-use super::fields::{CACHE, VOLUMES_LABEL};
+use super::fields::{CACHE, SHARED, VOLUMES_LABEL};
 use super::protocol::Rules;
 use super::service::{Mode, Mount, MountKind, Order, ServiceSpec};
 use super::template::Names;
@@ -62,6 +62,11 @@ impl ServiceSpec {
     /// Whether the user says that the volumes are caches.
     pub(crate) fn has_caches(&self) -> bool {
         self.has_label(VOLUMES_LABEL, CACHE)
+    }
+
+    /// Whether the user says that all machines reach the volumes.
+    pub(crate) fn has_shared_volumes(&self) -> bool {
+        self.has_label(VOLUMES_LABEL, SHARED)
     }
 
     /// Where a task writes. `names`: its values for templates.

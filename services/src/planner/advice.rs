@@ -1,95 +1,263 @@
 //! What people read about volumes: in `service ps`, in findings, and when they remove a node.
+//!
+//! A remedy names the commands that keep data before the command that gives data up.
+
+use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::record::NodeId;
 
-use super::homes::{Cause, Wait};
+use super::homes::remarks::Remark;
+use super::homes::{Cause, Place, Unread, Wait};
 use super::plan::Obstacle;
 use crate::model::problem::{Problem, printable};
+use crate::model::protocol::Rules;
 use crate::model::volumes::known::Machines;
+use crate::model::volumes::machine::Volume;
 
-/// Volumes that one sentence names, at most.
+/// Volumes or copies that one sentence names, at most.
 const NAMED_MAX: usize = 5;
 /// Longest text. Other nodes have chosen the names in it.
 const CHARS_MAX: usize = 1_000;
+/// What an operator replaces in a command.
+const NODE: &str = "NODE";
+/// The last second that RFC 3339 can write.
+const TIME_S_MAX: u64 = 253_402_300_799;
+
+/// When the files of a volume have changed last, if its agent has looked.
+pub(crate) fn last_change(volume: &Volume) -> Option<String> {
+    let time = UNIX_EPOCH + Duration::from_secs((volume.changed / 1_000).min(TIME_S_MAX));
+    (volume.changed > 0).then(|| humantime::format_rfc3339_seconds(time).to_string())
+}
+
+fn use_command(node: &str, volumes: &[String]) -> String {
+    format!("gossipctl service volume use --node {node} {}", volumes.join(" "))
+}
 
 /// The command that gives up volumes of a machine.
-fn command(machines: &Machines, node: NodeId, volumes: &[String]) -> String {
+fn forget_command(machines: &Machines, node: NodeId, volumes: &[String]) -> String {
     format!("gossipctl service volume forget --node {} {}", machines.name(node), volumes.join(" "))
 }
 
-/// Why a task waits for the machine with its volumes, and the ways out.
-pub(crate) fn of_wait(machines: &Machines, Wait { node, volumes, cause }: &Wait) -> Problem {
-    let name = machines.name(*node);
-    let (state, cure) = match cause {
-        Cause::Down => ("is down".to_owned(), format!("start {name}")),
-        Cause::Gone => ("is no member".to_owned(), format!("let {name} join again")),
-        Cause::Silent => ("has no agent or Docker Engine that answers".to_owned(), format!("start both on {name}")),
-        Cause::Drained => ("is drained".to_owned(), format!("run 'gossipctl node activate {name}'")),
-        Cause::Paused => ("is paused".to_owned(), format!("run 'gossipctl node activate {name}'")),
-        Cause::Excluded => ("does not meet the constraints".to_owned(), format!("let {name} meet them")),
-        Cause::Lacks(volume, other) => {
-            let what = format!(
-                "waits for volume {volume}, which is on {}, while {name} has {}",
-                machines.name(*other),
-                volumes.join(", ")
-            );
-            let forget = command(machines, *other, std::slice::from_ref(volume));
-            return (what, format!("copy the volume to {name}, or start with an empty one: '{forget}'"));
-        }
-    };
-    let what = format!("waits for {name}, which {state}, and has volume {}", volumes.join(", "));
-    (what, format!("{cure}, or give its data up: '{}'", command(machines, *node, volumes)))
+/// The words about one slot.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Advice<'a> {
+    pub(crate) machines: &'a Machines,
+    pub(crate) service: &'a str,
+    pub(crate) slot: u32,
 }
 
-/// What `service ps` says of a slot.
-pub(crate) fn of_obstacle(machines: &Machines, obstacle: &Obstacle) -> String {
-    let text = match obstacle {
-        Obstacle::Home(wait) => {
-            let (what, remedy) = of_wait(machines, wait);
-            format!("{what}: {remedy}")
+impl Advice<'_> {
+    fn choose(&self, node: &str, volumes: &[String]) -> String {
+        format!("{} --slot {}.{}", use_command(node, volumes), self.service, self.slot)
+    }
+
+    fn label(&self, value: &str) -> String {
+        format!("docker service update --label-add gossipd.volumes={value} {}", self.service)
+    }
+
+    /// What is wrong with a machine, and what mends that.
+    fn state(&self, node: NodeId, cause: Cause) -> (&'static str, String) {
+        let name = self.machines.name(node);
+        match cause {
+            Cause::Down => ("is down", format!("start {name}")),
+            Cause::Gone => ("is no member", format!("let {name} join again")),
+            Cause::Silent => ("has no agent or Docker Engine that answers", format!("start both on {name}")),
+            Cause::Missing => (
+                "no longer has that copy in its Docker Engine",
+                format!("mount the disk or start the volume plugin on {name}, and restart Docker there"),
+            ),
+            Cause::Drained => ("is drained", format!("run 'gossipctl node activate {name}'")),
+            Cause::Paused => ("is paused", format!("run 'gossipctl node activate {name}'")),
+            Cause::Excluded => ("does not meet the constraints", format!("let {name} meet them")),
+            Cause::Unreached => ("does not reach a shared volume of the task", format!("create or mount it on {name}")),
+            Cause::Full => ("has no room for the task", format!("make room on {name}")),
         }
-        Obstacle::Writer(node) => {
-            format!("waits for an earlier task on {}, which may still write to its data", machines.name(*node))
+    }
+
+    /// The machine of a copy, with what helps to judge the copy.
+    fn describe(&self, (node, name): &Place) -> String {
+        let volume = self.machines.volume(*node, name);
+        let changed =
+            volume.and_then(last_change).map_or("last change unknown".to_owned(), |at| format!("changed {at}"));
+        let last = volume.and_then(|volume| volume.uses.iter().max_by_key(|one| one.stamp));
+        let used = last.map(|one| format!(", last used by {}.{}", one.service, one.slot)).unwrap_or_default();
+        let given_up = if self.machines.is_given_up(*node, name) { ", given up" } else { "" };
+        format!("{} ({changed}{used}{given_up})", self.machines.name(*node))
+    }
+
+    /// The remedy for copies that may be one volume of a file server.
+    fn if_shared<'b>(&self, mut copies: impl Iterator<Item = (NodeId, &'b String)>) -> String {
+        let may_be = copies.any(|(node, name)| self.machines.volume(node, name).is_some_and(|one| one.setup != 0));
+        if may_be { format!(" If all machines reach the volume: '{}'.", self.label("shared")) } else { String::new() }
+    }
+
+    fn of_home(&self, node: NodeId, volumes: &[String], cause: Cause) -> Problem {
+        let (name, all, (state, cure)) = (self.machines.name(node), volumes.join(", "), self.state(node, cause));
+        let what = match cause {
+            Cause::Missing => format!("waits for {name}, whose Docker Engine no longer has the copy of volume {all}"),
+            _ => format!("waits for {name}, which {state}, and has volume {all}"),
+        };
+        let shared = self.if_shared(volumes.iter().map(|name| (node, name)));
+        let mut remedy = format!("{cure}.{shared} If the data is in another copy: '{}'", self.choose(NODE, volumes));
+        if matches!(cause, Cause::Down | Cause::Gone | Cause::Missing | Cause::Excluded) {
+            remedy += &format!(". To give the data up: '{}'", forget_command(self.machines, node, volumes));
         }
-    };
+        (what, remedy)
+    }
+
+    fn of_reader(&self, writer: &str, volume: &str, why: Unread) -> Problem {
+        let name = |node| self.machines.name(node);
+        let (what, cure) = match why {
+            Unread::Unplaced => {
+                ("has not started yet".to_owned(), format!("see why with 'gossipctl service ps {writer}'"))
+            }
+            Unread::At(node, cause) => {
+                let (state, cure) = self.state(node, cause);
+                (format!("has it on {}, which {state}", name(node)), cure)
+            }
+            Unread::Apart(node, own) => (
+                format!("has it on {}, while the other volumes of the task are on {}", name(node), name(own)),
+                format!("copy those to {}, and run '{}'", name(node), self.choose(&name(node), &["VOLUME".to_owned()])),
+            ),
+        };
+        (
+            format!("waits for volume {volume}: its writer {writer} {what}"),
+            format!("{cure}. If the task can do without that data: '{}'", self.label("cache")),
+        )
+    }
+
+    /// Why a task waits for its volumes, and the ways out.
+    pub(crate) fn of_wait(&self, wait: &Wait) -> Problem {
+        let machines = self.machines;
+        let volume = |copies: &[Place]| copies.first().map(|(_, name)| name.clone()).unwrap_or_default();
+        match wait {
+            Wait::Home { node, volumes, cause } => self.of_home(*node, volumes, *cause),
+            Wait::Apart { node, volumes, other: (other, volume) } => {
+                let (name, other, all) = (machines.name(*node), machines.name(*other), volumes.join(", "));
+                let choose = self.choose(&name, std::slice::from_ref(volume));
+                (
+                    format!("waits for volume {volume}, which is on {other}, while {name} has {all}"),
+                    format!("copy the volume to {name}, or create it there empty. Then run '{choose}'"),
+                )
+            }
+            Wait::Unclear(copies) => {
+                let named: Vec<_> = copies.iter().take(NAMED_MAX).map(|copy| self.describe(copy)).collect();
+                let (volume, shared) =
+                    (volume(copies), self.if_shared(copies.iter().map(|(node, name)| (*node, name))));
+                let choose = self.choose(NODE, std::slice::from_ref(&volume));
+                (
+                    format!(
+                        "waits until you say which volume {volume} has its data; there are copies on {}",
+                        named.join(", ")
+                    ),
+                    format!(
+                        "run '{choose}'.{shared} To start empty, create the volume on a machine without a copy, and name that machine"
+                    ),
+                )
+            }
+            Wait::Occupied(copies) => {
+                let named: Vec<_> = copies.iter().take(NAMED_MAX).map(|(node, _)| machines.name(*node)).collect();
+                let volume = volume(copies);
+                let choose = self.choose(NODE, std::slice::from_ref(&volume));
+                (
+                    format!(
+                        "waits for a node on which volume {volume} would be empty: it has other data on {}",
+                        named.join(", ")
+                    ),
+                    format!("add or activate a node. To start on that data: '{choose}'"),
+                )
+            }
+            Wait::Reader { writer, volume, why } => self.of_reader(writer, volume, *why),
+        }
+    }
+
+    /// What `service ps` says of a slot.
+    pub(crate) fn of_obstacle(&self, obstacle: &Obstacle) -> String {
+        let text = match obstacle {
+            Obstacle::Home(wait) => {
+                let (what, remedy) = self.of_wait(wait);
+                format!("{what}: {remedy}")
+            }
+            Obstacle::Writer(node) => {
+                format!("waits for an earlier task on {}, which may still write to its data", self.machines.name(*node))
+            }
+        };
+        printable(&text, CHARS_MAX)
+    }
+}
+
+/// The finding for a remark about a service.
+pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> Problem {
+    let (Remark::OtherCopy { slot, copy, .. } | Remark::NotOwn { slot, copy } | Remark::ReadsApart { slot, copy, .. }) =
+        remark;
+    let (advice, (node, volume)) = (Advice { machines, service, slot: *slot }, copy);
+    let (name, volumes) = (machines.name(*node), std::slice::from_ref(volume));
+    let choose = advice.choose(&name, volumes);
+    match remark {
+        Remark::OtherCopy { home, .. } => (
+            format!(
+                "service {service} keeps its data on {}, but there is another volume {volume} on {}",
+                machines.name(*home),
+                advice.describe(copy)
+            ),
+            format!(
+                "if that copy has the right data: '{choose} --stop'.{} Otherwise end this finding with '{}', which deletes nothing",
+                advice.if_shared([(*node, volume)].into_iter()),
+                forget_command(machines, *node, volumes)
+            ),
+        ),
+        Remark::NotOwn { .. } => (
+            format!(
+                "task {service}.{slot} runs on volume {volume} on {name}, but its data was given up: the next task does not start there"
+            ),
+            format!("to keep that copy: '{choose}'"),
+        ),
+        Remark::ReadsApart { node, writer, .. } => (
+            format!(
+                "task {service}.{slot} reads volume {volume} on {}, but service {writer} writes it on {name}",
+                machines.name(*node)
+            ),
+            format!(
+                "run 'docker service update --force {service}', so that the task starts on {name}. If it can do without that data: '{}'",
+                advice.label("cache")
+            ),
+        ),
+    }
+}
+
+/// The warning for a new service whose constraints exclude the copy of another service.
+pub(crate) fn of_own_volume(machines: &Machines, (node, volume): &Place, other: &str) -> String {
+    let name = machines.name(*node);
+    let text = format!(
+        "service {other} has volume {volume} on {name}, which the constraints exclude: the new service gets an empty volume of that name on another node"
+    );
     printable(&text, CHARS_MAX)
 }
 
-/// A volume that a service has left on a machine. `home`: where it keeps its data.
-pub(crate) fn of_left_behind(
-    machines: &Machines,
-    service: &str,
-    (node, volume): &(NodeId, String),
-    home: NodeId,
-) -> Problem {
-    let (name, home) = (machines.name(*node), machines.name(home));
-    let what = format!(
-        "service {service} keeps its data on {home}, but {name} has a volume {volume}, too, which may have other data"
-    );
-    let forget = command(machines, *node, std::slice::from_ref(volume));
-    (what, format!("save what you need from the volume on {name}. Then run '{forget}', or remove the volume there"))
-}
-
-/// Volumes are not protected, because of these nodes.
-pub(crate) fn of_earlier_agents(nodes: &[String]) -> Problem {
-    let nodes = nodes.join(", ");
-    let what = format!(
-        "a task that fails can start on an empty volume of another node, until these nodes have gossipd-services 0.4.0: {nodes}"
-    );
+/// Volumes are not protected, because the agents of these nodes have earlier rules. `rules`: the lowest of them.
+pub(crate) fn of_earlier_agents(rules: Rules, nodes: &[String]) -> Problem {
+    let risk = if rules.keep_homes() {
+        "a task whose node is drained or paused can start on another volume of the same name"
+    } else {
+        "a task that fails can start on an empty volume of another node"
+    };
+    let what = format!("{risk}, until these nodes have gossipd-services 0.5.0: {}", nodes.join(", "));
     (what, "upgrade them, or remove those that are gone".to_owned())
 }
 
 /// The warning for the removal of a node; none: no service has data there.
 pub(crate) fn of_removal(machines: &Machines, node: NodeId) -> Option<String> {
-    let is_used = |name: &&String| machines.home(node, name).is_some_and(|volume| !volume.uses.is_empty());
+    let is_used =
+        |name: &&String| machines.home(node, name).is_some_and(|volume| !volume.uses.is_empty() && volume.export == 0);
     let used: Vec<_> = machines.get(node)?.volumes.keys().filter(is_used).cloned().collect();
     let named = used.get(..used.len().min(NAMED_MAX)).filter(|named| !named.is_empty())?;
     let more = if named.len() < used.len() { " 'gossipctl service volume ls' lists further volumes." } else { "" };
     let text = format!(
-        "{} has the data of volume {}: tasks that need it wait until the machine joins again.{more} To give the data up: '{}'",
+        "{} has the data of volume {}: tasks that need it wait until the machine joins again.{more} If the data is in another copy: '{}'. To give the data up: '{}'",
         machines.name(node),
         named.join(", "),
-        command(machines, node, named)
+        use_command(NODE, named),
+        forget_command(machines, node, named)
     );
     Some(printable(&text, CHARS_MAX))
 }

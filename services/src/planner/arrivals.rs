@@ -1,12 +1,15 @@
 //! When this node has learned of the states of nodes and tasks. The planner's times are those of this node's clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
 use super::plan::{Node, Task};
 use crate::model::record::TaskRecord;
 use crate::model::task::State;
+
+/// How long a stack has to be without a new service until it counts as complete, in milliseconds.
+const STACK_QUIET_MS: u64 = 2_000;
 
 /// Members that have not left, and when this node learned that they went down.
 #[derive(Debug, Default)]
@@ -36,6 +39,30 @@ impl Nodes {
     }
 }
 
+/// When this node learned of the services of stacks. `docker stack deploy` creates them one by one.
+#[derive(Debug, Default)]
+pub(crate) struct Stacks {
+    /// By the ids of the services.
+    seen_ms: BTreeMap<String, u64>,
+}
+
+impl Stacks {
+    /// Takes the id and the stack of each service. Returns the stacks that have got a service within [`STACK_QUIET_MS`].
+    pub(crate) fn update<'a>(
+        &mut self,
+        now_ms: u64,
+        services: impl Iterator<Item = (&'a String, &'a String)>,
+    ) -> BTreeSet<String> {
+        let (mut known, mut growing) = (std::mem::take(&mut self.seen_ms), BTreeSet::new());
+        for (id, stack) in services {
+            let (id, since_ms) = known.remove_entry(id).unwrap_or_else(|| (id.clone(), now_ms));
+            self.seen_ms.insert(id, since_ms);
+            growing.extend((now_ms.saturating_sub(since_ms) < STACK_QUIET_MS).then(|| stack.clone()));
+        }
+        growing
+    }
+}
+
 /// When this node learned of the states of tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals {
@@ -54,7 +81,7 @@ impl Arrivals {
         for (node, id, service, record) in records {
             let TaskRecord { slot, version, state, rank, failures, is_move, is_ready, runs, reserved, data, .. } =
                 record;
-            let key = (node, id.clone());
+            let (key, created_ms) = ((node, id.clone()), record.created_ms);
             let known = self.seen.get(&key).filter(|(known, _)| *known == state);
             let since_ms = known.map_or(now_ms, |(_, since)| *since);
             seen.insert(key, (state, since_ms));
@@ -66,6 +93,7 @@ impl Arrivals {
                 version,
                 state,
                 since_ms,
+                created_ms,
                 rank,
                 failures,
                 is_move,

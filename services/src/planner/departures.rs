@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use gossipd::record::NodeId;
 
-use super::plan::{EXCLUSIVE_GRACE_MS, Node, Task};
+use super::plan::{EXCLUSIVE_GRACE_MS, Node, Task, hold_ms};
 use crate::model::volumes::announcement::Ending;
 
 /// How long the rest of a node's endpoints may stay after the first one has gone, in milliseconds.
@@ -38,9 +38,8 @@ impl Departures {
             writer.gone_ms.get_or_insert(now_ms);
         }
         for task in tasks.iter().filter(|task| !task.data.folders.is_empty()) {
-            let is_recent =
-                |since: u64| now_ms.saturating_sub(since) <= EXCLUSIVE_GRACE_MS.max(silence_ms.unwrap_or(0));
             let node = nodes.get(&task.node);
+            let is_recent = |since: u64| now_ms.saturating_sub(since) <= hold_ms(node, &task.data, silence_ms);
             let may_write = task.state.has_begun();
             if !may_write || node.is_some_and(|node| !node.down_since_ms.is_none_or(is_recent)) {
                 self.writers.remove(&task.id);

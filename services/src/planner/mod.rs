@@ -5,6 +5,7 @@
 //! | [`plan`] | the rules |
 //! | [`service`], [`arrivals`] | its inputs: a spec by the rules in force; when this node has learned what |
 //! | [`homes`], [`departures`] | where the data of a slot is; writers on nodes that have left |
+//! | [`sharing`] | which named volumes all machines reach |
 //! | [`advice`] | what people read about volumes |
 
 pub(crate) mod advice;
@@ -16,5 +17,6 @@ pub(crate) mod failures;
 pub(crate) mod homes;
 pub(crate) mod plan;
 pub(crate) mod service;
+pub(crate) mod sharing;
 #[cfg(test)]
 mod simulation;

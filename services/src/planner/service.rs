@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::api::Member;
 
-use super::homes::Volumes;
+use super::homes::{Slots, User, Volumes};
 use super::plan::{Job, Service};
 use crate::model::document::Document;
 use crate::model::protocol::Rules;
@@ -17,20 +17,46 @@ pub(crate) fn is_pinned(spec: &ServiceSpec, Version { rules, common, .. }: Versi
     spec.has_volume_of_node(rules) && !(common.keep_homes() && spec.has_caches())
 }
 
-/// The volumes that decide where tasks start: those that they write, or else those that they read.
-pub(crate) fn volumes(id: &str, spec: &ServiceSpec, version: Version) -> Option<Volumes> {
-    if !version.common.keep_homes() || spec.has_caches() || spec.mode == Mode::Global {
+/// The volumes of a service's nodes, unless they are caches.
+pub(crate) fn all_volumes(id: &str, spec: &ServiceSpec, version: Version) -> Option<Volumes> {
+    if !version.common.keep_homes() || spec.has_caches() || !spec.has_volume_of_node(version.rules) {
         return None;
     }
-    [true, false].into_iter().find_map(|is_written| {
-        let sources: Vec<_> = spec.volumes_of_node(version.rules, is_written).map(str::to_owned).collect();
-        (!sources.is_empty()).then(|| Volumes {
-            service: ServiceRef { id: id.to_owned(), name: spec.name.clone() },
-            labels: spec.labels.clone(),
-            sources,
-            is_written,
-        })
+    let sources = |is_written| spec.volumes_of_node(version.rules, is_written).map(str::to_owned);
+    let written: Vec<_> = sources(true).collect();
+    let read: Vec<_> = sources(false).filter(|source| !written.contains(source)).collect();
+    (!written.is_empty() || !read.is_empty()).then(|| Volumes {
+        service: ServiceRef { id: id.to_owned(), name: spec.name.clone() },
+        labels: spec.labels.clone(),
+        written,
+        read,
+        may_read_apart: !version.rules.keep_copies() && !spec.is_job(),
     })
+}
+
+/// The volumes that decide where tasks start.
+pub(crate) fn volumes(id: &str, spec: &ServiceSpec, version: Version) -> Option<Volumes> {
+    all_volumes(id, spec, version).filter(|_| spec.mode != Mode::Global)
+}
+
+pub(crate) const fn slots(spec: &ServiceSpec) -> Slots {
+    match spec.mode {
+        Mode::Global => Slots::Global,
+        Mode::Replicated(total) if spec.is_job() => Slots::Job(total),
+        Mode::Replicated(replicas) => Slots::Replicas(replicas),
+    }
+}
+
+/// What other services need to know of a service with volumes.
+pub(crate) fn user<'a>(
+    id: &str,
+    version: Version,
+    spec: &ServiceSpec,
+    members: impl Iterator<Item = &'a Member>,
+) -> Option<User> {
+    let volumes = all_volumes(id, spec, version)?;
+    let eligible = members.filter(|member| spec.placement.allows(member, version.rules)).map(|member| member.id);
+    Some(User { volumes, slots: slots(spec), eligible: eligible.collect(), runs_on: spec.restart.after_success })
 }
 
 /// Whether tasks of a slot on two nodes would reach the same data.
@@ -42,7 +68,7 @@ fn shares_data(spec: &ServiceSpec, Version { rules, common, .. }: Version) -> bo
 fn is_exclusive(spec: &ServiceSpec, version: Version) -> bool {
     let may_move = version.common.keep_homes() || !is_pinned(spec, version);
     may_move && (spec.is_job() || shares_data(spec, version))
-        || volumes("", spec, version).is_some_and(|one| one.is_written)
+        || volumes("", spec, version).is_some_and(|one| !one.written.is_empty())
 }
 
 /// Whether a node has a part in a job that began at this time. As in a Swarm, a global job runs on the nodes that were there.
@@ -108,6 +134,8 @@ pub(crate) fn planned_service<'a>(
         volumes: volumes(id, spec, version),
         shares_data: spec.mode != Mode::Global && shares_data(spec, version),
         is_exclusive: is_exclusive(spec, version),
+        reaching: None,
+        is_stack_growing: false,
         runs: None,
         agent_min: spec.agent_min,
         may_move: spec.may_move(),

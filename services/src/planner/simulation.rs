@@ -177,7 +177,7 @@ impl Cluster {
             fewest: 0,
             broken,
             failing: BTreeSet::new(),
-            rules: Rules::V4,
+            rules: Rules::V5,
             groups: BTreeMap::new(),
             reserved: Resources::default(),
             is_exclusive: false,
@@ -365,6 +365,7 @@ impl Cluster {
                 is_worker,
                 has_announced: is_worker,
                 has_failed_alone: false,
+                is_shutting_down: false,
                 awaited_since_ms: (!is_down && !is_worker).then_some(now_ms),
                 capacity: CAPACITY,
                 agent: self.rules as u16,
@@ -931,7 +932,6 @@ fn random_events(mut cluster: Cluster, seed: u64) -> Cluster {
                 }
             },
             2 if cluster.world.is_running(cluster.hosts[(host + 1) % 5]) => {
-                cluster.data.iter_mut().for_each(|run| run.may_change = true);
                 cluster.set(host, if random(2) == 0 { Availability::Drain } else { Availability::Active });
             }
             3 => {

@@ -12,6 +12,8 @@ use crate::model::service::Mode;
 
 /// The longest delay of a restart is 160 s.
 const CALM_MAX: Duration = Duration::from_secs(400);
+/// How long a finding lasts until the operator follows it.
+const PATIENCE: Duration = Duration::from_secs(16);
 
 impl World {
     pub(super) fn tables(&self, machine: usize) -> Arc<Tables> {
@@ -87,16 +89,29 @@ impl World {
 
     fn difference(&self) -> Option<String> {
         let of_machine = |machine| self.broken_object(machine).or_else(|| self.wrong_findings(machine));
-        (0..MACHINES).find_map(of_machine).or_else(|| self.wrong_tasks()).or_else(|| self.open_job())
+        (0..MACHINES)
+            .find_map(of_machine)
+            .or_else(|| self.wrong_tasks())
+            .or_else(|| self.open_job())
+            .or_else(|| self.reader_without_rows())
     }
 }
 
 impl Shared {
-    /// Waits until all services run as they should.
+    /// Waits until all services run as they should. An operator follows each finding about a waiting task that lasts.
     pub(super) async fn calm(&self) {
         let end = Instant::now() + CALM_MAX;
+        let mut seen = (Vec::new(), Instant::now());
         loop {
             sleep(Duration::from_secs(2)).await;
+            let mut waits = self.volume_findings(0);
+            waits.retain(|(what, _)| what.contains(" waits ") && !what.contains("its writer"));
+            if waits != seen.0 {
+                seen = (waits, Instant::now());
+            } else if let Some(wait) = waits.first().filter(|_| seen.1.elapsed() >= PATIENCE) {
+                self.end_wait(wait).await;
+                seen.1 = Instant::now();
+            }
             let mut world = self.lock();
             match world.difference() {
                 Some(difference) if Instant::now() > end => return world.report(difference),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::data::Disk;
 use super::{Shared, World};
 use crate::engine::api::{Engine, Image};
 use crate::engine::containers::{Connection, Container, Health, Listed, Phase};
@@ -20,6 +21,7 @@ use crate::model::network::DOCKER_NETWORK;
 use crate::model::resources::Offer;
 use crate::model::service::{Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
+use crate::model::volumes::inventory::{Found, Inventory, Questions};
 
 /// How long a container with a mount writes on after its stop signal, as a database that flushes.
 const FLUSH: Duration = Duration::from_secs(2);
@@ -57,6 +59,10 @@ pub(super) struct Program {
 }
 
 impl Program {
+    pub(super) fn has_ended(&self) -> bool {
+        self.phase == Phase::Exited
+    }
+
     /// The name of a task in slot 0 has the id of its node.
     fn work(&self) -> (String, u32) {
         (self.spec.image.clone(), TaskName::parse(&self.name).slot.parse().unwrap_or(0))
@@ -67,7 +73,7 @@ impl Program {
 pub(super) struct Dockerd {
     pub(super) condition: Condition,
     pub(super) programs: Vec<Program>,
-    pub(super) volumes: BTreeSet<String>,
+    pub(super) disk: Disk,
     /// It lists no volumes.
     pub(super) has_broken_plugin: bool,
     /// The image and the slot of each task of a job that has done its work.
@@ -226,10 +232,17 @@ impl Engine for Socket {
         self.ask(|engine| Ok(engine.find(container)?.is_end_seen))
     }
 
-    fn volumes(&self) -> Pending<'_, Result<Vec<String>>> {
-        self.ask(|engine| {
+    fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>> {
+        self.ask(move |engine| {
             anyhow::ensure!(!engine.has_broken_plugin, "a volume plugin does not answer");
-            Ok(engine.volumes.iter().cloned().collect())
+            Ok(engine.disk.inventory(&questions))
+        })
+    }
+
+    fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>> {
+        self.ask(move |Dockerd { disk, .. }| {
+            let found = |is_global: bool| Found { folder: (!is_global).then_some(disk.mark), export: is_global.into() };
+            Ok(disk.volumes.get(name).map(|files| found(files.is_global)))
         })
     }
 
@@ -248,7 +261,7 @@ impl Engine for Socket {
         Box::pin(self.change(move |world| {
             let engine = &mut world.machines[self.machine].dockerd;
             let is_volume = |mount: &&Mount| mount.kind == MountKind::Volume;
-            engine.volumes.extend(task.spec.mounts.iter().filter(is_volume).map(|mount| mount.source.clone()));
+            task.spec.mounts.iter().filter(is_volume).for_each(|mount| engine.disk.write(&mount.source, []));
             engine.programs.push(Program {
                 id: format!("id of {name}"),
                 name: name.to_owned(),
@@ -274,8 +287,8 @@ impl Engine for Socket {
     fn start<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>> {
         Box::pin(self.change(|world| {
             let one = world.machines[self.machine].dockerd.find(container)?;
-            let (name, mounts) = (one.name.clone(), one.spec.mounts.clone());
-            world.check_start(self.machine, &name, &mounts);
+            let (name, spec) = (one.name.clone(), one.spec.clone());
+            world.check_start(self.machine, &name, &spec);
             let one = world.machines[self.machine].dockerd.find(container)?;
             (one.phase, one.done_at) = (Phase::Running, one.spec.is_job().then(|| Instant::now() + WORK));
             self.happened.tasks.notify_one();

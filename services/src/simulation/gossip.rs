@@ -26,6 +26,7 @@ use crate::host::clock::now_unix_ms;
 use crate::model::ids::fnv1a;
 use crate::model::problem::Problem;
 use crate::model::protocol::{AGENT_NUMBER, GATEWAY, WORKER};
+use crate::planner::plan::is_broken;
 
 /// How long a member is silent until it is down.
 const DETECTION: Duration = Duration::from_millis(300);
@@ -61,7 +62,7 @@ pub(super) struct Gossipd {
     revision: u64,
     known: Knowledge,
     members: Vec<Member>,
-    /// When it has heard each machine last, and the revision that the machine had.
+    /// When it has heard each machine last, and how far the machine was.
     heard: [Option<(Instant, u64)>; MACHINES],
     is_isolated: bool,
     /// The number of the last lease of the endpoint `worker`, and when that endpoint goes.
@@ -79,7 +80,7 @@ impl Gossipd {
         let member = |n: usize| {
             let member = json!({ "id": node_id(n), "hostname": format!("node{n}"), "address": format!("10.130.0.{}:7946", n + 1),
                 "status": "ready", "since": "", "availability": "active", "role": "manager", "manager_status": "reachable", "incarnation": 0, "self": n == me,
-                "generation": 1, "labels": {}, "degraded": [], "services_agent": AGENT_NUMBER });
+                "generation": 1, "labels": {}, "degraded": [], "services_agent": if is_broken("rules 4") { 4 } else { AGENT_NUMBER } });
             serde_json::from_value(member).unwrap()
         };
         let (members, known) = ((0..MACHINES).map(member).collect(), Knowledge::default());
@@ -215,7 +216,9 @@ impl Gossipd {
     /// Takes what another daemon knows. A member is ready before its news arrives.
     pub(super) fn hear(&mut self, other: &Self) {
         let was_ready = self.members[other.me].status == Status::Ready;
-        let seen = if was_ready && !self.is_slow { other.revision } else { 0 };
+        // A write that changes no endpoint has no revision, and is confirmed all the same.
+        let progress = other.revision + other.known.tables[other.me].version;
+        let seen = if was_ready && !self.is_slow { progress } else { 0 };
         let before = self.heard[other.me].replace((Instant::now(), seen));
         if !was_ready {
             return self.change_member(other.me, |member| member.status = Status::Ready);

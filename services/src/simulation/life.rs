@@ -7,8 +7,9 @@ use gossipd::record::Availability;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::engine::Condition;
-use super::operator::{NETWORK, spec};
+use super::data::Disk;
+use super::engine::{Condition, Program};
+use super::operator::{NETWORK, VOLUME, spec};
 use super::{MACHINES, Shared, engine, gossip};
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
@@ -17,7 +18,10 @@ use crate::host::local::Local;
 use crate::tasks::access::Access;
 use crate::tasks::runner;
 
-const OBJECTS: [&str; 9] = ["web", "web2", "inner", "global", "volume", "folder", "folder2", "job", NETWORK];
+const OBJECTS: [&str; 14] = [
+    "web", "web2", "inner", "global", "volume", "volume", "volume", "volume", "sharer", "reader", "folder", "folder2",
+    "job", NETWORK,
+];
 /// How long faults last, in seconds.
 const FAULTS_S: [u64; 7] = [0, 1, 3, 7, 13, 20, 40];
 /// The other nodes start the tasks of a node that they have not heard for about so long, in seconds.
@@ -35,9 +39,14 @@ pub(super) enum Fault {
     Availability(Availability),
     Crash,
     Unhealthy,
+    /// The machine boots without the disk of its engine. An operator mounts the disk later, and restarts the engine.
+    DiskIsLate,
+    /// An operator runs a container with a volume, which writes to it or does not.
+    StrayVolume(bool),
+    VolumeIsRemoved,
 }
 
-const FAULTS: [Fault; 12] = [
+const FAULTS: [Fault; 17] = [
     Fault::Agent,
     Fault::Agent,
     Fault::Gossipd,
@@ -50,6 +59,11 @@ const FAULTS: [Fault; 12] = [
     Fault::Availability(Availability::Pause),
     Fault::Crash,
     Fault::Unhealthy,
+    Fault::Availability(Availability::Drain),
+    Fault::DiskIsLate,
+    Fault::StrayVolume(true),
+    Fault::StrayVolume(false),
+    Fault::VolumeIsRemoved,
 ];
 
 impl Shared {
@@ -81,8 +95,37 @@ impl Shared {
         }
     }
 
+    /// Restarts the engine of a machine with another disk; none: with a new disk. Returns the disk that it had, with its containers.
+    pub(super) fn change_disk(&self, machine: usize, other: Option<(Disk, Vec<Program>)>) -> (Disk, Vec<Program>) {
+        let mut world = self.lock();
+        let new = Disk { mark: world.trace.len() as u64 + 2, ..Disk::default() };
+        let ((disk, programs), engine) = (other.unwrap_or((new, Vec::new())), &mut world.machines[machine].dockerd);
+        engine.restart();
+        (std::mem::replace(&mut engine.disk, disk), std::mem::replace(&mut engine.programs, programs))
+    }
+
     /// Lets a fault begin, last and end.
     pub(super) async fn suffer(self, machine: usize, fault: Fault, seconds: u64) {
+        match fault {
+            Fault::DiskIsLate => {
+                self.lock().note(&format!("node{machine}: {fault:?} for {seconds} s"));
+                let disk = self.change_disk(machine, None);
+                self.have(machine, Fault::PowerCut, 1).await;
+                sleep(Duration::from_secs(seconds)).await;
+                self.have(machine, Fault::Engine(Condition::IsDead), 0).await;
+                self.change_disk(machine, Some(disk));
+            }
+            Fault::StrayVolume(writes) => {
+                self.lock().write_by_hand(machine, VOLUME, writes.then(|| "stray".to_owned()))
+            }
+            Fault::VolumeIsRemoved => self.lock().remove_volume(machine, VOLUME),
+            _ => self.have(machine, fault, seconds).await,
+        }
+        self.lock().machines[machine].is_busy = false;
+    }
+
+    /// A fault of a program, of the network or of the power.
+    async fn have(&self, machine: usize, fault: Fault, seconds: u64) {
         // The start of an engine takes some time.
         let seconds = if matches!(fault, Fault::Engine(Condition::IsDead)) { seconds.max(2) } else { seconds };
         self.lock().note(&format!("node{machine}: {fault:?} for {seconds} s"));
@@ -107,7 +150,7 @@ impl Shared {
                 Fault::Unhealthy => {
                     own.dockerd.programs.iter_mut().for_each(|one| one.is_unhealthy |= Some(&one.id) == victim.as_ref())
                 }
-                Fault::Agent | Fault::Availability(_) => {}
+                _ => {}
             }
             if matches!(fault, Fault::Gossipd | Fault::Partition) && seconds > TAKEOVER_S {
                 own.hidden_until = Some(Instant::now() + Duration::from_secs(seconds + 15));
@@ -128,7 +171,6 @@ impl Shared {
             Fault::Availability(_) => self.set_availability(machine, Availability::Active),
             _ => {}
         }
-        self.lock().machines[machine].is_busy = false;
     }
 
     /// Creates, changes or removes a service or a network, through any manager. A write may fail: its manager has faults, too.
@@ -142,6 +184,7 @@ impl Shared {
                 (NETWORK, _, 0 | 1) => operator.remove_network().await,
                 (NETWORK, ..) => operator.create_network(true).await,
                 (_, true, 0) => operator.remove(name).await,
+                (VOLUME, true, 1 | 2) => operator.scale(name, u32::try_from(count).unwrap()).await,
                 (_, true, 1) if name != "global" => operator.scale(name, u32::from(count > 0)).await,
                 _ => operator.deploy(&spec(name, stamp, count)).await,
             };
@@ -170,6 +213,7 @@ impl Shared {
             if step % ROUND_STEPS == 0 || step == steps {
                 std::mem::take(&mut faults).join_all().await;
                 self.calm().await;
+                self.review_copies().await;
             }
             if self.lock().broken.is_some() {
                 return;

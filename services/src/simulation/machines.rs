@@ -7,6 +7,7 @@ use gossipd::api::{EndpointSpec, EndpointsRequest};
 use serde_json::json;
 use tokio::time::sleep;
 
+use super::data::Files;
 use super::life::Fault;
 use super::meetings::holds;
 use super::operator::{NETWORK, spec};
@@ -47,7 +48,8 @@ fn engine_that_lists_no_volumes_is_a_finding_until_its_repair() {
 fn too_many_volumes_are_a_finding_until_they_are_removed() {
     assert_remedy_ends_finding("remove volumes", |world, is_broken| {
         let engine = &mut world.machines[0].dockerd;
-        engine.volumes = (0..if is_broken { 5_000 } else { 1 }).map(|n| format!("v{n:0250}")).collect();
+        let volumes = (0..if is_broken { 5_000 } else { 1 }).map(|n| (format!("v{n:0250}"), Files::default()));
+        engine.disk.volumes = volumes.collect();
         engine.happened.volumes.notify_one();
     });
 }

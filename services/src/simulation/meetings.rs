@@ -470,8 +470,8 @@ fn job_with_data_whose_container_was_only_created_before_a_power_cut_does_that_w
 #[test]
 fn tasks_without_data_of_a_dead_agent_run_elsewhere_and_its_finding_ends_with_its_restart() {
     holds(async |world, first, _| {
-        for name in ["web", "volume"] {
-            first.deploy(&spec(name, 1, 3)).await.unwrap();
+        for (name, count) in [("web", 3), ("volume", 1)] {
+            first.deploy(&spec(name, 1, count)).await.unwrap();
         }
         world.calm().await;
         let running = |machine: usize, name: &str| {

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | [`life`] | random writes and faults |
 //! | [`operator`] | requests to the Docker API |
+//! | [`advice`] | commands that findings about volumes name |
+//! | [`data`] | what volumes contain; rules 2 and 7 |
 //! | [`checks`] | rules 3 to 6 |
 //! | [`meetings`] | chosen writes that meet |
 //! | [`machines`] | machines with lasting defects |
@@ -12,17 +14,20 @@
 //! # Rules
 //! 1. No task starts while another one writes to its volume or folder. As the manual says, a node that the others have not heard for some time
 //!    may write to a folder beside the task that has replaced its own.
-//! 2. No task starts on an empty volume while another machine has its data.
-//! 3. When all faults have ended, each service gets its tasks with its present spec, and no other container runs.
+//! 2. Each task reads what the last task of its slot has written, unless an operator has said otherwise.
+//! 3. When all faults have ended and an operator has followed the findings, each service gets its tasks with its present spec, and no other container runs.
 //! 4. Then all nodes have the same services, and can read them. Each has a virtual address, and the protections of its network.
 //! 5. Then each slot of a job has done its work.
 //! 6. Then each node has a finding for a port that two services have, or for a network that is gone. Otherwise it has no such finding.
+//! 7. Then each task that only reads a volume finds what a writer of that volume has written last.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep` runs other seeds, with 100 steps each. Such a life takes
 //! about a second on one core. `100..200:25` asks for 25 steps.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
+mod advice;
 mod checks;
+mod data;
 mod engine;
 mod gossip;
 mod life;
@@ -42,11 +47,13 @@ use tokio::runtime::Builder;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
+use self::data::{Disk, Writer};
 use self::engine::Dockerd;
-use self::gossip::Gossipd;
+use self::gossip::{Gossipd, node_id};
 use crate::cluster::SharedTables;
 use crate::host::clock::SIMULATED;
-use crate::model::service::{Mount, MountKind};
+use crate::model::service::{MountKind, ServiceSpec};
+use crate::model::task::TaskName;
 use crate::planner::plan::BROKEN_RULE;
 use crate::random::numbers;
 
@@ -75,8 +82,8 @@ struct World {
     /// The Docker API has a client for the requests about nodes, which no life makes.
     client: Client,
     begun: Instant,
-    /// The machine with the data of each volume.
-    homes: BTreeMap<String, usize>,
+    /// The last row of each slot in each of its volumes.
+    rows: BTreeMap<Writer, String>,
     trace: Vec<String>,
     /// The first rule that was broken.
     broken: Option<String>,
@@ -101,7 +108,7 @@ impl World {
     fn new(seed: u64, disk: TempDir, client: Client) -> Self {
         let machine = |n| Machine {
             gossipd: Gossipd::new(n),
-            dockerd: Dockerd::default(),
+            dockerd: Dockerd { disk: Disk { mark: 1, ..Disk::default() }, ..Dockerd::default() },
             agent: None,
             is_cut_off: false,
             is_busy: false,
@@ -114,7 +121,7 @@ impl World {
             disk,
             client,
             begun: Instant::now(),
-            homes: BTreeMap::new(),
+            rows: BTreeMap::new(),
             trace: Vec::new(),
             broken: None,
         }
@@ -150,22 +157,45 @@ impl World {
     }
 
     /// Rules 1 and 2, for a container that starts.
-    fn check_start(&mut self, machine: usize, task: &str, mounts: &[Mount]) {
+    fn check_start(&mut self, machine: usize, task: &str, spec: &ServiceSpec) {
         self.note(&format!("node{machine} starts {task}"));
         self.open_service().into_iter().for_each(|rule| self.report(rule));
-        for mount in mounts {
+        for mount in spec.mounts.iter().filter(|mount| mount.is_written) {
             let is_volume = mount.kind == MountKind::Volume;
             let is_hidden =
                 |other: usize| self.machines[other].hidden_until.is_some_and(|until| Instant::now() < until);
             let counts = |other: &usize| *other == machine || !is_volume && !is_hidden(*other) && !is_hidden(machine);
             let running = (0..MACHINES).filter(counts).flat_map(|other| self.machines[other].dockerd.running());
+            // Slots and services may share a volume.
+            let rivals =
+                running.filter(|one| !is_volume || TaskName::parse(&one.name).shares_slot(TaskName::parse(task)));
             let writers: Vec<_> =
-                running.filter(|one| one.spec.mounts.contains(mount)).map(|one| one.name.clone()).collect();
+                rivals.filter(|one| one.spec.mounts.contains(mount)).map(|one| one.name.clone()).collect();
             if let Some(other) = writers.first() {
                 self.report(format!("two writers: {task} starts beside {other}"));
             }
-            if is_volume && *self.homes.entry(mount.source.clone()).or_insert(machine) != machine {
-                self.report(format!("empty volume: {task} starts on node{machine}"));
+        }
+        self.check_rows(machine, task, spec);
+    }
+}
+
+/// Shows the trace of a story whose assertion has failed.
+struct Witness(Shared);
+
+impl Drop for Witness {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            let world = self.0.lock();
+            eprintln!("{}", world.trace.join("\n"));
+            for (n, machine) in world.machines.iter().enumerate() {
+                let tables = machine.agent.as_ref().map(|(_, tables)| tables.snapshot());
+                let tasks = tables.iter().flat_map(|tables| tables.tasks()).filter(|task| task.node == node_id(n));
+                tasks.for_each(|task| eprintln!("node{n}: {} {}", task.name, task.record.label().1));
+                eprintln!(
+                    "node{n}: {:?}\n{:?}",
+                    tables.as_ref().map(|one| one.volumes.machines.get(node_id(n))),
+                    machine.gossipd.reports
+                );
             }
         }
     }
@@ -195,6 +225,7 @@ fn run(seed: u64, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<Stri
             }
         });
         (0..MACHINES).for_each(|machine| world.start_agent(machine));
+        let _witness = Witness(world.clone());
         story(&world).await;
         world
     });
@@ -234,10 +265,17 @@ fn same_seed_gives_the_same_life() {
     assert_ne!(live(2, 10).0, trace);
 }
 
-/// Each of these faults was in gossipd 0.3.0.
+/// Each of these faults was in gossipd 0.3.0 or 0.4.0.
 #[test]
 fn lives_find_the_former_faults_about_data() {
-    for (mutant, rule) in [("homes", "empty volume"), ("engine", "two writers"), ("removed", "two writers")] {
+    for (mutant, rule) in [
+        ("homes", "lost data"),
+        ("engine", "two writers"),
+        ("removed", "two writers"),
+        ("rules 4", "lost data"),
+        ("marks", "lost data"),
+        ("readers", "unread data"),
+    ] {
         BROKEN_RULE.set(mutant);
         let found = (1..60).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));
         println!("{mutant}: seed {found:?}");

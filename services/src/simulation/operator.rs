@@ -14,6 +14,8 @@ use crate::engine::Docker;
 
 /// The one overlay network.
 pub(super) const NETWORK: &str = "back";
+/// The volume of the services `volume`, `sharer` and `reader`.
+pub(super) const VOLUME: &str = "volume";
 
 /// The message of a refusal.
 type Done = Result<(), String>;
@@ -34,7 +36,13 @@ pub(super) fn spec(name: &str, stamp: u32, count: usize) -> Value {
             spec["Mode"] = json!({ "ReplicatedJob": { "TotalCompletions": count + 1, "MaxConcurrent": 2 } });
             spec["UpdateConfig"] = Value::Null;
         }
-        "volume" => spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = mount("volume", name.to_owned()),
+        "volume" | "sharer" | "reader" => {
+            let mut mounts =
+                vec![json!({ "Type": "volume", "Source": VOLUME, "Target": "/data", "ReadOnly": name == "reader" })];
+            mounts.extend((name == "sharer").then(|| json!({ "Type": "volume", "Source": "own", "Target": "/own" })));
+            spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = mounts.into();
+            spec["Mode"] = json!({ "Replicated": { "Replicas": if name == "sharer" { 1 } else { count.max(1) } } });
+        }
         _ => spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = mount("bind", format!("/srv/{name}")),
     }
     spec

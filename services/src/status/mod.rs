@@ -21,8 +21,8 @@ use crate::model::document::Document;
 use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::{State, TaskName};
-use crate::planner::advice;
-use crate::planner::plan::{Obstacle, Service, obstacles};
+use crate::planner::advice::{self, Advice};
+use crate::planner::plan::{Obstacle, Service, kept_apart, obstacles};
 use crate::planner::service::{Version, is_pinned};
 
 /// A time as Docker's clients parse it.
@@ -83,6 +83,11 @@ impl Listing {
         self.tables.planned(document, present.filter(|member| self.workers.contains(&member.id)))
     }
 
+    /// A service as the agents plan it: nodes without an agent can meet its constraints, and have its data.
+    fn placed(&self, document: &Document) -> Service {
+        self.planner.planned(&self.tables, document)
+    }
+
     fn version(&self, document: &Document) -> Version {
         Version::of(document, self.planner.view().rules)
     }
@@ -96,13 +101,20 @@ impl Listing {
     fn data_obstacle(&self, document: &Document, slot: u32) -> Option<String> {
         let mut known = self.obstacles.borrow_mut();
         let of_service =
-            known.entry(document.id.clone()).or_insert_with(|| obstacles(self.planner.view(), &self.planned(document)));
-        Some(advice::of_obstacle(&self.planner.storage.machines, of_service.get(&slot)?))
+            known.entry(document.id.clone()).or_insert_with(|| obstacles(self.planner.view(), &self.placed(document)));
+        let advice = Advice { machines: &self.planner.storage.machines, service: &document.name, slot };
+        Some(advice.of_obstacle(of_service.get(&slot)?))
+    }
+
+    /// What the user who creates a service has to know about its volumes.
+    pub(crate) fn volume_warnings(&self, document: &Document) -> Vec<String> {
+        let apart = kept_apart(self.planner.view(), &self.placed(document)).into_iter();
+        apart.map(|(copy, other)| advice::of_own_volume(&self.planner.storage.machines, &copy, &other)).collect()
     }
 
     /// What people have to know of a live task.
     fn remark(&self, task: &ListedTask, document: &Document) -> Option<String> {
-        let (record, is_pinned) = (&task.record, is_pinned(&document.spec, self.version(document)));
+        let (record, is_pinned) = (&task.record, is_pinned(&self.tables.resolved(document), self.version(document)));
         if !self.is_up(task.node) {
             let stays =
                 if self.planner.view().rules.keep_homes() { self.planned(document).has_homes() } else { is_pinned };

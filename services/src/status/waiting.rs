@@ -9,7 +9,7 @@ use crate::cluster::ListedTask;
 use crate::model::document::Document;
 use crate::model::service::Mode;
 use crate::model::task::State;
-use crate::planner::plan::{EXCLUSIVE_GRACE_MS, Refusal, Service, Unplaced, refusal_of, unplaced};
+use crate::planner::plan::{Refusal, Service, Unplaced, refusal_of, unplaced};
 
 /// Why a task waits whose spec earlier agents refuse.
 fn needs_upgrade(service: &Service) -> String {
@@ -61,6 +61,9 @@ impl Listing {
                 }
             }
             Unplaced::Refused(Refusal::EarlierAgent, _) => needs_upgrade(service),
+            Unplaced::Refused(Refusal::Unreached, nodes) => format!(
+                "no suitable node (none of {nodes} has the shared volume with the same driver and options, or has its export mounted)"
+            ),
             Unplaced::Refused(Refusal::Full, nodes) if document.spec.has_host_port() => {
                 format!("no suitable node (host-mode port already in use on all {nodes})")
             }
@@ -80,12 +83,12 @@ impl Listing {
         }
         let own = || self.recorded(document).filter(|task| task.record.slot == slot);
         let view = self.planner.view();
-        if !service.has_homes() && own().any(|task| task.record.state.is_live()) {
+        if let Some(task) = own().find(|task| task.record.state.is_live()).filter(|_| !service.has_homes()) {
             if service.is_exclusive {
                 let what = if service.job.is_some() { "run" } else { "write to the same folder" };
                 return format!(
                     "waits {} s for its node, which may still {what}",
-                    view.grace_ms(EXCLUSIVE_GRACE_MS) / 1_000
+                    view.hold_ms(task.node, &task.record.data) / 1_000
                 );
             }
             if let Some(silence_ms) = view.silence_ms {
@@ -110,7 +113,7 @@ impl Listing {
         let Mode::Replicated(replicas) = service.mode else {
             let has_task = |node| live().chain(finished.iter().copied()).any(|task: &ListedTask| task.node == node);
             let reason = |node| match refusal_of(self.planner.view(), &service, node) {
-                Some(Refusal::Excluded | Refusal::Full) => None,
+                Some(Refusal::Excluded | Refusal::Unreached | Refusal::Full) => None,
                 Some(Refusal::EarlierAgent) => Some(needs_upgrade(&service)),
                 Some(Refusal::NoRoom) => Some("what the task reserves is not free there".to_owned()),
                 // Clients count the nodes of a job once.

@@ -33,6 +33,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::access::Access;
+use super::expected_volumes::{Expected, check_volumes};
 use super::files::ReadyFiles;
 use super::mounted_files;
 use crate::blobs::{Reference, SALT_BYTES};
@@ -140,6 +141,8 @@ pub(crate) struct TaskContainer {
     pub(crate) traffic_labels: BTreeMap<String, String>,
     /// Tells that the task is no longer wanted, while it starts.
     pub(crate) cancelled: Arc<Notify>,
+    /// The named volumes that the planner has counted on.
+    pub(crate) volumes: Vec<Expected>,
 }
 
 impl TaskContainer {
@@ -338,7 +341,10 @@ impl TaskContainer {
         let chosen = self.choose_address(task, place.subnet).await?;
         let address = chosen.as_ref().map(|held| held.address).or(place.host);
         let address = address.context("this node has no address for its tasks")?;
+        check_volumes(&*self.access.engine, self.volumes.iter().filter(|one| one.exists)).await?;
         let container = self.create(task, files, place, address).await?;
+        // The engine may have started again with another disk in between.
+        check_volumes(&*self.access.engine, self.volumes.iter()).await?;
         if self.is_alone {
             self.stop_earlier().await?;
         }

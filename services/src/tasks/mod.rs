@@ -5,13 +5,15 @@
 //! | [`runner`] | the loop that owns the tasks, and does what the planner says |
 //! | [`access`] | its ways to gossipd and to the engine |
 //! | [`container`] | starts and stops the container of one task |
+//! | [`expected_volumes`] | the last look at the volumes of a task before it starts |
 //! | [`files`], [`mounted_files`] | configs and secrets: their data, and how it gets into a container |
 //! | [`start_failures`] | what people learn of tasks that do not start here |
 //! | [`volumes_file`] | the known volumes on the agent's disk |
 
 pub(crate) mod access;
 pub(crate) mod container;
-pub(crate) mod files;
+mod expected_volumes;
+mod files;
 pub(crate) mod hidden_names;
 pub(crate) mod mounted_files;
 pub(crate) mod runner;

@@ -1,21 +1,47 @@
-//! `gossipctl service volume ls, forget`.
+//! `gossipctl service volume`: `ls` here, [`choose`] for `use`, and [`forget`].
+
+pub(crate) mod choose;
+pub(crate) mod forget;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use gossipd::api::RegisterRequest;
-use gossipd::client::Client;
 use gossipd::record::NodeId;
 
-use crate::cluster::{SharedTables, Tables};
+use crate::cluster::Tables;
+use crate::cluster::daemon::Daemon;
+use crate::cluster::view::ViewData;
 use crate::model::problem::printable;
-use crate::model::volumes::known::{Presence, register_name};
+use crate::model::volumes::known::{Machines, Presence};
+use crate::model::volumes::machine::{Use, Volume};
+use crate::planner::advice::{Advice, last_change};
+use crate::planner::homes::Home;
+use crate::planner::plan::homes;
+use crate::planner::service::slots;
 
-/// How long `forget` waits until all nodes know.
+/// How long a write waits until all nodes know.
 const WAIT: Duration = Duration::from_secs(5);
-/// Longest cell of the table, in characters.
+/// Longest cell of the table, and longest line of a command, in characters.
 const CELL_CHARS_MAX: usize = 255;
+const LINE_CHARS_MAX: usize = 1_000;
+/// Slots of a service for which a command says what follows, at most.
+const SLOTS_MAX: usize = 256;
+
+fn counts_as(machines: &Machines, node: NodeId, name: &str, volume: &Volume) -> &'static str {
+    let last = |used: &Use| machines.last((&used.service, used.slot), |_, _| name.to_owned());
+    let is_last = |node| machines.uses(node, name).filter_map(last).any(|last| last.node == node);
+    match volume {
+        _ if machines.is_given_up(node, name) && !volume.is_blank => "given up",
+        Volume { missing: Some(_), .. } => "missing",
+        Volume { export: 1.., .. } => "shared",
+        _ if is_last(node) => "home",
+        Volume { is_blank: true, .. } => "read or cache",
+        _ if machines.iter().any(|(other, _)| is_last(other)) => "other copy",
+        _ => "home",
+    }
+}
 
 /// The table of all volumes.
 pub(crate) fn table(tables: &Tables) -> Vec<Vec<String>> {
@@ -28,59 +54,65 @@ pub(crate) fn table(tables: &Tables) -> Vec<Vec<String>> {
             Presence::Gone => "no member",
         };
         for (name, volume) in &machine.volumes {
-            let state = match machines.home(node, name) {
-                Some(_) => "home",
-                None if volume.is_blank => "read or cache",
-                None => "given up",
-            };
-            let slots: BTreeSet<_> = volume.uses.iter().map(|one| (&one.service, one.slot)).collect();
+            let slots: BTreeSet<_> = machines.uses(node, name).map(|one| (&one.service, one.slot)).collect();
             let slots: Vec<_> = slots.into_iter().map(|(service, slot)| format!("{service}.{slot}")).collect();
-            let row = [name.as_str(), &machines.name(node), presence, state, &slots.join(", ")];
+            let changed = if volume.is_empty { "empty".to_owned() } else { last_change(volume).unwrap_or_default() };
+            let state = counts_as(machines, node, name, volume);
+            let row = [name.as_str(), &machines.name(node), presence, state, &slots.join(", "), &changed];
             rows.insert(row.map(|cell| printable(cell, CELL_CHARS_MAX)).to_vec());
         }
     }
-    let head = ["VOLUME", "NODE", "STATUS", "COUNTS AS", "LAST USED BY"].map(str::to_owned).to_vec();
+    let head = ["VOLUME", "NODE", "STATUS", "COUNTS AS", "LAST USED BY", "CHANGED"].map(str::to_owned).to_vec();
     std::iter::once(head).chain(rows).collect()
 }
 
-/// The node and the stamp of a volume that may be given up. `reference`: a host name, or the beginning of an id.
-fn find(tables: &Tables, reference: &str, volume: &str) -> Result<(NodeId, u64)> {
-    let named = tables.volumes.machines.iter().filter(|(node, machine)| {
+/// The node that has a volume. `reference`: a host name, or the beginning of an id.
+fn find(machines: &Machines, reference: &str, volume: &str) -> Result<NodeId> {
+    let named = machines.iter().filter(|(node, machine)| {
         machine.hostname == reference || !reference.is_empty() && node.to_string().starts_with(reference)
     });
-    let found: Vec<_> = named.filter_map(|(node, machine)| Some((node, machine.volumes.get(volume)?.stamp))).collect();
-    let (node, stamp) = match found[..] {
-        [one] => one,
+    let found: Vec<_> =
+        named.filter(|(_, machine)| machine.volumes.contains_key(volume)).map(|(node, _)| node).collect();
+    match found[..] {
+        [node] => Ok(node),
         [] => bail!("no node {reference:?} has a volume {volume:?}: 'gossipctl service volume ls' lists them"),
         _ => {
             bail!("several nodes {reference:?} have a volume {volume:?}: use an id from 'gossipctl service volume ls'")
         }
-    };
-    let mut live = tables.tasks().iter().filter(|task| task.node == node && task.record.state.is_live());
-    if let Some(task) = live.find(|task| task.record.data.volumes.iter().any(|name| name == volume)) {
-        let service = &task.service_name;
-        ensure!(
-            Presence::of(&tables.members, node) != Presence::Up,
-            "task {} writes to volume {volume} on {reference}: stop it first with 'gossipctl service scale {service}=0'",
-            task.name
-        );
     }
-    Ok((node, stamp))
 }
 
-/// Gives up volumes of a node.
-///
-/// # Errors
-/// The node lacks one of them, or a task writes to it: nothing is changed then. This node is no manager.
-pub(crate) async fn forget(client: &Client, tables: &SharedTables, reference: &str, volumes: &[String]) -> Result<()> {
-    let found: Vec<_> =
-        volumes.iter().map(|volume| find(&tables.snapshot(), reference, volume)).collect::<Result<_>>()?;
-    for (volume, (node, stamp)) in volumes.iter().zip(found) {
-        let (value, wait) = (Some(stamp.to_string()), Some(format!("{}ms", WAIT.as_millis())));
-        client
-            .set_register(&register_name(node, volume), &RegisterRequest { value, wait, ..RegisterRequest::default() })
-            .await?;
-        println!("Tasks no longer wait for volume {volume} on {reference}. It is not deleted.");
+/// Writes registers, each when all nodes have the register before it.
+async fn write(daemon: &dyn Daemon, registers: &[(String, String)]) -> Result<()> {
+    for (name, value) in registers {
+        let (value, wait) = (Some(value.clone()), Some(format!("{}ms", WAIT.as_millis())));
+        daemon.write_register(name, RegisterRequest { value, wait, ..RegisterRequest::default() }).await?;
     }
     Ok(())
+}
+
+/// Where the next tasks of slots start, if these registers change that.
+fn what_follows(tables: &Tables, registers: &[(String, String)]) -> Vec<String> {
+    let (before, mut after) = (ViewData::of(tables), ViewData::of(tables));
+    registers.iter().for_each(|(name, value)| _ = after.storage.machines.read_register(name, Some(value)));
+    let (machines, mut lines) = (&after.storage.machines, Vec::new());
+    for document in tables.services.all().filter(|one| !one.spec.mounts.is_empty()) {
+        let (service, slots) =
+            (before.planned(tables, document), Vec::from_iter(slots(&document.spec).all().take(SLOTS_MAX)));
+        let earlier = homes(before.view(), &service, &slots);
+        let changed =
+            homes(after.view(), &service, &slots).into_iter().filter(|(slot, home)| earlier.get(slot) != Some(home));
+        for (slot, home) in changed.filter(|_| service.has_homes()) {
+            let next = match home {
+                Home::Own(node) | Home::Found(node) => format!("starts on the copy on {}.", machines.name(node)),
+                Home::Anywhere(_) | Home::Reading(_) => "starts with an empty volume.".to_owned(),
+                Home::Waits(wait) => {
+                    let (what, remedy) = Advice { machines, service: &document.name, slot }.of_wait(&wait);
+                    format!("{what}: {remedy}")
+                }
+            };
+            lines.push(printable(&format!("The next task of {}.{slot} {next}", document.name), LINE_CHARS_MAX));
+        }
+    }
+    lines
 }

@@ -22,7 +22,7 @@ const PAGE_LABEL: &str = "gossipd.volumes";
 const SUM_LABEL: &str = "gossipd.volumes.sum";
 /// Bytes of a page. All labels of an endpoint have 32 KB.
 const PAGE_BYTES: usize = 16 * 1024;
-/// Pages of one node, at most: some 10,000 volumes.
+/// Pages of one node without the facts that gossipd 0.4.0 lacks, at most: some 10,000 volumes.
 const PAGES_MAX: usize = 48;
 
 /// A task of a node that has left or was removed. Its container may still write.
@@ -60,8 +60,9 @@ impl Announcement {
     /// It is too long.
     pub(crate) fn endpoints(&self) -> Result<Vec<EndpointSpec>> {
         let text = serde_json::to_string(self)?;
+        let fits = |text: &str| text.len() <= PAGES_MAX * PAGE_BYTES;
         ensure!(
-            text.len() <= PAGES_MAX * PAGE_BYTES,
+            fits(&text) || fits(&serde_json::to_string(&self.without_facts())?),
             "this machine has {} named volumes, which are too many",
             self.machine.volumes.len()
         );
@@ -84,6 +85,11 @@ impl Announcement {
         Ok(labels.into_iter().enumerate().map(endpoint).collect())
     }
 
+    fn without_facts(&self) -> Self {
+        let absent = self.absent.iter().map(|(node, machine)| (*node, machine.without_facts())).collect();
+        Self { machine: self.machine.without_facts(), absent, ending: self.ending.clone() }
+    }
+
     /// Reads the labels of a node's pages, in their order. None: some have not arrived yet.
     pub(crate) fn read<'a>(pages: impl Iterator<Item = &'a BTreeMap<String, String>>) -> Option<Self> {
         let mut pages = pages.peekable();
@@ -98,16 +104,21 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
     use super::*;
+    use crate::model::volumes::inventory::{Inventory, Listed};
 
     fn with_volumes(count: usize) -> Announcement {
         let mut machine = Machine { hostname: "büro".repeat(9), ..Machine::default() };
-        machine.set_listed(&(0..count).map(|n| format!("shop_uploads_{n}")).collect(), |_| false, 1_800_000_000_000);
+        let mut inventory = Inventory::of(1, (0..count).map(|n| format!("shop_uploads_{n}")));
+        let (setup, export, changed) = (u64::MAX, u64::MAX, Some(1_800_000_000_000));
+        let facts = Listed { setup, export, is_of_plugin: true, is_empty: false, changed };
+        inventory.volumes.values_mut().for_each(|listed| *listed = facts);
+        machine.set_listed(&inventory, |_| false, 1_800_000_000_000);
         Announcement { machine, ..Announcement::default() }
     }
 
     #[test]
     fn announcement_is_read_only_with_all_of_its_pages() {
-        for (count, is_paged) in [(0, false), (10, false), (1_000, true), (10_000, true)] {
+        for (count, is_paged) in [(0, false), (10, false), (1_000, true), (17_000, true)] {
             let announcement = with_volumes(count);
             let pages: Vec<_> = announcement.endpoints().unwrap().into_iter().map(|one| one.labels).collect();
             assert_eq!((Announcement::read(pages.iter()), pages.len() > 1), (Some(announcement), is_paged));
@@ -121,7 +132,10 @@ mod tests {
     #[test]
     fn announcement_of_this_version_is_read_whole() {
         let text = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","former":["0t060ijaofb8idw296qefrya6"],"volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5}]},"static":{"stamp":2,"is_blank":true}}},"absent":{"bj8muio9ov1wkkxg7ts1lqozc":{"version":3,"hostname":"swarm2","os":"linux","arch":"x86_64","volumes":{}}},"ending":[{"node":"bj8muio9ov1wkkxg7ts1lqozc","service":"s1","slot":1,"folders":["/srv"]}]}"#;
-        let announcement: Announcement = serde_json::from_str(text).unwrap();
-        assert_eq!(announcement.endpoints().unwrap()[0].labels[PAGE_LABEL], text);
+        let with_facts = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5,"line":4,"ended":6,"is_pending":true}],"is_planned":true,"missing":{"folder":8,"has_namesake":true},"is_empty":true,"changed":6,"setup":1,"export":2,"is_unmounted":true,"is_of_plugin":true}},"folder":9,"removed":{"old":[{"service":"db","slot":1,"stamp":2}]},"devices":{"/mnt/data":2}}}"#;
+        for text in [text, with_facts] {
+            let announcement: Announcement = serde_json::from_str(text).unwrap();
+            assert_eq!(announcement.endpoints().unwrap()[0].labels[PAGE_LABEL], text);
+        }
     }
 }

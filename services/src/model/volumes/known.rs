@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! gossipd/volumes/NODE/HASH   an operator has given up the volume with this hash of its name, up to the stamp in the value
+//! gossipd/volumes/use/HASH    an operator has said where the data of a slot is: a `Choice` as JSON; the hash is of `SERVICE.SLOT/VOLUME`
 //! ```
 //! Such a register is never deleted: an agent that was away may still remember the volume.
 
@@ -12,9 +13,10 @@ use gossipd::api::Endpoint;
 use gossipd::api::watch::Values;
 use gossipd::client::{MemberTable, NetworkTable, Update};
 use gossipd::record::{NodeId, Status};
+use serde::{Deserialize, Serialize};
 
 use super::announcement::{Announcement, page_number};
-use super::machine::{Machine, Volume};
+use super::machine::{Machine, Use, Volume};
 use crate::model::crypto::sha256;
 use crate::model::registers::{each_register, is_snapshot};
 
@@ -23,6 +25,22 @@ const PREFIX: &str = "gossipd/volumes/";
 /// The register that gives up a volume of a node.
 pub(crate) fn register_name(node: NodeId, volume: &str) -> String {
     format!("{PREFIX}{node}/{}", sha256(volume.as_bytes()))
+}
+
+/// `gossipctl service volume use`. It counts as a use of the volume by the slot, and the agent of the node records it as such a use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Choice {
+    pub(crate) node: NodeId,
+    pub(crate) volume: String,
+    pub(crate) used: Use,
+}
+
+impl Choice {
+    /// The name and the value of its register.
+    pub(crate) fn register(&self) -> (String, String) {
+        let key = format!("{}.{}/{}", self.used.service, self.used.slot, self.volume);
+        (format!("{PREFIX}use/{}", sha256(key.as_bytes())), serde_json::to_string(self).unwrap_or_default())
+    }
 }
 
 /// How a machine takes part in the cluster.
@@ -50,6 +68,10 @@ pub(crate) struct Machines {
     all: BTreeMap<NodeId, Arc<Machine>>,
     /// The stamps in the registers, by their names.
     given_up: BTreeMap<String, u64>,
+    /// By the names of their registers.
+    choices: BTreeMap<String, Choice>,
+    /// Nodes whose announcements [lack homes](Machine::homes_unknown_to). Their earlier descriptions count until their agents have those homes.
+    forgetful: BTreeSet<NodeId>,
 }
 
 impl Machines {
@@ -68,32 +90,57 @@ impl Machines {
         hostname.filter(is_unique).cloned().unwrap_or_else(|| node.to_string())
     }
 
-    /// Whether an operator has given up a volume, and no task has written to it since.
+    /// The present id of a machine's node, and its former ids.
+    pub(crate) fn ids(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+        self.get(node).into_iter().flat_map(|machine| &machine.former).copied().chain([node])
+    }
+
+    pub(crate) fn choices(&self) -> impl Iterator<Item = &Choice> {
+        self.choices.values()
+    }
+
+    /// The uses of a volume, with those that operators have chosen.
+    pub(crate) fn uses<'a>(&'a self, node: NodeId, name: &str) -> impl Iterator<Item = &'a Use> + use<'a> {
+        let volume = self.get(node).and_then(|machine| machine.volumes.get_key_value(name));
+        volume.into_iter().flat_map(move |(name, volume)| {
+            let is_here = move |one: &&Choice| one.volume == *name && self.ids(node).any(|id| id == one.node);
+            volume.uses.iter().chain(self.choices().filter(is_here).map(|choice| &choice.used))
+        })
+    }
+
+    /// When a volume has appeared, or was last used or chosen.
+    pub(crate) fn stamp(&self, node: NodeId, name: &str) -> u64 {
+        let stamp = self.volume(node, name).map_or(0, |volume| volume.stamp);
+        self.uses(node, name).map(|one| one.stamp).fold(stamp, u64::max)
+    }
+
+    /// Whether an operator has given up a volume, and it was neither written to nor chosen since.
     pub(crate) fn is_given_up(&self, node: NodeId, name: &str) -> bool {
-        if self.given_up.is_empty() {
-            return false;
-        }
-        let machine = self.get(node);
-        let stamp = machine.and_then(|machine| machine.volumes.get(name)).map_or(0, |volume| volume.stamp);
-        let mut ids = machine.iter().flat_map(|machine| &machine.former).chain([&node]);
-        ids.any(|id| self.given_up.get(&register_name(*id, name)).is_some_and(|until| stamp <= *until))
+        let until = |id| self.given_up.get(&register_name(id, name));
+        !self.given_up.is_empty() && self.ids(node).filter_map(until).any(|until| self.stamp(node, name) <= *until)
+    }
+
+    pub(crate) fn volume(&self, node: NodeId, name: &str) -> Option<&Volume> {
+        self.get(node)?.volumes.get(name)
     }
 
     /// A volume of a machine, if it may have data that counts.
     pub(crate) fn home(&self, node: NodeId, name: &str) -> Option<&Volume> {
-        self.get(node)?.volumes.get(name).filter(|volume| !volume.is_blank && !self.is_given_up(node, name))
+        self.volume(node, name).filter(|volume| !volume.is_blank && !self.is_given_up(node, name))
     }
 
     /// The stamp for something that happens now to a volume.
     pub(crate) fn next_stamp(&self, name: &str, now_ms: u64) -> u64 {
-        let known = self.iter().filter_map(|(_, machine)| machine.volumes.get(name));
-        known.map(|volume| volume.stamp.saturating_add(1)).fold(now_ms, u64::max)
+        let removed = self.iter().filter_map(|(_, machine)| machine.removed.get(name)).flatten();
+        let chosen = self.choices().filter(|choice| choice.volume == name).map(|choice| &choice.used);
+        let known = self.iter().map(|(node, _)| self.stamp(node, name));
+        known.chain(removed.chain(chosen).map(|one| one.stamp)).map(|one| one.saturating_add(1)).fold(now_ms, u64::max)
     }
 
-    /// The machines that are away, and have volumes.
+    /// The machines that this node speaks for: those that are away and have volumes, and those that have lost the memory of their homes.
     pub(crate) fn absent(&self, presence: impl Fn(NodeId) -> Presence) -> BTreeMap<NodeId, Machine> {
-        let absent =
-            self.iter().filter(|(node, machine)| presence(*node) != Presence::Up && !machine.volumes.is_empty());
+        let is_absent = |node| presence(node) != Presence::Up || self.forgetful.contains(&node);
+        let absent = self.iter().filter(|(node, machine)| is_absent(*node) && machine.has_records());
         absent.map(|(node, machine)| (node, machine.clone())).collect()
     }
 
@@ -111,11 +158,17 @@ impl Machines {
         presence: impl Fn(NodeId) -> Presence,
     ) {
         let speaks = |node: &NodeId| announcements.contains_key(node) && presence(*node) == Presence::Up;
+        self.forgetful.clear();
         for (node, Announcement { machine, absent, .. }) in announcements {
-            if speaks(node) && self.get(*node).is_some_and(|known| known.version != machine.version) {
-                self.all.remove(node);
+            let known = self.get(*node).filter(|known| known.version != machine.version);
+            if known.is_some_and(|known| known.homes_unknown_to(machine).next().is_some()) {
+                self.forgetful.insert(*node);
+            } else {
+                if speaks(node) && known.is_some() {
+                    self.all.remove(node);
+                }
+                self.learn(*node, machine);
             }
-            self.learn(*node, machine);
             absent.iter().filter(|(other, _)| !speaks(other)).for_each(|(other, machine)| self.learn(*other, machine));
         }
         let former: BTreeSet<_> = self.iter().flat_map(|(_, machine)| machine.former.iter().copied()).collect();
@@ -123,17 +176,33 @@ impl Machines {
             Presence::Up => false,
             Presence::Down => former.contains(node),
             Presence::Gone => {
-                former.contains(node) || machine.volumes.keys().all(|name| self.home(*node, name).is_none())
+                let has_home = machine.volumes.keys().any(|name| self.home(*node, name).is_some());
+                former.contains(node) || !has_home && !self.hides_other_copy(*node, machine)
             }
         };
         let over: Vec<_> = self.iter().filter(is_over).map(|(node, _)| node).collect();
         over.iter().for_each(|node| _ = self.all.remove(node));
     }
 
-    /// Takes the value of a register. Returns whether it is one that gives up a volume.
+    /// Whether a machine had the last copy of a slot, while another machine has a volume of that name. Without the record of the lost copy,
+    /// the slot would take that volume.
+    fn hides_other_copy(&self, node: NodeId, machine: &Machine) -> bool {
+        let mut lost = machine.volumes.iter().map(|(name, volume)| (name, &volume.uses)).chain(&machine.removed);
+        lost.any(|(name, uses)| {
+            let last = |one: &Use| self.last((&one.service, one.slot), |_, _| name.clone());
+            self.iter().any(|(other, machine)| other != node && machine.volumes.contains_key(name))
+                && uses.iter().filter_map(last).any(|last| last.node == node)
+        })
+    }
+
+    /// Takes the value of a register. Returns whether the register is about volumes.
     pub(crate) fn read_register(&mut self, name: &str, value: Option<&str>) -> bool {
         if !name.starts_with(PREFIX) {
             return false;
+        }
+        match value.and_then(|value| serde_json::from_str(value).ok()) {
+            Some(choice) => _ = self.choices.insert(name.to_owned(), choice),
+            None => _ = self.choices.remove(name),
         }
         match value.and_then(|value| value.parse().ok()) {
             Some(stamp) => _ = self.given_up.insert(name.to_owned(), stamp),
@@ -157,6 +226,7 @@ impl KnownVolumes {
         let mut is_news = is_snapshot(update);
         if is_news {
             self.machines.given_up.clear();
+            self.machines.choices.clear();
             self.announcements.clear();
             let pages = network.endpoints().filter(|one| page_number(one) == Some(0));
             pages.for_each(|first| self.read(first.node, network));
@@ -205,7 +275,7 @@ pub(crate) fn pages(network: &NetworkTable, node: NodeId) -> BTreeMap<usize, &En
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::volumes::machine::Usage;
+    use crate::model::volumes::machine::{Usage, Writing};
 
     const fn node(n: u8) -> NodeId {
         NodeId::from_bytes([n; 16])
@@ -213,7 +283,7 @@ mod tests {
 
     fn machine(version: u64, volumes: &[&str]) -> Machine {
         let mut machine = Machine { version, ..Machine::default() };
-        volumes.iter().for_each(|name| _ = machine.mount(name, Usage::Global, 10));
+        volumes.iter().for_each(|name| machine.mount(name, Usage::Global, 10));
         machine
     }
 
@@ -254,6 +324,39 @@ mod tests {
         announcements.insert(node(2), repeated);
         machines.hear(&announcements, |_| Presence::Up);
         assert_eq!(homes(&machines), []);
+    }
+
+    /// A machine on whose disk the slot `db.1` has run.
+    fn with_slot(version: u64, stamp: u64) -> Machine {
+        let mut machine = Machine { version, folder: 1, ..Machine::default() };
+        machine.mount("data", Usage::Slot(Writing { service: "db", slot: 1, ..Writing::default() }), stamp);
+        machine
+    }
+
+    #[test]
+    fn node_from_a_backup_keeps_its_later_homes_until_its_agent_has_them() {
+        let mut machines = Machines::default();
+        machines.hear(&says(1, with_slot(5, 10)), |_| Presence::Up);
+        let mut restored = Machine { version: 2, folder: 1, ..Machine::default() };
+        for (version, folder) in [(2, 1), (6, 2)] {
+            (restored.version, restored.folder) = (version, folder);
+            machines.hear(&says(1, restored.clone()), |_| Presence::Up);
+            assert_eq!(homes(&machines), [node(1)]);
+        }
+        assert!(machines.absent(|_| Presence::Up).values().any(|repeated| restored.recall(repeated)));
+        machines.hear(&says(1, Machine { version: 7, ..restored }), |_| Presence::Up);
+        assert_eq!((homes(&machines), machines.absent(|_| Presence::Up).len()), (vec![node(1)], 0));
+    }
+
+    #[test]
+    fn removed_machine_is_remembered_while_an_older_copy_would_take_the_place_of_its_copy() {
+        let mut machines = Machines::default();
+        machines.hear(&says(1, with_slot(5, 10)), |_| Presence::Up);
+        machines.read_register(&register_name(node(1), "data"), Some("10"));
+        for (version, stamp, is_remembered) in [(5, 8, true), (6, 12, false)] {
+            machines.hear(&says(2, with_slot(version, stamp)), without_first);
+            assert_eq!(machines.get(node(1)).is_some(), is_remembered);
+        }
     }
 
     #[test]

@@ -2,24 +2,62 @@
 //!
 //! Stamps order the events of one volume name across machines. A stamp is the wall clock in milliseconds, or else higher than all known
 //! stamps of that name: a wrong clock changes no order.
+//!
+//! A volume leaves the description only on evidence of its removal: the engine's event, or a list from the folder that had the volume.
+//! Otherwise it is [missing](Volume::missing).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::Not;
 
 use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
+
+use super::inventory::{Inventory, Listed, Mark};
 
 /// Slots that a volume remembers, at most. A job can have thousands.
 const USES_MAX: usize = 64;
 /// Earlier node ids that a machine remembers, at most.
 const FORMER_MAX: usize = 16;
+/// Removed volumes that a machine remembers, at most.
+const REMOVED_MAX: usize = 64;
+
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
 
 /// The last start of a slot's task on a volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Use {
     /// By name: the home outlives the service.
     pub(crate) service: String,
     pub(crate) slot: u32,
     pub(crate) stamp: u64,
+    /// See [`lines`](super::lines). 0: the task has started by the rules of gossipd 0.4.0 or earlier.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) line: u64,
+    /// When the agent saw the end of the task, by its clock; 0: it has not.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) ended: u64,
+    /// The slot is new on this volume, and the other nodes have not confirmed that yet. No task has written.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_pending: bool,
+}
+
+impl Use {
+    pub(crate) fn is_of(&self, service: &str, slot: u32) -> bool {
+        self.slot == slot && self.service == service
+    }
+}
+
+/// A volume that the engine no longer has, without evidence of its removal.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Missing {
+    /// The folder that has it.
+    pub(crate) folder: Mark,
+    /// The engine lists another volume of that name.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) has_namesake: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,19 +69,65 @@ pub(crate) struct Volume {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) uses: Vec<Use>,
     /// The engine has created it for a task that only reads it, or keeps a cache there. It is no home.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_blank: bool,
+    /// A task is about to create it.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_planned: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) missing: Option<Missing>,
+    /// Its agent has seen no file in it. Otherwise it may have data.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_empty: bool,
+    /// See [`Listed::changed`]; 0: it is unknown.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) changed: u64,
+    /// See [`Listed::setup`].
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) setup: u64,
+    /// See [`Listed::export`]. It stays while the export is not mounted.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) export: u64,
+    /// Its `device` leads to a folder of the machine at present, and not to its export.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_unmounted: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_of_plugin: bool,
 }
 
 impl Volume {
     /// The stamp of the last use by a slot; 0: there was none.
     pub(crate) fn used_by(&self, service: &str, slot: u32) -> u64 {
-        self.uses.iter().find(|one| one.service == service && one.slot == slot).map_or(0, |one| one.stamp)
+        self.uses.iter().find(|one| one.is_of(service, slot)).map_or(0, |one| one.stamp)
     }
 
-    /// The same for any slot.
+    /// The stamp of the last use by any slot; 0: there was none.
     pub(crate) fn used(&self) -> u64 {
         self.uses.iter().map(|one| one.stamp).max().unwrap_or(0)
+    }
+
+    /// Whether it remembers no further slot without forgetting another slot.
+    pub(crate) const fn is_full(&self) -> bool {
+        self.uses.len() >= USES_MAX
+    }
+
+    /// Whether the engine has a volume of this name, which a task would get.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.missing.is_none_or(|missing| missing.has_namesake)
+    }
+
+    fn see(mut self, listed: &Listed) -> Self {
+        self.is_unmounted = listed.export == 0 && self.export != 0 && listed.setup == self.setup;
+        Self {
+            is_planned: false,
+            missing: None,
+            is_empty: listed.is_empty,
+            changed: if listed.is_empty { 0 } else { listed.changed.unwrap_or(self.changed) },
+            setup: listed.setup,
+            export: if self.is_unmounted { self.export } else { listed.export },
+            is_of_plugin: listed.is_of_plugin,
+            ..self
+        }
     }
 }
 
@@ -54,8 +138,21 @@ pub(crate) enum Usage<'a> {
     Blank,
     /// It writes, and belongs to a global service.
     Global,
-    /// It writes. `slots`: the highest slot that its service has now.
-    Slot { service: &'a str, slot: u32, slots: u32 },
+    /// It writes.
+    Slot(Writing<'a>),
+}
+
+/// A slot that writes to a volume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Writing<'a> {
+    pub(crate) service: &'a str,
+    pub(crate) slot: u32,
+    /// See [`Use::line`].
+    pub(crate) line: u64,
+    /// See [`Use::is_pending`].
+    pub(crate) is_pending: bool,
+    /// The slot is new on the volume, and takes it over from the slots above this number, which its service no longer has.
+    pub(crate) replaces_above: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,34 +168,164 @@ pub(crate) struct Machine {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) former: Vec<NodeId>,
     pub(crate) volumes: BTreeMap<String, Volume>,
+    /// The folder in which the engine has its volumes at present.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) folder: Mark,
+    /// The uses of volumes that were removed. Without them, an older copy would be the last copy of a slot.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) removed: BTreeMap<String, Vec<Use>>,
+    /// See [`Inventory::devices`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) devices: BTreeMap<String, u64>,
 }
 
 impl Machine {
+    /// Whether other nodes have to remember this machine while it is away.
+    pub(crate) fn has_records(&self) -> bool {
+        !self.volumes.is_empty() || !self.removed.is_empty()
+    }
+
     /// Takes the list of the engine. `is_coming`: whether a task is about to create a volume that the list lacks.
-    pub(crate) fn set_listed(&mut self, listed: &BTreeSet<String>, is_coming: impl Fn(&str) -> bool, stamp: u64) {
-        self.volumes.retain(|name, _| listed.contains(name) || is_coming(name));
-        for name in listed {
-            self.volumes.entry(name.clone()).or_insert_with(|| Volume { stamp, ..Volume::default() });
+    pub(crate) fn set_listed(&mut self, inventory: &Inventory, is_coming: impl Fn(&str) -> bool, stamp: u64) {
+        let before = std::mem::replace(&mut self.folder, inventory.folder);
+        for (name, volume) in std::mem::take(&mut self.volumes) {
+            let (folder, listed) = (volume.missing.map_or(before, |one| one.folder), inventory.volumes.get(&name));
+            let is_same_folder = folder == inventory.folder;
+            // Without a mark, only its content tells a volume that is back from a namesake.
+            let is_it = |listed: &&Listed| match folder {
+                _ if listed.export != 0 && listed.export == volume.export => true,
+                _ if listed.is_of_plugin => volume.is_of_plugin || volume.is_planned || folder == 0,
+                0 => volume.missing.is_none() || !listed.is_empty,
+                _ => is_same_folder,
+            };
+            // A plugin that does not run lists nothing.
+            let is_removed = is_same_folder
+                && listed.is_none()
+                && (volume.is_planned || folder != 0 && !volume.is_of_plugin && !inventory.unlisted.contains(&name));
+            // Volumes without uses are kept for the last folder only: some machines get a new disk with each boot.
+            let is_recent = folder != 0 && (folder == before || before == inventory.folder);
+            let matters =
+                !volume.uses.is_empty() || is_recent && listed.is_none() && !volume.is_empty && !volume.is_of_plugin;
+            if let Some(listed) = listed.filter(is_it) {
+                self.volumes.insert(name, volume.see(listed));
+            } else if is_removed && volume.is_planned && is_coming(&name) {
+                self.volumes.insert(name, volume);
+            } else if is_removed {
+                self.remember_removed(name, volume.uses);
+            } else if matters {
+                let missing = Some(Missing { folder, has_namesake: listed.is_some() });
+                self.volumes.insert(name, Volume { missing, is_empty: false, ..volume });
+            }
+        }
+        for (name, listed) in &inventory.volumes {
+            self.volumes.entry(name.clone()).or_insert_with(|| Volume { stamp, ..Volume::default() }.see(listed));
+        }
+        self.devices.clone_from(&inventory.devices);
+    }
+
+    /// The engine has told of the removal of a volume.
+    pub(crate) fn remove(&mut self, name: &str) {
+        if self.volumes.get(name).is_some_and(|volume| volume.missing.is_none()) {
+            self.drop_volume(name);
         }
     }
 
-    /// A task mounts a volume, which the engine creates if it has none. Returns whether that makes this machine a new home.
-    pub(crate) fn mount(&mut self, name: &str, usage: Usage<'_>, stamp: u64) -> bool {
-        let blank = || Volume { stamp, is_blank: true, ..Volume::default() };
-        let volume = self.volumes.entry(name.to_owned()).or_insert_with(blank);
-        if usage == Usage::Blank {
-            return false;
+    fn drop_volume(&mut self, name: &str) {
+        if let Some((name, volume)) = self.volumes.remove_entry(name) {
+            self.remember_removed(name, volume.uses);
         }
-        volume.stamp = volume.stamp.max(stamp);
-        let mut is_new = std::mem::take(&mut volume.is_blank);
-        if let Usage::Slot { service, slot, slots } = usage {
-            is_new |= volume.used_by(service, slot) == 0;
-            // The task takes the data over from slots that the service no longer has.
-            volume.uses.retain(|one| one.service != service || one.slot != slot && one.slot <= slots);
-            volume.uses.push(Use { service: service.to_owned(), slot, stamp });
+    }
+
+    fn remember_removed(&mut self, name: String, mut uses: Vec<Use>) {
+        uses.retain(|one| !one.is_pending);
+        if uses.is_empty() {
+            return;
+        }
+        let known = self.removed.entry(name).or_default();
+        known.retain(|old| !uses.iter().any(|new| new.is_of(&old.service, old.slot)));
+        known.append(&mut uses);
+        known.drain(..known.len().saturating_sub(USES_MAX));
+        let oldest = self.removed.iter().min_by_key(|(_, uses)| uses.iter().map(|one| one.stamp).max());
+        if let Some(name) = oldest.filter(|_| self.removed.len() > REMOVED_MAX).map(|(name, _)| name.clone()) {
+            self.removed.remove(&name);
+        }
+    }
+
+    /// A task mounts a volume, which the engine creates if it has none. A slot gets here with a missing volume only if an operator has given
+    /// that volume up, or has chosen its namesake.
+    pub(crate) fn mount(&mut self, name: &str, usage: Usage<'_>, stamp: u64) {
+        let mut is_planned = true;
+        if let (Usage::Slot(_), Some(missing)) = (usage, self.volumes.get(name).and_then(|volume| volume.missing)) {
+            is_planned = !missing.has_namesake;
+            self.drop_volume(name);
+        }
+        let blank = || Volume { stamp, is_blank: true, is_planned, ..Volume::default() };
+        let volume = self.volumes.entry(name.to_owned()).or_insert_with(blank);
+        if usage == Usage::Blank || volume.missing.is_some() {
+            return;
+        }
+        (volume.stamp, volume.is_blank) = (volume.stamp.max(stamp), false);
+        (volume.is_empty, volume.changed) = (false, 0);
+        if let Usage::Slot(Writing { service, slot, line, is_pending, replaces_above }) = usage {
+            let stays = |other: u32| other != slot && replaces_above.is_none_or(|last| other <= last);
+            volume.uses.retain(|one| one.service != service || stays(one.slot));
+            volume.uses.push(Use { service: service.to_owned(), slot, stamp, line, ended: 0, is_pending });
             volume.uses.drain(..volume.uses.len().saturating_sub(USES_MAX));
         }
-        is_new
+    }
+
+    /// A task is about to create a volume that other machines have with this [setup](Listed::setup) and [export](Listed::export).
+    pub(crate) fn expect(&mut self, name: &str, setup: u64, export: u64) {
+        if let Some(volume) = self.volumes.get_mut(name).filter(|volume| volume.is_planned) {
+            (volume.setup, volume.export) = (setup, export);
+        }
+    }
+
+    /// The other nodes know that a slot is new on these volumes. Its task may write now.
+    pub(crate) fn confirm(&mut self, names: &[String], service: &str, slot: u32) {
+        for name in names {
+            let uses = self.volumes.get_mut(name).into_iter().flat_map(|volume| &mut volume.uses);
+            uses.filter(|one| one.is_of(service, slot)).for_each(|one| one.is_pending = false);
+        }
+    }
+
+    /// Notes the end of tasks. `runs`: whether a slot has a task on a volume. Returns whether a task has ended.
+    pub(crate) fn note_ends(&mut self, runs: impl Fn(&str, &Use) -> bool, now_ms: u64) -> bool {
+        let present = self.volumes.iter_mut().map(|(name, volume)| (name, &mut volume.uses));
+        let mut has_ended = false;
+        for (name, uses) in present.chain(&mut self.removed) {
+            for one in uses.iter_mut().filter(|one| one.ended == 0 && !runs(name, one)) {
+                (one.ended, has_ended) = (now_ms, true);
+            }
+        }
+        has_ended
+    }
+
+    /// The homes in this description that another description of the machine neither has, nor can have seen removed. The other description
+    /// is from a backup then, or from a new disk under the same node id.
+    pub(crate) fn homes_unknown_to<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a String, &'a Volume)> {
+        let is_other_disk = other.version < self.version || ![0, self.folder].contains(&other.folder);
+        let is_known = |name: &String| {
+            other.volumes.get(name).is_some_and(|volume| !volume.uses.is_empty()) || other.removed.contains_key(name)
+        };
+        let volumes = (self.folder != 0 && is_other_disk).then_some(&self.volumes).into_iter().flatten();
+        volumes.filter(move |(name, volume)| volume.uses.iter().any(|one| !one.is_pending) && !is_known(name))
+    }
+
+    /// Takes the homes that other nodes remember of this machine, as missing volumes. Returns whether there were any.
+    pub(crate) fn recall(&mut self, remembered: &Self) -> bool {
+        let missing = |(name, volume): (&String, &Volume)| {
+            let folder = volume.missing.map_or(remembered.folder, |missing| missing.folder);
+            let has_namesake = self.volumes.get(name).is_some_and(Volume::is_listed);
+            (
+                name.clone(),
+                Volume { missing: Some(Missing { folder, has_namesake }), is_empty: false, ..volume.clone() },
+            )
+        };
+        let mut homes: BTreeMap<_, _> = remembered.homes_unknown_to(self).map(missing).collect();
+        let has_any = !homes.is_empty();
+        self.volumes.append(&mut homes);
+        has_any
     }
 
     /// The node of this machine has a new id.
@@ -107,53 +334,34 @@ impl Machine {
         self.former.drain(..self.former.len().saturating_sub(FORMER_MAX));
     }
 
-    /// The disk of this machine is a copy of that of another member. The volumes of the other one are the homes.
+    /// This machine is in another cluster now. Its homes count there only for slots that have never run there.
+    pub(crate) fn changed_cluster(&mut self) {
+        self.former.clear();
+        self.removed.clear();
+        self.volumes.values_mut().flat_map(|volume| &mut volume.uses).for_each(|one| one.line = u64::MAX);
+    }
+
+    /// The disk of this machine is a copy of that of another member. The volumes of the other member are the homes.
     pub(crate) fn disown(&mut self) {
         self.former.clear();
+        self.removed.clear();
         self.volumes.values_mut().for_each(|volume| volume.uses.clear());
+    }
+
+    /// What gossipd 0.4.0 announces of this machine.
+    pub(super) fn without_facts(&self) -> Self {
+        let plain =
+            |one: &Use| Use { service: one.service.clone(), slot: one.slot, stamp: one.stamp, ..Use::default() };
+        let volume = |(name, Volume { stamp, uses, is_blank, .. }): (&String, &Volume)| {
+            let uses = uses.iter().map(plain).collect();
+            (name.clone(), Volume { stamp: *stamp, uses, is_blank: *is_blank, ..Volume::default() })
+        };
+        let listed = self.volumes.iter().filter(|(_, volume)| volume.is_listed());
+        let (volumes, removed, devices) = (listed.map(volume).collect(), BTreeMap::new(), BTreeMap::new());
+        Self { volumes, folder: 0, removed, devices, ..self.clone() }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::indexing_slicing, reason = "tests")]
-
-    use super::*;
-
-    const fn slot(slot: u32, slots: u32) -> Usage<'static> {
-        Usage::Slot { service: "db", slot, slots }
-    }
-
-    #[test]
-    fn volume_that_a_reader_has_created_is_blank_until_a_task_writes() {
-        let mut machine = Machine::default();
-        machine.set_listed(&["old".to_owned()].into(), |_| false, 1);
-        for name in ["old", "new"] {
-            assert!(!machine.mount(name, Usage::Blank, 2));
-        }
-        assert_eq!((machine.volumes["old"].is_blank, machine.volumes["new"].is_blank), (false, true));
-        assert!(machine.mount("new", slot(1, 1), 3) && !machine.volumes["new"].is_blank);
-        assert!(!machine.mount("new", slot(1, 1), 4), "it is the home already");
-    }
-
-    #[test]
-    fn slot_takes_a_volume_over_from_slots_that_are_gone_and_shares_it_with_others() {
-        let mut machine = Machine::default();
-        for (stamp, usage) in [(1, slot(2, 3)), (2, slot(3, 3)), (3, slot(1, 2))] {
-            machine.mount("data", usage, stamp);
-        }
-        assert_eq!([1, 2, 3].map(|slot| machine.volumes["data"].used_by("db", slot)), [3, 1, 0]);
-        (0..1_000).for_each(|n| _ = machine.mount("data", slot(n, 1_000), 5));
-        assert_eq!(machine.volumes["data"].uses.len(), USES_MAX);
-    }
-
-    #[test]
-    fn volume_ends_when_the_engine_lacks_it_and_no_task_is_about_to_create_it() {
-        let mut machine = Machine::default();
-        machine.mount("data", slot(1, 1), 1);
-        machine.set_listed(&BTreeSet::new(), |_| true, 2);
-        assert_eq!(machine.volumes["data"].used(), 1);
-        machine.set_listed(&BTreeSet::new(), |_| false, 3);
-        assert!(machine.volumes.is_empty());
-    }
-}
+#[path = "machine_tests.rs"]
+mod tests;

@@ -2,14 +2,17 @@
 //!
 //! | module | part |
 //! |---|---|
+//! | [`inventory`] | what the engine and the disk of this machine say |
 //! | [`machine`] | the volumes of one machine, and which slots have used them |
 //! | [`announcement`] | what an agent tells the others, as endpoints |
-//! | [`known`] | all machines, from announcements and from memory; volumes that an operator has given up |
+//! | [`known`] | all machines, from announcements and from memory; what operators have given up or chosen |
+//! | [`lines`] | which copy a slot has used last |
 //!
 //! No manager is needed: each agent announces the volumes of its own engine. gossipd forgets the endpoints of a node that has left, and does
 //! not store those of other nodes. So each agent keeps what it has heard, and repeats it for machines that are away.
 
 pub(crate) mod announcement;
-
+pub(crate) mod inventory;
 pub(crate) mod known;
+pub(crate) mod lines;
 pub(crate) mod machine;

@@ -1,30 +1,47 @@
 //! Where the next task of a slot has to start, as its data is there. Pure.
 //!
-//! A *copy* is a volume of the wanted name on some machine. Each slot of a service takes its copies, so that others find them taken:
+//! A *copy* is a volume of the wanted name on some machine. The same name is not the same data:
 //!
-//! 1. **Its own copy**: that of its present task, or else the one that it has used last.
-//! 2. Without one, **a free copy**: that which any task has used last. The task of another service that is about to create a volume counts
-//!    as a copy, too.
-//! 3. If no copy is free, the slot is a first start or a further replica, and starts **anywhere**.
+//! 1. A slot that has a copy starts on that copy, or waits.
+//! 2. Where the data is ambiguous, the task waits until an operator has chosen a copy.
+//! 3. A reader starts on the copy of the writer, or waits.
 //!
-//! The task waits if the machine of that copy is away, or lacks another one of its volumes that has a free copy elsewhere. If an operator has
-//! excluded the machine, the task takes another free copy, or waits. A task that only reads never waits.
+//! | module | part |
+//! |---|---|
+//! | [`copies`] | the copies of a name, and which slots have them |
+//! | [`writers`] | what a slot needs for each volume that it writes |
+//! | [`readers`] | the same for each volume that it reads |
+//! | [`partners`] | services that share volumes begin on one node |
+//! | [`choice`] | the node that meets all needs of a slot |
+//! | [`remarks`] | other copies, and tasks that run on the wrong copy |
+//! | [`by_name`] | the rules while an agent of gossipd 0.4.0 is in the cluster |
+
+mod by_name;
+mod choice;
+mod copies;
+mod partners;
+mod readers;
+pub(crate) mod remarks;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::{Availability, NodeId};
 
-use super::plan::{Task, View, is_broken};
+use super::plan::{Service, Task, View};
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
 use crate::model::volumes::announcement::Ending;
 use crate::model::volumes::known::Machines;
+use crate::model::volumes::lines::Record;
 use crate::model::volumes::machine::Machine;
 
 /// What this node knows about data, beside the records of tasks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Storage {
     pub(crate) machines: Machines,
+    /// The services that have volumes of their nodes, but for caches.
+    pub(crate) users: Vec<User>,
     /// See [`departures`](crate::planner::departures).
     pub(crate) ending: Vec<Ending>,
     /// The ids of services that are gone, and whose tasks may still write.
@@ -41,73 +58,149 @@ impl Storage {
     }
 }
 
-/// The named volumes that decide where the tasks of a replicated service start.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The named volumes of a service, with templates.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Volumes {
     pub(crate) service: ServiceRef,
     /// Its labels, for templates.
     pub(crate) labels: BTreeMap<String, String>,
-    /// Their names, with templates.
-    pub(crate) sources: Vec<String>,
-    /// Otherwise the tasks only read.
-    pub(crate) is_written: bool,
+    pub(crate) written: Vec<String>,
+    /// Those that its tasks only read.
+    pub(crate) read: Vec<String>,
+    /// Its spec is from before the rule about readers, so a slot may stay where it has run.
+    pub(crate) may_read_apart: bool,
 }
 
 impl Volumes {
-    /// The names of the volumes of a slot on a machine.
-    pub(crate) fn names(&self, slot: u32, node: NodeId, machine: &Machine) -> Vec<String> {
-        let expand = |source: &String| {
-            if !source.contains("{{") {
-                return source.clone();
-            }
-            let ServiceRef { id, name } = &self.service;
-            let on = (node, machine.hostname.as_str(), (machine.os.as_str(), machine.arch.as_str()));
-            Names::of(
-                (id, name, &self.labels),
-                on,
-                &TaskName { service: name, slot: &slot.to_string(), id: "" }.to_string(),
-            )
-            .expand(source)
-            .unwrap_or_default()
-        };
-        self.sources.iter().map(expand).collect()
+    /// The volumes that its tasks write, or else those that they read.
+    pub(crate) fn foremost(&self) -> &[String] {
+        if self.written.is_empty() { &self.read } else { &self.written }
+    }
+
+    /// The name of a volume of a slot on a machine.
+    pub(crate) fn name(&self, source: &str, slot: u32, node: NodeId, machine: &Machine) -> String {
+        if !source.contains("{{") {
+            return source.to_owned();
+        }
+        let ServiceRef { id, name } = &self.service;
+        let on = (node, machine.hostname.as_str(), (machine.os.as_str(), machine.arch.as_str()));
+        let task = TaskName { service: name, slot: &slot.to_string(), id: "" }.to_string();
+        Names::of((id, name, &self.labels), on, &task).expand(source).unwrap_or_default()
+    }
+
+    /// The name of a volume of a slot on no machine in particular.
+    fn plain_name(&self, source: &str, slot: u32) -> String {
+        self.name(source, slot, NodeId::from_bytes([0; 16]), &Machine::default())
+    }
+
+    fn plain_names(&self, sources: &[String], slot: u32) -> BTreeSet<String> {
+        sources.iter().map(|source| self.plain_name(source, slot)).collect()
+    }
+
+    /// The copy that a slot has used last.
+    pub(crate) fn last<'a>(&self, machines: &'a Machines, source: &str, slot: u32) -> Option<Record<'a>> {
+        machines.last((&self.service.name, slot), |node, machine| self.name(source, slot, node, machine))
     }
 }
 
-/// Why the machine with the data of a slot takes no task.
+/// The slots of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Slots {
+    Global,
+    /// From 1 to this number. A service that is scaled to 0 keeps the data of its first slot.
+    Replicas(u32),
+    /// From 0 to below this number.
+    Job(u32),
+}
+
+impl Slots {
+    pub(crate) fn all(self) -> std::ops::Range<u32> {
+        match self {
+            Self::Global => 0..1,
+            Self::Replicas(last) => 1..last.max(1).saturating_add(1),
+            Self::Job(total) => 0..total.max(1),
+        }
+    }
+}
+
+/// A service with volumes, as other services see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct User {
+    pub(crate) volumes: Volumes,
+    pub(crate) slots: Slots,
+    /// Nodes that meet its constraints.
+    pub(crate) eligible: BTreeSet<NodeId>,
+    /// Each task that ends gets a successor.
+    pub(crate) runs_on: bool,
+}
+
+/// Why a machine with data takes no task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     Down,
     /// It is no member.
     Gone,
     /// Its agent or its Docker Engine does not answer.
     Silent,
+    /// The copy is [missing](crate::model::volumes::machine::Volume::missing).
+    Missing,
     Drained,
     Paused,
     /// It does not meet the constraints.
     Excluded,
-    /// It lacks this volume of the task, which that node has.
-    Lacks(String, NodeId),
+    /// It does not reach a shared volume of the task.
+    Unreached,
+    /// It has no room for a further task.
+    Full,
 }
 
-/// A slot whose task cannot start.
+/// A copy: its node and its name.
+pub(crate) type Place = (NodeId, String);
+
+/// Why the next task of a slot cannot start.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wait {
-    pub(crate) node: NodeId,
-    /// The volumes of the slot that the machine has.
-    pub(crate) volumes: Vec<String>,
-    pub(crate) cause: Cause,
+pub(crate) enum Wait {
+    /// The machine with these volumes of the slot takes no task.
+    Home { node: NodeId, volumes: Vec<String>, cause: Cause },
+    /// This machine has these volumes of the slot, and another machine has a further volume.
+    Apart { node: NodeId, volumes: Vec<String>, other: Place },
+    /// Any of these copies may have the data.
+    Unclear(Vec<Place>),
+    /// The slot has lost its copy. Each node that would take it has one of these copies, which have other data.
+    Occupied(Vec<Place>),
+    /// The task reads a volume that this service writes.
+    Reader { writer: String, volume: String, why: Unread },
+}
+
+/// Why a reader does not get to the copy of its writer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unread {
+    /// The writer has no copy yet.
+    Unplaced,
+    /// The machine with the copy takes no task.
+    At(NodeId, Cause),
+    /// The copy is on the first machine, and the other volumes of the reader are on the second machine.
+    Apart(NodeId, NodeId),
+}
+
+/// The nodes for a task that has no data yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Nodes {
+    /// They have empty volumes of its names, or volumes that other services read.
+    pub(crate) preferred: BTreeSet<NodeId>,
+    pub(crate) excluded: BTreeSet<NodeId>,
 }
 
 /// Where the next task of a slot starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Home {
-    /// On any node. These ones have blank volumes of its names, which other services read.
-    Anywhere(BTreeSet<NodeId>),
+    Anywhere(Nodes),
     /// Where it has run.
     Own(NodeId),
-    /// Where a free copy is.
+    /// Where a copy is that becomes its own.
     Found(NodeId),
+    /// On one of these nodes, which have what it reads.
+    Reading(BTreeSet<NodeId>),
     Waits(Wait),
 }
 
@@ -118,79 +211,40 @@ impl Home {
     }
 
     pub(crate) fn allows(&self, node: NodeId) -> bool {
-        matches!(self, Self::Anywhere(_)) || self.node() == Some(node)
-    }
-}
-
-/// What a machine has for one slot.
-#[derive(Debug)]
-struct Offer {
-    node: NodeId,
-    /// The name of each volume of the slot, and whether the machine has a copy.
-    volumes: Vec<(String, bool)>,
-    has_blank: bool,
-    /// The stamp of the last use by this slot, and by any; 0: there was none.
-    own_use: u64,
-    any_use: u64,
-    /// A live task of the slot is there.
-    has_task: bool,
-}
-
-impl Offer {
-    fn copies(&self) -> impl Iterator<Item = (usize, &String)> {
-        self.volumes.iter().enumerate().filter(|(_, (_, is_there))| *is_there).map(|(n, (name, _))| (n, name))
+        match self {
+            Self::Anywhere(nodes) => !nodes.excluded.contains(&node),
+            Self::Reading(nodes) => nodes.contains(&node),
+            _ => self.node() == Some(node),
+        }
     }
 }
 
 /// Finds the homes of one service.
 pub(crate) struct Search<'a> {
-    pub(crate) view: View<'a>,
-    pub(crate) volumes: &'a Volumes,
+    view: View<'a>,
+    service: &'a Service,
+    volumes: &'a Volumes,
     /// Whether a node takes a new task of the service.
-    pub(crate) takes_task: &'a dyn Fn(NodeId) -> bool,
-    /// A claim of this node that is checked. Claims for its volumes on other nodes count only if they have a lower id, so that one of them
-    /// stays.
-    pub(crate) claim: Option<&'a Task>,
+    takes_task: &'a dyn Fn(NodeId) -> bool,
+    /// Whether a node has room for the task of a slot.
+    has_room: &'a dyn Fn(NodeId, u32) -> bool,
+    /// The live tasks that matter, by node: those of the service, and others that write to volumes.
+    tasks: BTreeMap<NodeId, Vec<&'a Task>>,
 }
 
-impl Search<'_> {
-    /// The homes of these slots, which are all that the service wants.
-    pub(crate) fn homes(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
-        let tasks = self.tasks();
-        let offers: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.offers(*slot, &tasks))).collect();
-        // The slots that have each copy.
-        let mut taken = BTreeMap::<(NodeId, &str), BTreeSet<u32>>::new();
-        for (slot, offers) in &offers {
-            let own = offers.iter().filter(|offer| offer.own_use > 0).max_by_key(|offer| offer.own_use);
-            for offer in offers.iter().filter(|offer| offer.has_task).chain(own) {
-                offer
-                    .volumes
-                    .iter()
-                    .for_each(|(name, _)| _ = taken.entry((offer.node, name)).or_default().insert(*slot));
-            }
-        }
-        let mut homes = BTreeMap::new();
-        for (slot, offers) in &offers {
-            let is_free = |node: NodeId, name: &str| taken.get(&(node, name)).is_none_or(|slots| slots.contains(slot));
-            let home = self.choose(offers, is_free);
-            let node = if let Home::Waits(wait) = &home { Some(wait.node) } else { home.node() };
-            for offer in offers.iter().filter(|offer| Some(offer.node) == node) {
-                offer
-                    .volumes
-                    .iter()
-                    .for_each(|(name, _)| _ = taken.entry((offer.node, name)).or_default().insert(*slot));
-            }
-            homes.insert(*slot, home);
-        }
-        homes
-    }
-
-    /// The live tasks that matter, by node: those of the service, and others that write to volumes.
-    fn tasks(&self) -> BTreeMap<NodeId, Vec<&Task>> {
-        let Self { view, volumes, claim, .. } = self;
+impl<'a> Search<'a> {
+    /// None: the service has no volumes that decide where its tasks start. `claim`: a claim of this node that is checked. Claims of other
+    /// services on other nodes count only if they have a lower id, so that one of the claims stays.
+    pub(crate) fn new(
+        (view, service): (View<'a>, &'a Service),
+        takes_task: &'a dyn Fn(NodeId) -> bool,
+        has_room: &'a dyn Fn(NodeId, u32) -> bool,
+        claim: Option<&Task>,
+    ) -> Option<Self> {
+        let volumes = service.volumes.as_ref()?;
         let gives_way = |task: &Task| claim.is_some_and(|own| own.node != task.node && own.id < task.id);
         let matters = |task: &&Task| {
-            let is_own = task.service == volumes.service.id;
+            let is_own = task.service == service.id;
             let is_certain = view.is_up(task.node) && (is_own || !gives_way(task));
             match task.state {
                 State::Claimed => is_certain && (is_own || !task.data.volumes.is_empty()),
@@ -201,114 +255,42 @@ impl Search<'_> {
         };
         let mut tasks = BTreeMap::<_, Vec<_>>::new();
         view.tasks.iter().filter(matters).for_each(|task| tasks.entry(task.node).or_default().push(task));
-        tasks
+        Some(Self { view, service, volumes, takes_task, has_room, tasks })
     }
 
-    /// The machines that have a copy or a task of a slot.
-    fn offers(&self, slot: u32, tasks: &BTreeMap<NodeId, Vec<&Task>>) -> Vec<Offer> {
-        let (machines, ServiceRef { id, name: service }) = (&self.view.storage.machines, &self.volumes.service);
-        let unknown = Machine::default();
-        let nodes: BTreeSet<_> = machines.iter().map(|(node, _)| node).chain(tasks.keys().copied()).collect();
-        let offer = |node: NodeId| {
-            let (machine, tasks) =
-                (machines.get(node).unwrap_or(&unknown), tasks.get(&node).map_or(&[][..], Vec::as_slice));
-            let is_of_slot = |task: &Task| task.service == *id && task.slot == slot;
-            let has_task = tasks.iter().any(|task| is_of_slot(task));
-            let mut offer = Offer { node, volumes: Vec::new(), has_blank: false, own_use: 0, any_use: 0, has_task };
-            for name in self.volumes.names(slot, node, machine) {
-                let volume = machines.home(node, &name);
-                let writes = |task: &&&Task| {
-                    task.data.volumes.contains(&name) && (task.state != State::Claimed || task.service != *id)
-                };
-                let writers: Vec<_> = tasks.iter().filter(writes).collect();
-                let used = volume.filter(|_| !is_broken("slots")).map_or(0, |volume| volume.used_by(service, slot));
-                offer.own_use =
-                    offer.own_use.max(if writers.iter().any(|task| is_of_slot(task)) { u64::MAX } else { used });
-                offer.any_use = offer.any_use.max(volume.map_or(0, |volume| volume.used()));
-                offer.has_blank |= machine.volumes.get(&name).is_some_and(|volume| volume.is_blank);
-                offer.volumes.push((name, volume.is_some() || !writers.is_empty()));
-            }
-            (offer.has_task || offer.has_blank || offer.copies().next().is_some()).then_some(offer)
-        };
-        nodes.into_iter().filter_map(offer).collect()
+    /// The homes of these slots, which are all that the service wants.
+    pub(crate) fn homes(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
+        // A volume that no service writes attracts its readers, and no reader waits for it.
+        let is_free = self.volumes.written.is_empty() && !self.has_writer(slots);
+        if is_free || !self.view.rules.keep_copies() { self.homes_by_name(slots) } else { self.choose_all(slots) }
     }
 
-    /// The home of one slot. `is_free`: whether no other slot has a copy.
-    fn choose(&self, offers: &[Offer], is_free: impl Fn(NodeId, &str) -> bool) -> Home {
-        let has_free = |offer: &&Offer| offer.copies().any(|(_, name)| is_free(offer.node, name));
-        let candidates: Vec<_> = offers.iter().filter(has_free).collect();
-        // The first volume that a machine would have to create, although it has a free copy on another machine.
-        let lacks = |offer: &Offer| {
-            let mut copies = candidates.iter().flat_map(|other| other.copies().map(|(n, name)| (n, name, other.node)));
-            let is_missing = |n: usize| offer.volumes.get(n).is_some_and(|(_, is_there)| !is_there);
-            let found = copies.find(|(n, name, node)| is_missing(*n) && is_free(*node, name));
-            found.map(|(_, name, node)| Cause::Lacks(name.clone(), node))
-        };
-        let takes_task = |offer: &Offer| (self.takes_task)(offer.node);
-        let order = |offer: &&Offer| {
-            (offer.own_use, lacks(offer).is_none(), offer.any_use, takes_task(offer), offer.has_task, offer.node)
-        };
-        let eligible = candidates.iter().copied().filter(|offer| takes_task(offer));
-        let anywhere =
-            || Home::Anywhere(offers.iter().filter(|offer| offer.has_blank).map(|offer| offer.node).collect());
-        if !self.volumes.is_written {
-            let best = eligible.max_by_key(|offer| (offer.has_task, order(offer)));
-            return best.map_or_else(anywhere, |offer| Home::Found(offer.node));
-        }
-        let Some(best) = candidates.iter().copied().max_by_key(order) else { return anywhere() };
-        let cause = if takes_task(best) { lacks(best) } else { Some(self.obstacle(best.node)) };
-        let Some(cause) = cause else {
-            return if best.own_use > 0 { Home::Own(best.node) } else { Home::Found(best.node) };
-        };
-        if is_broken("waits") {
-            return anywhere();
-        }
-        let is_wanted = matches!(cause, Cause::Drained | Cause::Paused | Cause::Excluded);
-        match eligible.filter(|offer| is_wanted && lacks(offer).is_none()).max_by_key(order) {
-            Some(other) => Home::Found(other.node),
-            None => Home::Waits(Wait {
-                node: best.node,
-                volumes: best.copies().map(|(_, name)| name.clone()).collect(),
-                cause,
-            }),
-        }
+    const fn machines(&self) -> &'a Machines {
+        &self.view.storage.machines
     }
 
-    /// Why a node takes no task.
-    fn obstacle(&self, node: NodeId) -> Cause {
-        match self.view.nodes.get(&node) {
+    fn tasks_on(&self, node: NodeId) -> impl Iterator<Item = &'a Task> {
+        self.tasks.get(&node).into_iter().flatten().copied()
+    }
+
+    /// The name of a volume of a slot on a node.
+    fn name(&self, source: &str, slot: u32, node: NodeId) -> String {
+        self.volumes.name(source, slot, node, self.machines().get(node).unwrap_or(&Machine::default()))
+    }
+
+    /// Why the node of these copies takes no task.
+    fn obstacle(&self, node: NodeId, names: &[String]) -> Option<Cause> {
+        let is_missing = |name: &String| self.machines().home(node, name).is_some_and(|one| one.missing.is_some());
+        Some(match self.view.nodes.get(&node) {
             None => Cause::Gone,
             Some(node) if node.down_since_ms.is_some() => Cause::Down,
+            Some(node) if node.is_worker && names.iter().any(is_missing) => Cause::Missing,
+            Some(_) if (self.takes_task)(node) => return None,
             Some(node) if node.availability == Availability::Drain => Cause::Drained,
             Some(node) if node.availability == Availability::Pause => Cause::Paused,
             Some(node) if !node.is_worker => Cause::Silent,
+            Some(_) if !self.service.reaches_volumes(node) => Cause::Unreached,
             Some(_) => Cause::Excluded,
-        }
-    }
-
-    /// Copies that none of these slots has, although one of them has a volume of that name elsewhere: each with the node, the name, and the
-    /// node of that slot. Copies of other services, and of slots that the service had once, are no such ones.
-    pub(crate) fn left_behind(&self, slots: &[u32]) -> BTreeMap<(NodeId, String), NodeId> {
-        let (tasks, machines) = (self.tasks(), &self.view.storage.machines);
-        let offers: Vec<_> = slots.iter().map(|slot| self.offers(*slot, &tasks)).collect();
-        let own = offers.iter().map(|offers| offers.iter().filter(|one| one.own_use > 0).max_by_key(|one| one.own_use));
-        // A slot that has not started yet may take such a copy.
-        let Some(own) = own.collect::<Option<Vec<_>>>() else { return BTreeMap::new() };
-        let is_used = |node: NodeId, name: &String| {
-            let mut uses = machines.home(node, name).into_iter().flat_map(|volume| &volume.uses);
-            uses.any(|one| one.service != self.volumes.service.name || !slots.contains(&one.slot))
-                || own.iter().any(|offer| offer.node == node && offer.copies().any(|(_, other)| other == name))
-                || tasks.get(&node).into_iter().flatten().any(|task| task.data.volumes.contains(name))
-        };
-        let mut left = BTreeMap::new();
-        for (offers, own) in offers.iter().zip(&own) {
-            let copies = offers.iter().flat_map(|offer| offer.copies().map(|(_, name)| (offer.node, name)));
-            left.extend(
-                copies
-                    .filter(|(node, name)| !is_used(*node, name))
-                    .map(|(node, name)| ((node, name.clone()), own.node)),
-            );
-        }
-        left
+        })
     }
 }

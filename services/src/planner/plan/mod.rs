@@ -25,7 +25,7 @@
 //!    without an error is done: it gets no other task, and one that still runs there stops. An update stops all tasks of the earlier version.
 //! 8. **Volumes** ([`Service::volumes`]): a task starts where its data is, or waits ([`homes`](crate::planner::homes)). Tasks that write to them are
 //!    exclusive, and keep their slots while their nodes are down. A running task stays on a drained node, and is replaced only where the next
-//!    one may start.
+//!    one may start. A task stops when its slot has its data in another copy, and a reader moves to the copy of its writer.
 //! 9. **A task with data starts** when this node has heard the others for a while, and no task of a removed service or node
 //!    may still write there ([`storage`]).
 //! 10. **A node without its agent** keeps its tasks with data. Its claims and its other tasks get substitutes ([`AGENT_GRACE_MS`]).
@@ -52,7 +52,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::record::{Availability, NodeId};
 
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
-pub(crate) use self::storage::{Obstacle, left_behind, obstacles};
+pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
 use super::homes::{Home, Storage, Volumes};
 use crate::model::data::Data;
 use crate::model::ids::fnv1a;
@@ -149,6 +149,10 @@ pub(crate) struct Service {
     pub(crate) is_pinned: bool,
     /// The volumes that decide where its tasks start.
     pub(crate) volumes: Option<Volumes>,
+    /// The nodes that reach its [shared volumes](crate::planner::sharing); none: it has no such volume.
+    pub(crate) reaching: Option<BTreeSet<NodeId>>,
+    /// Its stack has got a service a moment ago, so further services with its volumes may follow.
+    pub(crate) is_stack_growing: bool,
     /// It is replicated, and its tasks write to what other nodes may reach.
     pub(crate) shares_data: bool,
     /// No two tasks of one slot may run.
@@ -183,6 +187,8 @@ impl Service {
             restart: Restart { after_failure: true, after_success: true, delay_ms: 0, attempts_max: None },
             is_pinned: false,
             volumes: None,
+            reaching: None,
+            is_stack_growing: false,
             shares_data: false,
             is_exclusive: false,
             runs: None,
@@ -194,7 +200,11 @@ impl Service {
 
     /// Whether its tasks wait for the machines with their volumes.
     pub(crate) fn has_homes(&self) -> bool {
-        self.volumes.as_ref().is_some_and(|volumes| volumes.is_written)
+        self.volumes.as_ref().is_some_and(|volumes| !volumes.written.is_empty())
+    }
+
+    pub(crate) fn reaches_volumes(&self, node: NodeId) -> bool {
+        self.reaching.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }
 
     const fn has_data(&self) -> bool {
@@ -215,6 +225,8 @@ pub(crate) struct Task {
     pub(crate) state: State,
     /// When this node learned of the state.
     pub(crate) since_ms: u64,
+    /// When its node has created it, by that node's clock.
+    pub(crate) created_ms: u64,
     /// 0 for an original, 1 for a substitute, less for a task that moved there to balance the nodes.
     pub(crate) rank: i32,
     /// Failures in a row in its slot, with its own. For a move: on its node.
@@ -236,6 +248,8 @@ pub(crate) struct Node {
     pub(crate) down_since_ms: Option<u64>,
     /// It has [failed alone](crate::planner::failures), so it is in no other part of a partition.
     pub(crate) has_failed_alone: bool,
+    /// It has announced that its machine shuts down. Its engine gives each task its grace period then.
+    pub(crate) is_shutting_down: bool,
     pub(crate) availability: Availability,
     pub(crate) is_manager: bool,
     /// Its agent runs, and has an engine for containers. Otherwise it keeps its tasks, and gets no new ones.
@@ -331,6 +345,11 @@ impl View<'_> {
         self.silence_ms.unwrap_or(0).max(least_ms)
     }
 
+    /// How long a task that has to run alone may go on writing after its node went down.
+    pub(crate) fn hold_ms(&self, node: NodeId, data: &Data) -> u64 {
+        hold_ms(self.nodes.get(&node), data, self.silence_ms)
+    }
+
     /// Whether a live task occupies its slot. No other one can take the place of a task with data on its node.
     fn counts(&self, task: &Task, service: &Service) -> bool {
         let is_bound = if self.rules.keep_homes() {
@@ -340,7 +359,7 @@ impl View<'_> {
             service.is_pinned
         };
         let is_exclusive = service.is_exclusive && self.rules.claim_before_stop();
-        let grace_ms = self.grace_ms(if is_exclusive { EXCLUSIVE_GRACE_MS } else { DOWN_GRACE_MS });
+        let grace_ms = if is_exclusive { self.hold_ms(task.node, &task.data) } else { self.grace_ms(DOWN_GRACE_MS) };
         let may_write =
             task.state != State::Claimed && (service.has_data() || service.is_pinned || !task.data.is_none());
         self.was_up(task.node, if is_bound { u64::MAX } else { grace_ms })
@@ -392,7 +411,8 @@ impl View<'_> {
         let takes_tasks = |node: &&Node| node.availability == Availability::Active && node.is_worker;
         match self.nodes.get(&id).filter(takes_tasks).filter(|_| self.is_up(id) && service.eligible.contains(&id)) {
             None => Some(Refusal::Excluded),
-            Some(node) => (node.agent < service.agent_min).then_some(Refusal::EarlierAgent),
+            Some(node) if node.agent < service.agent_min => Some(Refusal::EarlierAgent),
+            Some(_) => (!service.reaches_volumes(id)).then_some(Refusal::Unreached),
         }
     }
 
@@ -505,7 +525,8 @@ impl<'a> Planner<'a> {
     /// Of two tasks of one slot, the lower one stays. If only one may run, the substitute does: the original's node was away.
     fn order<'b>(&self, task: &'b Task) -> (bool, Reverse<u64>, i32, &'b str) {
         let rank = if self.service.is_exclusive { -task.rank } else { task.rank };
-        (self.service.has_homes() && self.view.storage.is_given_up(task), Reverse(task.version), rank, &task.id)
+        let is_astray = self.service.has_homes() && self.view.storage.is_given_up(task) || self.is_displaced(task);
+        (is_astray, Reverse(task.version), rank, &task.id)
     }
 
     /// Time since this node learned of the task's state.
@@ -532,10 +553,16 @@ impl<'a> Planner<'a> {
     fn stays(&self, task: &Task) -> bool {
         let Self { view, service, .. } = self;
         let must_move = || match self.home(task.slot) {
-            Home::Anywhere(_) => !view.is_welcome(service, task.node),
-            home => home.node().is_some_and(|home| home != task.node),
+            Home::Waits(_) => false,
+            home @ Home::Anywhere(_) => !view.is_welcome(service, task.node) || !home.allows(task.node),
+            home => !home.allows(task.node),
         };
-        view.may_keep(service, task.node) && !(service.has_homes() && self.is_outdated(task) && must_move())
+        let is_astray = if service.has_homes() {
+            self.is_outdated(task) && must_move() || self.is_displaced(task)
+        } else {
+            matches!(self.home(task.slot), Home::Reading(nodes) if !nodes.contains(&task.node))
+        };
+        view.may_keep(service, task.node) && !is_astray
     }
 
     // ---- slots that no node has --------------------------------------------------------------------------------------
@@ -593,6 +620,7 @@ impl<'a> Planner<'a> {
         view.may_fill(service)
             && view.has_majority_for(service)
             && (!service.has_data() || view.is_informed(is_first()))
+            && !(service.is_stack_growing && is_first())
     }
 
     /// The slots that get a task now. Those that have no choice of nodes come first.
@@ -637,9 +665,10 @@ impl<'a> Planner<'a> {
                 service.refusal(*of_service, left).is_none() && home.allows(**node)
             });
             let chosen = free.min_by_key(|(node, ([failures, of_service, all], _))| {
-                let is_read_here = *of_service == 0 && matches!(home, Home::Anywhere(blank) if blank.contains(node));
+                let is_preferred =
+                    *of_service == 0 && matches!(home, Home::Anywhere(nodes) if nodes.preferred.contains(node));
                 let tie = tie_breaker(&service.id, slot, **node);
-                (*failures, !is_read_here, groups.loads(**node), *of_service, *all, tie)
+                (*failures, !is_preferred, groups.loads(**node), *of_service, *all, tie)
             });
             let Some((node, ([_, of_service, all], left))) = chosen else { continue };
             (*of_service, *all) = (*of_service + 1, *all + 1);
@@ -714,7 +743,7 @@ impl<'a> Planner<'a> {
         if self.service.job.is_some() && task.version < self.service.version {
             return stop(task, Reason::Outdated);
         }
-        if self.done.contains(&task.slot) {
+        if self.done.contains(&task.slot) || self.view.is_complete && self.is_displaced(task) {
             return stop(task, Reason::Duplicate);
         }
         if let Mode::Replicated(replicas) = self.service.mode
@@ -814,8 +843,7 @@ impl<'a> Planner<'a> {
             return Some(Action::Keep { task: task.id.clone() });
         }
         let is_updated = others().any(|other| other.version > task.version);
-        let is_at_home = || !service.has_homes() || self.home(task.slot).allows(task.node) && self.may_fill(task.slot);
-        (is_outdated && !is_updated && self.may_update(task) && is_at_home())
+        (is_outdated && !is_updated && self.may_update(task) && self.may_restart(task))
             .then(|| Action::Update { task: task.id.clone() })
     }
 
@@ -982,6 +1010,7 @@ mod tests {
             is_worker,
             has_announced: true,
             has_failed_alone: false,
+            is_shutting_down: false,
             awaited_since_ms: None,
             capacity: Resources::default(),
             agent: 2,
@@ -1010,6 +1039,7 @@ mod tests {
             version,
             state,
             since_ms: 0,
+            created_ms: 0,
             rank: 0,
             failures: 0,
             is_move: false,
@@ -1107,6 +1137,23 @@ mod tests {
                 )
             });
             assert_eq!(found.get(&1) == Some(&Obstacle::Writer(silent)), waits, "{silence_ms:?}, {down_ms}");
+        }
+    }
+
+    #[test]
+    fn slot_of_a_machine_that_shuts_down_is_held_for_the_grace_period_of_its_task_too() {
+        let other = NodeId::from_bytes([1; 16]);
+        for (is_shutting_down, down_ms, starts) in [(false, 16_000, true), (true, 44_000, false), (true, 46_000, true)]
+        {
+            let down =
+                Node { down_since_ms: Some(60_000 - down_ms), is_shutting_down, ..node(Availability::Active, true) };
+            let others = [(other, down), (NodeId::from_bytes([3; 16]), node(Availability::Active, true))];
+            let actions = with_task(5, State::Running, Mode::Replicated(1), &[ME], &others, |view, service| {
+                let data = Data { folders: vec!["/srv".to_owned()], grace_s: 30, ..Data::default() };
+                let tasks = &[Task { node: other, data, ..view.tasks.first().unwrap().clone() }];
+                plan(View { tasks, ..view }, &Service { shares_data: true, is_exclusive: true, ..service.clone() })
+            });
+            assert_eq!(actions.len(), usize::from(starts), "{is_shutting_down}, {down_ms}");
         }
     }
 

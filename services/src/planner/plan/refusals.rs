@@ -12,6 +12,8 @@ pub(crate) enum Refusal {
     Excluded,
     /// Its agent does not know all that the spec asks for.
     EarlierAgent,
+    /// It does not reach a shared volume of the service.
+    Unreached,
     /// It has [`Service::per_node_max`] tasks.
     Full,
     /// What the task reserves is not free there.

@@ -5,9 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::record::NodeId;
 
 use super::{EXCLUSIVE_GRACE_MS, Node, Planner, Service, Task, View, is_broken};
+use crate::model::data::Data;
 use crate::model::protocol::Rules;
 use crate::model::task::State;
-use crate::planner::homes::{Home, Search, Wait};
+use crate::model::volumes::lines::Fate;
+use crate::planner::homes::remarks::Remark;
+use crate::planner::homes::{Home, Nodes, Place, Search, Wait};
 
 /// [`SETTLE_MS`](crate::planner::plan::SETTLE_MS) for tasks with data. A node that was away has the tasks and volumes of the others by then.
 const INFORMED_MS: u64 = 2_000;
@@ -30,12 +33,27 @@ pub(crate) fn obstacles(view: View<'_>, service: &Service) -> BTreeMap<u32, Obst
     slots.filter_map(|slot| Some((slot, planner.obstacle(slot)?))).collect()
 }
 
-/// See [`Search::left_behind`].
-pub(crate) fn left_behind(view: View<'_>, service: &Service) -> BTreeMap<(NodeId, String), NodeId> {
-    let Some(volumes) = service.volumes.as_ref().filter(|one| one.is_written && service.job.is_none()) else {
-        return BTreeMap::new();
-    };
-    Search { view, volumes, takes_task: &|_| true, claim: None }.left_behind(&Planner::new(view, service).slots())
+/// Where the next tasks of these slots start.
+pub(crate) fn homes(view: View<'_>, service: &Service, slots: &[u32]) -> BTreeMap<u32, Home> {
+    Planner::new(view, service).search(None, |search| search.homes(slots))
+}
+
+/// See [`Search::remarks`].
+pub(crate) fn remarks(view: View<'_>, service: &Service) -> Vec<Remark> {
+    let planner = Planner::new(view, service);
+    planner.search(None, |search| search.remarks(&planner.slots()))
+}
+
+/// See [`Search::kept_apart`].
+pub(crate) fn kept_apart(view: View<'_>, service: &Service) -> Vec<(Place, String)> {
+    Planner::new(view, service).search(None, |search| search.kept_apart(u32::from(service.job.is_none())))
+}
+
+/// See [`View::hold_ms`].
+pub(crate) fn hold_ms(node: Option<&Node>, data: &Data, silence_ms: Option<u64>) -> u64 {
+    let is_stopping = node.is_some_and(|node| node.is_shutting_down) && !is_broken("shutdown");
+    let stop_ms = if is_stopping && !data.is_none() { data.grace_s.saturating_mul(1_000) } else { 0 };
+    EXCLUSIVE_GRACE_MS.saturating_add(stop_ms).max(silence_ms.unwrap_or(0))
 }
 
 impl View<'_> {
@@ -52,19 +70,57 @@ impl View<'_> {
 }
 
 impl Planner<'_> {
-    /// The homes of all slots. `claim`: see [`Search::claim`].
-    pub(super) fn find_homes(&self, claim: Option<&Task>) -> BTreeMap<u32, Home> {
+    /// Asks about the volumes of the service. `claim`: see [`Search::new`].
+    fn search<T: Default>(&self, claim: Option<&Task>, ask: impl FnOnce(&Search<'_>) -> T) -> T {
         let Self { view, service, .. } = *self;
-        let Some(volumes) = service.volumes.as_ref().filter(|_| !is_broken("homes")) else { return BTreeMap::new() };
-        let has_room = |node| volumes.is_written || self.has_room(node) || self.live.iter().any(|one| one.node == node);
-        Search { view, volumes, takes_task: &|node| view.may_start(service, node) && has_room(node), claim }
-            .homes(&self.slots())
+        if service.volumes.is_none() || is_broken("homes") {
+            return T::default();
+        }
+        let has_room = |node: NodeId, slot: u32| {
+            let tasks: Vec<_> = self.live.iter().filter(|task| task.node == node).collect();
+            let is_full = service.per_node_max.is_some_and(|max| tasks.len() >= max as usize);
+            tasks.iter().any(|task| task.slot == slot) || !is_full && self.has_room(node)
+        };
+        let takes_task = |node| view.may_start(service, node);
+        Search::new((view, service), &takes_task, &has_room, claim).map(|search| ask(&search)).unwrap_or_default()
+    }
+
+    /// The homes of all slots.
+    pub(super) fn find_homes(&self, claim: Option<&Task>) -> BTreeMap<u32, Home> {
+        self.search(claim, |search| search.homes(&self.slots()))
     }
 
     /// Where the next task of a slot starts.
     pub(super) fn home(&self, slot: u32) -> &Home {
-        static ANYWHERE: Home = Home::Anywhere(BTreeSet::new());
+        static ANYWHERE: Home = Home::Anywhere(Nodes { preferred: BTreeSet::new(), excluded: BTreeSet::new() });
         self.homes.get_or_init(|| self.find_homes(None)).get(&slot).unwrap_or(&ANYWHERE)
+    }
+
+    /// Whether a task writes to a volume whose data its slot has on another node: an operator has said so, or the task is of another group
+    /// of nodes that has run the slot later.
+    pub(super) fn is_displaced(&self, task: &Task) -> bool {
+        let (machines, is_meant) =
+            (&self.view.storage.machines, self.view.rules.keep_copies() && task.state.has_begun());
+        let (true, Some(volumes), Some(machine)) = (is_meant, &self.service.volumes, machines.get(task.node)) else {
+            return false;
+        };
+        volumes.written.iter().any(|source| {
+            let name = volumes.name(source, task.slot, task.node, machine);
+            // The agent of a task that an earlier version has started may not have recorded its use yet.
+            let is_recorded =
+                machines.volume(task.node, &name).is_some_and(|one| one.used_by(&volumes.service.name, task.slot) > 0);
+            let last = || volumes.last(machines, source, task.slot);
+            task.data.volumes.contains(&name)
+                && is_recorded
+                && last().is_some_and(|last| last.fate == Fate::Kept && last.node != task.node)
+        })
+    }
+
+    /// Whether the next task of a slot may start in the place of this task.
+    pub(super) fn may_restart(&self, task: &Task) -> bool {
+        let home = self.home(task.slot);
+        let is_bound = self.service.has_homes() || matches!(home, Home::Reading(_) | Home::Waits(_));
+        self.service.reaches_volumes(task.node) && (!is_bound || home.allows(task.node) && self.may_fill(task.slot))
     }
 
     /// The node of a task that may still write where a claimed one will: its service or its node was removed.
@@ -75,7 +131,7 @@ impl Planner<'_> {
         }
         let is_removed = |id: &String| view.storage.removed.contains(id) && !is_broken("removed");
         let writes = |task: &&Task| {
-            let may_run = task.state.has_begun() && view.was_up(task.node, view.grace_ms(EXCLUSIVE_GRACE_MS));
+            let may_run = task.state.has_begun() && view.was_up(task.node, view.hold_ms(task.node, &task.data));
             let is_here = task.node == claim.node;
             let meets = is_here && claim.data.shares_volume(&task.data)
                 || (is_here || service.shares_data) && claim.data.shares_folder(&task.data.folders);

@@ -6,10 +6,11 @@
 use super::*;
 use crate::model::data::Data;
 use crate::model::task::ServiceRef;
+use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Machines, Presence, register_name};
-use crate::model::volumes::machine::{Machine, Usage};
+use crate::model::volumes::machine::{Machine, Usage, Writing};
 use crate::planner::departures::Departures;
-use crate::planner::homes::{Cause, Storage, Volumes};
+use crate::planner::homes::{Cause, Storage, Volumes, Wait};
 use crate::planner::plan::Obstacle;
 
 const VOLUME: &str = "data";
@@ -41,8 +42,6 @@ pub(super) struct DataRun {
     disks: BTreeMap<HostId, Disk>,
     /// Where each slot has written last.
     written: BTreeMap<u32, HostId>,
-    /// An operator has excluded a node, so a slot may take another volume that exists.
-    pub(super) may_change: bool,
     /// The network has been cut.
     pub(super) was_cut: bool,
     /// Hosts whose agents do nothing.
@@ -82,8 +81,9 @@ impl DataRun {
         let volumes = (self.kind != Kind::Folder).then(|| Volumes {
             service: ServiceRef { id: service.id.clone(), name: "web".to_owned() },
             labels: BTreeMap::new(),
-            sources: vec![VOLUME.to_owned()],
-            is_written: self.kind == Kind::Volume,
+            written: self.data().volumes,
+            read: Vec::from_iter((self.kind == Kind::ReadVolume).then(|| VOLUME.to_owned())),
+            may_read_apart: false,
         });
         Service { is_pinned: volumes.is_some(), shares_data: volumes.is_none(), volumes, ..service }
     }
@@ -115,7 +115,8 @@ impl DataRun {
         let announcement = Announcement { machine: machine.clone(), absent: known.absent(presence), ending: own };
         let news =
             (process.published.replace(announcement.clone()) != Some(announcement.clone())).then_some(announcement);
-        (Storage { machines: known.clone(), ending, removed, informed_since_ms: process.informed_since_ms }, news)
+        let (machines, informed_since_ms) = (known.clone(), process.informed_since_ms);
+        (Storage { machines, users: Vec::new(), ending, removed, informed_since_ms }, news)
     }
 }
 
@@ -126,10 +127,11 @@ impl Cluster {
 
     /// A container of a slot starts on a host: rule 1.
     pub(super) fn mount(&mut self, host: HostId, slot: u32) {
-        let (now_ms, slots) = (self.clock_ms(host), self.wanted.1);
+        let now_ms = self.clock_ms(host);
         let Some(run) = self.data.as_mut().filter(|run| run.kind != Kind::Folder) else { return };
         let Disk { machine, known } = run.disks.entry(host).or_default();
-        let usage = if run.kind == Kind::Volume { Usage::Slot { service: "web", slot, slots } } else { Usage::Blank };
+        let writing = Writing { service: "web", slot, ..Writing::default() };
+        let usage = if run.kind == Kind::Volume { Usage::Slot(writing) } else { Usage::Blank };
         if run.kind == Kind::Volume
             && let Some(before) = run.written.insert(slot, host)
         {
@@ -137,12 +139,10 @@ impl Cluster {
                 machine.volumes.contains_key(VOLUME),
                 "slot {slot} gets an empty volume on {host:?}; {before:?} has its data"
             );
-            assert!(
-                before == host || run.may_change,
-                "slot {slot} gets the volume of {host:?}; {before:?} has its data"
-            );
+            assert!(before == host, "slot {slot} gets the volume of {host:?}; {before:?} has its data");
         }
         machine.mount(VOLUME, usage, known.next_stamp(VOLUME, now_ms));
+        machine.set_listed(&Inventory::of(0, [VOLUME]), |_| false, now_ms);
         machine.version += 1;
     }
 
@@ -204,15 +204,15 @@ impl Cluster {
         let host = self.hosts[host];
         let run = self.data();
         let machine = &mut run.disks.entry(host).or_default().machine;
-        machine.set_listed(&[VOLUME.to_owned()].into(), |_| false, 1);
+        machine.set_listed(&Inventory::of(0, [VOLUME]), |_| false, 1);
         machine.version += 1;
         run.written.extend(slot.map(|slot| (slot, host)));
     }
 
     /// Why slot 1 waits, as a host sees it.
     fn cause(&self, host: usize) -> Option<Cause> {
-        let Obstacle::Home(wait) = self.agents[&self.hosts[host]].process.obstacles.get(&1)? else { return None };
-        Some(wait.cause.clone())
+        let obstacle = self.agents[&self.hosts[host]].process.obstacles.get(&1)?;
+        if let Obstacle::Home(Wait::Home { cause, .. }) = obstacle { Some(*cause) } else { None }
     }
 
     fn count_running(&self) -> usize {
@@ -225,8 +225,7 @@ fn hosts(seed: u64, count: usize, kind: Kind) -> Cluster {
     let mut cluster = Cluster::new(seed, count);
     cluster.is_exclusive = kind != Kind::ReadVolume;
     let (disks, written, asleep) = Default::default();
-    cluster.data =
-        Some(DataRun { kind, disks, written, may_change: false, was_cut: false, asleep, given_up: Vec::new() });
+    cluster.data = Some(DataRun { kind, disks, written, was_cut: false, asleep, given_up: Vec::new() });
     cluster
 }
 
@@ -336,7 +335,7 @@ fn task_on_a_volume_that_was_given_up_ends_when_its_node_is_back() {
 }
 
 #[test]
-fn task_stays_on_an_excluded_home_and_the_next_one_waits_for_a_node_with_the_volume() {
+fn task_stays_on_an_excluded_home_and_the_next_one_waits_for_that_home() {
     for (availability, cause) in [(Availability::Drain, Cause::Drained), (Availability::Pause, Cause::Paused)] {
         let (mut cluster, home) = with_service(1, 3, Kind::Volume, 1);
         cluster.reset();
@@ -344,13 +343,15 @@ fn task_stays_on_an_excluded_home_and_the_next_one_waits_for_a_node_with_the_vol
         cluster.run_for(1_000);
         cluster.want(2, 1);
         cluster.run_for(15_000);
-        assert_eq!((cluster.fewest, cluster.starts, cluster.cause(0)), (1, 0, Some(cause.clone())), "the update waits");
+        assert_eq!((cluster.fewest, cluster.starts, cluster.cause(0)), (1, 0, Some(cause)), "the update waits");
         cluster.fail(home);
         cluster.run_for(15_000);
         assert_eq!((cluster.count_running(), cluster.cause(0)), (0, Some(cause)));
-        cluster.add_volume((home + 1) % 3, Some(1));
+        cluster.add_volume((home + 1) % 3, None);
         cluster.run_for(5_000);
-        assert_eq!(cluster.host_of(1), (home + 1) % 3);
+        cluster.set(home, Availability::Active);
+        cluster.run_for(5_000);
+        assert_eq!(cluster.host_of(1), home);
     }
 }
 

@@ -20,11 +20,13 @@ use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure};
 use crate::model::task::State;
 use crate::model::volumes::announcement::Ending;
-use crate::planner::advice;
-use crate::planner::arrivals::{Arrivals, Nodes};
+use crate::planner::advice::{self, Advice};
+use crate::planner::arrivals::{Arrivals, Nodes, Stacks};
 use crate::planner::departures::Departures;
+use crate::planner::homes::Place;
+use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Obstacle, Service, Task, View, has_failed, is_updating, left_behind, obstacles, orphans, plan,
+    Action, Obstacle, Service, Task, View, has_failed, is_updating, obstacles, orphans, plan, remarks,
 };
 use crate::planner::service::{self, Version};
 
@@ -57,6 +59,7 @@ pub(super) struct Decisions {
     /// Services whose earlier spec this node brings back, with the index of the spec that has failed.
     rolled_back: BTreeMap<String, u64>,
     registers: Registers,
+    stacks: Stacks,
 }
 
 impl Decisions {
@@ -72,6 +75,7 @@ impl Decisions {
             updating: BTreeSet::new(),
             rolled_back: BTreeMap::new(),
             registers: Registers::default(),
+            stacks: Stacks::default(),
         }
     }
 
@@ -106,6 +110,13 @@ impl Decisions {
         self.arrivals.update(now_ms, others.chain(of_node))
     }
 
+    /// The stacks whose first tasks with volumes wait for further services.
+    fn growing_stacks(&mut self, now_ms: u64, tables: &Tables) -> BTreeSet<String> {
+        let services = tables.services.all().filter_map(|one| Some((&one.id, one.spec.membership.stack.as_ref()?)));
+        let growing = self.stacks.update(now_ms, services);
+        if tables.common_rules().keep_copies() { growing } else { BTreeSet::new() }
+    }
+
     /// What this node does next.
     pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks) -> Decided {
         let now_ms = self.now_ms();
@@ -118,6 +129,7 @@ impl Decisions {
         workers.insert(me);
         self.nodes.update(now_ms, view::nodes(&tables, &workers, now_ms));
         let tasks = self.tasks(now_ms, me, own, &tables);
+        let growing = self.growing_stacks(now_ms, &tables);
         let silence_ms = tables.settings().silence_ms;
         self.departures.update(now_ms, &self.nodes.all, &tasks, silence_ms);
         let mut storage = view::storage(&tables, &self.nodes.all, self.ending());
@@ -133,7 +145,7 @@ impl Decisions {
             silence_ms,
             storage: &storage,
         };
-        let mut problems = self.problems.is_none().then(|| Vec::from_iter(unprotected(&tables)));
+        let mut problems = self.problems.is_none().then(Problems::default);
         let (mut decided, decides) = (Decided::default(), tables.decides(me));
         let mut updating = BTreeSet::new();
         let with_tasks: BTreeSet<_> = tasks.iter().map(|task| &task.service).collect();
@@ -142,6 +154,7 @@ impl Decisions {
             let id = &document.id;
             let service = tables.planned(document, members.iter().copied());
             let mut service = self.registers.follow(&tables, view, service, decides);
+            service.is_stack_growing = document.spec.membership.stack.as_ref().is_some_and(|one| growing.contains(one));
             let is_outdated = |own: &OwnTask| own.service.id == *id && own.record.version < document.version;
             if own.iter().any(|(_, own)| own.record.state.is_live() && is_outdated(own)) {
                 service.runs = Some(tables.fingerprint(document));
@@ -155,11 +168,13 @@ impl Decisions {
                     decided.rollbacks.push(Arc::clone(document));
                 }
             }
-            problems.iter_mut().for_each(|problems| problems.extend(problems_of(view, &service, &document.name)));
+            problems.iter_mut().for_each(|problems| problems.add(view, &service, &document.name));
             decided.actions.extend(plan(view, &service).into_iter().map(|action| (Some(Arc::clone(document)), action)));
         }
         self.updating = updating;
-        self.problems = self.problems.take().or(problems);
+        if let Some(Problems { waiting, remarks, .. }) = problems {
+            self.problems = Some(unprotected(&tables).into_iter().chain(waiting).chain(remarks).collect());
+        }
         if self.is_complete {
             self.registers.clean_up(&tables, decides);
             let services = own.present_services(&tables);
@@ -177,26 +192,41 @@ fn planned_record(task: &ListedTask, is_node_up: bool) -> TaskRecord {
     TaskRecord { state: if is_out_of_service { State::Starting } else { task.record.state }, ..task.record.clone() }
 }
 
-/// That volumes have no homes, as some node has an earlier agent.
+/// That slots do not keep their copies, as some node has an earlier agent.
 fn unprotected(tables: &Tables) -> Option<Problem> {
-    let earlier = tables.nodes_before(Rules::V4);
+    let earlier = tables.nodes_before(Rules::V5);
     let has_homes = |one: &Arc<Document>| {
         let version = Version::of(one, Rules::V4);
-        service::volumes(&one.id, &one.spec, version).is_some_and(|volumes| volumes.is_written)
+        service::volumes(&one.id, &one.spec, version).is_some_and(|volumes| !volumes.written.is_empty())
     };
-    (!earlier.is_empty() && tables.services.all().any(has_homes)).then(|| advice::of_earlier_agents(&earlier))
+    let is_at_risk = !earlier.is_empty() && tables.services.all().any(has_homes);
+    is_at_risk.then(|| advice::of_earlier_agents(tables.common_rules(), &earlier))
 }
 
-/// The slots of a service that wait for their volumes, and the volumes that it has left behind.
-fn problems_of(view: View<'_>, service: &Service, name: &str) -> Vec<Problem> {
-    let machines = &view.storage.machines;
-    let waiting = obstacles(view, service).into_iter().filter_map(|(slot, obstacle)| {
-        let Obstacle::Home(wait) = obstacle else { return None };
-        let (what, remedy) = advice::of_wait(machines, &wait);
-        Some((format!("task {name}.{slot} {what}"), remedy))
-    });
-    let left = left_behind(view, service);
-    waiting.chain(left.iter().map(|(copy, home)| advice::of_left_behind(machines, name, copy, *home))).collect()
+/// What is wrong with the volumes of all services.
+#[derive(Debug, Default)]
+struct Problems {
+    /// `status` has room for a few findings, and these come first.
+    waiting: Vec<Problem>,
+    remarks: Vec<Problem>,
+    /// The other copies that a remark has named.
+    copies: BTreeSet<Place>,
+}
+
+impl Problems {
+    fn add(&mut self, view: View<'_>, service: &Service, name: &str) {
+        let machines = &view.storage.machines;
+        for (slot, obstacle) in obstacles(view, service).into_iter().filter(|_| !service.is_stack_growing) {
+            let Obstacle::Home(wait) = obstacle else { continue };
+            let (what, remedy) = Advice { machines, service: name, slot }.of_wait(&wait);
+            self.waiting.push((format!("task {name}.{slot} {what}"), remedy));
+        }
+        for remark in remarks(view, service) {
+            if !matches!(&remark, Remark::OtherCopy { copy, .. } if !self.copies.insert(copy.clone())) {
+                self.remarks.push(advice::of_remark(machines, name, &remark));
+            }
+        }
+    }
 }
 
 /// Another program may have written a service that this one cannot run.

@@ -8,6 +8,8 @@
 //! | [`own_tasks`] | the tasks of this node, and their endpoints |
 //! | [`containers`] | what the Docker Engine has, and whether it answers |
 //! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
+//! | [`survey`] | when the engine is asked for its volumes, and what is asked |
+//! | [`uses`] | none: it records which slots use which volumes |
 //! | [`decisions`] | what the planner needs from one pass to the next |
 //! | [`registers`] | what this node knows of jobs, and which registers are due |
 //! | [`worker_lease`] | the endpoint that says that this node can run tasks |
@@ -33,6 +35,8 @@ mod own_tasks;
 mod own_volumes;
 mod registers;
 mod steps;
+mod survey;
+mod uses;
 mod worker_lease;
 
 #[cfg(test)]
@@ -55,6 +59,7 @@ use self::decisions::Decisions;
 use self::own_tasks::{OwnTask, OwnTasks};
 use self::own_volumes::OwnVolumes;
 use self::steps::{Done, Steps};
+use self::uses::depends_on_volumes;
 use super::container::{Exit, Outcome, Started};
 use super::mounted_files;
 use super::start_failures::StartFailures;
@@ -195,6 +200,7 @@ impl Runner {
             TASKS.set(state.word(), self.own.iter().filter(|(_, own)| own.record.state == state).count());
         }
         self.own.publish_rest().await?;
+        self.own.note_shared_volumes().await?;
         let is_present = |service: &str, version| {
             tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.version == version)
         };
@@ -249,7 +255,7 @@ impl Runner {
             return self.leave_mesh().await;
         }
         self.containers.refresh();
-        self.volumes.refresh(&self.steps);
+        self.volumes.refresh(&self.own, &self.steps);
         self.end_tasks_of_old_subnet(me, subnet).await?;
         if self.own.access.local.is_leaving() {
             self.stop_all();
@@ -259,6 +265,13 @@ impl Runner {
             self.own.outdate_lost_specs().await?;
         }
         let Decided { mut actions, rollbacks, registers } = self.decisions.next(me, &self.own);
+        if !self.volumes.is_heard(&self.own.access.tables.snapshot(), me) {
+            // The planner has decided without the last news about the volumes of this machine.
+            actions.retain(|(document, action)| {
+                let starts = matches!(action, Action::Start { .. } | Action::Update { .. });
+                !(starts && document.as_deref().is_some_and(depends_on_volumes))
+            });
+        }
         rollbacks.into_iter().for_each(|document| self.steps.roll_back(me, document));
         if !registers.is_empty() {
             self.steps.write_registers(registers);
@@ -382,12 +395,12 @@ impl Runner {
             self.start_failed(id, Exit { state: State::Failed, error: Some(format!("{error:#}")), code: None });
             return self.own.publish(id).await;
         }
-        let is_new_home = self.volumes.mount(&self.own, id, document);
+        let mut mounting = self.volumes.mount(&self.own, id, document);
         if self.own.has_data(id) {
             self.volumes.publish(&self.own, self.decisions.ending()).await?;
         }
-        let asks = (is_shared || is_new_home) && document.spec.mode != Mode::Global;
-        self.steps.start(&mut self.own, id, document, first_stops, asks);
+        mounting.asks = (mounting.asks || is_shared) && document.spec.mode != Mode::Global;
+        self.steps.start(&mut self.own, id, document, first_stops, mounting);
         Ok(())
     }
 
@@ -398,6 +411,7 @@ impl Runner {
                 return self.containers.listed(&mut self.own, asked, containers).await;
             }
             Done::ListedVolumes { asked, volumes } => return self.volumes.listed(&self.own, asked, volumes),
+            Done::Accepted { id } => return self.volumes.confirm(&self.own, &id),
             Done::Removed { id, result } => return self.container_removed(&id, result).await,
             Done::Started { id, container: Started { container, signal, address, now } } => {
                 self.own.set_container(&id, (container, signal), address);

@@ -168,7 +168,10 @@ impl OwnTasks {
     /// Where a task with this spec writes.
     fn data(&self, tables: &Tables, id: &str, document: &Document) -> Option<Data> {
         let rules = Version::of(document, tables.common_rules()).rules;
-        Some(document.spec.data(rules, &self.names(tables, id, document)?))
+        let names = self.names(tables, id, document)?;
+        // A shared volume counts as both: it gets a home again if it turns out to be no shared volume.
+        let folders = tables.resolved(document).data(rules, &names).folders;
+        Some(Data { folders, ..document.spec.data(rules, &names) })
     }
 
     /// The services of this node's tasks that are not gone: their specs may not have arrived yet, or be of a later version.
@@ -355,6 +358,22 @@ impl OwnTasks {
         Ok(())
     }
 
+    /// Adds the volumes that have turned out to be shared to the folders of the running tasks.
+    pub(super) async fn note_shared_volumes(&mut self) -> Result<()> {
+        let tables = self.access.tables.snapshot();
+        for id in self.idle(|own| own.record.state == State::Running && !own.record.data.volumes.is_empty()) {
+            let Some(OwnTask { service, record, .. }) = self.get(&id) else { continue };
+            let document = tables.services.find(&service.id).filter(|one| one.version == record.version);
+            let mut new = document.and_then(|one| self.data(&tables, &id, one)).unwrap_or_default().folders;
+            new.retain(|folder| !record.data.folders.contains(folder));
+            if let Some(own) = self.tasks.get_mut(&id).filter(|_| !new.is_empty()) {
+                own.record.data.folders.append(&mut new);
+                self.publish(&id).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Marks a task on which a step works from now on.
     pub(super) fn set_busy(&mut self, id: &str) {
         if let Some(own) = self.tasks.get_mut(id) {
@@ -422,7 +441,8 @@ impl OwnTasks {
         let (service, cancelled) = own.map(|own| (own.service, own.cancelled)).unwrap_or_default();
         let tables = self.access.tables.snapshot();
         let document = tables.services.find(&service.id);
-        let is_pinned = document.is_some_and(|one| is_pinned(&one.spec, Version::of(one, tables.common_rules())));
+        let is_pinned =
+            document.is_some_and(|one| is_pinned(&tables.resolved(one), Version::of(one, tables.common_rules())));
         let is_alone = document.is_some_and(|one| !one.spec.allows_two_on_node(one.is_rollback));
         let login = tables.secrets.find(&login_name(&service.id));
         let login = login.and_then(|secret| Reference::parse(&secret.spec.data));
@@ -442,6 +462,7 @@ impl OwnTasks {
                 .filter(|labels| check_traffic_labels(labels).is_ok())
                 .unwrap_or_default(),
             cancelled,
+            volumes: Vec::new(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The volumes of this machine: what its engine lists, and which slots use them. The other nodes learn that from an
 //! [announcement](crate::model::volumes::announcement), and the next process from the [agent's disk](crate::tasks::volumes_file).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,40 +12,26 @@ use gossipd::record::{ClusterId, NodeId};
 use tokio::time::Instant;
 
 use super::own_tasks::OwnTasks;
-use super::steps::Steps;
+use super::steps::{Mounting, Steps};
+use super::survey::Survey;
+use super::uses::{Recorder, depends_on_volumes};
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::problem::Problem;
-use crate::model::service::Mode;
 use crate::model::task::State;
 use crate::model::volumes::announcement::{Announcement, Ending};
+use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Presence, pages};
-use crate::model::volumes::machine::{Machine, Usage};
+use crate::model::volumes::machine::Machine;
 use crate::planner::advice;
-use crate::planner::service::Version;
+use crate::planner::plan::is_broken;
 use crate::tasks::volumes_file::Memory;
 
-/// Interval of listing the volumes while the engine tells of no change.
-const LIST_INTERVAL: Duration = Duration::from_secs(60);
-/// The same while a task is about to create one, or the engine does not answer. Also that of writing the file again after an error.
+/// Interval of writing the file again after an error.
 const RETRY: Duration = Duration::from_secs(1);
 /// Nodes for whose removal an announcement has a warning, at most.
 const WARNINGS_MAX: usize = 12;
-
-/// Whether the engine has chosen the name of a volume.
-fn is_anonymous(name: &str) -> bool {
-    name.len() == 64 && name.bytes().all(|digit| digit.is_ascii_hexdigit())
-}
-
-/// What the tasks of a slot do with the volumes that they can write.
-fn usage(document: &Document, slot: u32) -> Usage<'_> {
-    match document.spec.mode {
-        _ if document.spec.has_caches() => Usage::Blank,
-        Mode::Global => Usage::Global,
-        Mode::Replicated(slots) => Usage::Slot { service: &document.name, slot, slots },
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct OwnVolumes {
@@ -55,10 +41,7 @@ pub(super) struct OwnVolumes {
     machine: Machine,
     /// The same, as it was when it got its version.
     versioned: Machine,
-    /// When the engine is asked again. None: it has not answered yet.
-    list_due: Option<Instant>,
-    /// Something has happened to a volume since the last question.
-    is_old: bool,
+    survey: Survey,
     /// The engine has listed its volumes to this process.
     is_listed: bool,
     /// The volumes of tasks that have begun since the last list, by task.
@@ -86,8 +69,7 @@ impl OwnVolumes {
             member: stored.as_ref().map(|memory| (memory.cluster, memory.node)),
             machine,
             versioned: Machine::default(),
-            list_due: Some(Instant::now()),
-            is_old: true,
+            survey: Survey::new(),
             is_listed: false,
             mounted: BTreeMap::new(),
             published: None,
@@ -108,7 +90,7 @@ impl OwnVolumes {
             .map(|memory| memory.machines)
             .unwrap_or_default();
         match self.member.replace((cluster, me)) {
-            Some((before, _)) if before != cluster => self.machine.former.clear(),
+            Some((before, _)) if before != cluster => self.machine.changed_cluster(),
             before => {
                 self.machine.former.retain(|former| *former != me);
                 before
@@ -133,79 +115,72 @@ impl OwnVolumes {
         self.published.is_some()
     }
 
+    /// Whether the planner sees the volumes of this machine as they are.
+    pub(super) fn is_heard(&self, tables: &Tables, me: NodeId) -> bool {
+        !self.is_listed || tables.volumes.machines.get(me) == Some(&self.machine)
+    }
+
     // ---- the engine's list -------------------------------------------------------------------------------------------
 
-    /// A volume was created or removed, perhaps.
+    /// Something has happened to a volume, perhaps.
     pub(super) const fn set_old(&mut self) {
-        self.is_old = true;
+        self.survey.set_old();
     }
 
     /// Asks the engine for its volumes, if the last list is old.
-    pub(super) fn refresh(&mut self, steps: &Steps) {
-        if self.list_due.is_some_and(|due| self.is_old || due <= Instant::now()) {
-            (self.list_due, self.is_old) = (None, false);
-            steps.list_volumes();
+    pub(super) fn refresh(&mut self, own: &OwnTasks, steps: &Steps) {
+        let Some(me) = own.me() else { return };
+        if let Some(questions) = self.survey.due(&own.access.tables.snapshot(), me, &self.machine) {
+            own.access.engine.happened().take_removed_volumes().iter().for_each(|name| self.machine.remove(name));
+            steps.list_volumes(questions);
         }
     }
 
     /// Takes a list. `asked`: what tasks have created since is not in it.
-    pub(super) fn listed(&mut self, own: &OwnTasks, asked: Instant, listed: Result<Vec<String>>) {
-        self.list_due = Some(Instant::now() + RETRY);
+    pub(super) fn listed(&mut self, own: &OwnTasks, asked: Instant, listed: Result<Inventory>) {
+        self.survey.answered(false);
         self.list_error = listed.as_ref().err().map(|error| format!("{error:#}"));
-        let Ok(listed) = listed else { return };
-        let names: BTreeSet<_> = listed.into_iter().filter(|name| !is_anonymous(name)).collect();
+        let Ok(mut inventory) = listed else { return };
+        let may_write =
+            |task: &str| own.get(task).is_some_and(|own| own.record.state.is_live() || own.changed >= asked);
+        // What a task writes is neither empty, nor does the time of its last change last.
+        for name in own
+            .iter()
+            .filter(|(id, task)| may_write(id) && task.record.state != State::Claimed)
+            .flat_map(|(_, task)| &task.record.data.volumes)
+        {
+            inventory.volumes.get_mut(name).into_iter().for_each(|one| (one.is_empty, one.changed) = (false, Some(0)));
+        }
         self.mounted.retain(|task, volumes| {
-            let may_create = own.get(task).is_some_and(|own| own.record.state.is_live() || own.changed >= asked);
-            may_create && volumes.iter().any(|name| !names.contains(name))
+            may_write(task) && volumes.iter().any(|name| !inventory.volumes.contains_key(name))
         });
         let is_coming = |name: &str| self.mounted.values().flatten().any(|other| other == name);
-        self.machine.set_listed(&names, is_coming, now_unix_ms());
-        if self.mounted.is_empty() {
-            self.list_due = Some(Instant::now() + LIST_INTERVAL);
+        if is_broken("marks") {
+            self.machine.folder = inventory.folder;
         }
+        self.machine.set_listed(&inventory, is_coming, now_unix_ms());
+        self.survey.answered(self.mounted.is_empty());
         self.is_listed = true;
     }
 
     // ---- tasks -------------------------------------------------------------------------------------------------------
 
-    /// A task is about to start. Returns whether its slot gets a new home by that.
-    pub(super) fn mount(&mut self, own: &OwnTasks, id: &str, document: &Document) -> bool {
-        let (Some(task), tables) = (own.get(id), own.access.tables.snapshot()) else { return false };
-        let Some(names) = own.names(&tables, id, document) else { return false };
-        let rules = Version::of(document, tables.common_rules()).rules;
-        let read = document.spec.volumes_of_node(rules, false).filter_map(|source| names.expand(source).ok());
-        let written = task.record.data.volumes.iter().map(|name| (name.clone(), usage(document, task.record.slot)));
-        let mut is_new = false;
-        for (name, usage) in read.map(|name| (name, Usage::Blank)).chain(written) {
-            is_new |= self.machine.mount(&name, usage, tables.volumes.machines.next_stamp(&name, now_unix_ms()));
-            self.mounted.entry(id.to_owned()).or_default().push(name);
-            self.is_old = true;
+    /// A task is about to start.
+    pub(super) fn mount(&mut self, own: &OwnTasks, id: &str, document: &Document) -> Mounting {
+        let (Some(me), tables) = (own.me(), &own.access.tables.snapshot()) else { return Mounting::default() };
+        let mut mounting = Recorder { machine: &mut self.machine, own, tables, me }.mount(id, document);
+        if !mounting.volumes.is_empty() {
+            self.mounted.insert(id.to_owned(), mounting.volumes.iter().map(|one| one.name.clone()).collect());
+            self.survey.set_old();
         }
-        is_new
+        mounting.volumes.retain(|_| self.is_listed && depends_on_volumes(document));
+        mounting
     }
 
-    /// Registers the volumes of tasks that an earlier version has started. The copy on which a task runs is the last one of its slot.
-    fn note_tasks(&mut self, own: &OwnTasks, tables: &Tables, me: NodeId) {
-        let machines = &tables.volumes.machines;
-        for (_, task) in own.iter().filter(|(_, task)| !task.record.data.volumes.is_empty()) {
-            let Some(document) = tables.services.find(&task.service.id) else { continue };
-            let (usage, slot) = (usage(document, task.record.slot), task.record.slot);
-            for name in task.record.data.volumes.iter().filter(|name| !machines.is_given_up(me, name)) {
-                let Some(volume) = self.machine.volumes.get(name) else { continue };
-                let copies =
-                    machines.iter().filter(|(node, _)| *node != me).filter_map(|(_, other)| other.volumes.get(name));
-                let elsewhere = copies.map(|copy| copy.used_by(&document.name, slot)).max().unwrap_or(0);
-                let stamp = match (usage, task.record.state) {
-                    (Usage::Slot { .. }, State::Running) if volume.used_by(&document.name, slot) <= elsewhere => {
-                        machines.next_stamp(name, now_unix_ms())
-                    }
-                    (Usage::Slot { .. }, _) if volume.uses.is_empty() && task.record.container.is_some() => {
-                        task.record.at_ms
-                    }
-                    _ => continue,
-                };
-                self.machine.mount(name, usage, stamp);
-            }
+    /// The other nodes know that a task is about to write.
+    pub(super) fn confirm(&mut self, own: &OwnTasks, id: &str) {
+        if let Some(task) = own.get(id) {
+            self.machine.confirm(&task.record.data.volumes, &task.service.name, task.record.slot);
         }
     }
 
@@ -242,7 +217,15 @@ impl OwnVolumes {
         if self.machine.former.iter().any(|former| Presence::of(&tables.members, *former) == Presence::Up) {
             self.machine.disown();
         }
-        self.note_tasks(own, tables, me);
+        let repeated = tables.volumes.announcements.values().filter_map(|told| told.absent.get(&me));
+        for remembered in repeated.chain(tables.volumes.machines.get(me)) {
+            if self.machine.recall(remembered) {
+                self.survey.set_old();
+            }
+        }
+        if (Recorder { machine: &mut self.machine, own, tables, me }).note_all() {
+            self.survey.set_old();
+        }
         if let Some(member) = tables.members.get(me) {
             self.machine.hostname = member.hostname.clone().unwrap_or_default();
             let platform = member.platform.clone().map(|platform| (platform.os, platform.arch));
@@ -271,8 +254,7 @@ impl OwnVolumes {
     }
 
     fn store(&mut self, tables: &Tables, cluster: ClusterId, node: NodeId) {
-        let others =
-            tables.volumes.machines.iter().filter(|(other, machine)| *other != node && !machine.volumes.is_empty());
+        let others = tables.volumes.machines.iter().filter(|(other, machine)| *other != node && machine.has_records());
         let machines = || others.chain([(node, &self.machine)]);
         let machines: BTreeMap<_, _> = machines().collect();
         let is_stored = |memory: &Memory| {

@@ -23,8 +23,10 @@ use crate::model::protocol::Rules;
 use crate::model::record::LABEL;
 use crate::model::task::State;
 use crate::model::template::Expanded;
+use crate::model::volumes::inventory::{Inventory, Questions};
 use crate::tasks::access::{Access, Interrupted};
 use crate::tasks::container::{Exit, Place, STOP_RETRY, Started, Stopped, TaskContainer, read_exit};
+use crate::tasks::expected_volumes::Expected;
 use crate::tasks::files::{ReadyFiles, TaskFiles};
 use crate::tasks::mounted_files;
 
@@ -43,6 +45,10 @@ pub(super) enum Done {
     },
     /// This node has all that a claimed task needs.
     Prepared {
+        id: String,
+    },
+    /// The other nodes know that a task is about to write. Its step goes on.
+    Accepted {
         id: String,
     },
     /// The task cannot be prepared or started.
@@ -72,8 +78,16 @@ pub(super) enum Done {
     /// The same for its volumes.
     ListedVolumes {
         asked: Instant,
-        volumes: Result<Vec<String>>,
+        volumes: Result<Inventory>,
     },
+}
+
+/// What the start of a task has to check about its data.
+#[derive(Debug, Default)]
+pub(super) struct Mounting {
+    /// See [`TaskContainer::is_accepted`].
+    pub(super) asks: bool,
+    pub(super) volumes: Vec<Expected>,
 }
 
 /// Starts steps. They end with the runner.
@@ -129,14 +143,14 @@ impl Steps {
         self.spawn(async move { Some(conclude(&task, needs.get(&task).await.map(|_| Done::Prepared { id })).await) });
     }
 
-    /// Starts the container of a task. `first_stops`: the task in whose place it comes. `asks`: see [`TaskContainer::is_accepted`].
+    /// Starts the container of a task. `first_stops`: the task in whose place it comes.
     pub(super) fn start(
         &self,
         own: &mut OwnTasks,
         id: &str,
         document: &Arc<Document>,
         first_stops: Option<String>,
-        asks: bool,
+        Mounting { asks, volumes }: Mounting,
     ) {
         let Some(needs) = Needs::of(own, id, document) else { return };
         let first_stops = first_stops.map(|old| {
@@ -148,6 +162,7 @@ impl Steps {
         }
         own.set_busy(id);
         let (mut task, results, id) = (own.container(id), self.results.clone(), id.to_owned());
+        task.volumes = volumes;
         self.spawn(async move {
             // The old task stops only if the new one has what it needs.
             let prepared = async {
@@ -156,8 +171,11 @@ impl Steps {
                     () = task.cancelled.notified() => return Ok(None),
                     ready = needs.get(&task) => ready?,
                 };
-                if asks && !task.is_accepted(needs.place.node).await {
-                    return Ok(None);
+                if asks {
+                    if !task.is_accepted(needs.place.node).await {
+                        return Ok(None);
+                    }
+                    let _ = results.send(Done::Accepted { id: id.clone() }).await;
                 }
                 let how = match &first_stops {
                     Some(old) => old.stop().await?,
@@ -223,9 +241,9 @@ impl Steps {
     }
 
     /// Asks for all volumes.
-    pub(super) fn list_volumes(&self) {
+    pub(super) fn list_volumes(&self, questions: Questions) {
         let (engine, asked) = (Arc::clone(&self.access.engine), Instant::now());
-        self.spawn(async move { Some(Done::ListedVolumes { asked, volumes: engine.volumes().await }) });
+        self.spawn(async move { Some(Done::ListedVolumes { asked, volumes: engine.volumes(questions).await }) });
     }
 
     /// Asks for the containers of all tasks.

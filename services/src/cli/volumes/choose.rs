@@ -1,0 +1,236 @@
+//! `gossipctl service volume use`: an operator says which copy has the data of a slot.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use gossipd::record::NodeId;
+use tokio::time::{Instant, sleep};
+
+use super::{SLOTS_MAX, find, what_follows, write};
+use crate::args::UseArgs;
+use crate::cluster::daemon::Daemon;
+use crate::cluster::{ListedTask, SharedTables, Tables};
+use crate::host::clock::now_unix_ms;
+use crate::model::document::Document;
+use crate::model::fields::check_name;
+use crate::model::protocol::Rules;
+use crate::model::service::Mode;
+use crate::model::volumes::known::{Choice, Presence, register_name};
+use crate::model::volumes::lines::{Fate, Record};
+use crate::model::volumes::machine::Use;
+use crate::planner::homes::Volumes;
+use crate::planner::service::{Version, slots, volumes};
+
+/// How long the announcement of a volume may take that was created a moment ago.
+const ANNOUNCEMENT_WAIT: Duration = Duration::from_secs(3);
+/// How long `--stop` waits for the end of a task, beside its grace period.
+const STOP_WAIT: Duration = Duration::from_secs(30);
+const INTERVAL: Duration = Duration::from_millis(100);
+/// Slots that an error names, at most.
+const NAMED_MAX: usize = 8;
+
+/// The name of a service, and a number.
+type Slot = (String, u32);
+
+/// The volumes that an operator has named.
+struct Chosen<'a> {
+    tables: &'a Tables,
+    node: NodeId,
+    names: &'a [String],
+}
+
+impl<'a> Chosen<'a> {
+    fn find(tables: &'a Tables, UseArgs { node: reference, volumes: names, .. }: &'a UseArgs) -> Result<Self> {
+        let (machines, mut nodes) = (&tables.volumes.machines, BTreeSet::new());
+        for name in names {
+            let node = find(machines, reference, name)?;
+            ensure!(
+                machines.volume(node, name).is_some_and(|volume| volume.is_listed() && !volume.is_planned),
+                "the Docker Engine of {reference} has no volume {name} at present: mount its disk, or create the volume there"
+            );
+            nodes.insert(node);
+        }
+        let node = nodes.pop_first().filter(|_| nodes.is_empty());
+        let node = node.with_context(|| {
+            format!("several nodes are {reference:?}: use an id from 'gossipctl service volume ls'")
+        })?;
+        Ok(Self { tables, node, names })
+    }
+
+    fn service(&self, name: &str) -> Option<&'a Document> {
+        self.tables.services.find(name).filter(|one| one.name == name).map(AsRef::as_ref)
+    }
+
+    /// The volumes of a service, and the source with which a slot writes one of the chosen volumes.
+    fn source(&self, document: &Document, slot: u32, name: &str) -> Option<(Volumes, String)> {
+        let all = volumes(&document.id, &document.spec, Version::of(document, self.tables.common_rules()))?;
+        let machine = self.tables.volumes.machines.get(self.node)?;
+        let source = all.written.iter().find(|source| all.name(source, slot, self.node, machine) == name)?.clone();
+        Some((all, source))
+    }
+
+    fn writes_all(&self, document: &Document, slot: u32) -> bool {
+        self.names.iter().all(|name| self.source(document, slot, name).is_some())
+    }
+
+    /// The slots that have these volumes. A service that is gone or scaled to 0 has the slots that have run.
+    fn slots(&self) -> BTreeSet<Slot> {
+        let (machines, mut found) = (&self.tables.volumes.machines, BTreeSet::new());
+        for document in self.tables.services.all() {
+            let all = slots(&document.spec).all().take(SLOTS_MAX);
+            found.extend(all.filter(|slot| self.writes_all(document, *slot)).map(|slot| (document.name.clone(), slot)));
+        }
+        let has_service = !found.is_empty();
+        let is_open = |used: &&Use| match self.service(&used.service) {
+            Some(document) => document.spec.mode == Mode::Replicated(0) && self.writes_all(document, used.slot),
+            None => !has_service,
+        };
+        let uses =
+            machines.iter().flat_map(|(node, _)| self.names.iter().flat_map(move |name| machines.uses(node, name)));
+        found.extend(uses.filter(is_open).map(|used| (used.service.clone(), used.slot)));
+        found
+    }
+
+    /// The slot that `--slot` names, or else the only slot that has these volumes.
+    fn slot(&self, text: Option<&str>) -> Result<Slot> {
+        let (all, names) = (self.slots(), self.names.join(", "));
+        let listed =
+            Vec::from_iter(all.iter().take(NAMED_MAX).map(|(service, slot)| format!("{service}.{slot}"))).join(", ");
+        let Some(text) = text else {
+            return match all.first() {
+                Some(only) if all.len() == 1 => Ok(only.clone()),
+                Some(_) => bail!("several slots have volume {names}: choose with --slot among {listed}"),
+                None => {
+                    bail!("no service writes volume {names}: name the slot of the future service, such as --slot db.1")
+                }
+            };
+        };
+        let parsed = text.rsplit_once('.').and_then(|(service, slot)| Some((service, slot.parse().ok()?)));
+        let parsed = parsed.filter(|(service, _)| check_name("service", service, 63).is_ok());
+        let (service, slot) = parsed.with_context(|| format!("--slot {text}: expected SERVICE.N, such as db.1"))?;
+        let exists = |one: &Document| {
+            let is_wanted = slots(&one.spec).all().contains(&slot) || one.spec.mode == Mode::Replicated(0) && slot > 0;
+            is_wanted && self.writes_all(one, slot)
+        };
+        // The name of a service that does not exist is a mistake if another service waits for the choice.
+        let is_known = |(other, _): &Slot| self.service(other).is_some();
+        if !self.service(service).map_or_else(|| !all.iter().any(is_known), exists) {
+            let hint = if all.is_empty() {
+                "'gossipctl service inspect' shows the mounts".to_owned()
+            } else {
+                format!("these do: {listed}")
+            };
+            bail!("--slot {text}: no such slot writes volume {names} on this node; {hint}");
+        }
+        Ok((service.to_owned(), slot))
+    }
+
+    /// The copy of one of the volumes that a slot has used last.
+    fn last(&self, (service, slot): (&str, u32), name: &str) -> Option<Record<'a>> {
+        let machines = &self.tables.volumes.machines;
+        match self.service(service).and_then(|document| self.source(document, slot, name)) {
+            Some((volumes, source)) => volumes.last(machines, &source, slot),
+            None => machines.last((service, slot), |_, _| name.to_owned()),
+        }
+    }
+
+    /// The task of a slot that writes another copy, on a node that is up.
+    fn writer(&self, (service, slot): &Slot) -> Option<&'a ListedTask> {
+        let former: Vec<_> =
+            self.names.iter().filter_map(|name| Some(self.last((service, *slot), name)?.name)).collect();
+        self.tables.tasks().iter().find(|task| {
+            let is_of_slot =
+                task.service_name == *service && task.record.slot == *slot && task.record.state.has_begun();
+            let writes = task.record.data.volumes.iter().any(|name| self.names.contains(name) || former.contains(name));
+            is_of_slot
+                && writes
+                && task.node != self.node
+                && Presence::of(&self.tables.members, task.node) == Presence::Up
+        })
+    }
+
+    /// Another slot that keeps its data in a copy.
+    fn neighbour(&self, copy: &Record<'_>) -> Option<&'a Use> {
+        self.tables.volumes.machines.uses(copy.node, &copy.name).find(|used| {
+            let is_wanted = self.service(&used.service).is_some_and(|one| slots(&one.spec).all().contains(&used.slot));
+            let is_there =
+                || self.last((&used.service, used.slot), &copy.name).is_some_and(|last| last.node == copy.node);
+            !used.is_of(&copy.used.service, copy.used.slot) && is_wanted && is_there()
+        })
+    }
+
+    /// The registers that make these volumes the copies of a slot, and what the command says of them. The choices come first: they decide.
+    /// The other registers give up the former copies, and tell agents of gossipd 0.4.0 that the chosen copies count.
+    fn registers(&self, (service, slot): &Slot) -> (Vec<(String, String)>, Vec<String>) {
+        let (machines, node) = (&self.tables.volumes.machines, self.node);
+        let (mut choices, mut others, mut lines) = (Vec::new(), Vec::new(), Vec::new());
+        let line = machines.line((service, *slot), now_unix_ms()).saturating_sub(1).max(1);
+        for name in self.names {
+            let stamp = machines.next_stamp(name, now_unix_ms());
+            let used = Use { service: service.clone(), slot: *slot, stamp, line, ..Use::default() };
+            choices.push(Choice { node, volume: name.clone(), used }.register());
+            lines.push(format!("Slot {service}.{slot} has its data in volume {name} on {}.", machines.name(node)));
+            if machines.is_given_up(node, name) {
+                others.extend(machines.ids(node).map(|id| (register_name(id, name), "0".to_owned())));
+            }
+            let former = self.last((service, *slot), name).filter(|last| last.fate == Fate::Kept && last.node != node);
+            let Some(former) = former else { continue };
+            let place = machines.name(former.node);
+            if let Some(Use { service, slot, .. }) = self.neighbour(&former) {
+                lines.push(format!("Slot {service}.{slot} keeps the copy on {place}."));
+            } else {
+                let until = machines.stamp(former.node, &former.name);
+                others.push((register_name(former.node, &former.name), until.to_string()));
+                lines.push(format!("The copy on {place} is given up. It is not deleted."));
+            }
+        }
+        choices.append(&mut others);
+        (choices, lines)
+    }
+}
+
+/// Returns when a condition holds, or false after this time.
+async fn becomes(tables: &SharedTables, limit: Duration, holds: impl Fn(&Tables) -> bool) -> bool {
+    let begun = Instant::now();
+    while !holds(&tables.snapshot()) && begun.elapsed() < limit {
+        sleep(INTERVAL).await;
+    }
+    holds(&tables.snapshot())
+}
+
+/// Makes volumes of a node the copies of a slot. Returns what the command prints.
+///
+/// # Errors
+/// Nothing is changed if an agent has earlier rules, the node lacks a volume, the slot is not clear, a task writes another copy, or this
+/// node is no manager. With `--stop`, the choice holds also if the task has not ended in time.
+pub(crate) async fn run(daemon: &dyn Daemon, shared: &SharedTables, args: &UseArgs) -> Result<Vec<String>> {
+    let earlier = shared.snapshot().nodes_before(Rules::V5).join(", ");
+    ensure!(
+        earlier.is_empty(),
+        "'volume use' needs gossipd-services 0.5.0 on all nodes: upgrade {earlier}, or remove those that are gone"
+    );
+    becomes(shared, ANNOUNCEMENT_WAIT, |tables| Chosen::find(tables, args).is_ok()).await;
+    let tables = shared.snapshot();
+    let chosen = Chosen::find(&tables, args)?;
+    let slot = chosen.slot(args.slot.as_deref())?;
+    let writer = chosen.writer(&slot);
+    if let Some(task) = writer.filter(|_| !args.stop) {
+        let (name, node) = (&task.name, tables.host_name(task.node));
+        bail!("task {name} still writes to the copy on {node}: wait for its end, or end it with --stop");
+    }
+    let (registers, mut lines) = chosen.registers(&slot);
+    write(daemon, &registers).await?;
+    if let Some(ListedTask { name, node, record, .. }) = writer {
+        let has_ended =
+            |tables: &Tables| !tables.tasks().iter().any(|task| task.name == *name && task.record.state.is_live());
+        ensure!(
+            becomes(shared, STOP_WAIT.saturating_add(Duration::from_secs(record.data.grace_s)), has_ended).await,
+            "the choice is stored, but task {name} has not ended yet: the next task waits for it; see 'gossipctl status' on {}",
+            tables.host_name(*node)
+        );
+        lines.push(format!("Task {name} has ended."));
+    }
+    lines.extend(what_follows(&tables, &registers));
+    Ok(lines)
+}

@@ -1,0 +1,36 @@
+//! `gossipctl service volume forget`: an operator gives up volumes of a machine.
+
+use anyhow::{Result, ensure};
+
+use super::{find, what_follows, write};
+use crate::cluster::Tables;
+use crate::cluster::daemon::Daemon;
+use crate::model::volumes::known::{Presence, register_name};
+
+/// The register that gives up a volume.
+fn register(tables: &Tables, reference: &str, volume: &str) -> Result<(String, String)> {
+    let machines = &tables.volumes.machines;
+    let node = find(machines, reference, volume)?;
+    let mut live = tables.tasks().iter().filter(|task| task.node == node && task.record.state.is_live());
+    if let Some(task) = live.find(|task| task.record.data.volumes.iter().any(|name| name == volume)) {
+        let service = &task.service_name;
+        ensure!(
+            Presence::of(&tables.members, node) != Presence::Up,
+            "task {} writes to volume {volume} on {reference}: stop it first with 'gossipctl service scale {service}=0'",
+            task.name
+        );
+    }
+    Ok((register_name(node, volume), machines.stamp(node, volume).to_string()))
+}
+
+/// Gives up volumes of a node. Returns what the command prints.
+///
+/// # Errors
+/// The node lacks one of them, or a task writes to it: nothing is changed then. This node is no manager.
+pub(crate) async fn run(daemon: &dyn Daemon, tables: &Tables, node: &str, volumes: &[String]) -> Result<Vec<String>> {
+    let registers: Vec<_> = volumes.iter().map(|volume| register(tables, node, volume)).collect::<Result<_>>()?;
+    write(daemon, &registers).await?;
+    let done =
+        volumes.iter().map(|volume| format!("Tasks no longer wait for volume {volume} on {node}. It is not deleted."));
+    Ok(done.chain(what_follows(tables, &registers)).collect())
+}

@@ -1,0 +1,172 @@
+//! Which volumes other machines reach, too: those of a plugin with the scope `global`, of a file server, or of a folder on a network file
+//! system. Two machines reach the same data if the hashes of their *exports* are equal.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::model::ids::fnv1a;
+use crate::model::service::is_bind;
+
+/// File systems whose data is on other machines, as `mount` and the option `type` of a volume name them.
+const NETWORK_FILE_SYSTEMS: [&str; 12] = [
+    "nfs",
+    "nfs4",
+    "cifs",
+    "smb3",
+    "ceph",
+    "fuse.ceph-fuse",
+    "glusterfs",
+    "fuse.glusterfs",
+    "fuse.sshfs",
+    "fuse.juicefs",
+    "lustre",
+    "beegfs",
+];
+
+/// A hash that is not 0.
+fn hash<'a>(parts: impl IntoIterator<Item = &'a str>) -> u64 {
+    fnv1a(parts.into_iter().flat_map(|part| part.bytes().chain([0]))).max(1)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Mount {
+    /// The folder of the file system that is mounted.
+    root: PathBuf,
+    at: PathBuf,
+    kind: String,
+    source: String,
+}
+
+/// The file systems of this machine.
+#[derive(Debug, Default)]
+pub(crate) struct Mounts(Vec<Mount>);
+
+/// The kernel writes these four characters as octal numbers.
+fn unescape(word: &str) -> String {
+    word.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
+}
+
+impl Mounts {
+    /// Reads the text of `/proc/self/mountinfo`. Lines of another form are left out.
+    pub(crate) fn parse(text: &str) -> Self {
+        let mount = |line: &str| {
+            let (place, system) = line.split_once(" - ")?;
+            let (mut place, mut system) = (place.split(' ').skip(3).map(unescape), system.split(' ').map(unescape));
+            Some(Mount {
+                root: place.next()?.into(),
+                at: place.next()?.into(),
+                kind: system.next()?,
+                source: system.next()?,
+            })
+        };
+        Self(text.lines().filter_map(mount).collect())
+    }
+
+    /// The export at a path; 0: the path is on no network file system. The path is not opened, as a file server may hang.
+    pub(crate) fn export(&self, path: &str) -> u64 {
+        // Of several mounts at one place, the last covers the others.
+        let under = self.0.iter().filter_map(|mount| Some((mount, Path::new(path).strip_prefix(&mount.at).ok()?)));
+        let found = under.max_by_key(|(mount, _)| mount.at.components().count());
+        found.filter(|(mount, _)| NETWORK_FILE_SYSTEMS.contains(&mount.kind.as_str())).map_or(0, |(mount, rest)| {
+            let folder = format!("{}/{}/{}", mount.source, mount.root.display(), rest.display());
+            hash(folder.split('/').filter(|part| !part.is_empty()))
+        })
+    }
+}
+
+/// What the engine says about the driver of a volume.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Driver<'a> {
+    pub(super) name: &'a str,
+    pub(super) scope: &'a str,
+    pub(super) options: &'a BTreeMap<String, String>,
+}
+
+impl Driver<'_> {
+    pub(super) fn is_plugin(&self) -> bool {
+        !matches!(self.name, "" | "local")
+    }
+
+    fn option(&self, key: &str) -> &str {
+        self.options.get(key).map_or("", String::as_str)
+    }
+
+    /// See [`Listed::setup`](crate::model::volumes::inventory::Listed::setup). All nodes get the hash, so it is not one of a password.
+    /// The engine knows the options of a plugin's volume only on the machine that has created the volume.
+    pub(super) fn setup(&self) -> u64 {
+        if self.is_plugin() {
+            return hash([self.name.trim_end_matches(":latest")]);
+        }
+        let words = self.options.iter().flat_map(|(key, value)| std::iter::once(key.as_str()).chain(value.split(',')));
+        let is_secret = |word: &&str| word.starts_with("pass") || word.starts_with("secret=");
+        if self.options.is_empty() { 0 } else { hash(words.filter(|word| !is_secret(word))) }
+    }
+
+    /// See [`Listed::export`](crate::model::volumes::inventory::Listed::export).
+    pub(super) fn export(&self, mounts: &Mounts) -> u64 {
+        let is_shared =
+            if self.is_plugin() { self.scope == "global" } else { NETWORK_FILE_SYSTEMS.contains(&self.option("type")) };
+        if is_shared {
+            self.setup()
+        } else if !self.is_plugin() && is_bind(self.option("o")) {
+            mounts.export(self.option("device"))
+        } else {
+            0
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::random::numbers;
+
+    const MOUNTS: &str = "\
+21 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
+40 21 0:40 / /mnt/filer rw shared:20 - autofs systemd-1 rw
+41 40 0:41 / /mnt/filer rw shared:21 - nfs4 10.130.0.9:/srv rw,vers=4.2
+42 21 0:41 /db /mnt/my\\040db rw - nfs4 10.130.0.9:/srv rw
+43 41 8:2 / /mnt/filer/scratch rw - xfs /dev/sdb rw
+44 21 0:42 / /mnt/other rw - nfs 10.130.0.8:/srv rw
+";
+
+    #[test]
+    fn paths_have_one_export_if_they_lead_to_one_folder_of_a_file_server() {
+        let mounts = Mounts::parse(MOUNTS);
+        let db = mounts.export("/mnt/filer/db");
+        assert!(db != 0 && db == mounts.export("/mnt/my db/"));
+        assert!(["/mnt/filer/web", "/mnt/other/db"].iter().all(|path| ![0, db].contains(&mounts.export(path))));
+        assert_eq!(["/mnt/filer2", "/mnt/filer/scratch/db", "/srv", ""].map(|path| mounts.export(path)), [0; 4]);
+    }
+
+    #[test]
+    fn only_global_plugins_file_servers_and_their_folders_are_shared() {
+        let mounts = Mounts::parse(MOUNTS);
+        let facts = |name, scope, options: &[(&str, &str)]| {
+            let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            let driver = Driver { name, scope, options: &options };
+            (driver.setup(), driver.export(&mounts))
+        };
+        let bind = |device| facts("local", "local", &[("type", "none"), ("o", "rw,bind"), ("device", device)]);
+        let cifs = |o| facts("local", "local", &[("type", "cifs"), ("o", o), ("device", "//filer/db")]);
+        assert_eq!(facts("local", "local", &[]), (0, 0));
+        for (setup, export) in [facts("blocks", "local", &[]), bind("/srv"), facts("local", "", &[("type", "tmpfs")])] {
+            assert!(setup != 0 && export == 0);
+        }
+        assert!(
+            [facts("filer", "global", &[]), bind("/mnt/filer/db"), cifs("")].iter().all(|(_, export)| *export != 0)
+        );
+        assert_eq!(cifs("user=ann,password=one"), cifs("user=ann,password=two"));
+        assert_ne!(cifs("addr=one"), cifs("addr=two"));
+    }
+
+    #[test]
+    fn damaged_line_changes_no_export_of_a_later_line() {
+        let (mut random, expected) = (numbers(1), Mounts::parse(MOUNTS).export("/mnt/other/db"));
+        for _ in 0..2_000 {
+            let pieces = [" ", " - ", "/", "\\040", "\\", "nfs", "ü", "1", "/mnt/other"];
+            let line: String = (0..random(16)).filter_map(|_| pieces.get(random(9) as usize).copied()).collect();
+            assert_eq!(Mounts::parse(&format!("{line}\n{MOUNTS}")).export("/mnt/other/db"), expected, "{line}");
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The named volumes of the engine, with what the disk says about them.
+//!
+//! The file `.gossipd-mark` in the engine's folder `volumes` has a random number. It tells that folder from another folder at the same path,
+//! as when a disk is not mounted. No volume can have that name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anyhow::{Context as _, Result};
+use serde::Deserialize;
+use tokio::task::spawn_blocking;
+
+use super::exports::{Driver, Mounts};
+use super::{Docker, escape, typed};
+use crate::host::files::write_file;
+use crate::model::crypto::random;
+use crate::model::json::{field, text};
+use crate::model::volumes::inventory::{Found, Inventory, Listed, Mark, Questions};
+
+const MARK: &str = ".gossipd-mark";
+/// The engine's own file in that folder. Without it, the agent sees another file system than the engine.
+const ENGINE_FILE: &str = "metadata.db";
+/// Files of one volume whose times are read, at most.
+const FILES_MAX: usize = 20_000;
+
+/// Whether the engine has chosen the name of a volume.
+pub(super) fn is_anonymous(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Described {
+    name: String,
+    driver: String,
+    scope: String,
+    mountpoint: PathBuf,
+    options: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct List {
+    volumes: Vec<Described>,
+}
+
+impl Described {
+    fn driver(&self) -> Driver<'_> {
+        Driver { name: &self.driver, scope: &self.scope, options: &self.options }
+    }
+
+    /// The engine's folder `volumes`, unless a plugin has this volume.
+    fn folder(&self) -> Option<&Path> {
+        self.mountpoint.parent()?.parent().filter(|_| !self.driver().is_plugin())
+    }
+
+    /// A volume with options looks empty while nothing mounts it, so only plain volumes are opened.
+    fn look(&self, mounts: &Mounts, wants_change: bool) -> Listed {
+        let (driver, path) = (self.driver(), &self.mountpoint);
+        let setup = driver.setup();
+        Listed {
+            setup,
+            export: driver.export(mounts),
+            is_of_plugin: driver.is_plugin(),
+            is_empty: setup == 0 && fs::read_dir(path).is_ok_and(|mut files| files.next().is_none()),
+            changed: (setup == 0 && wants_change).then(|| last_change(path)).flatten(),
+        }
+    }
+}
+
+/// The latest `ctime` below a folder, in milliseconds. Unlike `mtime`, no program that copies files can keep it.
+fn last_change(folder: &Path) -> Option<u64> {
+    let time = |meta: &fs::Metadata| meta.ctime().saturating_mul(1_000).saturating_add(meta.ctime_nsec() / 1_000_000);
+    let root = fs::metadata(folder).ok()?;
+    let (mut latest, mut folders, mut room) = (time(&root), vec![folder.to_owned()], FILES_MAX);
+    while let Some(folder) = folders.pop().filter(|_| room > 0) {
+        for entry in fs::read_dir(folder).into_iter().flatten().flatten().take(room) {
+            room -= 1;
+            let Ok(meta) = entry.metadata() else { continue };
+            latest = latest.max(time(&meta));
+            folders.extend((meta.is_dir() && meta.dev() == root.dev()).then(|| entry.path()));
+        }
+    }
+    u64::try_from(latest).ok()
+}
+
+/// The mark of a folder. A folder without a mark gets one, if this process can write there.
+fn mark(folder: &Path) -> Result<Mark> {
+    let path = folder.join(MARK);
+    match fs::read_to_string(&path).map(|text| text.trim().parse()) {
+        Ok(Ok(mark)) => return Ok(mark),
+        Err(error) if ![io::ErrorKind::NotFound, io::ErrorKind::PermissionDenied].contains(&error.kind()) => {
+            return Err(error).with_context(|| format!("cannot read {}", path.display()));
+        }
+        _ => {}
+    }
+    let mark = u64::from_be_bytes(random()?).max(1);
+    let is_marked = folder.join(ENGINE_FILE).exists() && write_file(&path, format!("{mark}\n").as_bytes()).is_ok();
+    Ok(if is_marked { mark } else { 0 })
+}
+
+fn mounts() -> Mounts {
+    Mounts::parse(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").unwrap_or_default()))
+}
+
+fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Result<Inventory> {
+    let (mounts, named) = (mounts(), described.iter().filter(|one| !is_anonymous(&one.name)));
+    let volumes: BTreeMap<_, _> =
+        named.map(|one| (one.name.clone(), one.look(&mounts, questions.changes.contains(&one.name)))).collect();
+    let mark = mark(folder)?;
+    let mut unlisted = BTreeSet::new();
+    if mark != 0 {
+        for entry in fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))? {
+            let name = entry?.file_name().into_string().ok();
+            unlisted.extend(name.filter(|name| !volumes.contains_key(name) && !is_anonymous(name)));
+        }
+    }
+    let devices = questions.devices.iter().map(|path| (path.clone(), mounts.export(path)));
+    Ok(Inventory { folder: mark, volumes, unlisted, devices: devices.filter(|(_, export)| *export != 0).collect() })
+}
+
+impl Docker {
+    /// See [`Engine::volumes`](super::api::Engine::volumes).
+    pub(super) async fn inventory(&self, questions: Questions) -> Result<Inventory> {
+        let List { volumes } = self.read("/volumes").await?;
+        let folder = match volumes.iter().find_map(Described::folder) {
+            Some(folder) => folder.to_owned(),
+            None => Path::new(text(field(&self.get("/info").await?, "DockerRootDir"))).join("volumes"),
+        };
+        spawn_blocking(move || survey(&folder, &volumes, &questions)).await?
+    }
+
+    /// See [`Engine::find_volume`](super::api::Engine::find_volume).
+    pub(super) async fn volume(&self, name: &str) -> Result<Option<Found>> {
+        let answer = self.send("GET", &format!("/volumes/{}", escape(name)), None).await?;
+        if answer.status == 404 {
+            return Ok(None);
+        }
+        let volume: Described = typed(&answer.json()?)?;
+        let look = move || {
+            let folder = volume.folder().map(mark).transpose()?;
+            Ok(Some(Found { folder, export: volume.driver().export(&mounts()) }))
+        };
+        spawn_blocking(look).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn create(folder: &Path, name: &str, file: Option<&str>) -> Described {
+        let mountpoint = folder.join(name).join("_data");
+        fs::create_dir_all(&mountpoint).unwrap();
+        for path in file.map(|file| mountpoint.join(file)).iter() {
+            fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, "row")).unwrap();
+        }
+        Described { name: name.to_owned(), mountpoint, ..Described::default() }
+    }
+
+    #[test]
+    fn folder_keeps_its_mark_at_another_path_and_gets_none_without_the_engine() {
+        let dir = tempfile::tempdir().unwrap();
+        let [first, second] = ["first", "second"].map(|name| dir.path().join(name));
+        let engine_starts =
+            || fs::create_dir_all(&first).and_then(|()| fs::write(first.join(ENGINE_FILE), "")).unwrap();
+        assert_eq!((mark(&first).unwrap(), first.exists()), (0, false));
+        engine_starts();
+        let marked = mark(&first).unwrap();
+        fs::rename(&first, &second).unwrap();
+        engine_starts();
+        assert_eq!(mark(&second).unwrap(), marked);
+        assert!(marked != 0 && ![0, marked].contains(&mark(&first).unwrap()));
+    }
+
+    #[test]
+    fn only_a_plain_volume_without_files_is_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(ENGINE_FILE), "").unwrap();
+        let options = [("device".to_owned(), "/dev/sdb".to_owned())].into();
+        let volumes = [
+            create(dir.path(), "empty", None),
+            create(dir.path(), "full", Some("base/1/rows")),
+            Described { options, ..create(dir.path(), "device", None) },
+            Described { name: "unseen".to_owned(), mountpoint: "/nowhere/unseen/_data".into(), ..Described::default() },
+        ];
+        create(dir.path(), "late", None);
+        let questions = Questions { changes: ["full", "device"].map(str::to_owned).into(), ..Questions::default() };
+        let found = survey(dir.path(), &volumes, &questions).unwrap();
+        let facts = volumes.each_ref().map(|one| found.volumes[&one.name]).map(|one| (one.is_empty, one.changed));
+        let rows = fs::metadata(volumes[1].mountpoint.join("base/1/rows")).unwrap();
+        let written = u64::try_from(rows.ctime() * 1_000 + rows.ctime_nsec() / 1_000_000).ok();
+        assert_eq!(facts, [(true, None), (false, written), (false, None), (false, None)]);
+        assert!(found.unlisted.contains("late") && !found.unlisted.contains("full"));
+    }
+}

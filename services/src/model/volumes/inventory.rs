@@ -1,0 +1,56 @@
+//! What the Docker Engine and the disk of a machine say about its volumes at one time. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number in the mark of a `volumes` folder. It stays with the folder, wherever that is mounted. 0: the agent cannot write a mark there.
+pub(crate) type Mark = u64;
+
+/// What the agent wants to know beside the list.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Questions {
+    /// Volumes whose last change is wanted. That takes a walk through their files.
+    pub(crate) changes: BTreeSet<String>,
+    /// Paths of the host that specs name as the `device` of a volume.
+    pub(crate) devices: BTreeSet<String>,
+}
+
+/// A volume in the engine's list.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Listed {
+    /// A hash of its driver and its options; 0: it is a plain folder of the engine.
+    pub(crate) setup: u64,
+    /// A hash of the storage that other machines reach, too; 0: the agent knows of none.
+    pub(crate) export: u64,
+    pub(crate) is_of_plugin: bool,
+    pub(crate) is_empty: bool,
+    /// The last change of a file, in milliseconds since the Unix epoch, if it was asked for and is known.
+    pub(crate) changed: Option<u64>,
+}
+
+/// Where the data of one volume is at this moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Found {
+    /// None: a plugin has the volume.
+    pub(crate) folder: Option<Mark>,
+    /// See [`Listed::export`].
+    pub(crate) export: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Inventory {
+    pub(crate) folder: Mark,
+    pub(crate) volumes: BTreeMap<String, Listed>,
+    /// Volumes that the folder has, and the list lacks: the disk was mounted after the engine had started.
+    pub(crate) unlisted: BTreeSet<String>,
+    /// The [exports](Listed::export) that are mounted at the [devices](Questions::devices).
+    pub(crate) devices: BTreeMap<String, u64>,
+}
+
+impl Inventory {
+    /// Plain volumes whose content is unknown.
+    #[cfg(test)]
+    pub(crate) fn of<S: ToString>(folder: Mark, names: impl IntoIterator<Item = S>) -> Self {
+        let volumes = names.into_iter().map(|name| (name.to_string(), Listed::default())).collect();
+        Self { folder, volumes, ..Self::default() }
+    }
+}

@@ -1,0 +1,144 @@
+//! The rules of gossipd 0.4.0, which take each volume of a name for the data. All agents have to compute the same plan, so these rules hold
+//! while such an agent is in the cluster. They also place the readers of a volume that no service writes.
+//!
+//! Each slot of a service takes its copies, so that others find them taken:
+//!
+//! 1. **Its own copy**: that of its present task, or else the one that it has used last.
+//! 2. Without one, **a free copy**: that which any task has used last. The task of another service that is about to create a volume counts
+//!    as a copy, too.
+//! 3. If no copy is free, the slot is a first start or a further replica, and starts **anywhere**.
+//!
+//! The task waits if the machine of that copy is away, or lacks another one of its volumes that has a free copy elsewhere. If an operator has
+//! excluded the machine, the task takes another free copy, or waits. A task that only reads never waits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gossipd::record::NodeId;
+
+use super::{Cause, Home, Nodes, Search, Wait};
+use crate::model::task::{ServiceRef, State};
+use crate::planner::plan::Task;
+
+/// What a machine has for one slot.
+#[derive(Debug)]
+struct Offer {
+    node: NodeId,
+    /// The name of each volume of the slot, and whether the machine has a copy.
+    volumes: Vec<(String, bool)>,
+    has_blank: bool,
+    /// The stamp of the last use by this slot, and by any; 0: there was none.
+    own_use: u64,
+    any_use: u64,
+    /// A live task of the slot is there.
+    has_task: bool,
+}
+
+impl Offer {
+    fn copies(&self) -> impl Iterator<Item = (usize, &String)> {
+        self.volumes.iter().enumerate().filter(|(_, (_, is_there))| *is_there).map(|(n, (name, _))| (n, name))
+    }
+}
+
+impl Search<'_> {
+    pub(super) fn homes_by_name(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
+        let offers: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.offers(*slot))).collect();
+        // The slots that have each copy.
+        let mut taken = BTreeMap::<(NodeId, &str), BTreeSet<u32>>::new();
+        for (slot, offers) in &offers {
+            let own = offers.iter().filter(|offer| offer.own_use > 0).max_by_key(|offer| offer.own_use);
+            for offer in offers.iter().filter(|offer| offer.has_task).chain(own) {
+                offer
+                    .volumes
+                    .iter()
+                    .for_each(|(name, _)| _ = taken.entry((offer.node, name)).or_default().insert(*slot));
+            }
+        }
+        let mut homes = BTreeMap::new();
+        for (slot, offers) in &offers {
+            let is_free = |node: NodeId, name: &str| taken.get(&(node, name)).is_none_or(|slots| slots.contains(slot));
+            let home = self.choose_by_name(*slot, offers, is_free);
+            let node = match &home {
+                Home::Waits(Wait::Home { node, .. } | Wait::Apart { node, .. }) => Some(*node),
+                home => home.node(),
+            };
+            for offer in offers.iter().filter(|offer| Some(offer.node) == node) {
+                offer
+                    .volumes
+                    .iter()
+                    .for_each(|(name, _)| _ = taken.entry((offer.node, name)).or_default().insert(*slot));
+            }
+            homes.insert(*slot, home);
+        }
+        homes
+    }
+
+    /// The machines that have a copy or a task of a slot.
+    fn offers(&self, slot: u32) -> Vec<Offer> {
+        let (machines, ServiceRef { id, name: service }) = (self.machines(), &self.volumes.service);
+        let sources = self.volumes.foremost();
+        let nodes: BTreeSet<_> = machines.iter().map(|(node, _)| node).chain(self.tasks.keys().copied()).collect();
+        let offer = |node: NodeId| {
+            let is_of_slot = |task: &Task| task.service == *id && task.slot == slot;
+            let has_task = self.tasks_on(node).any(is_of_slot);
+            let mut offer = Offer { node, volumes: Vec::new(), has_blank: false, own_use: 0, any_use: 0, has_task };
+            for name in sources.iter().map(|source| self.name(source, slot, node)) {
+                let volume = machines.home(node, &name);
+                let writes = |task: &&Task| {
+                    task.data.volumes.contains(&name) && (task.state != State::Claimed || task.service != *id)
+                };
+                let writers: Vec<_> = self.tasks_on(node).filter(writes).collect();
+                let used = volume.map_or(0, |volume| volume.used_by(service, slot));
+                offer.own_use =
+                    offer.own_use.max(if writers.iter().any(|task| is_of_slot(task)) { u64::MAX } else { used });
+                offer.any_use = offer.any_use.max(volume.map_or(0, |volume| volume.used()));
+                offer.has_blank |= machines.volume(node, &name).is_some_and(|volume| volume.is_blank);
+                offer.volumes.push((name, volume.is_some() || !writers.is_empty()));
+            }
+            (offer.has_task || offer.has_blank || offer.copies().next().is_some()).then_some(offer)
+        };
+        nodes.into_iter().filter_map(offer).collect()
+    }
+
+    /// The home of one slot. `is_free`: whether no other slot has a copy.
+    fn choose_by_name(&self, slot: u32, offers: &[Offer], is_free: impl Fn(NodeId, &str) -> bool) -> Home {
+        let has_free = |offer: &&Offer| offer.copies().any(|(_, name)| is_free(offer.node, name));
+        let candidates: Vec<_> = offers.iter().filter(has_free).collect();
+        // The first volume that a machine would have to create, although it has a free copy on another machine.
+        let lacks = |offer: &Offer| {
+            let mut copies = candidates.iter().flat_map(|other| other.copies().map(|(n, name)| (n, name, other.node)));
+            let is_missing = |n: usize| offer.volumes.get(n).is_some_and(|(_, is_there)| !is_there);
+            let found = copies.find(|(n, name, node)| is_missing(*n) && is_free(*node, name));
+            found.map(|(_, name, node)| (node, name.clone()))
+        };
+        let is_written = !self.volumes.written.is_empty();
+        let has_room = |offer: &Offer| is_written || offer.has_task || (self.has_room)(offer.node, slot);
+        let takes_task = |offer: &Offer| (self.takes_task)(offer.node) && has_room(offer);
+        let order = |offer: &&Offer| {
+            (offer.own_use, lacks(offer).is_none(), offer.any_use, takes_task(offer), offer.has_task, offer.node)
+        };
+        let eligible = candidates.iter().copied().filter(|offer| takes_task(offer));
+        let anywhere = || {
+            let preferred = offers.iter().filter(|offer| offer.has_blank).map(|offer| offer.node).collect();
+            Home::Anywhere(Nodes { preferred, ..Nodes::default() })
+        };
+        if !is_written {
+            let best = eligible.max_by_key(|offer| (offer.has_task, order(offer)));
+            return best.map_or_else(anywhere, |offer| Home::Found(offer.node));
+        }
+        let Some(best) = candidates.iter().copied().max_by_key(order) else { return anywhere() };
+        let names = |offer: &Offer| Vec::from_iter(offer.copies().map(|(_, name)| name.clone()));
+        let (node, volumes) = (best.node, names(best));
+        let Some(cause) = self.obstacle(node, &volumes) else {
+            return match lacks(best) {
+                Some(other) => Home::Waits(Wait::Apart { node, volumes, other }),
+                None if best.own_use > 0 => Home::Own(node),
+                None => Home::Found(node),
+            };
+        };
+        let is_wanted = matches!(cause, Cause::Drained | Cause::Paused | Cause::Excluded);
+        match eligible.filter(|offer| is_wanted && lacks(offer).is_none()).max_by_key(order) {
+            Some(other) if self.obstacle(other.node, &names(other)).is_none() => Home::Found(other.node),
+            _ => Home::Waits(Wait::Home { node, volumes, cause }),
+        }
+    }
+}

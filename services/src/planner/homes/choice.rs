@@ -1,0 +1,174 @@
+//! The node that meets all needs of a slot, or why there is none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gossipd::record::NodeId;
+
+use super::readers::Reading;
+use super::writers::{Ledger, Need};
+use super::{Cause, Home, Nodes, Place, Search, Unread, Wait};
+use crate::planner::plan::is_broken;
+
+/// The needs of a slot for all volumes that it writes.
+#[derive(Debug, Default)]
+struct Needs<'a> {
+    /// The sources of the volumes that exist, and of those that the task creates.
+    existing: Vec<&'a str>,
+    new: Vec<(&'a str, Nodes)>,
+    /// The nodes that have all existing volumes, the best first.
+    nodes: Vec<NodeId>,
+    /// See [`Need::Copy`].
+    choices: usize,
+    has_own: bool,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn choose_all(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
+        let mut ledgers: Vec<_> = self.volumes.written.iter().map(|source| self.ledger(source, slots)).collect();
+        let mut homes = BTreeMap::new();
+        for slot in slots.iter().copied() {
+            let home = self.choose(&ledgers, slot, slots.first() == Some(&slot)).unwrap_or_else(Home::Waits);
+            let node = match &home {
+                Home::Waits(Wait::Home { node, cause, .. }) if *cause != Cause::Excluded => Some(*node),
+                home => home.node(),
+            };
+            for (ledger, node) in ledgers.iter_mut().zip(node.iter().cycle()) {
+                ledger.taken.entry(self.place(ledger.source, slot, *node)).or_default().insert(slot);
+            }
+            homes.insert(slot, home);
+        }
+        homes
+    }
+
+    fn place(&self, source: &str, slot: u32, node: NodeId) -> Place {
+        (node, self.name(source, slot, node))
+    }
+
+    fn names(&self, sources: &[&str], slot: u32, node: NodeId) -> Vec<String> {
+        sources.iter().map(|source| self.name(source, slot, node)).collect()
+    }
+
+    fn needs(&self, ledgers: &[Ledger<'a>], slot: u32) -> Result<Needs<'a>, Wait> {
+        let mut all: Vec<_> = ledgers.iter().map(|ledger| (ledger.source, self.need(ledger, slot))).collect();
+        all.sort_by_key(|(_, need)| !matches!(need, Need::Own(_)));
+        let mut needs = Needs::default();
+        for (source, need) in all {
+            needs.has_own |= matches!(need, Need::Own(_));
+            let (nodes, choices) = match need {
+                Need::Waits(wait) => return Err(wait),
+                Need::New(nodes) => {
+                    needs.new.push((source, nodes));
+                    continue;
+                }
+                Need::Own(node) => (vec![node], 1),
+                Need::Copy { nodes, choices } => (nodes, choices),
+            };
+            if let (Some(node), Some(other)) = (needs.nodes.first().copied(), nodes.first()) {
+                needs.nodes.retain(|node| nodes.contains(node));
+                if needs.nodes.is_empty() {
+                    let (volumes, other) = (self.names(&needs.existing, slot, node), self.place(source, slot, *other));
+                    return Err(Wait::Apart { node, volumes, other });
+                }
+                needs.choices = needs.choices.min(choices);
+            } else {
+                (needs.nodes, needs.choices) = (nodes, choices);
+            }
+            needs.existing.push(source);
+        }
+        Ok(needs)
+    }
+
+    /// `is_first`: it is the first slot of its service.
+    fn choose(&self, ledgers: &[Ledger<'a>], slot: u32, is_first: bool) -> Result<Home, Wait> {
+        let needs = self.needs(ledgers, slot)?;
+        let readings = if needs.has_own && self.volumes.may_read_apart { Vec::new() } else { self.readings(slot) };
+        let is_usable = |node: &NodeId| self.runs_on(slot, *node) || (self.takes_task)(*node);
+        if let Some(node) = self.former_node(slot).filter(is_usable).filter(|_| ledgers.is_empty())
+            && !readings.iter().all(|reading| reading.has(node))
+        {
+            return Ok(Home::Reading([node].into()));
+        }
+        if let Some(reading) = readings.iter().find(|reading| reading.copies.is_empty()) {
+            return Err(reading.wait(Unread::Unplaced));
+        }
+        if !needs.nodes.is_empty() {
+            return self.on_copy(needs, &readings, slot);
+        }
+        let excluded: BTreeSet<_> = needs.new.iter().flat_map(|(_, nodes)| &nodes.excluded).copied().collect();
+        if let Some(first) = readings.first() {
+            let nodes = self.beside_writers(first, &readings, slot)?;
+            return self.without_other_data(&needs, nodes, slot).map(Home::Reading);
+        }
+        let open = self.view.nodes.keys().copied().filter(|node| is_usable(node) && (self.has_room)(*node, slot));
+        let open = self.without_other_data(&needs, open.collect(), slot)?;
+        let near = if is_first { self.near_partners(slot, open.clone()) } else { open.clone() };
+        let preferred = needs.new.iter().flat_map(|(_, nodes)| &nodes.preferred).copied().collect();
+        Ok(Home::Anywhere(Nodes { preferred, excluded: &excluded | &(&open - &near) }))
+    }
+
+    /// Those of these nodes on which the new volumes of a slot would be empty.
+    fn without_other_data(
+        &self,
+        needs: &Needs<'_>,
+        nodes: BTreeSet<NodeId>,
+        slot: u32,
+    ) -> Result<BTreeSet<NodeId>, Wait> {
+        let other_data = |node: &NodeId| {
+            let (source, _) = needs.new.iter().find(|(_, nodes)| nodes.excluded.contains(node))?;
+            Some(self.place(source, slot, *node))
+        };
+        let occupied: Vec<_> = nodes.iter().filter_map(other_data).collect();
+        if !occupied.is_empty() && occupied.len() == nodes.len() {
+            return Err(Wait::Occupied(occupied));
+        }
+        Ok(nodes.into_iter().filter(|node| other_data(node).is_none()).collect())
+    }
+
+    /// The home of a slot that writes to an existing copy.
+    fn on_copy(&self, mut needs: Needs<'_>, readings: &[Reading], slot: u32) -> Result<Home, Wait> {
+        for reading in readings {
+            let (own, written) = (needs.nodes.first().copied(), reading.copies.first());
+            needs.nodes.retain(|node| reading.has(*node));
+            if let (true, Some(own), Some((written, _))) = (needs.nodes.is_empty(), own, written) {
+                return Err(reading.wait(Unread::Apart(*written, own)));
+            }
+        }
+        if let Some(source) = needs.existing.first().filter(|_| needs.nodes.len() > needs.choices) {
+            return Err(Wait::Unclear(needs.nodes.iter().map(|node| self.place(source, slot, *node)).collect()));
+        }
+        let obstacle = |node: NodeId| self.obstacle(node, &self.names(&needs.existing, slot, node));
+        let best = needs.nodes.iter().copied().min_by_key(|node| obstacle(*node).is_some());
+        let Some(node) = best else { return Err(Wait::Unclear(Vec::new())) };
+        match obstacle(node) {
+            Some(_) if is_broken("waits") => Ok(Home::Anywhere(Nodes::default())),
+            Some(cause) => Err(Wait::Home { node, volumes: self.names(&needs.existing, slot, node), cause }),
+            None => {
+                self.without_other_data(&needs, [node].into(), slot)?;
+                Ok(if needs.has_own { Home::Own(node) } else { Home::Found(node) })
+            }
+        }
+    }
+
+    /// The nodes that have all that a slot reads, and take its task.
+    fn beside_writers(&self, first: &Reading, readings: &[Reading], slot: u32) -> Result<BTreeSet<NodeId>, Wait> {
+        let mut nodes: Vec<_> = first.copies.iter().map(|(node, _)| *node).collect();
+        for reading in readings {
+            let before = nodes.first().copied();
+            nodes.retain(|node| reading.has(*node));
+            if let (true, Some(before), Some((written, _))) = (nodes.is_empty(), before, reading.copies.first()) {
+                return Err(reading.wait(Unread::Apart(*written, before)));
+            }
+        }
+        let obstacle = |node: NodeId| {
+            let places = readings.iter().flat_map(|reading| &reading.copies).filter(|(other, _)| *other == node);
+            let cause = self.obstacle(node, &Vec::from_iter(places.map(|(_, name)| name.clone())));
+            let cause = cause.or_else(|| (!(self.has_room)(node, slot)).then_some(Cause::Full));
+            cause.filter(|cause| *cause == Cause::Missing || !self.runs_on(slot, node))
+        };
+        let open: BTreeSet<_> = nodes.iter().copied().filter(|node| obstacle(*node).is_none()).collect();
+        match nodes.iter().find_map(|node| Some(Unread::At(*node, obstacle(*node)?))) {
+            Some(why) if open.is_empty() => Err(first.wait(why)),
+            _ => Ok(open),
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! What an operator has to know about the volumes of a service whose tasks do not wait.
+
+use std::collections::BTreeSet;
+
+use gossipd::record::NodeId;
+
+use super::writers::Past;
+use super::{Place, Search};
+use crate::model::volumes::lines::Fate;
+use crate::planner::plan::Task;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Remark {
+    /// A slot has its data on `home`, and another machine has data of that name that no slot uses.
+    OtherCopy { slot: u32, home: NodeId, copy: Place },
+    /// The task of a slot runs on a copy on which its next task will not start.
+    NotOwn { slot: u32, copy: Place },
+    /// The task of a slot runs on `node`, and does not read the copy that `writer` writes.
+    ReadsApart { slot: u32, node: NodeId, writer: String, copy: Place },
+}
+
+impl Search<'_> {
+    /// The remarks about these slots, which are all that the service wants.
+    pub(crate) fn remarks(&self, slots: &[u32]) -> Vec<Remark> {
+        let mut remarks = Vec::new();
+        for source in self.volumes.written.iter().filter(|_| self.service.job.is_none()) {
+            remarks.extend(self.other_copies(source, slots));
+        }
+        let own = self.view.tasks.iter().filter(|task| task.service == self.service.id && slots.contains(&task.slot));
+        for task in
+            own.filter(|task| task.state.has_begun() && self.view.is_up(task.node) && self.view.rules.keep_copies())
+        {
+            remarks.extend(self.lost_copy(task).map(|copy| Remark::NotOwn { slot: task.slot, copy }));
+            for reading in self.readings(task.slot).into_iter().filter(|reading| !reading.has(task.node)) {
+                let (slot, node, writer) = (task.slot, task.node, reading.writer);
+                remarks.extend(reading.copies.into_iter().next().map(|copy| Remark::ReadsApart {
+                    slot,
+                    node,
+                    writer,
+                    copy,
+                }));
+            }
+        }
+        remarks
+    }
+
+    fn other_copies(&self, source: &str, slots: &[u32]) -> Vec<Remark> {
+        let own =
+            |slot: &u32| if let Past::Own(place) = self.past(source, *slot) { Some((*slot, place)) } else { None };
+        // A slot that has no copy yet may take such a copy, or waits and names it.
+        let Some(own) = slots.iter().map(own).collect::<Option<Vec<_>>>() else { return Vec::new() };
+        let mut named: BTreeSet<_> = own.iter().map(|(_, place)| place.clone()).collect();
+        let (mut names, mut remarks) = (BTreeSet::new(), Vec::new());
+        for (slot, (home, _)) in own.iter().filter(|(_, (_, name))| names.insert(name)) {
+            for copy in self.copies(source, *slot).into_iter().filter(|copy| !copy.is_held() && !copy.is_given_up) {
+                let has_data =
+                    copy.volume.is_some_and(|volume| !volume.is_blank && !volume.is_empty && !volume.is_planned);
+                if has_data && named.insert(copy.place()) {
+                    remarks.push(Remark::OtherCopy { slot: *slot, home: *home, copy: copy.place() });
+                }
+            }
+        }
+        remarks
+    }
+
+    /// The volume of a task that is not the copy of its slot, although the slot has no other copy.
+    fn lost_copy(&self, task: &Task) -> Option<Place> {
+        self.volumes.written.iter().find_map(|source| {
+            let (name, last) =
+                (self.name(source, task.slot, task.node), self.volumes.last(self.machines(), source, task.slot)?);
+            let is_known = self
+                .machines()
+                .volume(task.node, &name)
+                .is_some_and(|volume| volume.used_by(&last.used.service, task.slot) > 0);
+            (last.fate != Fate::Kept && is_known && task.data.volumes.contains(&name)).then_some((task.node, name))
+        })
+    }
+
+    /// The volumes that the service does not get, as other services have them on nodes that its constraints exclude: each with such a service.
+    pub(crate) fn kept_apart(&self, slot: u32) -> Vec<(Place, String)> {
+        let apart = |source: &String| {
+            let copies = self.copies(source, slot);
+            let mut with_data = copies
+                .iter()
+                .filter(|copy| copy.is_held() || copy.has_files() && !copy.is_blank() && !copy.is_given_up);
+            let is_apart = with_data.all(|copy| copy.is_held() && !self.meets(copy.node));
+            copies
+                .iter()
+                .find_map(|copy| Some((copy.place(), copy.holders.first()?.service.to_owned())))
+                .filter(|_| is_apart)
+        };
+        self.volumes.written.iter().filter(|_| self.view.rules.keep_copies()).filter_map(apart).collect()
+    }
+}

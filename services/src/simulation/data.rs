@@ -1,0 +1,151 @@
+//! The data in volumes. Each task writes a row, and the next task of its slot has to read that row, unless an operator has said otherwise.
+//! The checks know nothing of the planner's rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::engine::Program;
+use super::{MACHINES, World};
+use crate::host::clock::now_unix_ms;
+use crate::model::service::{Mode, Mount, MountKind, ServiceSpec};
+use crate::model::task::TaskName;
+use crate::model::volumes::inventory::{Inventory, Listed, Mark, Questions};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Files {
+    /// The names of the tasks that have written, or other words.
+    pub(super) rows: BTreeSet<String>,
+    changed: u64,
+    /// It is a volume of a plugin that all machines reach. Its rows are not compared.
+    pub(super) is_global: bool,
+}
+
+/// The disk of an engine.
+#[derive(Debug, Default)]
+pub(super) struct Disk {
+    pub(super) mark: Mark,
+    pub(super) volumes: BTreeMap<String, Files>,
+}
+
+impl Disk {
+    /// Adds rows to a volume, which is created if it does not exist.
+    pub(super) fn write(&mut self, volume: &str, rows: impl IntoIterator<Item = String>) {
+        let files = self.volumes.entry(volume.to_owned()).or_default();
+        for row in rows {
+            files.rows.insert(row);
+            files.changed = now_unix_ms();
+        }
+    }
+
+    pub(super) fn has(&self, volume: &str, row: &str) -> bool {
+        self.volumes.get(volume).is_some_and(|files| files.rows.contains(row))
+    }
+
+    pub(super) fn inventory(&self, questions: &Questions) -> Inventory {
+        let listed = |name: &String, files: &Files| match files.is_global {
+            true => Listed { setup: 1, export: 1, is_of_plugin: true, ..Listed::default() },
+            false => Listed {
+                is_empty: files.rows.is_empty(),
+                changed: questions.changes.contains(name).then_some(files.changed),
+                ..Listed::default()
+            },
+        };
+        let volumes = self.volumes.iter().map(|(name, files)| (name.clone(), listed(name, files))).collect();
+        Inventory { folder: self.mark, volumes, ..Inventory::default() }
+    }
+}
+
+/// A slot, and one of the volumes that it writes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Writer {
+    pub(super) service: String,
+    pub(super) slot: u32,
+    pub(super) volume: String,
+}
+
+fn volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume)
+}
+
+impl World {
+    pub(super) fn disk_of(&mut self, machine: usize) -> &mut Disk {
+        &mut self.machines[machine].dockerd.disk
+    }
+
+    /// `docker run -v VOLUME:/data`, which writes these rows.
+    pub(super) fn write_by_hand(&mut self, machine: usize, volume: &str, rows: impl IntoIterator<Item = String>) {
+        self.note(&format!("node{machine}: an operator writes to volume {volume}"));
+        self.disk_of(machine).write(volume, rows);
+        self.machines[machine].dockerd.happened.volumes.notify_one();
+    }
+
+    /// Copies a volume to another machine.
+    pub(super) fn copy(&mut self, volume: &str, from: usize, to: usize) {
+        let rows = self.disk_of(from).volumes[volume].rows.clone();
+        self.write_by_hand(to, volume, rows);
+    }
+
+    /// An operator does without the rows in a copy.
+    pub(super) fn release(&mut self, machine: usize, volume: &str, is_meant: impl Fn(&Writer) -> bool) {
+        let disk = &self.machines[machine].dockerd.disk;
+        self.rows.retain(|writer, row| writer.volume != volume || !disk.has(volume, row) || !is_meant(writer));
+    }
+
+    /// `docker volume rm`, which the engine refuses while a container needs the volume.
+    pub(super) fn remove_volume(&mut self, machine: usize, volume: &str) {
+        let has_it = |one: &Program| !one.has_ended() && volumes(&one.spec).any(|mount| mount.source == volume);
+        if !self.machines[machine].dockerd.programs.iter().any(has_it) {
+            self.note(&format!("node{machine}: an operator removes volume {volume}"));
+            self.release(machine, volume, |_| true);
+            if self.disk_of(machine).volumes.remove(volume).is_some() {
+                self.machines[machine].dockerd.happened.remove_volume(volume);
+            }
+        }
+    }
+
+    /// The machine whose disk has the last row of a slot.
+    pub(super) fn machine_with_row(&self, writer: &Writer) -> Option<usize> {
+        let row = self.rows.get(writer)?;
+        (0..MACHINES).find(|machine| self.machines[*machine].dockerd.disk.has(&writer.volume, row))
+    }
+
+    /// Rule 2, for a container that starts. Then it writes its row.
+    pub(super) fn check_rows(&mut self, machine: usize, task: &str, spec: &ServiceSpec) {
+        let (Mode::Replicated(slots), false) = (spec.mode, spec.has_caches()) else { return };
+        let slot = TaskName::parse(task).slot.parse().unwrap_or(0);
+        for volume in volumes(spec).filter(|mount| mount.is_written).map(|mount| &mount.source) {
+            if self.disk_of(machine).volumes.get(volume).is_some_and(|files| files.is_global) {
+                continue;
+            }
+            let writer = Writer { service: spec.name.clone(), slot, volume: volume.clone() };
+            match self.rows.insert(writer, task.to_owned()) {
+                Some(row) if !self.disk_of(machine).has(volume, &row) => {
+                    self.report(format!(
+                        "lost data: {task} starts on node{machine}, where {volume} lacks the row {row}"
+                    ));
+                }
+                Some(row) if !row.starts_with("chosen") => {}
+                // The operator has scaled the service down, and a slot without data goes on with that of a former slot.
+                _ => self.release(machine, volume, |other| other.service == spec.name && other.slot > slots),
+            }
+            self.disk_of(machine).write(volume, [task.to_owned()]);
+        }
+    }
+
+    /// Rule 7.
+    pub(super) fn reader_without_rows(&self) -> Option<String> {
+        let running = || (0..MACHINES).flat_map(|n| self.machines[n].dockerd.running().map(move |one| (n, one)));
+        running().find_map(|(machine, reader)| {
+            let unread =
+                volumes(&reader.spec).filter(|mount| !mount.is_written && !reader.spec.has_caches()).find(|read| {
+                    let writes =
+                        |one: &Program| volumes(&one.spec).any(|mount| mount.is_written && mount.source == read.source);
+                    let mut writers = running().filter(|(_, one)| writes(one)).peekable();
+                    writers.peek().is_some()
+                        && !self.rows.iter().any(|(writer, row)| {
+                            writer.volume == read.source && self.machines[machine].dockerd.disk.has(&read.source, row)
+                        })
+                })?;
+            Some(format!("unread data: {} on node{machine} finds no last row in {}", reader.name, unread.source))
+        })
+    }
+}

@@ -1,0 +1,165 @@
+//! Records in the description of this machine which slots use its volumes: when a task starts, when it has ended, and when an operator has
+//! chosen a volume for a slot.
+
+use gossipd::record::NodeId;
+
+use super::own_tasks::OwnTasks;
+use super::steps::Mounting;
+use crate::cluster::Tables;
+use crate::host::clock::now_unix_ms;
+use crate::model::document::Document;
+use crate::model::service::{Mode, MountKind};
+use crate::model::task::State;
+use crate::model::volumes::known::Choice;
+use crate::model::volumes::machine::{Machine, Usage, Use, Writing};
+use crate::planner::service::Version;
+use crate::planner::sharing::Sharing;
+use crate::tasks::expected_volumes::Expected;
+
+/// Whether the planner chooses the nodes of a service by its named volumes.
+pub(super) fn depends_on_volumes(document: &Document) -> bool {
+    let spec = &document.spec;
+    spec.mode != Mode::Global && !spec.has_caches() && spec.mounts.iter().any(|mount| mount.kind == MountKind::Volume)
+}
+
+pub(super) struct Recorder<'a> {
+    pub(super) machine: &'a mut Machine,
+    pub(super) own: &'a OwnTasks,
+    pub(super) tables: &'a Tables,
+    pub(super) me: NodeId,
+}
+
+impl Recorder<'_> {
+    /// A task is about to start.
+    pub(super) fn mount(&mut self, id: &str, document: &Document) -> Mounting {
+        let (tables, mut mounting) = (self.tables, Mounting::default());
+        let (Some(task), Some(names)) = (self.own.get(id), self.own.names(tables, id, document)) else {
+            return mounting;
+        };
+        let (version, slot) = (Version::of(document, tables.common_rules()), task.record.slot);
+        let sharing = Sharing::new(&tables.volumes.machines, &document.id, &document.spec, version);
+        let sources =
+            |is_written| document.spec.volumes_of_node(version.rules, is_written).map(move |one| (one, is_written));
+        for (source, is_written) in sources(false).chain(sources(true)) {
+            let Ok(name) = names.expand(source) else { continue };
+            let stamp = tables.volumes.machines.next_stamp(&name, now_unix_ms());
+            let usage = match document.spec.mode {
+                _ if !is_written || document.spec.has_caches() => Usage::Blank,
+                Mode::Global => Usage::Global,
+                Mode::Replicated(slots) => {
+                    let (writing, is_new) = self.writing((&document.name, slot), slots, (&name, stamp));
+                    mounting.asks |= is_new;
+                    Usage::Slot(writing)
+                }
+            };
+            self.machine.mount(&name, usage, stamp);
+            if let Some(original) = sharing.as_ref().and_then(|sharing| sharing.original(source, slot)) {
+                self.machine.expect(&name, original.setup, original.export);
+            }
+            let volume = self.machine.volumes.get(&name).filter(|volume| volume.missing.is_none());
+            let (exists, export) = volume.map_or((false, 0), |volume| (!volume.is_planned, volume.export));
+            mounting.volumes.push(Expected { name, exists, folder: self.machine.folder, export });
+        }
+        mounting
+    }
+
+    /// The use of a volume by a slot of a service with so many slots, and whether the other nodes have to confirm it.
+    fn writing<'b>(
+        &self,
+        (service, slot): (&'b str, u32),
+        slots: u32,
+        (name, stamp): (&str, u64),
+    ) -> (Writing<'b>, bool) {
+        let (machines, keeps_copies) = (&self.tables.volumes.machines, self.tables.common_rules().keep_copies());
+        let mut uses = self.machine.volumes.get(name).into_iter().flat_map(|volume| &volume.uses);
+        let before = uses.find(|one| one.is_of(service, slot) && !one.is_pending);
+        let is_new = before.is_none() || machines.is_given_up(self.me, name);
+        let is_chosen = before.is_some_and(|one| self.choices().any(|choice| choice.used.stamp == one.stamp));
+        let writing = Writing {
+            service,
+            slot,
+            line: if keeps_copies { machines.line((service, slot), stamp) } else { 0 },
+            is_pending: is_new && keeps_copies,
+            replaces_above: (is_new || is_chosen).then_some(slots),
+        };
+        (writing, is_new)
+    }
+
+    /// What operators have chosen on this machine.
+    fn choices(&self) -> impl Iterator<Item = &Choice> {
+        let is_here = |choice: &&Choice| choice.node == self.me || self.machine.former.contains(&choice.node);
+        self.tables.volumes.machines.choices().filter(is_here)
+    }
+
+    /// Records what has happened since the last call. Returns whether a task has ended.
+    pub(super) fn note_all(mut self) -> bool {
+        self.note_choices();
+        self.note_tasks();
+        let own = self.own;
+        let runs = |name: &str, used: &Use| {
+            own.iter().any(|(_, task)| {
+                let is_meant = used.is_of(&task.service.name, task.record.slot) && task.record.state.has_begun();
+                is_meant && task.record.data.volumes.iter().any(|one| one == name)
+            })
+        };
+        self.machine.note_ends(runs, now_unix_ms())
+    }
+
+    /// A choice becomes a use, so that agents of gossipd 0.4.0 find its copy, too.
+    fn note_choices(&mut self) {
+        let is_open = |Choice { volume: name, used, .. }: &&Choice| {
+            let mut removed = self.machine.removed.get(name).into_iter().flatten();
+            let is_due = self.machine.volumes.get(name).is_some_and(|volume| {
+                volume.is_listed()
+                    && volume.stamp <= used.stamp
+                    && volume.used_by(&used.service, used.slot) < used.stamp
+            });
+            is_due
+                && !self.tables.volumes.machines.is_given_up(self.me, name)
+                && removed.all(|one| one.stamp < used.stamp)
+        };
+        let mut open: Vec<_> = self.choices().filter(is_open).cloned().collect();
+        open.sort_by_key(|choice| choice.used.stamp);
+        for Choice { volume, used: Use { service, slot, stamp, line, .. }, .. } in open {
+            self.machine.mount(
+                &volume,
+                Usage::Slot(Writing { service: &service, slot, line, ..Writing::default() }),
+                stamp,
+            );
+        }
+    }
+
+    /// Records the volumes of tasks that an earlier version has started. By the rules of that version, the copy on which a task runs is the
+    /// last copy of its slot.
+    fn note_tasks(&mut self) {
+        let (own, tables, me) = (self.own, self.tables, self.me);
+        let machines = &tables.volumes.machines;
+        for (_, task) in own.iter().filter(|(_, task)| !task.record.data.volumes.is_empty()) {
+            let Some(document) = tables.services.find(&task.service.id).filter(|one| depends_on_volumes(one)) else {
+                continue;
+            };
+            let (service, slot) = (document.name.as_str(), task.record.slot);
+            if task.record.state == State::Running {
+                self.machine.confirm(&task.record.data.volumes, service, slot);
+            }
+            for name in task.record.data.volumes.iter().filter(|name| !machines.is_given_up(me, name)) {
+                let Some(volume) = self.machine.volumes.get(name).filter(|one| one.missing.is_none()) else { continue };
+                let others =
+                    machines.iter().filter(|(node, _)| *node != me).filter_map(|(_, other)| other.volumes.get(name));
+                let others = others.filter(|_| !tables.common_rules().keep_copies());
+                let elsewhere = others.map(|copy| copy.used_by(service, slot)).max().unwrap_or(0);
+                let is_unknown = volume.uses.is_empty() && !self.machine.removed.contains_key(name);
+                let stamp = match task.record.state {
+                    State::Running if volume.used_by(service, slot) <= elsewhere && !volume.is_full() => {
+                        machines.next_stamp(name, now_unix_ms())
+                    }
+                    _ if is_unknown && task.record.container.is_some() => task.record.at_ms,
+                    _ => continue,
+                };
+                // Such a use neither begins a line, nor counts as older than the line that the slot has.
+                let line = Some(machines.line((service, slot), u64::MAX)).filter(|line| *line < u64::MAX).unwrap_or(0);
+                self.machine.mount(name, Usage::Slot(Writing { service, slot, line, ..Writing::default() }), stamp);
+            }
+        }
+    }
+}
