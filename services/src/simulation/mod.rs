@@ -7,6 +7,7 @@
 //! | [`advice`] | commands that findings about volumes name |
 //! | [`data`] | what volumes contain; rules 2 and 7 |
 //! | [`checks`] | rules 3 to 6 |
+//! | [`copies`] | chosen stories about volumes |
 //! | [`meetings`] | chosen writes that meet |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
@@ -27,6 +28,7 @@
 
 mod advice;
 mod checks;
+mod copies;
 mod data;
 mod engine;
 mod gossip;
