@@ -99,3 +99,22 @@ fn task_waits_for_its_volume_when_founders_arrive_and_when_its_node_is_forgotten
         machines[..2].iter().for_each(|machine| assert_eq!(machine.engine.run("volume ls -q"), ""));
     });
 }
+
+#[test]
+fn database_keeps_its_first_copy_when_a_founder_that_has_deployed_it_too_meets_the_cluster() {
+    on_three_founders(|_, machines, seeds| {
+        for machine in &machines[..2] {
+            machine.swarm.docker(&format!("{CREATE} --name db --mount source=rows,target=/data small sleep 1000"));
+            wait_for_replicas(&machine.swarm, "db", "1/1");
+        }
+        let late = machines[1].containers("db").remove(0);
+        machines[1].engine.run(&format!("exec {late} /bin/busybox touch /data/new"));
+        fs::write(seeds, "10.130.0.1\n").unwrap();
+        machines[0]
+            .wait_for_text("gossipctl status", "keeps its data on swarm1, but there is another volume rows on swarm2");
+        wait_for("the task", || match [0, 1].map(|n| machines[n].containers("db").len()) {
+            [1, 0] => Ok(()),
+            found => Err(format!("{found:?}")),
+        });
+    });
+}

@@ -40,6 +40,11 @@ fn follow_advice(machine: &Machine<'_>, text: &str, words: &str) {
     assert!(output.contains("succeeded"), "{command}: {output}");
 }
 
+/// Writes a row to a volume, as `docker run` on that machine does.
+fn fill(machine: &Machine<'_>, volume: &str, row: &str) {
+    machine.engine.run(&format!("run --rm --network none -v {volume}:/data small sh -c 'echo {row} >/data/rows'"));
+}
+
 /// The service `db`, with a row in the volume `data`.
 struct Database {
     home: usize,
@@ -154,30 +159,40 @@ fn task_waits_for_its_home_until_an_operator_follows_the_advice() {
         machines[0].wait_for_text(TASKS, "its update waits for swarm3, which does not meet the constraints");
         assert_eq!(task(machines, "db", "").1, db.container, "the running task stays");
         // The operator has copied the data.
-        machines[1].engine.run("volume create data");
-        assert_eq!(task(machines, "db", &db.container).0, 1);
-        let status = machines[0].wait_for_text(STATUS, "keeps its data on swarm2, but swarm3 has a volume data, too");
-        follow_advice(&machines[0], &status, "gossipctl service volume forget");
+        fill(&machines[1], "data", "precious");
+        let status = machines[0].wait_for_text(STATUS, "but there is another volume data on swarm2 (changed 20");
+        assert_eq!(task(machines, "db", "").1, db.container, "only an operator moves the task");
+        follow_advice(&machines[0], &status, "gossipctl service volume use --node swarm2");
+        db.home = 1;
+        db.assert_next_task_has_the_row(machines, "the choice of a copy");
         machines[0].wait_for_no_text(STATUS, "volume data");
 
         // A further volume has its data on another machine.
-        machines[0].engine.run("volume create logs");
+        fill(&machines[0], "logs", "old");
         machines[1].wait_for_text("gossipctl service volume ls", "logs ");
-        let (_, container) = task(machines, "db", "");
+        machines[1].wait_for_no_text("gossipctl service volume ls", "empty");
         machines[0].swarm.docker("service update --detach --mount-add source=logs,target=/logs db");
         let status = machines[0].wait_for_text(STATUS, "waits for volume logs, which is on swarm1");
+        machines[1].engine.run("volume create logs");
+        follow_advice(&machines[0], &status, "gossipctl service volume use");
+        db.assert_next_task_has_the_row(machines, "a further volume");
+        let status = machines[0].wait_for_text(STATUS, "there is another volume logs on swarm1");
         follow_advice(&machines[0], &status, "gossipctl service volume forget");
-        assert_eq!(task(machines, "db", &container).0, 1);
+        machines[0].wait_for_no_text(STATUS, "volume logs");
 
-        // Other services have nothing to lose there.
         create(machines, "reader", "--mount source=data,target=/data,readonly");
         create(machines, "cache", "--label gossipd.volumes=cache --mount source=data,target=/data");
         assert_eq!(task(machines, "reader", "").0, 1, "it reads the data");
         machines[1].power_off();
+        let status = machines[0].wait_for_text(STATUS, "task reader.1 waits for volume data");
+        let label = status.split('\'').find_map(|part| part.strip_prefix("docker service update")).unwrap();
+        machines[0].swarm.docker(&format!("service update --detach {label}"));
+        // Other services have nothing to lose there.
         create(machines, "each", "--mode global --mount source=each,target=/data");
         for (service, replicas) in [("each", "2/2"), ("reader", "1/1"), ("cache", "1/1")] {
             wait_for_replicas(&machines[0].swarm, service, replicas);
         }
+        machines[0].swarm.docker("service rm cache reader");
         let tasks = machines[0].wait_for_text(TASKS, "waits for swarm2, which is down");
         assert!(tasks.contains("'gossipctl service volume forget --node swarm2 data logs'"), "{tasks}");
         machines[0].host.ctl("node demote swarm2");
@@ -263,20 +278,78 @@ fn data_moves_to_another_machine_with_the_commands_of_the_guide() {
         let creation = command(guide, "docker service create").replace("redis", &format!("{OPTIONS} {PROGRAM}"));
         machines[0].swarm.docker(creation.strip_prefix("docker ").unwrap());
         let mut db = Database::write(machines);
-        let (old, list) = (&machines[db.home], command(guide, "gossipctl service volume ls"));
-        db.home = (db.home + 1) % 3;
-        let new = &machines[db.home];
-        old.swarm.docker("service scale --detach db=0");
-        wait_for_replicas(&old.swarm, "db", "0/0");
-        let copy = command(include_str!("../../../docs/moving-from-swarm.md"), "docker run --rm -v")
-            .replacen("docker", &old.swarm.command(), 1)
-            .replace("ssh swarm3 docker", &new.swarm.command());
-        old.host.namespace.sh(&copy.replace("blog_data", "data").replace("busybox", "small")).unwrap();
-        machines.iter().for_each(|machine| _ = machine.wait_for_text(list, &new.name()));
-        let forget = guide.split('`').find(|part| part.starts_with("gossipctl service volume forget")).unwrap();
-        old.wait_for_text(&forget.replace("swarm2", &old.name()), "Tasks no longer wait for volume data");
-        old.swarm.docker("service scale --detach db=1");
-        db.assert_next_task_has_the_row(machines, "a move of the data");
+        let steps: Vec<_> = guide.lines().filter_map(|line| line.strip_prefix("root@swarm2:~# ")).collect();
+        let first = db.home;
+        // Away for a repair, and back.
+        for to in [(first + 1) % 3, first] {
+            let (old, new) = (&machines[db.home], &machines[to]);
+            for step in &steps {
+                let step = step.replace("ssh swarm3 docker", "REMOTE").replace("docker", &old.swarm.command());
+                let step = step.replace("swarm3", &new.name()).replace("REMOTE", &new.swarm.command());
+                let output = old.sh(&format!("{} && echo succeeded", step.replace("busybox", "small")));
+                assert!(output.contains("succeeded"), "{step}: {output}");
+            }
+            db.home = to;
+            db.assert_next_task_has_the_row(machines, "a move of the data");
+        }
+        machines[0].wait_for_text(command(guide, "gossipctl service volume ls"), "given up");
+    });
+}
+
+#[test]
+fn task_waits_while_the_disk_of_its_engine_is_not_mounted_and_its_volume_can_be_restored_after_scaling_to_0() {
+    on_three_machines(present_programs(), |machines| {
+        create(machines, "db", "--mount source=data,target=/data");
+        let mut db = Database::write(machines);
+        let root = machines[db.home].host.dir.join("docker/root");
+        let restart_with = |machine: &mut Machine<'_>, command: &str| {
+            machine.engine.stop();
+            machine.host.namespace.sh(&format!("{command} {}", root.display())).unwrap();
+            machine.engine.restart();
+        };
+        restart_with(&mut machines[db.home], "mount -t tmpfs other");
+        machines[0].wait_for_text(STATUS, "whose Docker Engine no longer has the copy of volume data");
+        machines[0].wait_for_text("gossipctl service volume ls", "missing");
+        assert_eq!(with_volume(machines, "data"), [0_usize; 0]);
+        restart_with(&mut machines[db.home], "umount --lazy");
+        db.assert_next_task_has_the_row(machines, "a disk that was mounted late");
+
+        let home = &machines[db.home];
+        let docker = |line: &str| home.sh(&format!("{} {line}", home.swarm.command()));
+        assert!(docker("volume rm data").contains("in use"));
+        home.swarm.docker("service scale --detach db=0");
+        home.wait_for_no_text(TASKS, "running");
+        docker("volume prune --force");
+        assert_eq!(with_volume(machines, "data"), [db.home]);
+        home.swarm.docker("volume rm data");
+        fill(home, "data", "precious");
+        home.swarm.docker("service scale --detach db=1");
+        db.assert_next_task_has_the_row(machines, "a restored backup");
+
+        let options =
+            format!("--name second --constraint node.hostname!={} --mount source=data,target=/data", home.name());
+        let warning = docker(&format!("service create {OPTIONS} {options} {PROGRAM}"));
+        assert!(warning.contains("the new service gets an empty volume of that name"), "{warning}");
+        assert_ne!(task(machines, "second", "").0, db.home);
+    });
+}
+
+#[test]
+fn volume_that_the_agent_cannot_tell_as_shared_waits_until_the_service_has_the_label() {
+    on_three_machines(present_programs(), |machines| {
+        let folder = machines[0].host.dir.join("filer");
+        std::fs::create_dir(&folder).unwrap();
+        let options = format!("volume-opt=type=none,volume-opt=o=bind,volume-opt=device={}", folder.display());
+        create(machines, "db", &format!("--stop-grace-period 1s --mount source=data,target=/data,{options}"));
+        let mut db = Database::write(machines);
+        let other = (db.home + 1) % 3;
+        machines[other].host.ctl(&format!("node pause --wait {}", machines[(db.home + 2) % 3].name()));
+        machines[db.home].power_off();
+        let status = machines[other].wait_for_text(STATUS, "If all machines reach the volume");
+        let label = status.split('\'').find_map(|part| part.strip_prefix("docker service update")).unwrap();
+        machines[other].swarm.docker(&format!("service update --detach {label}"));
+        db.home = other;
+        db.assert_next_task_has_the_row(machines, "the label");
     });
 }
 
@@ -303,23 +376,29 @@ fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_h
         wait_for_replicas(&machines[0].swarm, "db", "1/1");
         // An earlier task has left it there.
         let other = (db.home + 1) % 3;
-        machines[other].engine.run("volume create data");
+        fill(&machines[other], "data", "precious");
 
         machines[0].install(present_programs());
-        machines[0].wait_for_text(STATUS, "can start on an empty volume of another node, until these nodes have");
+        machines[0].wait_for_text(STATUS, "can start on another volume of the same name, until these nodes have");
+        let refused = machines[0].sh(&format!("gossipctl service volume use --node {} data", machines[other].name()));
+        assert!(refused.contains("needs gossipd-services 0.5.0 on all nodes: upgrade swarm"), "{refused}");
         deploy_through_both_versions(machines);
         machines[1..].iter_mut().for_each(|one| one.install(present_programs()));
-        let left = format!("but {} has a volume data, too", machines[other].name());
-        assert!(!machines[0].wait_for_text(STATUS, &left).contains("empty volume"));
+        machines[0].wait_for_no_text(STATUS, "until these nodes have");
         assert_eq!(task(machines, "db", "").1, db.container);
         db.kill(machines);
         db.assert_next_task_has_the_row(machines, "a crash after the upgrade");
+        machines[0].swarm.docker("service scale --detach db=0");
+        let choose = format!("gossipctl service volume use --stop --node {} data", machines[other].name());
+        machines[0].wait_for_text(&choose, "has its data in volume data");
 
-        // The released agent reads the records of this one.
+        // The released agent reads the records of this agent, and finds the chosen copy.
+        let store = task(machines, "mix_store", "");
         machines.iter_mut().for_each(|one| one.install(&released));
-        create(machines, "later", "");
-        task(machines, "later", "");
-        assert_eq!(task(machines, "db", "").1, db.container);
+        machines[0].swarm.docker("service scale --detach db=1");
+        db.home = other;
+        db.assert_next_task_has_the_row(machines, "the way back");
+        assert_eq!(task(machines, "mix_store", ""), store);
         assert!(!machines[0].sh(TASKS).contains("left as it is"));
     });
 }
