@@ -161,7 +161,7 @@ impl Advice<'_> {
                 let choose = self.choose(NODE, std::slice::from_ref(&volume));
                 (
                     format!(
-                        "waits for a node on which volume {volume} would be empty: it has other data on {}",
+                        "waits for a node on which volume {volume} would be empty: other data of that name is on {}",
                         named.join(", ")
                     ),
                     format!("add or activate a node. To start on that data: '{choose}'"),

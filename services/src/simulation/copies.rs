@@ -134,6 +134,19 @@ fn slot_starts_nowhere_while_the_disk_of_its_copy_is_not_mounted() {
 }
 
 #[test]
+fn further_replica_does_not_start_on_a_node_whose_copy_is_missing() {
+    holds(async |world, first, _| {
+        let home = world.start(&first, &spec("volume", 1, 1)).await;
+        let disk = world.change_disk(home, None);
+        pause(5).await;
+        first.scale("volume", 4).await.unwrap();
+        pause(15).await;
+        assert!(world.running("volume").len() == 3 && !world.running("volume").contains(&home));
+        world.change_disk(home, Some(disk));
+    });
+}
+
+#[test]
 fn use_starts_a_slot_on_data_that_was_put_on_a_new_disk() {
     holds(async |world, first, _| {
         let home = world.start(&first, &spec("volume", 1, 1)).await;

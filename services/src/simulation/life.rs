@@ -18,10 +18,9 @@ use crate::host::local::Local;
 use crate::tasks::access::Access;
 use crate::tasks::runner;
 
-const OBJECTS: [&str; 14] = [
-    "web", "web2", "inner", "global", "volume", "volume", "volume", "volume", "sharer", "reader", "folder", "folder2",
-    "job", NETWORK,
-];
+const OBJECTS: [&str; 9] = ["web", "web2", "inner", "global", "volume", "folder", "folder2", "job", NETWORK];
+/// Those of a life with volumes only. Its faults meet a writer more often.
+const WITH_VOLUMES: [&str; 5] = ["volume", "volume", "volume", "sharer", "reader"];
 /// How long faults last, in seconds.
 const FAULTS_S: [u64; 7] = [0, 1, 3, 7, 13, 20, 40];
 /// The other nodes start the tasks of a node that they have not heard for about so long, in seconds.
@@ -195,6 +194,7 @@ impl Shared {
     /// Returns after so many steps, or when a rule was broken.
     pub(super) async fn live(&self, steps: u32) {
         let mut faults = JoinSet::new();
+        let objects: &[&str] = if self.lock().below(3) == 0 { &OBJECTS } else { &WITH_VOLUMES };
         for step in 1..=steps {
             let [pause_ms, kind, machine, length] =
                 [4_000, 2 * FAULTS.len(), MACHINES, FAULTS_S.len()].map(|below| self.lock().below(below));
@@ -204,10 +204,10 @@ impl Shared {
                     faults.spawn(self.clone().suffer(machine, *fault, FAULTS_S[length]));
                 }
             } else {
-                let [name, other] = [OBJECTS.len(), 4 * MACHINES].map(|below| self.lock().below(below));
-                faults.spawn(self.clone().write(machine, OBJECTS[name], step, 1 + length % 3));
+                let [name, other] = [objects.len(), 4 * MACHINES].map(|below| self.lock().below(below));
+                faults.spawn(self.clone().write(machine, objects[name], step, 1 + length % 3));
                 if other < MACHINES {
-                    faults.spawn(self.clone().write(other, OBJECTS[name], step + 1_000, 1));
+                    faults.spawn(self.clone().write(other, objects[name], step + 1_000, 1));
                 }
             }
             if step % ROUND_STEPS == 0 || step == steps {

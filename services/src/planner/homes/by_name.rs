@@ -34,6 +34,10 @@ struct Offer {
 }
 
 impl Offer {
+    fn names(&self) -> Vec<String> {
+        self.copies().map(|(_, name)| name.clone()).collect()
+    }
+
     fn copies(&self) -> impl Iterator<Item = (usize, &String)> {
         self.volumes.iter().enumerate().filter(|(_, (_, is_there))| *is_there).map(|(n, (name, _))| (n, name))
     }
@@ -119,15 +123,16 @@ impl Search<'_> {
         let eligible = candidates.iter().copied().filter(|offer| takes_task(offer));
         let anywhere = || {
             let preferred = offers.iter().filter(|offer| offer.has_blank).map(|offer| offer.node).collect();
-            Home::Anywhere(Nodes { preferred, ..Nodes::default() })
+            let is_missing = |offer: &&Offer| self.obstacle(offer.node, &offer.names()) == Some(Cause::Missing);
+            let excluded = offers.iter().filter(is_missing).map(|offer| offer.node).collect();
+            Home::Anywhere(Nodes { preferred, excluded })
         };
         if !is_written {
             let best = eligible.max_by_key(|offer| (offer.has_task, order(offer)));
             return best.map_or_else(anywhere, |offer| Home::Found(offer.node));
         }
         let Some(best) = candidates.iter().copied().max_by_key(order) else { return anywhere() };
-        let names = |offer: &Offer| Vec::from_iter(offer.copies().map(|(_, name)| name.clone()));
-        let (node, volumes) = (best.node, names(best));
+        let (node, volumes) = (best.node, best.names());
         let Some(cause) = self.obstacle(node, &volumes) else {
             return match lacks(best) {
                 Some(other) => Home::Waits(Wait::Apart { node, volumes, other }),
@@ -137,7 +142,7 @@ impl Search<'_> {
         };
         let is_wanted = matches!(cause, Cause::Drained | Cause::Paused | Cause::Excluded);
         match eligible.filter(|offer| is_wanted && lacks(offer).is_none()).max_by_key(order) {
-            Some(other) if self.obstacle(other.node, &names(other)).is_none() => Home::Found(other.node),
+            Some(other) if self.obstacle(other.node, &other.names()).is_none() => Home::Found(other.node),
             _ => Home::Waits(Wait::Home { node, volumes, cause }),
         }
     }

@@ -50,6 +50,12 @@ impl Copy<'_> {
         self.holders.iter().find(|holder| holder.claim.is_none()).map(|holder| holder.service)
     }
 
+    /// Whether a task must not create its volume on this node: it would find data that was given up, or hide a copy that is missing.
+    pub(super) fn is_in_the_way(&self) -> bool {
+        let is_missing = self.volume.is_some_and(|volume| volume.missing.is_some() && !volume.is_blank);
+        if self.is_given_up { self.has_files() } else { is_missing }
+    }
+
     /// Whether a task that starts on its node would find files there.
     pub(super) fn has_files(&self) -> bool {
         !self.is_empty && self.volume.is_none_or(Volume::is_listed)

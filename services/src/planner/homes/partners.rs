@@ -7,7 +7,6 @@ use gossipd::record::NodeId;
 
 use super::copies::Copy;
 use super::{Search, Slots, User, Volumes};
-use crate::planner::plan::is_broken;
 
 impl<'a> Search<'a> {
     /// The volumes of a slot that some service writes.
@@ -35,7 +34,7 @@ impl<'a> Search<'a> {
     /// Those of these nodes on which a slot keeps its partners from waiting. All nodes, if there is no such node.
     pub(super) fn near_partners(&self, slot: u32, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let (partners, names) = self.partners(slot);
-        if partners.is_empty() || is_broken("partners") {
+        if partners.is_empty() {
             return nodes;
         }
         let own = self.volumes.plain_names(&self.volumes.written, slot);

@@ -55,7 +55,9 @@ impl Search<'_> {
             for copy in self.copies(source, *slot).into_iter().filter(|copy| !copy.is_held() && !copy.is_given_up) {
                 let has_data =
                     copy.volume.is_some_and(|volume| !volume.is_blank && !volume.is_empty && !volume.is_planned);
-                if has_data && named.insert(copy.place()) {
+                // `forget` refuses a volume that a cache or an ending task writes.
+                let is_written = self.tasks_on(copy.node).any(|task| task.data.volumes.contains(&copy.name));
+                if has_data && !is_written && named.insert(copy.place()) {
                     remarks.push(Remark::OtherCopy { slot: *slot, home: *home, copy: copy.place() });
                 }
             }

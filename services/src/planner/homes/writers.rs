@@ -103,6 +103,7 @@ impl<'a> Search<'a> {
     /// A slot that has never run takes the copy of another service, or else data that no slot has.
     fn first_need(&self, ledger: &Ledger<'a>, slot: u32) -> Need {
         let mut copies = self.copies(ledger.source, slot);
+        let excluded = copies.iter().filter(|copy| copy.is_in_the_way()).map(|copy| copy.node).collect();
         copies.retain(|copy| !ledger.taken.contains_key(&copy.place()));
         let counts = |copy: &&Copy<'_>| copy.is_held() || !copy.is_given_up && !copy.is_blank() && !copy.is_empty;
         let (near, far): (Vec<_>, Vec<_>) = copies.iter().filter(counts).partition(|copy| self.meets(copy.node));
@@ -115,9 +116,11 @@ impl<'a> Search<'a> {
         let nodes =
             Vec::from_iter(if recorded.is_empty() { unrecorded } else { recorded }.iter().map(|copy| copy.node));
         if !nodes.is_empty() {
-            let open =
-                self.namesakes(ledger, slot).filter(|(other, past)| *other >= slot && matches!(past, Past::None));
-            return Need::Copy { nodes, choices: if is_broken("unclear") { usize::MAX } else { open.count() } };
+            let pasts = || self.namesakes(ledger, slot);
+            let open = pasts().filter(|(other, past)| *other >= slot && matches!(past, Past::None)).count();
+            // An operator may have put the data there for a slot that has lost its copy.
+            let has_rival = pasts().any(|(_, past)| matches!(past, Past::Lost(_)));
+            return Need::Copy { nodes, choices: if has_rival { 0 } else { open } };
         }
         let is_further = || self.namesakes(ledger, slot).any(|(_, past)| matches!(past, Past::Own(_)));
         if let Some(copy) = far.iter().find(|copy| !copy.is_held()).filter(|_| !is_further()) {
@@ -127,8 +130,6 @@ impl<'a> Search<'a> {
                 cause: Cause::Excluded,
             });
         }
-        let excluded =
-            copies.iter().filter(|copy| copy.is_given_up && copy.has_files()).map(|copy| copy.node).collect();
         Need::New(Nodes { preferred: attracting(&copies), excluded })
     }
 
@@ -166,9 +167,7 @@ impl<'a> Search<'a> {
         let mut others = self.namesakes(ledger, slot);
         let has_rival = others.any(|(_, past)| matches!(past, Past::Lost(other) if other.node != lost.node));
         match near[..] {
-            [copy] if has_changed_since(copy, lost) && !has_rival || is_broken("changed") => {
-                Need::Copy { nodes: vec![copy.node], choices: 1 }
-            }
+            [copy] if has_changed_since(copy, lost) && !has_rival => Need::Copy { nodes: vec![copy.node], choices: 1 },
             _ if !left.is_empty() => Need::Waits(Wait::Unclear(left.iter().map(|copy| copy.place()).collect())),
             _ => Need::New(Nodes {
                 preferred: attracting(&copies),
@@ -212,10 +211,9 @@ impl<'a> Search<'a> {
         let is_shared = |place: &Place| {
             ledger.pasts.values().filter(|past| matches!(past, Past::Own(own) if own == place)).count() > 1
         };
-        let may_share =
-            lost.fate == Fate::Removed || was_shared || ledger.taken.keys().any(is_shared) || is_broken("neighbour");
+        let may_share = lost.fate == Fate::Removed || was_shared || ledger.taken.keys().any(is_shared);
         let is_occupied = |copy: &&Copy<'_>| {
-            copy.is_given_up && copy.has_files() || copy.holders.iter().any(|one| one.service != service || !may_share)
+            copy.is_in_the_way() || copy.holders.iter().any(|one| one.service != service || !may_share)
         };
         let mut nodes: BTreeSet<_> = copies.iter().filter(is_occupied).map(|copy| copy.node).collect();
         // Their volumes are not announced yet. Of two claims for one node, the lower slot stays.

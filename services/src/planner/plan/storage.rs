@@ -51,7 +51,7 @@ pub(crate) fn kept_apart(view: View<'_>, service: &Service) -> Vec<(Place, Strin
 
 /// See [`View::hold_ms`].
 pub(crate) fn hold_ms(node: Option<&Node>, data: &Data, silence_ms: Option<u64>) -> u64 {
-    let is_stopping = node.is_some_and(|node| node.is_shutting_down) && !is_broken("shutdown");
+    let is_stopping = node.is_some_and(|node| node.is_shutting_down);
     let stop_ms = if is_stopping && !data.is_none() { data.grace_s.saturating_mul(1_000) } else { 0 };
     EXCLUSIVE_GRACE_MS.saturating_add(stop_ms).max(silence_ms.unwrap_or(0))
 }
