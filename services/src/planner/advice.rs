@@ -92,6 +92,9 @@ impl Advice<'_> {
     }
 
     fn of_home(&self, node: NodeId, volumes: &[String], cause: Cause) -> Problem {
+        let is_missing = |name: &String| self.machines.volume(node, name).is_some_and(|one| one.missing.is_some());
+        let volumes =
+            &Vec::from_iter(volumes.iter().filter(|name| cause != Cause::Missing || is_missing(name)).cloned());
         let (name, all, (state, cure)) = (self.machines.name(node), volumes.join(", "), self.state(node, cause));
         let what = match cause {
             Cause::Missing => format!("waits for {name}, whose Docker Engine no longer has the copy of volume {all}"),
