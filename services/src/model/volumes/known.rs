@@ -177,21 +177,20 @@ impl Machines {
             Presence::Down => former.contains(node),
             Presence::Gone => {
                 let has_home = machine.volumes.keys().any(|name| self.home(*node, name).is_some());
-                former.contains(node) || !has_home && !self.hides_other_copy(*node, machine)
+                former.contains(node) || !has_home && !self.had_last_copy(*node, machine)
             }
         };
         let over: Vec<_> = self.iter().filter(is_over).map(|(node, _)| node).collect();
         over.iter().for_each(|node| _ = self.all.remove(node));
     }
 
-    /// Whether a machine had the last copy of a slot, while another machine has a volume of that name. Without the record of the lost copy,
-    /// the slot would take that volume.
-    fn hides_other_copy(&self, node: NodeId, machine: &Machine) -> bool {
+    /// Whether a machine had the last copy of a slot. Without the record of the lost copy, the slot would take an older copy, or begin a
+    /// second [line](super::lines).
+    fn had_last_copy(&self, node: NodeId, machine: &Machine) -> bool {
         let mut lost = machine.volumes.iter().map(|(name, volume)| (name, &volume.uses)).chain(&machine.removed);
         lost.any(|(name, uses)| {
             let last = |one: &Use| self.last((&one.service, one.slot), |_, _| name.clone());
-            self.iter().any(|(other, machine)| other != node && machine.volumes.contains_key(name))
-                && uses.iter().filter_map(last).any(|last| last.node == node)
+            uses.iter().filter_map(last).any(|last| last.node == node)
         })
     }
 
@@ -349,10 +348,11 @@ mod tests {
     }
 
     #[test]
-    fn removed_machine_is_remembered_while_an_older_copy_would_take_the_place_of_its_copy() {
+    fn removed_machine_is_remembered_until_its_slots_have_run_elsewhere() {
         let mut machines = Machines::default();
         machines.hear(&says(1, with_slot(5, 10)), |_| Presence::Up);
         machines.read_register(&register_name(node(1), "data"), Some("10"));
+        machines.hear(&BTreeMap::new(), without_first);
         for (version, stamp, is_remembered) in [(5, 8, true), (6, 12, false)] {
             machines.hear(&says(2, with_slot(version, stamp)), without_first);
             assert_eq!(machines.get(node(1)).is_some(), is_remembered);

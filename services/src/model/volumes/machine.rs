@@ -337,8 +337,8 @@ impl Machine {
     /// This machine is in another cluster now. Its homes count there only for slots that have never run there.
     pub(crate) fn changed_cluster(&mut self) {
         self.former.clear();
-        self.removed.clear();
-        self.volumes.values_mut().flat_map(|volume| &mut volume.uses).for_each(|one| one.line = u64::MAX);
+        let uses = self.volumes.values_mut().map(|volume| &mut volume.uses).chain(self.removed.values_mut());
+        uses.flatten().for_each(|one| one.line = u64::MAX);
     }
 
     /// The disk of this machine is a copy of that of another member. The volumes of the other member are the homes.
