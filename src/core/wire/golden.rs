@@ -408,10 +408,10 @@ fn replies_of_members() {
     }
 }
 
-fn standing() -> super::join_rpc::Standing {
+fn standing() -> join_rpc::Standing {
     let addr = ([10, 0, 0, 5], 7946).into();
     let (alone_since_ms, newer_ca, trusted, seeds) = (Some(300), Some(addr), vec![7], vec![addr]);
-    super::join_rpc::Standing { process: [0xaa; 16], is_joined: true, alone_since_ms, newer_ca, trusted, seeds }
+    join_rpc::Standing { process: [0xaa; 16], is_joined: true, alone_since_ms, newer_ca, trusted, seeds }
 }
 
 #[test]
