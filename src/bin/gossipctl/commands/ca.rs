@@ -105,7 +105,7 @@ pub(crate) fn rotation_warning(node: &str) -> String {
 /// Warning that the machine of a former manager has held the CA's key, if no rotation was started.
 pub(crate) fn key_copy_warning(machine: &str) -> String {
     format!(
-        "{machine} has held the key of the cluster's CA, and has deleted it; if a copy may exist, run 'gossipctl ca --rotate' on a manager"
+        "{machine} has held the key of the cluster's CA, and has deleted it; if a copy may exist, run 'gossipctl ca --rotate --wait 2m' on a manager"
     )
 }
 
