@@ -90,7 +90,9 @@ impl Daemon {
         };
         let reached = || members.iter().filter(is_reached);
         let is_outside = |addr: &SocketAddr| reached().all(|member| member.swim.identity.addr != *addr);
-        let outside: Vec<_> = found.iter().copied().filter(is_outside).collect();
+        // A member that has got the newer CA may relay the probes of this node. Then all seeds look reached, with their former metadata.
+        let has_seen_newer_ca = self.seed_state().newer_ca.is_some();
+        let outside: Vec<_> = found.iter().copied().filter(|addr| has_seen_newer_ca || is_outside(addr)).collect();
         let (answers, _) = seeds::survey(&outside, |_| false).await;
         let (mut aliases, mut copy) = (BTreeMap::new(), None);
         for addr in answers.iter().filter(|one| is_trusted(ca_tag(&one.ca))).map(|one| one.addr) {
