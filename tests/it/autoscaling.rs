@@ -277,6 +277,8 @@ fn node_that_has_lost_half_of_the_members_at_once_forgets_none() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "w1", "w2", "w3"], &["--forget-after", "8s"]);
     let ids = [nodes[2].id(), nodes[3].id()];
+    // The founder reads its file of seeds every 5 s.
+    wait_for_text(&nodes[0], "founder-alone", false);
     nodes.truncate(2);
     ids.iter().for_each(|id| drop(wait_for_status(&nodes[0], id, Status::Down)));
     // Members are reaped every 10 s.
