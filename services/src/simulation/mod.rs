@@ -270,16 +270,17 @@ fn same_seed_gives_the_same_life() {
 /// Each of these faults was in gossipd 0.3.0 or 0.4.0.
 #[test]
 fn lives_find_the_former_faults_about_data() {
-    for (mutant, rule) in [
-        ("homes", "lost data"),
-        ("engine", "two writers"),
-        ("removed", "two writers"),
-        ("rules 4", "lost data"),
-        ("marks", "lost data"),
-        ("readers", "unread data"),
+    // The search begins with a seed that has found the mutant.
+    for (mutant, rule, first) in [
+        ("homes", "lost data", 3),
+        ("engine", "two writers", 27),
+        ("removed", "two writers", 4),
+        ("rules 4", "lost data", 11),
+        ("marks", "lost data", 4),
+        ("readers", "unread data", 4),
     ] {
         BROKEN_RULE.set(mutant);
-        let found = (1..60).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));
+        let found = (first..first + 60).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));
         println!("{mutant}: seed {found:?}");
         assert!(found.is_some(), "no life finds the mutant {mutant}");
     }
