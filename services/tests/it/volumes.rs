@@ -204,6 +204,10 @@ fn task_waits_for_its_home_until_an_operator_follows_the_advice() {
         );
         machines[2].wait_for_text(STATUS, "task db.1 waits for swarm2, which is no member");
         follow_advice(&machines[0], &removed, "gossipctl service volume forget");
+        // Earlier copies still have data.
+        machines[2].wait_for_text(STATUS, "task db.1 waits until you say which volume logs has its data");
+        machines[0]
+            .wait_for_text("gossipctl service volume use --node swarm1 data logs", "starts on the copy on swarm1");
         wait_for_replicas(&machines[0].swarm, "db", "1/1");
         machines[2].wait_for_no_text(STATUS, "db.1");
     });
