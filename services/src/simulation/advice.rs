@@ -77,6 +77,13 @@ impl Shared {
 
     /// Follows the finding about a task that waits. The operator knows where the last row of the slot is.
     pub(super) async fn end_wait(&self, (what, remedy): &Problem) {
+        // The disk is gone for good, and the writer wants no task.
+        if what.contains("its writer") && remedy.contains("gossipd.volumes=cache reader") {
+            let operator = self.operator(0).unwrap();
+            let mut reader = operator.api.tables.snapshot().services.find("reader").unwrap().content.clone();
+            reader["Labels"]["gossipd.volumes"] = "cache".into();
+            return operator.deploy(&reader).await.unwrap();
+        }
         let Some(line) =
             command_in(remedy, "use").filter(|_| what.starts_with("task ") && !what.contains("its writer"))
         else {
