@@ -149,11 +149,11 @@ fn watched_register_reaches_a_node_that_was_away_once() {
 #[test]
 fn failed_command_of_a_watch_is_a_finding_until_it_succeeds() {
     let nodes = start_cluster(&["a"]);
-    let mut watch = nodes[0].ctl_command(&["register", "watch", "apps/release", "--exec", "grep -q v2"]);
+    let mut watch = nodes[0].ctl_command(&["register", "watch", "apps/release", "--exec", "[ $(cat) = v2 ]"]);
     let _watch = Running(watch.stderr(Stdio::null()).spawn().unwrap());
     nodes[0].ctl(&["register", "set", "apps/release", "v1"]).ok();
     let status = wait_for_output(&nodes[0], &["status"], "watch apps/release' has failed (exit status: 1)");
-    assert!(status.contains("gossipctl register set apps/release") && !status.contains("grep"), "{status}");
+    assert!(status.contains("gossipctl register set apps/release") && !status.contains("$(cat)"), "{status}");
     nodes[0].ctl(&["register", "set", "apps/release", "v2"]).ok();
     wait_for_output(&nodes[0], &["status"], "Findings: none");
 }
