@@ -61,6 +61,8 @@ pub(super) enum RpcPurpose {
     Leave,
     /// Anti-entropy of spec entries.
     CompareSpecs(SpecComparison),
+    /// The deletions of this manager, from this slot on.
+    FetchDeletions(Identity, u64),
     /// Node metadata that is too large for a datagram.
     FetchMeta,
     /// Anti-entropy of endpoint tables; how many scopes both nodes were known to hold.

@@ -348,6 +348,7 @@ impl Node {
                 Reply::Alive { generation, incarnation, signature }
             }
             Request::Sync { sender, members: digest, specs: _ } => {
+                parts.spec.fetch_deletions_soon(parts.core, now);
                 return members.serve_sync(parts, now, peer, *sender, digest);
             }
             Request::PushMembers { members: entries } => {
@@ -359,6 +360,7 @@ impl Node {
                 parts.spec.compare(members.list().protocol_of(peer.id), from, to, &versions)
             }
             Request::CompareSpecBuckets { digests } => parts.spec.compare_buckets(&digests),
+            Request::FetchDeletions { from } => Reply::Deletions(parts.spec.deletions_from(from)),
             Request::PushSpecs { specs } => {
                 parts.spec.pushed(specs);
                 self.handle_received_specs(now);
@@ -400,6 +402,10 @@ impl Node {
             // This node was removed, and gets the entry.
             Ok((_, Some(Reply::Removed(batch)))) => {
                 batch.into_specs().take(1).for_each(|signed| _ = self.handle_spec(now, signed, false));
+            }
+            // The manager has gone back to an earlier version, and its new metadata is on its way.
+            Ok((_, Some(Reply::Refused(_)))) if matches!(purpose, RpcPurpose::FetchDeletions(..)) => {
+                self.handle_failed_rpc(now, purpose);
             }
             Ok((peer, Some(Reply::Refused(why)))) if !is_probe => {
                 self.core.refusal = Some((peer.id, why.chars().take(REFUSAL_CHARS_MAX).collect()));
@@ -451,6 +457,12 @@ impl Node {
         match (purpose, reply) {
             (RpcPurpose::Sync, Reply::State { members: entries, specs, endpoints }) => {
                 members.state_received(parts, now, peer, entries, specs, endpoints);
+                parts.spec.fetch_deletions_soon(parts.core, now);
+            }
+            (RpcPurpose::FetchDeletions(manager, from), Reply::Deletions(deletions)) => {
+                let outcome =
+                    parts.spec.deletions_fetched(parts.core, members.list(), now, peer, (manager, from), deletions);
+                self.deletions_remembered(now, outcome);
             }
             (RpcPurpose::CompareSpecs(comparison), Reply::SpecDifferences { specs, wanted, until }) => {
                 parts.spec.compared(now, peer, comparison, specs, wanted, until);
@@ -648,6 +660,8 @@ impl Node {
                 }
             }
             Alarm::ReceivedSpecs => self.handle_received_specs(now),
+            Alarm::FetchDeletions => parts.spec.fetch_deletions(parts.core, members.list(), now),
+            Alarm::ReturnedValues => parts.spec.report_returned_values(parts.core, members.list()),
             Alarm::Resign => parts.spec.resign_entries(parts.core, now),
             Alarm::SignTables => parts.endpoints.renew_signatures(parts.core),
             Alarm::MissingMeta => members.request_missing_meta(parts.core, now),
@@ -690,6 +704,7 @@ impl Node {
         let (members, mut parts) = self.split();
         members.reap(&mut parts, now);
         self.collect_deletions(now);
+        self.spec.fetch_deletions_soon(&mut self.core, now);
         let (members, mut parts) = self.split();
         parts.endpoints.tidy();
         if parts.core.phase.is_joined() {

@@ -68,6 +68,8 @@ mutants! {
     EarlyJoin = "early-join",
     /// There is no anti-entropy of spec entries.
     NoSpecSync = "no-spec-sync",
+    /// A node that joins does not fetch the deletions of managers.
+    NoDeletionHandover = "no-deletion-handover",
     /// A node acknowledges changes that it does not have.
     FalseAcks = "false-acks",
     /// Listeners do not see new spec entries.

@@ -22,6 +22,7 @@ impl Node {
     pub fn join_preformed(&mut self, now: Now, cluster: &PreformedCluster) {
         let (members, mut parts) = self.split();
         members.join_preformed(&mut parts, now, cluster);
+        parts.spec.skip_handover(parts.core, members.list());
     }
 
     /// Seals any payload as a datagram of this node. The simulator's lying member sends such datagrams.

@@ -32,7 +32,7 @@ impl Node {
 
     /// Handles an entry from any source. Returns whether it was new.
     pub(super) fn handle_spec(&mut self, now: Now, signed: SignedSpec, broadcast: bool) -> bool {
-        match self.spec.accept(&mut self.core, signed) {
+        match self.spec.accept(&mut self.core, now, signed) {
             Arrival::Ignored => false,
             Arrival::Deleted(deletion) => {
                 self.handle_spec(now, deletion, true);
@@ -55,8 +55,8 @@ impl Node {
         let mut left = HANDLED_AT_ONCE;
         while let Some(received) = self.spec.next_received() {
             match received {
-                Received::Entry(signed) => {
-                    self.handle_spec(now, signed, self.core.phase.is_joined());
+                Received::Entry { signed, is_news } => {
+                    self.handle_spec(now, signed, is_news && self.core.phase.is_joined());
                     left = left.saturating_sub(1);
                 }
                 Received::End(Some(piece)) => {
@@ -92,7 +92,20 @@ impl Node {
         let (lowest, others) = (members.lowest_protocol(core, spec), members.possible_members(core, spec));
         let (outcome, forgotten) = spec.collect_deletions(lowest, &others);
         self.specs_changed(now, outcome);
-        for slot in forgotten {
+        self.forget_deletions(forgotten);
+    }
+
+    /// A manager has sent deletions. `outcome`: what the collected ones have changed.
+    pub(super) fn deletions_remembered(&mut self, now: Now, outcome: Outcome) {
+        self.specs_changed(now, outcome);
+        let forgotten = self.spec.forget_earliest_deletions();
+        self.forget_deletions(forgotten);
+        self.handle_received_specs(now);
+    }
+
+    /// Deletes the times of collected deletions from the disk.
+    fn forget_deletions(&mut self, slots: Vec<u64>) {
+        for slot in slots {
             self.core.effect(Effect::DeleteSpec { slot, deleted_at: None });
         }
     }
@@ -105,9 +118,8 @@ impl Node {
         }
         let (outcome, forgotten) = self.spec.drop_unproven();
         self.specs_changed(now, outcome);
-        for slot in forgotten {
-            self.core.effect(Effect::DeleteSpec { slot, deleted_at: None });
-        }
+        self.forget_deletions(forgotten);
+        self.spec.fetch_deletions_again(&mut self.core, now);
     }
 
     /// Other entries are in force. All that depends on them learns of it here: the disk, this node's certificate, listeners,

@@ -13,6 +13,7 @@ mod spec_acks;
 mod spec_anti_entropy;
 mod spec_clocks;
 mod spec_deletions;
+mod spec_handover;
 mod untrusted_input;
 
 use std::collections::BTreeMap;

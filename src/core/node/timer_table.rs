@@ -24,6 +24,10 @@ pub(super) enum Alarm {
     SessionKey,
     /// Handle more of the received spec entries.
     ReceivedSpecs,
+    /// Ask a manager for deletions.
+    FetchDeletions,
+    /// Show a manager the deleted values that have come back.
+    ReturnedValues,
     /// Sign stored spec entries again, under another CA.
     Resign,
     /// Sign the own endpoint tables with a new key.

@@ -17,7 +17,7 @@ use super::packet::tests::sample;
 use super::packet::{ProbeMessage, ProbeResult, Section, SpecAck, StateDigest, Suspicion, Writer, sections};
 use super::program_call::ProgramCall;
 use super::reachability::{Callback, PeerView, ReachabilityMessage};
-use super::rpc::{Liveness, MemberEntry, Reply, Request};
+use super::rpc::{Deletions, Liveness, MemberEntry, Reply, Request};
 use super::signed_meta::{Head, SignedMeta};
 use super::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash, version_hash};
 use super::{join_rpc, sealed_packet};
@@ -354,6 +354,7 @@ fn requests_to_members() {
         ),
         ("RPC reachability", Request::TestReachability { nonce: 7, timeout_ms: 300 }),
         ("RPC comparison of buckets", Request::CompareSpecBuckets { digests: vec![300, 5] }),
+        ("RPC request for deletions", Request::FetchDeletions { from: 300 }),
     ];
     for (name, request) in requests {
         assert_eq!(Request::from_bytes(&golden(name, &request.to_bytes())), Ok(request), "{name}");
@@ -402,6 +403,10 @@ fn replies_of_members() {
         ("RPC view", Reply::Reachability(view)),
         ("RPC refused", Reply::Refused("no".to_owned())),
         ("RPC different buckets", Reply::SpecBuckets { differing: 5 }),
+        (
+            "RPC deletions",
+            Reply::Deletions(Deletions { signed: Vec::new(), collected: vec![(300, AT)], next: Some(301) }),
+        ),
     ];
     for (name, reply) in replies {
         assert_eq!(Reply::from_bytes(&golden(name, &reply.to_bytes())), Ok(reply), "{name}");

@@ -16,6 +16,7 @@ use super::reachability::PeerView;
 use super::signed_meta::SignedMeta;
 use super::signed_spec::{Batch, SpecVersion};
 use crate::record::NodeId;
+use crate::record::spec::Hlc;
 
 /// Members in one message, at most.
 pub const MEMBERS_MAX: usize = 65_536;
@@ -59,6 +60,17 @@ impl MemberEntry {
     pub fn encoded_len_max(&self) -> usize {
         self.meta.encoded_len_max() + 3 + 1 + 2 + 2 * 16 + 3 * SIGNATURE_BYTES + 5
     }
+}
+
+/// The deletions of labels and registers that a node knows, in one range of slot hashes.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Deletions {
+    /// Those that are still spec entries, grouped by signer.
+    pub signed: Vec<Batch>,
+    /// Those that were collected: the hash of the slot, and the time. Nothing proves them.
+    pub collected: Vec<(u64, Hlc)>,
+    /// The slot hash with which the requester continues; `None`: there are no more.
+    pub next: Option<u64>,
 }
 
 /// A request to a member.
@@ -126,6 +138,11 @@ pub enum Request {
         /// The digest of each bucket ([`super::signed_spec::buckets`]), without deletions.
         digests: Vec<u64>,
     },
+    /// Requests the deletions that the receiver knows. Since protocol 4.
+    FetchDeletions {
+        /// The first slot hash.
+        from: u64,
+    },
 }
 
 /// The answer to a [`Request`].
@@ -181,12 +198,21 @@ pub enum Reply {
         /// The buckets that differ: the lowest bit is the first one.
         differing: u64,
     },
+    /// Answers [`Request::FetchDeletions`].
+    Deletions(Deletions),
 }
 
 impl Request {
+    /// The first protocol that has [`Request::FetchDeletions`].
+    pub const DELETIONS_PROTOCOL: Protocol = Protocol(4);
+
     /// Encodes the request.
     pub fn to_bytes(&self) -> Vec<u8> {
-        codec::encode_message(Protocol::OLDEST, self)
+        let protocol = match self {
+            Self::FetchDeletions { .. } => Self::DELETIONS_PROTOCOL,
+            _ => Protocol::OLDEST,
+        };
+        codec::encode_message(protocol, self)
     }
 
     /// Decodes a request.
@@ -236,6 +262,7 @@ impl Request {
             Self::Alive { .. }
             | Self::CompareSpecs { .. }
             | Self::CompareSpecBuckets { .. }
+            | Self::FetchDeletions { .. }
             | Self::PushSpecs { .. }
             | Self::HasSpecs { .. }
             | Self::Endpoints(_)
@@ -255,6 +282,7 @@ impl Reply {
             | Self::Alive { .. }
             | Self::SpecDifferences { .. }
             | Self::SpecBuckets { .. }
+            | Self::Deletions(_)
             | Self::HasSpecs(_)
             | Self::Meta(_)
             | Self::Endpoints(_)

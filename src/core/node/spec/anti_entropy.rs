@@ -47,16 +47,26 @@ struct Message {
     specs: VecDeque<SignedSpec>,
     /// They are the reply to a comparison.
     reply: Option<ComparedPiece>,
+    /// Other members may need them, too.
+    is_news: bool,
 }
 
 /// Entries that wait to be handled, in order of arrival.
 #[derive(Debug, Default)]
 pub(super) struct ReceivedSpecs(VecDeque<Message>);
 
+impl ReceivedSpecs {
+    /// Adds entries that are not to be broadcast.
+    pub(super) fn add_known_to_others(&mut self, specs: VecDeque<SignedSpec>) {
+        self.0.push_back(Message { specs, reply: None, is_news: false });
+    }
+}
+
 /// What is next among the received entries.
 #[derive(Debug)]
 pub(in crate::node) enum Received {
-    Entry(SignedSpec),
+    /// `is_news`: other members may need it, too.
+    Entry { signed: SignedSpec, is_news: bool },
     /// All entries of a message are handled. If it was the reply to a comparison, that goes on.
     End(Option<ComparedPiece>),
 }
@@ -67,13 +77,14 @@ impl Spec {
     /// Another node has pushed entries. They wait until [`Spec::next_received`] returns them.
     pub(in crate::node) fn pushed(&mut self, specs: Vec<Batch>) {
         let specs = specs.into_iter().flat_map(Batch::into_specs).collect();
-        self.received.0.push_back(Message { specs, reply: None });
+        self.received.0.push_back(Message { specs, reply: None, is_news: true });
     }
 
     /// Takes what is next among the received entries.
     pub(in crate::node) fn next_received(&mut self) -> Option<Received> {
-        match self.received.0.front_mut()?.specs.pop_front() {
-            Some(signed) => Some(Received::Entry(signed)),
+        let message = self.received.0.front_mut()?;
+        match message.specs.pop_front() {
+            Some(signed) => Some(Received::Entry { signed, is_news: message.is_news }),
             None => self.received.0.pop_front().map(|message| Received::End(message.reply)),
         }
     }
@@ -81,6 +92,15 @@ impl Spec {
     /// Whether the received entries may wait while other messages are handled.
     pub(in crate::node) fn may_received_wait(&self) -> bool {
         self.received.0.len() <= WAITING_MAX
+    }
+
+    /// Whether received entries wait, or a comparison goes on.
+    pub(super) fn is_receiving(&self, now: Now) -> bool {
+        !self.received.0.is_empty() || self.is_comparing(now)
+    }
+
+    fn is_comparing(&self, now: Now) -> bool {
+        self.compared_at.is_some_and(|at| now.mono < at + STALLED_AFTER)
     }
 
     // ---- responder -----------------------------------------------------------------------------------------------
@@ -136,7 +156,7 @@ impl Spec {
         to: SocketAddr,
         endpoints: Digest,
     ) {
-        if self.compared_at.is_some_and(|at| now.mono < at + STALLED_AFTER) {
+        if self.is_comparing(now) {
             return;
         }
         let comparison = SpecComparison { to, endpoints, from: 0, buckets: u64::MAX, listed_max: LISTED_AT_ONCE };
@@ -202,7 +222,8 @@ impl Spec {
         let offered = specs.iter().filter(|_| has_deletions).filter_map(SignedSpec::slot);
         let outdated = offered.filter(|slot| self.store.by_hash(*slot).is_some_and(StoredSpec::is_deletion));
         let wanted = outdated.chain(wanted).collect();
-        self.received.0.push_back(Message { specs, reply: Some(ComparedPiece { peer, comparison, wanted, until }) });
+        let reply = Some(ComparedPiece { peer, comparison, wanted, until });
+        self.received.0.push_back(Message { specs, reply, is_news: true });
     }
 
     /// The entries of a reply are handled: sends what the peer wants, and compares the next piece. When all entries are

@@ -15,16 +15,25 @@
 //! A machine that was away for longer than it was listed, or that was restored from a backup, offers the deleted value
 //! again. The others still know the time of the deletion, and refuse the value. A manager among them signs the deletion
 //! again, with that time, so that the machine deletes the value, too. The old time keeps later values safe: the signer of
-//! a later value knew of the deletion, or of a later entry (`store`, Clocks).
+//! a later value knew of the deletion, or of a later entry (`store`, Clocks). A worker passes the value on to a manager, as
+//! the machine rarely compares its entries with one in a large cluster. Nodes that join later get the deletions, too
+//! (`handover`).
 //!
 //! Inputs: digests of members, values that were refused. Output: collected and repeated deletions.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use rand::seq::IndexedRandom as _;
+
+use super::handover::is_manager;
 use super::store::{Outcome, SpecStore};
-use super::{Spec, push};
+use super::{Refused, SPECS_AT_ONCE, Spec, push};
 use crate::node::context::Context;
 use crate::node::members::member::Identity;
+use crate::node::members::member_list::MemberList;
+use crate::node::time::Now;
+use crate::node::timer_table::Alarm;
 use crate::record::spec::{Hlc, SpecEntry, SpecValue, Timestamp};
 use crate::record::{NodeId, Role};
 use crate::wire::protocol::Protocol;
@@ -34,6 +43,8 @@ use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash};
 const PROTOCOL: Protocol = Protocol(2);
 /// Deletions that are collected without a pause.
 const COLLECTED_AT_ONCE: usize = 512;
+/// How long a worker gathers values that have come back, before it shows them to a manager.
+const GATHERING: Duration = Duration::from_millis(20);
 
 /// Whether digests to and from a member that speaks this protocol leave deletions out.
 pub(super) fn are_left_out(protocol: Protocol) -> bool {
@@ -111,14 +122,34 @@ impl Spec {
         }
     }
 
-    /// A manager deletes a value again whose deletion was collected: returns the entry.
-    pub(super) fn delete_again(&self, core: &Context, refused: &SpecEntry) -> Option<SignedSpec> {
-        let certified = self.credential.certified();
-        if certified.role != Role::Manager || !core.phase.is_joined() {
+    /// Forgets the earliest collected deletions if there are too many. Returns their slots.
+    pub(in crate::node) fn forget_earliest_deletions(&mut self) -> Vec<u64> {
+        self.store.forget_earliest()
+    }
+
+    /// Shows a manager the values that have come back.
+    pub(in crate::node) fn report_returned_values(&mut self, core: &mut Context, members: &MemberList) {
+        let returned = std::mem::take(&mut self.returned);
+        let managers: Vec<_> = members.iter_active().filter(is_manager).map(|member| member.swim.identity).collect();
+        if let Some(Identity { id, addr, .. }) = managers.choose(&mut core.rng).copied() {
+            push(core, addr, id, Batch::by_signer(returned.values()));
+        }
+    }
+
+    /// A manager deletes a value again whose deletion was collected: returns the entry. A worker keeps the value for
+    /// [`Spec::report_returned_values`].
+    pub(super) fn delete_again(&mut self, core: &mut Context, now: Now, refused: Refused) -> Option<SignedSpec> {
+        let (certified, slot) = (self.credential.certified(), slot_hash(&refused.entry.slot()));
+        let deleted_at = self.store.collected(slot).filter(|_| core.phase.is_joined())?;
+        if certified.role != Role::Manager {
+            // The next comparison brings further ones again.
+            if self.returned.len() < SPECS_AT_ONCE {
+                self.returned.insert(slot, refused.signed);
+                core.timers.set_by(now.mono + GATHERING, Alarm::ReturnedValues);
+            }
             return None;
         }
-        let deleted_at = self.store.collected(slot_hash(&refused.slot()))?;
-        let deletion = repeated(refused, deleted_at, core.me.id)?;
+        let deletion = repeated(&refused.entry, deleted_at, core.me.id)?;
         let is_permitted = self.store.permits(certified, &deletion);
         is_permitted.then(|| SignedSpec::sign(&deletion, self.cluster, &self.credential))
     }

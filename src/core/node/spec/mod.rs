@@ -13,11 +13,13 @@
 //! | `store` | which entries are in force, and what clocks have to do with it (pure) |
 //! | `anti_entropy` | comparison with another node |
 //! | `deletions` | when deletions are collected |
+//! | `handover` | how new nodes get the deletions |
 //! | `ca_rotation` | trusted CAs, and signatures under a new one |
 
 mod anti_entropy;
 pub(in crate::node) mod ca_rotation;
 mod deletions;
+mod handover;
 pub(in crate::node) mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +30,7 @@ use std::time::Duration;
 pub(super) use self::anti_entropy::Received;
 use self::anti_entropy::ReceivedSpecs;
 use self::deletions::{Collection, are_left_out};
+use self::handover::Handover;
 use self::store::{EntryChange, Outcome, SPECS_MAX, SpecStore, StoredSpec};
 use super::cause::Cause;
 use super::config::Config;
@@ -142,6 +145,12 @@ pub(super) enum Arrival {
     New(Slot, Outcome),
 }
 
+/// An entry that was refused.
+struct Refused {
+    signed: SignedSpec,
+    entry: SpecEntry,
+}
+
 /// State of the spec: the entries, what has to be stored and sent, and this node's credential.
 pub(super) struct Spec {
     cluster: ClusterId,
@@ -156,6 +165,9 @@ pub(super) struct Spec {
     /// When the last reply to a comparison arrived that goes on.
     compared_at: Option<Instant>,
     collection: Collection,
+    handover: Handover,
+    /// Deleted values that have come back to this worker, by slot. A manager has to see them.
+    returned: BTreeMap<u64, SignedSpec>,
     broadcasts: BroadcastQueue<Slot>,
     /// The time of the last entry that this node has made.
     last_made: Hlc,
@@ -173,6 +185,8 @@ impl Spec {
             received: ReceivedSpecs::default(),
             compared_at: None,
             collection: Collection::default(),
+            handover: Handover::default(),
+            returned: BTreeMap::new(),
             broadcasts: BroadcastQueue::default(),
             last_made: Hlc::default(),
         }
@@ -502,14 +516,14 @@ impl Spec {
     }
 
     /// Takes an entry from any source. The caller passes on what has changed.
-    pub(super) fn accept(&mut self, core: &mut Context, signed: SignedSpec) -> Arrival {
+    pub(super) fn accept(&mut self, core: &mut Context, now: Now, signed: SignedSpec) -> Arrival {
         let held = match self.check(&core.config, signed) {
             Ok(Some(held)) => held,
             Ok(None) => return Arrival::Ignored,
             Err((refused, entry)) => {
                 core.stats.count_spec_refused(refused);
-                let deletion =
-                    entry.filter(|_| refused == SpecRefused::Stale).and_then(|it| self.delete_again(core, &it));
+                let stale = entry.filter(|_| refused == SpecRefused::Stale);
+                let deletion = stale.and_then(|stale| self.delete_again(core, now, *stale));
                 return deletion.map_or(Arrival::Ignored, Arrival::Deleted);
             }
         };
@@ -532,7 +546,7 @@ impl Spec {
         &self,
         config: &Config,
         signed: SignedSpec,
-    ) -> Result<Option<StoredSpec>, (SpecRefused, Option<Box<SpecEntry>>)> {
+    ) -> Result<Option<StoredSpec>, (SpecRefused, Option<Box<Refused>>)> {
         let entry = signed.entry().map_err(|_| (SpecRefused::Malformed, None))?;
         let known = self.store.in_slot(&entry.slot());
         if let Some(known) = known.filter(|held| held.spec.timestamp == entry.timestamp) {
@@ -540,7 +554,7 @@ impl Spec {
         }
         match self.check_new(config, &signed, &entry) {
             Ok(verified) => Ok(Some(StoredSpec::new(signed, entry, verified))),
-            Err(refused) => Err((refused, Some(Box::new(entry)))),
+            Err(refused) => Err((refused, Some(Box::new(Refused { signed, entry })))),
         }
     }
 

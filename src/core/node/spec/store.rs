@@ -339,6 +339,16 @@ impl SpecStore {
         self.deletions.iter().filter_map(|hash| self.by_hash(*hash)).map(StoredSpec::version)
     }
 
+    /// The stored deletions in slots with hashes from `from` on, in order of the hashes.
+    pub(in crate::node) fn deletions_from(&self, from: u64) -> impl Iterator<Item = &StoredSpec> {
+        self.deletions.range(from..).filter_map(|hash| self.by_hash(*hash))
+    }
+
+    /// The same for collected deletions: hashes and times.
+    pub(in crate::node) fn collected_from(&self, from: u64) -> impl Iterator<Item = (u64, Hlc)> {
+        self.collected.range(from..).map(|(hash, at)| (*hash, *at))
+    }
+
     /// When the label or register in the slot with this hash was deleted, if the deletion was collected.
     pub(in crate::node) fn collected(&self, hash: u64) -> Option<Hlc> {
         self.collected.get(&hash).copied()
@@ -422,10 +432,9 @@ impl SpecStore {
         if slot.0.field == SpecField::Ca && self.permissions.cas.base_since.is_some_and(|since| timestamp < since) {
             return Err(SpecRefused::Stale);
         }
-        if !spec.is_deletion()
-            && !self.collected.is_empty()
-            && self.collected(slot_hash(&slot)).is_some_and(|deleted_at| deleted_at >= timestamp.at)
-        {
+        // The collected deletion itself may be stored again: a manager repeats it for a node that has the value.
+        let is_earlier = |deleted_at| timestamp.at < deleted_at || timestamp.at == deleted_at && !spec.is_deletion();
+        if !self.collected.is_empty() && self.collected(slot_hash(&slot)).is_some_and(is_earlier) {
             return Err(SpecRefused::Stale);
         }
         match self.in_slot(&slot) {
@@ -560,13 +569,26 @@ impl SpecStore {
         (outcome, self.forget_earliest())
     }
 
+    /// Takes a deletion that another node has collected. It replaces only an earlier deletion. Returns whether it was taken.
+    pub(in crate::node) fn remember(&mut self, hash: u64, at: Hlc, outcome: &mut Outcome) -> bool {
+        match self.by_hash(hash) {
+            Some(held) if held.is_deletion() && held.spec.timestamp.at < at => {
+                self.remove(held.spec.slot(), Some(at), outcome);
+            }
+            None if self.collected(hash) < Some(at) => {}
+            _ => return false,
+        }
+        self.collected.insert(hash, at);
+        true
+    }
+
     /// Deletions that were collected before the last start.
     pub(in crate::node) fn load_collected(&mut self, collected: Vec<(u64, Hlc)>) {
         self.collected = collected.into_iter().filter(|(hash, _)| !self.entries.contains_key(hash)).collect();
     }
 
     /// Forgets some of the earliest collected deletions if there are too many.
-    fn forget_earliest(&mut self) -> Vec<u64> {
+    pub(in crate::node) fn forget_earliest(&mut self) -> Vec<u64> {
         if self.collected.len() <= COLLECTED_MAX {
             return Vec::new();
         }
@@ -575,7 +597,7 @@ impl SpecStore {
         // Some more than necessary, so that this is rare.
         by_time.truncate(by_time.len() - COLLECTED_MAX + COLLECTED_MAX / 16);
         let forgotten: Vec<_> = by_time.into_iter().map(|(_, hash)| hash).collect();
-        self.collected.retain(|hash, _| !forgotten.contains(hash));
+        forgotten.iter().for_each(|hash| _ = self.collected.remove(hash));
         forgotten
     }
 

@@ -1,0 +1,159 @@
+//! Deletions on their way to nodes that have joined later: who is asked, when, and what is taken.
+
+use super::*;
+use crate::record::spec::CLOCK_MS_MAX;
+use crate::wire::rpc::Deletions;
+use crate::wire::signed_spec::Batch;
+
+fn manager(n: u8) -> Peer {
+    Peer { id: id(n), role: Role::Manager }
+}
+
+fn at(ms: u64) -> Hlc {
+    Hlc::from_ms(NOW.unix_ms + ms)
+}
+
+fn register(name: &str, ms: u64, value: Option<&str>) -> SignedSpec {
+    let value = SpecValue::Register(name.to_owned(), value.map(str::to_owned));
+    sign_spec(&manager_credential(2), at(ms), Subject::Cluster, value)
+}
+
+/// A member that speaks all protocols up to `latest`.
+fn member(identity: Identity, role: Role, latest: u8) -> MemberEntry {
+    let protocols = Since(Protocols { oldest: 1, latest });
+    let meta = NodeMeta { role, protocols, ..node_meta(identity.id.as_bytes()[15]) };
+    MemberEntry { meta: signed_meta_of(identity, 1, &meta), ..entry_of(identity, Liveness::Alive) }
+}
+
+/// Node 1 with that role, and with these managers as further members.
+fn with_managers(role: Role, managers: &[u8]) -> Node {
+    let members = managers.iter().map(|n| member(identity(*n), Role::Manager, 4));
+    let mut node = Harness::with_members(members.collect()).node;
+    node.spec.set_credential(fixture::credential(cluster(), id(1), role, NOW.unix_ms));
+    node
+}
+
+/// The next request for deletions, and its receiver.
+fn next_request(node: &mut Node) -> Option<(RpcId, NodeId, Vec<u8>)> {
+    drain(node);
+    node.handle_alarm(NOW, Alarm::FetchDeletions);
+    drain(node).into_iter().find_map(|effect| match effect {
+        Effect::Rpc { id, peer, request, .. } => Some((id, peer?, request)),
+        _ => None,
+    })
+}
+
+/// Answers the next request as `peer`, with collected deletions. Returns the effects.
+fn answer(node: &mut Node, peer: Peer, collected: &[(&str, Hlc)]) -> Vec<Effect> {
+    let collected = collected.iter().map(|(name, at)| (register(name, 0, None).slot().unwrap(), *at)).collect();
+    let reply = Reply::Deletions(Deletions { signed: Vec::new(), collected, next: None });
+    let (rpc, ..) = next_request(node).unwrap();
+    node.handle_reply(NOW, rpc, Ok((peer, &reply.to_bytes())));
+    drain(node)
+}
+
+/// Lets `source` answer all requests. Returns who was asked.
+fn fetch_all(node: &mut Node, source: &mut Node) -> Vec<NodeId> {
+    let mut asked = Vec::new();
+    while let Some((rpc, id, request)) = next_request(node) {
+        let reply = source.handle_request(NOW, worker(2), &request).unwrap();
+        assert!(reply.len() < 128 * 1_024 && asked.len() < 100);
+        node.handle_reply(NOW, rpc, Ok((Peer { id, role: Role::Manager }, &reply)));
+        (0..16).for_each(|_| node.handle_received_specs(NOW));
+        asked.push(id);
+    }
+    asked.sort_unstable();
+    asked
+}
+
+fn changed_at(node: &Node, name: &str) -> Option<Hlc> {
+    node.spec_changed_at(&register(name, 0, None).entry().unwrap().key())
+}
+
+#[test]
+fn all_deletions_arrive_in_pieces_and_are_not_broadcast() {
+    let mut source = Harness::new().node;
+    let collected: Vec<_> = (0..5_000).map(|n| (n << 45, at(n))).collect();
+    source.spec.store_mut().load_collected(collected.clone());
+    (0..300).for_each(|n| assert!(source.handle_spec(NOW, register(&n.to_string(), n, None), false)));
+    let mut node = with_managers(Role::Worker, &[3]);
+    assert!(fetch_all(&mut node, &mut source).len() > 3);
+    assert_eq!(Vec::from_iter(node.spec.store().collected_from(0)), collected);
+    assert_eq!((node.spec.store().digest(), node.spec.broadcasts()), (source.spec.store().digest(), 0));
+}
+
+#[test]
+fn worker_asks_one_manager_and_a_manager_asks_each_one_once_in_a_generation() {
+    let mut source = Harness::new().node;
+    assert_eq!(fetch_all(&mut with_managers(Role::Worker, &[3, 4]), &mut source).len(), 1);
+    let mut node = with_managers(Role::Manager, &[3, 4]);
+    assert_eq!(fetch_all(&mut node, &mut source), [id(3), id(4)]);
+    let restarted = member(Identity { generation: identity(4).generation + 1, ..identity(4) }, Role::Manager, 4);
+    node.handle_request(NOW, worker(2), &Request::PushMembers { members: vec![restarted] }.to_bytes()).unwrap();
+    assert_eq!(fetch_all(&mut node, &mut source), [id(4)]);
+}
+
+#[test]
+fn workers_and_managers_of_protocol_3_are_not_asked() {
+    let members = vec![member(identity(3), Role::Worker, 4), member(identity(4), Role::Manager, 3)];
+    assert_eq!(next_request(&mut Harness::with_members(members).node), None);
+}
+
+#[test]
+fn request_is_repeated_after_a_failure_or_a_refusal() {
+    let mut node = with_managers(Role::Worker, &[3]);
+    let refusal = Reply::Refused("protocol 4 is too new".to_owned()).to_bytes();
+    for outcome in [Err(RpcError::WrongPeer), Ok((manager(3), &refusal[..]))] {
+        let (rpc, ..) = next_request(&mut node).unwrap();
+        assert_eq!(next_request(&mut node), None, "one request at a time");
+        node.handle_reply(NOW, rpc, outcome);
+    }
+    assert!(next_request(&mut node).is_some() && node.core.refusal.is_none());
+}
+
+#[test]
+fn collected_deletions_count_only_from_a_manager_and_are_stored() {
+    let mut node = with_managers(Role::Worker, &[3]);
+    answer(&mut node, worker(3), &[("x", at(2))]);
+    assert_eq!(changed_at(&node, "x"), None);
+    let effects = answer(&mut node, manager(3), &[("x", at(2))]);
+    assert!(matches!(effects[..], [Effect::DeleteSpec { deleted_at, .. }] if deleted_at == Some(at(2))), "{effects:?}");
+    assert!(!node.handle_spec(NOW, register("x", 1, Some("old")), false));
+    assert!(node.handle_spec(NOW, register("x", 3, Some("new")), false));
+}
+
+#[test]
+fn collected_deletion_of_a_manager_replaces_only_earlier_deletions() {
+    let mut node = with_managers(Role::Worker, &[3]);
+    for spec in [register("value", 1, Some("1")), register("earlier", 1, None), register("later", 9, None)] {
+        assert!(node.handle_spec(NOW, spec, false));
+    }
+    let (names, beyond) = (["value", "earlier", "later", "false date"], Hlc::from_ms(CLOCK_MS_MAX + 1));
+    answer(&mut node, manager(3), &Vec::from_iter(names.into_iter().zip([at(5), at(5), at(5), beyond])));
+    assert_eq!(names.map(|name| changed_at(&node, name)), [Some(at(1)), Some(at(5)), Some(at(9)), None]);
+}
+
+#[test]
+fn earlier_deletion_does_not_replace_a_collected_one() {
+    let mut node = with_managers(Role::Worker, &[3]);
+    answer(&mut node, manager(3), &[("x", at(5))]);
+    for spec in [register("x", 1, None), register("x", 3, Some("old"))] {
+        assert!(!node.handle_spec(NOW, spec, false));
+    }
+}
+
+#[test]
+fn worker_shows_a_manager_the_deleted_value_that_has_come_back() {
+    let mut node = with_managers(Role::Worker, &[3]);
+    answer(&mut node, manager(3), &[("x", at(2))]);
+    let old = register("x", 1, Some("old"));
+    node.handle_spec(NOW, old.clone(), true);
+    assert!(node.core.timers.due(Alarm::ReturnedValues).is_some());
+    node.handle_alarm(NOW, Alarm::ReturnedValues);
+    let push = Request::PushSpecs { specs: Batch::by_signer([&old].into_iter()) }.to_bytes();
+    let effects = drain(&mut node);
+    assert!(
+        matches!(&effects[..], [Effect::Rpc { to, request, .. }] if (*to, request) == (addr(3), &push)),
+        "{effects:?}"
+    );
+}
