@@ -45,6 +45,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::SkipStore => ("S45@all-die", "A1"),
         Mutant::EarlyJoin => ("S45@target-down", "Joined"),
         Mutant::NoSpecSync => ("S4b", "A2"),
+        Mutant::NoDeletionHandover => ("S46@5", "A5"),
         Mutant::FalseAcks => ("S45b@25", "Acks"),
         Mutant::HideSpecEvents => ("S45b@25", "Events"),
         Mutant::WallClock => ("S28b", "A4"),

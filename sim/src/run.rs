@@ -75,13 +75,13 @@ pub fn run_plan(plan: &Plan) -> Outcome {
 
 /// Runs `plan` with a log.
 pub fn run_logged(plan: &Plan, logs: Logs) -> Outcome {
-    run_with(plan, plan.profile.config(), logs)
+    run_with(plan, plan.config(), logs)
 }
 
 /// Runs `plan` with this mutant on every host.
 #[cfg(feature = "mutants")]
 pub fn run_mutant(plan: &Plan, mutant: gossipd::node::Mutant) -> Outcome {
-    run_with(plan, Config { mutant: Some(mutant), ..plan.profile.config() }, Logs::Off)
+    run_with(plan, Config { mutant: Some(mutant), ..plan.config() }, Logs::Off)
 }
 
 fn run_with(plan: &Plan, config: Config, logs: Logs) -> Outcome {
@@ -319,6 +319,7 @@ impl<'a> Run<'a> {
         let peak = self.world.take_running_peak();
         self.world.checks_mut().second(second.datagrams, peak);
         self.world.check_shared_addresses();
+        self.world.follow_deletions();
         self.measured.seconds.push(second);
         self.measured.convergence.push((now_us, self.world.convergence_ppm()));
         let hosts: Vec<_> = self.world.hosts().collect();

@@ -56,6 +56,7 @@ rules! {
     A2: "all connected nodes have the same specs after recovery",
     A3: "only specs of authorized signers are accepted",
     A4: "the timestamps of one signer increase",
+    A5: "what was deleted stays deleted, also after all machines were replaced one by one",
     Specs: "a member is listed with its specs",
     Joined: "a node that has joined has all specs that its peer had before",
     Acks: "if a signer is told that all members have a spec, they have it, or had a later one that turned out to be invalid",
@@ -131,11 +132,11 @@ impl Checks {
     /// health reports and encryption, and its errors are its own.
     const fn applies(&self, rule: Rule) -> bool {
         use Rule::{
-            A1, A2, A3, A4, Acks, Conflict, D3, D7, D8, E1, E2, E3, E4, E5, E6, E7, E8, E10, Foca, Joined, M3, M4, M8,
-            M9, M10, P1, P2, P3, P4, Q3, Removed, Specs, Tables,
+            A1, A2, A3, A4, A5, Acks, Conflict, D3, D7, D8, E1, E2, E3, E4, E5, E6, E7, E8, E10, Foca, Joined, M3, M4,
+            M8, M9, M10, P1, P2, P3, P4, Q3, Removed, Specs, Tables,
         };
         let of_swim = !matches!(rule, M3 | M4 | M8 | M9 | M10 | Foca | Conflict | D3 | D7 | D8 | Q3);
-        let of_specs = matches!(rule, A1 | A2 | A3 | A4 | Specs | Joined | Acks | Removed);
+        let of_specs = matches!(rule, A1 | A2 | A3 | A4 | A5 | Specs | Joined | Acks | Removed);
         let of_tables = matches!(rule, E1 | E2 | E3 | E4 | E5 | E6 | E7 | E8 | E10 | Tables);
         let of_streams = matches!(rule, P1 | P2 | P3 | P4);
         matches!(self.protocol, Protocol::Gossipd) || of_swim && !of_specs && !of_tables && !of_streams

@@ -1,4 +1,4 @@
-//! Rules about specs: only authorized signers set them, none is lost, and all nodes have the same.
+//! Rules about specs: only authorized signers set them, none is lost, no deleted one returns, and all nodes have the same.
 
 use gossipd::record::spec::{SpecEntry, SpecKey};
 
@@ -38,6 +38,11 @@ impl Checks {
     /// A node has replaced or dropped a spec.
     pub(crate) fn spec_replaced(&mut self, host: HostId, allowed: bool, old: &SpecEntry, new: Option<&SpecEntry>) {
         self.check(Rule::A1, allowed, || format!("{host} replaced {} with {}", words(old), maybe(new)));
+    }
+
+    /// A label or register was deleted. `held`: the value that the node has nevertheless.
+    pub(crate) fn stays_deleted(&mut self, host: HostId, held: Option<&SpecEntry>) {
+        self.check(Rule::A5, held.is_none(), || format!("{host} has {}, which was deleted", maybe(held)));
     }
 
     /// A node received a spec that it must refuse.

@@ -111,6 +111,7 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         measure_from_us: 0,
         protocol: Protocol::Gossipd,
         profile: Profile::Lan,
+        forget_after_us: None,
         idle_faults: false,
         checks: Vec::new(),
         matrices_us: Vec::new(),

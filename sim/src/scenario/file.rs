@@ -354,6 +354,9 @@ pub struct File {
     /// With `random-faults`: in some runs, new managers found the cluster apart from each other.
     #[serde(default)]
     pub founders: bool,
+    /// With `random-faults`: some runs have `forget_after`. In some runs all machines are replaced, and old disks return.
+    #[serde(default)]
+    pub turnover: bool,
     /// Regions with names.
     #[serde(default)]
     pub region: Vec<RegionFile>,

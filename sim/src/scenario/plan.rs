@@ -2,6 +2,8 @@
 //!
 //! `resolve` makes a plan from a scenario and a seed; `run` carries it out.
 
+use std::time::Duration;
+
 use gossipd::node::Config;
 use gossipd::record::spec::SpecValue;
 use gossipd::record::{Availability, Role};
@@ -465,6 +467,9 @@ pub struct Plan {
     pub protocol: Protocol,
     /// The constants of all nodes.
     pub profile: Profile,
+    /// `forget_after` of all nodes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub forget_after_us: Option<u64>,
     /// Faults without any effect are allowed: they were generated at random, or a user's file has them.
     #[serde(default)]
     pub idle_faults: bool,
@@ -509,6 +514,11 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The configuration of all nodes.
+    pub fn config(&self) -> Config {
+        Config { forget_after: self.forget_after_us.map(Duration::from_micros), ..self.profile.config() }
+    }
+
     /// The plan as TOML.
     ///
     /// # Errors

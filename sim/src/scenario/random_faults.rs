@@ -22,7 +22,7 @@ const OPERATOR_ACTIONS: std::ops::RangeInclusive<u64> = 4..=32;
 /// Kinds of operator actions.
 const OPERATOR_ACTION_KINDS: u32 = 13;
 /// The number of hosts whose addresses all nodes know.
-const CONTACTS: usize = 3;
+pub(super) const CONTACTS: usize = 3;
 /// Number of write loads, without the first one.
 const WRITE_LOADS: std::ops::RangeInclusive<u64> = 6..=30;
 /// The id of the first write load, above all ids of faults.

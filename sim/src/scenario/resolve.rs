@@ -14,7 +14,7 @@ use super::regions::Regions;
 use super::select::SelectorContext;
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, WriteKind, WriteLoad};
-use super::{random_faults, random_regions};
+use super::{random_faults, random_regions, random_turnover};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
 use crate::world::rng::RngStreams;
@@ -82,6 +82,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         measure_from_us: file.measure_from_s * SECOND_US,
         protocol: Protocol::Gossipd,
         profile: file.profile,
+        forget_after_us: None,
         idle_faults: file.generate.is_some() || has_names,
         checks: file.checks.clone(),
         matrices_us: matrices(&file.matrices_s, &faults, &recovery, span_us),
@@ -99,6 +100,9 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         watchers,
         hosts,
     };
+    if is_random && file.turnover {
+        random_turnover::add(&mut plan, rng, file.start.managers);
+    }
     if is_random && file.network.latency_us.is_none() && !has_names {
         random_regions::add(&mut plan, rng);
     }

@@ -341,6 +341,10 @@ impl Host {
         self.addr = addr;
     }
 
+    pub(super) fn contacts(&self) -> &[SocketAddr] {
+        &self.contacts
+    }
+
     pub(super) fn set_contacts(&mut self, contacts: Vec<SocketAddr>) {
         self.contacts = contacts;
     }

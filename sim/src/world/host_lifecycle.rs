@@ -180,6 +180,11 @@ impl World {
         self.follow_start(host, view);
         self.schedule_renewal(host, RENEW_US);
         self.schedule_timer(host);
+        // A node that forgets a member also forgets its address, unless that is a seed.
+        if self.cluster.config().forget_after.is_some() {
+            let seeds = self.host(host).contacts().to_vec();
+            self.with_node(host, |node, now| node.handle_command(now, Command::Seeds(seeds)));
+        }
     }
 
     /// Starts nodes that know each other already, as if each had synchronized with all others. This saves the time to form

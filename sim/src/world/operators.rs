@@ -15,7 +15,7 @@ use gossipd::wire::signed_spec::{SpecVersion, slot_hash};
 use super::World;
 use super::host::HostId;
 use super::node_under_test::NodeUnderTest;
-use super::oracle::observed_members::ObservedNode;
+use super::oracle::observed_members::{ObservedNode, spec_hash};
 use super::oracle::specs::AckRequest;
 use super::sim_event::SimEvent;
 use crate::scenario::plan::SpecSetting;
@@ -133,6 +133,7 @@ impl World {
         held.is_some_and(|held| held.timestamp >= spec.timestamp || spec.key().field == SpecField::Removed)
             || self.oracle.specs.may_be_dropped(spec)
             || self.has_collected(host, spec)
+            || self.changed_at(host, &spec.key()) > Some(spec.timestamp.at)
     }
 
     /// Whether the node on `host` does not need this deletion: it has no value that was deleted.
@@ -166,6 +167,7 @@ impl World {
         self.checks.spec_before(observer, before == old, &key);
         if let Some(new) = &new {
             self.checks.genuine(observer, self.oracle.specs.is_genuine(new), new);
+            self.check_not_deleted(observer, new);
         }
         if let Some(old) = &old {
             let is_older = new.as_ref().is_none_or(|new| new.timestamp < old.timestamp);
@@ -308,10 +310,15 @@ impl World {
         let mut specs = std::mem::take(&mut self.oracle.specs);
         let expected = if are_all { specs.expected_hash(|host, node| self.runs(host, node)) } else { None };
         self.oracle.specs = specs;
-        let running = hosts.iter().filter(|host| self.is_running(**host));
-        let mut hashes = running.map(|host| self.oracle.view(*host).specs_hash());
+        let running: Vec<_> = hosts.iter().copied().filter(|host| self.is_running(*host)).collect();
+        let disputed = self.disputed_keys(&running);
+        let mut hashes = running.iter().map(|host| {
+            let view = self.oracle.view(*host);
+            let left_out = disputed.iter().filter_map(|key| view.spec(key)).map(|observed| spec_hash(&observed.spec));
+            left_out.fold(view.specs_hash(), u128::wrapping_sub)
+        });
         let Some(first) = hashes.next() else { return true };
-        expected.is_none_or(|expected| expected == first) && hashes.all(|hash| hash == first)
+        expected.is_none_or(|expected| expected == first || !disputed.is_empty()) && hashes.all(|hash| hash == first)
     }
 
     /// The checks after recovery: `hosts` should have the same specs. Deletions may have been collected.
@@ -320,9 +327,11 @@ impl World {
         let Some(&first) = hosts.first().filter(|_| !self.oracle.specs.all().is_empty()) else { return };
         let expected = self.oracle.specs.expected(|host, node| self.runs(host, node));
         let is_certain = are_all && self.oracle.specs.are_all_known(|host, node| self.runs(host, node));
+        self.check_deletions(&hosts);
+        let disputed = self.disputed_keys(&hosts);
         let specs_of = |world: &Self, host: HostId| -> Vec<Arc<SpecEntry>> {
             let specs = world.oracle.view(host).specs().map(|(_, observed)| Arc::clone(&observed.spec));
-            specs.filter(|spec| !spec.is_deletion()).collect()
+            specs.filter(|spec| !spec.is_deletion() && !disputed.contains(&spec.key())).collect()
         };
         let reference = specs_of(self, first);
         for host in hosts {
@@ -334,7 +343,7 @@ impl World {
                 self.checks.authorized(host, !expected.invalid.contains(&spec.timestamp), spec);
             }
             let certain = expected.in_force.iter().filter(|(key, _)| is_certain && !expected.uncertain.contains(key));
-            for (key, spec) in certain {
+            for (key, spec) in certain.filter(|(key, _)| !disputed.contains(key)) {
                 let held = held.iter().find(|held| held.key() == *key).map(|held| &**held);
                 if !spec.is_deletion() || held.is_some() {
                     self.checks.in_force(host, held, spec);

@@ -1,5 +1,7 @@
 //! Specs in small clusters: how they spread, who may set them, and what daemons do about them.
 
+use std::time::Duration;
+
 use gossip_sim::scenario::catalogue;
 use gossip_sim::scenario::plan::{Disk, SpecSetting};
 use gossip_sim::shrink::shrink;
@@ -12,7 +14,11 @@ const DRAIN: SpecSetting = SpecSetting::Availability { to: Availability::Drain }
 
 /// `count` nodes that know each other; the first two are managers.
 fn cluster(count: usize) -> (World, Vec<HostId>) {
-    let mut world = World::new(Setup::new(1));
+    cluster_with(Setup::new(1), count)
+}
+
+fn cluster_with(setup: Setup, count: usize) -> (World, Vec<HostId>) {
+    let mut world = World::new(setup);
     let first = world.spawn(&[]);
     let second = world.add(0);
     world.set_manager(second);
@@ -53,6 +59,63 @@ fn spec_reaches_all_nodes_at_once_and_is_acknowledged() {
     world.run_for(SECOND);
     assert!(world.spec_oracle().ack_requests()[0].acked_us().expect("acknowledged") < 300 * MS);
     assert!(world.spec_oracle().all().iter().all(|one| one.all_us().is_some_and(|us| us < 100 * MS)));
+    assert_sound(&mut world);
+}
+
+fn label(value: Option<&str>) -> SpecSetting {
+    SpecSetting::Label { key: "old".to_owned(), value: value.map(str::to_owned) }
+}
+
+fn with_label(world: &World, subject: HostId) -> Vec<HostId> {
+    let has_label = |host: &HostId| !world.node(*host).unwrap().node_spec(world.node_id(subject)).labels.is_empty();
+    world.running().filter(has_label).collect()
+}
+
+/// A cluster whose last machine is off and forgotten. Its label was deleted, and the deletion is collected.
+fn cluster_with_old_disk(count: usize) -> (World, Vec<HostId>, HostId) {
+    let mut setup = Setup::new(1);
+    setup.node.forget_after = Some(Duration::from_secs(10));
+    let (mut world, mut hosts) = cluster_with(setup, count);
+    let away = hosts.pop().unwrap();
+    world.set_spec(hosts[0], &[away], &label(Some("yes")), None).unwrap();
+    world.run_for(SECOND);
+    world.crash(away);
+    let deletion = world.set_spec(hosts[0], &[away], &label(None), None).unwrap().remove(0);
+    world.set_spec(hosts[0], &hosts[2..3], &DRAIN, None).unwrap();
+    let is_collected =
+        |world: &World| world.running().all(|host| world.node(host).unwrap().spec(&deletion.key()).is_none());
+    world.run_for(SECOND);
+    world.run_until(world.now_us() + 600 * SECOND, is_collected).expect("the deletion is collected");
+    (world, hosts, away)
+}
+
+#[test]
+fn deleted_label_of_an_old_disk_reaches_no_node_after_all_machines_were_replaced() {
+    let (mut world, hosts, away) = cluster_with_old_disk(12);
+    world.set_contacts(hosts[0], &hosts[1..2]);
+    for host in hosts {
+        world.restart_with(host, Disk::Wiped, false);
+        world.run_for(3 * SECOND);
+    }
+    world.restart_with(away, Disk::Intact, false);
+    world.run_until(world.now_us() + 5 * SECOND, |world| with_label(world, away) != [away]).expect("a change");
+    assert_eq!(with_label(&world, away), []);
+    world.run_for(5 * SECOND);
+    assert_sound(&mut world);
+}
+
+#[test]
+fn label_that_returns_after_all_managers_were_lost_at_once_can_be_deleted_again() {
+    let (mut world, hosts, away) = cluster_with_old_disk(6);
+    hosts[..2].iter().for_each(|host| world.kill(*host));
+    world.set_contacts(hosts[0], &hosts[1..3]);
+    hosts[..2].iter().for_each(|host| world.restart_with(*host, Disk::Wiped, false));
+    world.restart_with(away, Disk::Intact, false);
+    world.run_for(30 * SECOND);
+    assert_eq!(with_label(&world, away), [hosts[0], hosts[1], away]);
+    world.set_spec(hosts[0], &[away], &label(None), None).unwrap();
+    world.run_for(5 * SECOND);
+    assert_eq!(with_label(&world, away), []);
     assert_sound(&mut world);
 }
 

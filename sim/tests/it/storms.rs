@@ -94,7 +94,7 @@ fn few_nodes_check_a_killed_process() {
 fn former_message_storms_do_not_occur() {
     // These storms were in one data centre. A scenario with delays of its own gets no regions.
     let text = format!("{}\n[network]\nlatency_us = [[250]]\n", include_str!("../../scenarios/S46-random-faults.toml"));
-    let scenario = Scenario::parse(&text.replace("founders = true", "")).unwrap();
+    let scenario = Scenario::parse(&text.replace("founders = true\nturnover = true", "")).unwrap();
     for seed in [14, 88, 99, 218] {
         let plan = scenario.plan("16", seed).unwrap();
         let outcome = run_plan(&plan);

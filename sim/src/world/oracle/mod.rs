@@ -6,6 +6,7 @@
 //! | `observed_members`, `observed_endpoints` | what one node reports: its event stream, folded into a listing |
 //! | `observations` | counts and times of status changes, over all nodes |
 //! | `member_events` | compares each event with the true state |
+//! | `deletions` | which managers have to remember a deletion |
 //! | `bridges` | whether a third region reaches both ends of a broken link |
 //! | `audit_members`, `audit_endpoints` | compare the whole state of nodes from time to time |
 //!
@@ -14,6 +15,7 @@
 pub mod audit_endpoints;
 pub mod audit_members;
 mod bridges;
+mod deletions;
 pub mod endpoints;
 pub mod member_events;
 pub mod members;
@@ -24,6 +26,7 @@ pub mod specs;
 
 use std::sync::Arc;
 
+use self::deletions::DeletionOracle;
 use self::endpoints::EndpointOracle;
 use self::members::MemberOracle;
 use self::observations::Observations;
@@ -38,6 +41,7 @@ pub(in crate::world) struct Oracle {
     pub(in crate::world) specs: SpecOracle,
     pub(in crate::world) endpoints: EndpointOracle,
     pub(in crate::world) observations: Observations,
+    deletions: DeletionOracle,
     views: Vec<ObservedNode>,
 }
 

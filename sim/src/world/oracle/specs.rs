@@ -256,6 +256,30 @@ impl SpecOracle {
         })
     }
 
+    // ---- deletions -----------------------------------------------------------------------------------------------
+
+    /// The last entry with a key, if it is a deletion, and if no entry with that key may be void.
+    pub(in crate::world) fn final_deletion(&self, key: &SpecKey) -> Option<&Arc<SpecEntry>> {
+        let entries = self.by_key.get(key)?.iter().filter_map(|number| self.all.get(*number)).map(AcceptedSpec::spec);
+        let last = entries.clone().max_by_key(|spec| spec.timestamp).filter(|last| last.is_deletion())?;
+        entries.into_iter().all(|spec| !self.may_be_dropped(spec)).then_some(last)
+    }
+
+    /// These deletions of all keys.
+    pub(in crate::world) fn final_deletions(&self) -> Vec<Arc<SpecEntry>> {
+        self.by_key.keys().filter_map(|key| self.final_deletion(key)).cloned().collect()
+    }
+
+    /// Whether a node has had this entry.
+    pub(in crate::world) fn has_had(&self, holder: (HostId, NodeId), spec: &SpecEntry) -> bool {
+        self.get(spec.timestamp).is_some_and(|accepted| accepted.holders.contains(&holder))
+    }
+
+    /// Whether any entry, valid or not, has demoted or removed a node.
+    pub(in crate::world) fn was_demoted(&self, node: NodeId) -> bool {
+        self.demotions.contains_key(&node)
+    }
+
     // ---- expected specs ------------------------------------------------------------------------------------------
 
     /// Whether a node may have dropped this entry, or may never have received it.
