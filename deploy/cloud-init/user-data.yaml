@@ -118,10 +118,16 @@ write_files:
         printf 'OPTIONS=%s\n' "${GOSSIPD_SERVICES_OPTIONS:-}" >/etc/default/gossipd-services
         add "$download/gossipd-services.deb"
       }
-      # A member no longer needs the token. Another token in that file is the operator's.
+      is_worker() { gossipctl members --format ndjson --filter role=worker | grep -q '"self":true'; }
+      # A worker keeps its token, to join again when its certificate has expired. Another token in that file is the operator's.
       forget_token() {
         given=${open_token:-${token:-$(cat "$token_file" 2>/dev/null || true)}}
-        [ "$(cat /etc/gossipd/join-token 2>/dev/null)" != "$given" ] || rm -f /etc/gossipd/join-token
+        if [ "$(cat /etc/gossipd/join-token 2>/dev/null)" = "$given" ]; then
+          case $given in
+            GDTKN-1-*) is_worker || rm -f /etc/gossipd/join-token ;;
+            *) rm -f /etc/gossipd/join-token ;;
+          esac
+        fi
         [ -z "$variables" ] || sed -i -E 's/^(GOSSIPD_JOIN_TOKEN|GOSSIPD_FOUNDER_TOKEN[A-Z_]*)=.*/\1=/' "$variables"
       }
 

@@ -108,6 +108,31 @@ impl Droplet {
     }
 }
 
+/// A manager on the private network of a droplet.
+fn manager_beside(sandbox: &Sandbox) -> Node {
+    let entry = sandbox.entry();
+    let words: Vec<_> = entry.iter().map(String::as_str).chain(["ip", "netns", "exec", "private"]).collect();
+    let mut manager = Node::new("swarm1").with_ip("10.130.27.1".parse().unwrap()).on_port(7946).wrapped_in(&words);
+    manager.start();
+    manager.init();
+    manager
+}
+
+#[test]
+fn droplet_that_joins_as_a_manager_keeps_no_token() {
+    if !can_use_namespaces(&[PROGRAMS, &["ufw", "apt-get"]].concat()) {
+        return;
+    }
+    let droplet = Droplet::new();
+    let manager = manager_beside(&droplet.sandbox);
+    droplet.set("GOSSIPD_PACKAGE", PACKAGE.1.to_str().unwrap());
+    droplet.set("GOSSIPD_SEEDS", "10.130.27.1");
+    droplet.set("GOSSIPD_JOIN_TOKEN", &manager.token("manager"));
+    let output = droplet.run();
+    assert_eq!(output.code, 0, "{output:#?}");
+    assert!(!droplet.sandbox.path("/etc/gossipd/join-token").exists());
+}
+
 #[test]
 fn droplet_joins_the_cluster_at_first_boot() {
     let programs: Vec<_> = PROGRAMS.iter().copied().chain(["ufw", "apt-get"]).collect();
@@ -116,12 +141,7 @@ fn droplet_joins_the_cluster_at_first_boot() {
     }
     let droplet = Droplet::new();
     let sandbox = &droplet.sandbox;
-    // The manager is on the private network.
-    let entry = sandbox.entry();
-    let words: Vec<_> = entry.iter().map(String::as_str).chain(["ip", "netns", "exec", "private"]).collect();
-    let mut manager = Node::new("swarm1").with_ip("10.130.27.1".parse().unwrap()).on_port(7946).wrapped_in(&words);
-    manager.start();
-    manager.init();
+    let manager = manager_beside(sandbox);
     let token = manager.token("worker");
 
     // The script checks all variables before it changes anything.
@@ -156,10 +176,9 @@ fn droplet_joins_the_cluster_at_first_boot() {
     });
     let status = sandbox.sh("ufw status").ok();
     assert!(status.contains("gossipd on eth1") && status.contains("gossipd-overlay on eth1"), "{status}");
-    // The script deletes the token after the join.
-    assert!(!sandbox.path("/etc/gossipd/join-token").exists());
     assert!(!fs::read_to_string(&droplet.env).unwrap().contains(&token));
     assert_eq!(droplet.run().ok(), "gossipd-droplet: this node is in a cluster already\n");
+    assert_eq!(sandbox.sh("cat /etc/gossipd/join-token").ok().trim(), token, "a worker may have to join again");
 }
 
 #[test]
