@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gossipd::record::NodeId;
 use gossipd::session::{History, Limits, Session, SnapshotItem};
 
 use super::host::HostId;
@@ -37,6 +38,8 @@ pub(super) struct Watcher {
     pub(super) session: Option<Session<SnapshotItem>>,
     /// The process that serves the session.
     pub(super) process: u64,
+    /// The node that its revisions are from.
+    pub(super) node: Option<NodeId>,
     /// The revision from which it would resume.
     pub(super) since: Option<u64>,
     /// The revision of the last change received, or of the snapshot.

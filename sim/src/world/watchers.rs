@@ -84,6 +84,10 @@ impl World {
         if watcher.session.is_some() {
             return;
         }
+        // The client does the same: a new node on the machine may have the revisions of the former node.
+        if watcher.node.replace(node.identity().id) != Some(node.identity().id) {
+            watcher.since = None;
+        }
         let (revision, first) = (node.revision(), node.first_revision());
         let open = |since: Option<u64>| {
             let items = if since.is_some() { Default::default() } else { snapshot(node, &Filter::all()) };
