@@ -128,7 +128,7 @@ fn collected_deletion_of_a_manager_replaces_only_earlier_deletions() {
     for spec in [register("value", 1, Some("1")), register("earlier", 1, None), register("later", 9, None)] {
         assert!(node.handle_spec(NOW, spec, false));
     }
-    let (names, beyond) = (["value", "earlier", "later", "false date"], Hlc::from_ms(CLOCK_MS_MAX + 1));
+    let (names, beyond) = (["value", "earlier", "later", "false-date"], Hlc::from_ms(CLOCK_MS_MAX + 1));
     answer(&mut node, manager(3), &Vec::from_iter(names.into_iter().zip([at(5), at(5), at(5), beyond])));
     assert_eq!(names.map(|name| changed_at(&node, name)), [Some(at(1)), Some(at(5)), Some(at(9)), None]);
 }
