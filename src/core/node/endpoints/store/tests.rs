@@ -205,10 +205,15 @@ impl World {
         let mut bytes = Vec::new();
         Broadcast::append(None, &codec::encode(delta), &mut bytes);
         let Broadcast { delta, .. } = decode_broadcasts(&bytes).unwrap().remove(0);
-        let (scope, version) = (delta.scope, delta.version());
+        let (scope, version, owner) = (delta.scope, delta.version(), delta.owner);
         match self.replicas[to].store.apply(delta) {
             Ok(outcome) => {
                 self.replicas[to].read(&outcome, true);
+                // A late attachment hides endpoints that their owner still has.
+                let of_owner = self.replicas.iter().find(|replica| replica.store.me == owner).unwrap();
+                let present = of_owner.endpoints.iter().filter(|(name, _)| name.owner == owner);
+                let present: BTreeSet<_> = present.filter_map(|(_, endpoint)| endpoint.task.clone()).collect();
+                self.replicas[to].deleted.retain(|content| !present.contains(content));
                 self.broadcast(to, &outcome);
             }
             Err(DeltaRefused::Foreign) => self.reassert(to, scope, version),
@@ -431,6 +436,15 @@ fn run(nodes: usize, ops: Vec<Op>, with_older_disks: bool) {
         world.check();
     }
     world.converge();
+}
+
+#[test]
+fn endpoint_that_overtakes_the_attachments_of_an_owner_with_a_lost_disk_returns_with_them() {
+    let mut ops = vec![Op::Attach(0, 1), Op::Attach(1, 1), Op::Sync(0, 1)];
+    ops.extend(vec![Op::Drop(0); 8]);
+    ops.extend([Op::Restart(0, Disk::Lost), Op::Attach(0, 2), Op::Attach(0, 1), Op::Set(0, 1, vec![(0, true)])]);
+    ops.extend([2, 0, 1, 2].map(|at| Op::Deliver(at, true)));
+    run(2, ops, false);
 }
 
 fn cases() -> ProptestConfig {
