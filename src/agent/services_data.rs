@@ -257,6 +257,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn released_answers_are_read() {
+        let answer = |name| BufReader::new(testkit::contract::line(name).as_bytes());
+        for (name, bytes, is_whole) in [("answer backup", 10_240, true), ("answer backup, incomplete", 0, false)] {
+            let offer = read_line::<Offer>(&mut answer(name)).await.unwrap();
+            assert_eq!((offer.bytes, offer.lacks.is_none()), (bytes, is_whole));
+        }
+        for (name, is_refused) in [("answer yes", false), ("answer no", true)] {
+            assert_eq!(read_line::<Verdict>(&mut answer(name)).await.unwrap().refusal.is_some(), is_refused);
+        }
+    }
+
+    #[tokio::test]
     async fn agent_that_ends_while_it_waits_is_not_taken_for_an_earlier_version() {
         let read = async |answer: &str| {
             read_line::<Verdict>(&mut BufReader::new(answer.as_bytes())).await.map(|verdict| verdict.refusal)

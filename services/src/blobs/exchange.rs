@@ -313,6 +313,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn requests_have_the_released_bytes() {
+        use testkit::contract::line;
+
+        use crate::model::protocol::{LEAVE_REQUEST, PING_REQUEST};
+        let [hash, other, data, by] = ["ab", "cd", "YWJj", "m1"].map(str::to_owned);
+        let piece = Piece { hash: hash.clone(), is_secret: true, bytes: 3, from: 0, data, by };
+        for (request, name) in
+            [(Request::Piece(piece), "request piece"), (Request::Kept(&[&hash, &other]), "request kept")]
+        {
+            assert_eq!(serde_json::to_string(&request).unwrap(), line(name));
+        }
+        assert_eq!(
+            [LEAVE_REQUEST, PING_REQUEST, TAKEN.trim()],
+            ["request leave", "request ping", "answer piece"].map(line)
+        );
+    }
+
+    #[test]
     fn node_that_lacks_many_lost_blobs_also_asks_for_the_others() {
         let missing = [vec!["lost"; 2 * NEEDS_MAX], vec!["new"]].concat();
         let turns = [0, 1, 2, 3].map(|turn| asked(&missing, NEEDS_TURN * turn).contains("new"));

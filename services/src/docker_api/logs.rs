@@ -403,3 +403,15 @@ impl Api {
         stream.shutdown().await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_has_the_released_bytes() -> Result<()> {
+        let line = testkit::contract::line("request logs");
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<LogRequest>(line)?)?, line);
+        Ok(())
+    }
+}

@@ -49,6 +49,16 @@ mod tests {
     use crate::model::ids::id;
 
     #[test]
+    fn marked_id_has_the_released_bytes() {
+        let (internal, marked) =
+            (Protections { is_internal: true, is_encrypted: false }, testkit::contract::line("marked id"));
+        assert_eq!(
+            (internal.mark("k94opoyzv13rlu9btjg000000").as_str(), Protections::of(marked)),
+            (marked, Some(internal))
+        );
+    }
+
+    #[test]
     fn marked_id_has_its_protections_and_the_length_of_any_id() {
         for number in (0..1_000_u128).map(|n| n.wrapping_mul(0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645)) {
             let protections = Protections { is_internal: number & 1 != 0, is_encrypted: number & 2 != 0 };

@@ -6,6 +6,7 @@
 //! | `skip`, `released_programs` | skips tests that cannot run on this machine; programs of the released version |
 //! | `daemons`, `web` | gossipd as a child process, and clusters of it; web servers and proxies |
 //! | `fake` | a daemon that answers with given bytes |
+//! | `contract` | the bytes between the daemon and the services agent |
 //! | `released` | what released versions stored, answered and printed |
 //! | `turn` | which tests run at the same time |
 //! | `services` | hosts with the agent of services, Docker Engines, and load |
@@ -23,6 +24,7 @@
 
 #[cfg(feature = "tests")]
 pub mod consul;
+pub mod contract;
 #[cfg(feature = "tests")]
 pub mod daemons;
 #[cfg(feature = "tests")]

@@ -128,6 +128,15 @@ mod tests {
         assert!(with_volumes(30_000).endpoints().is_err());
     }
 
+    #[test]
+    fn page_has_the_released_bytes() {
+        let of_contract =
+            |label: &str| (label.to_owned(), testkit::contract::line(&format!("page {label}")).to_owned());
+        let labels = [PAGE_LABEL, SUM_LABEL].map(of_contract).into();
+        let page = Announcement::read([&labels].into_iter()).unwrap().endpoints().unwrap().remove(0);
+        assert_eq!((page.task.as_deref(), page.labels), (Some(testkit::contract::line("page task")), labels));
+    }
+
     /// Agents of later versions read this text.
     #[test]
     fn announcement_of_this_version_is_read_whole() {
