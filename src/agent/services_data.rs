@@ -1,7 +1,7 @@
 //! The data that only the services agents of managers have: secrets, logins at registries, and large configs. The daemon asks an agent
 //! where it would lose them otherwise: for a backup, after a restore, and before a manager goes.
 //!
-//! A request is a line of JSON for the program behind the endpoint [`AGENT`] (`services/src/docker_api/agents.rs`):
+//! A request is a line of JSON for the program behind the endpoint [`WORKER`] (`services/src/docker_api/agents.rs`):
 //!
 //! | request | answer |
 //! |---|---|
@@ -18,6 +18,7 @@ use gossipd_client::api::{Member, Problem, ProblemKind};
 use gossipd_core::node::Node;
 use gossipd_core::record::spec::SpecValue;
 use gossipd_core::record::{NodeId, Role, Status};
+use gossipd_core::reserved::{CONFIGS, SECRETS, WORKER};
 use gossipd_core::wire::program_call::ProgramCall;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -33,11 +34,6 @@ use super::protocol_task::errors::Stopped;
 use super::protocol_task::handle::CoreHandle;
 use super::storage::state_dir::SharedState;
 
-/// The endpoint that names the socket of a node's agent. It exists while the agent and its Docker Engine answer.
-const AGENT: &str = "worker";
-/// What the names of the agents' registers begin with.
-const SECRETS: &str = "secrets/";
-const CONFIGS: &str = "configs/";
 /// Time limit of an answer. An agent waits for the other managers for 10 s.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(20);
 /// Time limit for an agent to store the data of a backup.
@@ -84,7 +80,7 @@ pub(super) struct Part {
 }
 
 fn request(value: &Value) -> ProgramCall {
-    ProgramCall { task: AGENT.to_owned(), request: format!("{value}\n") }
+    ProgramCall { task: WORKER.to_owned(), request: format!("{value}\n") }
 }
 
 /// Reads the first line of an answer that is not empty.

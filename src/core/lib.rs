@@ -4,7 +4,7 @@
 //! A package of its own, so that it compiles while the daemon's other dependencies do.
 //!
 //! ```text
-//! record <- wire <- node, ca
+//! reserved, record <- wire <- node, ca
 //! dns
 //! ```
 #![forbid(unsafe_code)]
@@ -15,6 +15,7 @@ pub mod dns;
 #[cfg(feature = "node")]
 pub mod node;
 pub mod record;
+pub mod reserved;
 #[cfg(feature = "node")]
 pub mod wire;
 

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::{code_without_tests, name, read, root, rust_files};
+use gossipd_core::reserved::{Carrier, NAMES, Name};
+
+use crate::{code_without_tests, name, read, root, rust_files, without_comments};
 
 /// A paragraph, a list item or a row with one of these is a promise.
 const PROMISES: [&str; 4] = [" never ", " always ", " no request fails ", " no request to "];
@@ -69,17 +71,37 @@ fn promise_names_a_test_that_exists() {
 }
 
 #[test]
-fn reference_has_each_label_of_the_code() {
-    let (reference, mut count) = (read("docs/labels.md"), 0);
+fn references_have_the_labels_and_registers_of_the_table_and_no_others() {
+    let (labels, registers) = (read("docs/labels.md"), read("docs/registers.md"));
+    for Name { text, carrier, .. } in NAMES {
+        let reference = match carrier {
+            Carrier::Label | Carrier::Task => &labels,
+            Carrier::Register => &registers,
+        };
+        assert!(reference.contains(&format!("`{text}")), "the manual lacks {text}");
+    }
+    let rows = labels.lines().chain(registers.lines()).filter_map(|row| row.strip_prefix("| `")?.split(" | ").next());
+    for name in rows.flat_map(|cell| cell.split('`').step_by(2)).filter(|name| !name.is_empty()) {
+        let is_meant = |own: &Name| name == own.text || own.text.ends_with(['/', '.']) && name.starts_with(own.text);
+        assert!(NAMES.iter().any(is_meant), "the code lacks {name}");
+    }
+}
+
+#[test]
+fn names_of_gossipd_are_spelled_in_the_table_only() {
+    // The word of a role, and names of files.
+    let others = ["Worker = \"worker\"", "\"gossipd.toml", "\"gossipd.sock", "\"gossipd.log"];
     for file in ["src", "services/src"].into_iter().flat_map(rust_files) {
-        let code = code_without_tests(&file);
-        let labels = code.lines().filter_map(|line| line.split_once(": &str = \"gossipd.")?.1.strip_suffix("\";"));
-        for label in labels.filter(|label| !label.contains('/')) {
-            assert!(reference.contains(&format!("`gossipd.{label}")), "docs/labels.md lacks gossipd.{label}");
-            count += 1;
+        let path = name(&file);
+        if ["/reserved/", "test", "/simulation", "/released/", "fake.rs"].iter().any(|word| path.contains(word)) {
+            continue;
+        }
+        for line in without_comments(&code_without_tests(&file)).lines() {
+            let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
+            let has_name = has(&["\"gossipd.", "\"worker\"", "\"secrets/", "\"configs/", "\"services/"]);
+            assert!(!has_name || has(&others), "{path} has to use gossipd_core::reserved: {line}");
         }
     }
-    assert!(count > 30, "{count}");
 }
 
 #[test]

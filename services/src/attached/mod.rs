@@ -20,7 +20,7 @@ use anyhow::{Context as _, Error, Result};
 use gossipd::api::EndpointsRequest;
 use gossipd::client::Client;
 use gossipd::record::NodeId;
-
+use gossipd_core::reserved::TASK_LABEL;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::report::Report;
@@ -36,7 +36,6 @@ use crate::model::net::{Pool, Subnet};
 use crate::model::network::DOCKER_NETWORK;
 use crate::model::problem::Problem;
 use crate::model::protocol::NETWORK;
-use crate::model::record::LABEL;
 
 /// How long the address of a container that has ended stays its own, and how long the engine may be silent until all have ended.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
@@ -277,7 +276,7 @@ impl OwnAttached {
     async fn running(&self, me: NodeId, known: &[Running]) -> Result<Vec<Running>> {
         let listed = self.docker.containers("network", DOCKER_NETWORK, false).await?;
         let mut running = Vec::new();
-        for one in listed.iter().filter(|one| !one.labels.contains_key(LABEL)) {
+        for one in listed.iter().filter(|one| !one.labels.contains_key(TASK_LABEL)) {
             if let Some(known) = known.iter().find(|known| known.is_still(one)) {
                 running.push(known.clone());
                 continue;

@@ -17,6 +17,9 @@ use super::key::{OPEN, SEALED};
 use super::{Blobs, Inventory, Kind};
 use crate::model::crypto;
 
+/// The folders of the archive.
+const CONFIGS: &str = "configs";
+const SECRETS: &str = "secrets";
 /// Longest archive, in bytes: the blobs of a cluster have 64 MiB, and each has a header.
 pub(crate) const BYTES_MAX: u64 = 128 << 20;
 
@@ -36,7 +39,7 @@ pub(crate) fn pack(blobs: &Blobs, all: Inventory) -> Result<(Zeroizing<Vec<u8>>,
     for (hash, item) in all {
         match (blobs.intact(&hash), item.kind) {
             (None, _) => _ = lacking.insert(hash, item),
-            (Some(blob), Kind::Config) => append(&format!("configs/{hash}"), &blob)?,
+            (Some(blob), Kind::Config) => append(&format!("{CONFIGS}/{hash}"), &blob)?,
             (Some(blob), Kind::Secret) => {
                 let key = match &key {
                     Some(key) => key,
@@ -47,7 +50,7 @@ pub(crate) fn pack(blobs: &Blobs, all: Inventory) -> Result<(Zeroizing<Vec<u8>>,
                         key
                     }
                 };
-                append(&format!("secrets/{hash}"), &crypto::seal(key, &hash, &blob)?)?;
+                append(&format!("{SECRETS}/{hash}"), &crypto::seal(key, &hash, &blob)?)?;
             }
         }
     }
@@ -66,8 +69,8 @@ pub(crate) fn unpack(blobs: &Blobs, archive: &[u8]) -> Result<()> {
         let mut data = Zeroizing::new(Vec::new());
         entry.take(2 * BLOB_BYTES_MAX as u64).read_to_end(&mut data)?;
         let stored = match path.split_once('/') {
-            Some(("configs", hash)) => store(blobs, Kind::Config, hash, &data),
-            Some(("secrets", hash)) => {
+            Some((CONFIGS, hash)) => store(blobs, Kind::Config, hash, &data),
+            Some((SECRETS, hash)) => {
                 crypto::open(&key, hash, &data).and_then(|blob| store(blobs, Kind::Secret, hash, &blob))
             }
             None if path == OPEN || path == SEALED => {

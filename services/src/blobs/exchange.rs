@@ -18,6 +18,7 @@ use gossipd::api::{CallRequest, EndpointSpec, EndpointsRequest};
 use gossipd::client::Client;
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Role};
+use gossipd_core::reserved::{HASHES_LABEL, NEEDS, WORKER};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
@@ -30,12 +31,8 @@ use crate::host::clock::new_id;
 use crate::model::document::{Document, FileSpec, login_name};
 use crate::model::ids::fnv1a;
 use crate::model::placement;
-use crate::model::protocol::{NETWORK, Rules, WORKER};
+use crate::model::protocol::{NETWORK, Rules};
 
-/// The endpoint of a node that lacks blobs.
-const NEEDS: &str = "needs";
-/// Label of [`NEEDS`]: hashes with commas between them.
-const HASHES_LABEL: &str = "gossipd.texts";
 /// Hashes in the label, at most. The others follow when these have arrived, or after [`NEEDS_TURN`].
 const NEEDS_MAX: usize = 16;
 const NEEDS_TURN: Duration = Duration::from_secs(5);

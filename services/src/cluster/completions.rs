@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::client::Update;
 use gossipd::record::NodeId;
+use gossipd_core::reserved::JOBS;
 
 use crate::model::registers::{each_register, is_snapshot};
 use crate::planner::plan::Service;
 
-const PREFIX: &str = "jobs/";
 /// Slots in one register: 400 hexadecimal digits.
 const SLOTS: u32 = 1_600;
 
@@ -54,18 +54,18 @@ impl Noted {
 /// The registers of all jobs, built from the updates of a subscription.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Completions {
-    /// By the name of the register without [`PREFIX`].
+    /// By the name of the register without [`JOBS`].
     registers: BTreeMap<String, Noted>,
 }
 
-/// The service of a register, and its first slot. `name`: without [`PREFIX`].
+/// The service of a register, and its first slot. `name`: without [`JOBS`].
 fn parts(name: &str) -> Option<(&str, u32)> {
     let (service, rest) = name.split_once('/')?;
     let number: u32 = rest.rsplit_once('/')?.1.parse().ok()?;
     Some((service, number.checked_mul(SLOTS)?))
 }
 
-/// Whether a register has the name of an agent's: with the ids of a service and of a node. Users may have others below [`PREFIX`].
+/// Whether a register has the name of an agent's: with the ids of a service and of a node. Users may have others below [`JOBS`].
 fn is_of_agent(name: &str) -> bool {
     let [service, writer, _] = name.split('/').collect::<Vec<_>>()[..] else { return false };
     // Both kinds of ids have 25 digits of base 36.
@@ -83,7 +83,7 @@ impl Completions {
 
     /// Takes the value of a register, if it is one of a job.
     pub(crate) fn read(&mut self, name: &str, value: Option<&str>) {
-        let Some(name) = name.strip_prefix(PREFIX) else { return };
+        let Some(name) = name.strip_prefix(JOBS) else { return };
         match parts(name).and_then(|(_, first)| Noted::parse(value?, first)) {
             Some(noted) => _ = self.registers.insert(name.to_owned(), noted),
             None => _ = self.registers.remove(name),
@@ -119,7 +119,7 @@ impl Completions {
             let own = self.registers.get(&name).filter(|noted| noted.version == version);
             let mut slots: BTreeSet<_> = done.range(first..first + SLOTS).copied().collect();
             slots.extend(own.iter().flat_map(|noted| &noted.slots));
-            (format!("{PREFIX}{name}"), Noted { version, slots }.text(first))
+            (format!("{JOBS}{name}"), Noted { version, slots }.text(first))
         };
         numbers.into_iter().map(register).collect()
     }
@@ -130,7 +130,7 @@ impl Completions {
         for name in self.registers.keys().filter(|name| is_of_agent(name)) {
             let service = name.split('/').next().unwrap_or_default();
             if !exists(service) {
-                orphans.entry(service.to_owned()).or_default().push(format!("{PREFIX}{name}"));
+                orphans.entry(service.to_owned()).or_default().push(format!("{JOBS}{name}"));
             }
         }
         orphans

@@ -30,7 +30,7 @@ use gossipd::api::{Endpoint, Member};
 use gossipd::client::{Client, MemberTable, NetworkTable, ResyncReason, Update, WatchOptions};
 use gossipd::record::network::{Cidr, EndpointId, EndpointState};
 use gossipd::record::{NodeId, Status};
-
+use gossipd_core::reserved::{self, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, RESOURCES_LABEL, WORKER};
 use tokio::sync::{Notify, watch};
 
 use self::completions::Completions;
@@ -41,9 +41,7 @@ use crate::model::attached::Attached;
 use crate::model::document::{Document, FileSpec};
 use crate::model::net::Subnet;
 use crate::model::network::{Membership, NetworkSpec};
-use crate::model::protocol::{
-    AGENT_NUMBER, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, NETWORK, RESOURCES_LABEL, Rules, WORKER,
-};
+use crate::model::protocol::{AGENT_NUMBER, NETWORK, Rules};
 use crate::model::record::TaskRecord;
 use crate::model::resources::Amounts;
 use crate::model::service::ServiceSpec;
@@ -123,11 +121,11 @@ impl Tables {
         Self {
             members: MemberTable::of(&WatchOptions::default()),
             network: NetworkTable::default(),
-            services: Documents::new("services/"),
-            overlays: Documents::new("networks/"),
-            configs: Documents::new("configs/"),
-            secrets: Documents::new("secrets/"),
-            cluster: Documents::new("swarm/"),
+            services: Documents::new(reserved::SERVICES),
+            overlays: Documents::new(reserved::NETWORKS),
+            configs: Documents::new(reserved::CONFIGS),
+            secrets: Documents::new(reserved::SECRETS),
+            cluster: Documents::new(reserved::SWARM),
             completions: Completions::default(),
             virtual_addresses: VirtualAddresses::default(),
             volumes: KnownVolumes::default(),

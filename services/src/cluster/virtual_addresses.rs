@@ -15,13 +15,13 @@ use std::net::Ipv4Addr;
 
 use gossipd::api::RegisterRequest;
 use gossipd::client::{ClientError, Update};
+use gossipd_core::reserved::VIRTUAL_ADDRESSES;
 
 use super::daemon::Daemon;
 use crate::model::ids::fnv1a;
 use crate::model::net::Pool;
 use crate::model::registers::{each_entry, is_snapshot};
 
-const PREFIX: &str = "vips/";
 /// The reason of the agents' registers. Later versions know them by this text.
 const REASON: &str = "gossipd-services";
 
@@ -41,7 +41,7 @@ impl VirtualAddresses {
             *self = Self::default();
         }
         each_entry(update, |name, value, entry| {
-            let Some(address) = name.strip_prefix(PREFIX).and_then(|text| text.parse().ok()) else { return };
+            let Some(address) = name.strip_prefix(VIRTUAL_ADDRESSES).and_then(|text| text.parse().ok()) else { return };
             if value.is_some() && entry.reason.as_deref() != Some(REASON) {
                 self.unmarked.insert(address);
             } else {
@@ -85,7 +85,7 @@ impl VirtualAddresses {
         let mut orphans = BTreeMap::<_, Vec<_>>::new();
         let own = self.all().filter(|(address, service)| !self.unmarked.contains(address) || known.contains(*service));
         for (address, service) in own.filter(|(_, service)| !exists(service)) {
-            orphans.entry(service.to_owned()).or_default().push(format!("{PREFIX}{address}"));
+            orphans.entry(service.to_owned()).or_default().push(format!("{VIRTUAL_ADDRESSES}{address}"));
         }
         orphans
     }
@@ -105,7 +105,7 @@ pub(crate) async fn assign(daemon: &dyn Daemon, service: &str, free: Vec<Ipv4Add
     for address in free {
         let (value, reason) = (Some(service.to_owned()), Some(REASON.to_owned()));
         let request = RegisterRequest { value, reason, if_version: Some(0), ..RegisterRequest::default() };
-        done = daemon.write_register(&format!("{PREFIX}{address}"), request).await.map(drop);
+        done = daemon.write_register(&format!("{VIRTUAL_ADDRESSES}{address}"), request).await.map(drop);
         if !matches!(&done, Err(ClientError::Problem(problem)) if problem.status == 409) {
             break;
         }
@@ -134,7 +134,7 @@ mod tests {
         ];
         let entry = |(address, value, reason): (&str, &str, Option<&str>)| {
             serde_json::from_value(
-                json!({ "node": null, "field": "register", "key": format!("{PREFIX}{address}"), "value": value,
+                json!({ "node": null, "field": "register", "key": format!("{VIRTUAL_ADDRESSES}{address}"), "value": value,
                 "by": node, "at": "2026-03-12T15:00:00.000Z", "version": 1, "reason": reason, "deadline": null }),
             )
             .unwrap()

@@ -288,10 +288,10 @@ pub(super) mod tests {
 
     use super::*;
     use crate::cluster::SharedTables;
-    use crate::model::attached::OPTION;
     use crate::model::ids::fnv1a;
-    use crate::model::protocol::GATEWAY;
     use crate::model::record::TaskRecord;
+    use gossipd_core::reserved::CONTAINER_LABEL;
+    use gossipd_core::reserved::GATEWAY;
 
     /// The registers of a service: its head and its text. `networks`: each with an alias.
     pub(crate) fn service(name: &str, created_ms: u64, stack: Option<&str>, networks: &[(&str, &str)]) -> [Value; 2] {
@@ -342,7 +342,7 @@ pub(super) mod tests {
             let text = json!({ "ID": format!("{n:064}"), "Name": name, "Networks": [{ "Target": network, "Aliases": [alias] }] });
             json!({ "id": EndpointId::from_bytes([*n; 16]), "network": NetworkId::from_bytes([8; 16]), "node": node, "task": name,
                 "state": "enabled", "addresses": [format!("10.210.1.{n}/24")], "ports": [], "aliases": [], "task_aliases": [],
-                "labels": { OPTION: text.to_string() } })
+                "labels": { CONTAINER_LABEL: text.to_string() } })
         });
         let gateway = json!({ "id": EndpointId::from_bytes([255; 16]), "network": NetworkId::from_bytes([8; 16]), "node": node, "task": GATEWAY,
             "state": "disabled", "addresses": ["10.210.1.1/24"], "ports": [], "aliases": [], "task_aliases": [], "labels": {} });

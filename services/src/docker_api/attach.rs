@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gossipd::record::network::ENDPOINT_LABEL_BYTES_MAX;
+use gossipd_core::reserved::CONTAINER_LABEL;
 use serde_json::{Value, json};
 
 use super::api::Api;
@@ -16,10 +17,9 @@ use crate::dns::service_with_name;
 use crate::engine::containers::Container;
 use crate::engine::escape;
 use crate::engine::name_servers::{find_services_with_any_option, name_servers};
-use crate::model::attached::{MAC_ADDRESS, OPTION, Overlays};
+use crate::model::attached::{MAC_ADDRESS, Overlays};
 use crate::model::document::Document;
-use crate::model::json::is_blank;
-use crate::model::json::{entry, field, field_mut, list, path, text};
+use crate::model::json::{entry, field, field_mut, is_blank, list, path, text};
 use crate::model::net::Subnet;
 use crate::model::network::{DOCKER_NETWORK, HOST_NETWORK, NetworkSpec};
 
@@ -94,8 +94,7 @@ fn complete(container: &mut Value, overlays: &BTreeMap<String, Arc<Overlay>>, su
         members.push(member);
     }
     let spec = check_spec(new_spec(&members, list(path(container, "HostConfig.Dns")).iter().map(text), subnet))?;
-    let own =
-        json!({ "Links": links, "MacAddress": spec.mac_address(), "DriverOpts": { OPTION: spec.text().to_string() } });
+    let own = json!({ "Links": links, "MacAddress": spec.mac_address(), "DriverOpts": { CONTAINER_LABEL: spec.text().to_string() } });
     settings.insert(DOCKER_NETWORK.to_owned(), own);
     let mut set = |object: &str, name: &str, value: Value| {
         if let Some(place) = entry(container, object).and_then(|object| entry(object, name)) {
@@ -291,7 +290,7 @@ mod tests {
         let settings = &container["NetworkingConfig"]["EndpointsConfig"];
         assert_eq!((&settings["local"], settings.as_object().unwrap().len()), (&json!({ "Aliases": ["a"] }), 2));
         assert_eq!((&settings["gossipd"]["Links"], &settings["gossipd"]["Aliases"]), (&json!(["db"]), &Value::Null));
-        let text = settings["gossipd"]["DriverOpts"][OPTION].as_str().unwrap();
+        let text = settings["gossipd"]["DriverOpts"][CONTAINER_LABEL].as_str().unwrap();
         let spec = Overlays::new(serde_json::from_str(text).unwrap());
         assert_eq!(spec.membership.networks().collect::<Vec<_>>(), ["id-front", "id-office"]);
         assert_eq!(spec.membership.aliases().collect::<Vec<_>>(), [("id-office", "tool")]);
@@ -315,7 +314,7 @@ mod tests {
             complete(&mut container, &[network("office", true), network("front", true)].into(), Subnet::EXAMPLE)
                 .unwrap();
             let own = &container["NetworkingConfig"]["EndpointsConfig"]["gossipd"];
-            let spec = serde_json::from_str(own["DriverOpts"][OPTION].as_str().unwrap()).unwrap();
+            let spec = serde_json::from_str(own["DriverOpts"][CONTAINER_LABEL].as_str().unwrap()).unwrap();
             assert_eq!((own["MacAddress"].as_str(), Overlays::new(spec).mac_address()), (expected, expected));
         }
     }

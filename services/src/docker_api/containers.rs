@@ -1,5 +1,6 @@
 //! Containers as clients see them: with the overlay networks in which they are, instead of the network of all tasks.
 
+use gossipd_core::reserved::TASK_LABEL;
 use serde_json::{Value, json};
 
 use super::api::Api;
@@ -10,7 +11,6 @@ use crate::engine::containers::Container;
 use crate::model::attached::{MAC_ADDRESS, Overlays, SHORT_ID_CHARS};
 use crate::model::json::{entry, field, list, path, text};
 use crate::model::network::{DOCKER_NETWORK, NetworkSpec};
-use crate::model::record::LABEL;
 
 /// Shows the overlay networks of a container.
 fn show_networks(container: &mut Value, attached: &Overlays, overlays: &Documents<NetworkSpec>) {
@@ -57,7 +57,7 @@ impl Api {
         }
         for one in found.as_array_mut().into_iter().flatten() {
             let is_attached = path(one, "NetworkSettings.Networks").get(DOCKER_NETWORK).is_some();
-            if is_attached && field(one, "Labels").get(LABEL).is_none()
+            if is_attached && field(one, "Labels").get(TASK_LABEL).is_none()
                 // The list does not say in which networks it is. It may be gone.
                 && let Ok(container) = self.container(text(field(one, "Id"))).await
                 && let Some(spec) = container.overlays()

@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use gossipd::api::CallRequest;
 use gossipd::client::Client;
+use gossipd_core::reserved::WORKER;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -23,14 +24,11 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::api::Api;
 use super::http::{Request, is_true};
-use crate::engine::{escape, read_status};
-use crate::model::task::TaskName;
-
 use super::refusal::{Refusal, refuse};
 use crate::cluster::{ListedTask, SharedTables};
-use crate::engine::Docker;
+use crate::engine::{Docker, escape, read_status};
 use crate::host::clock::now_unix_ms;
-use crate::model::protocol::WORKER;
+use crate::model::task::TaskName;
 
 /// Lines that wait for a slow reader, at most.
 const LINES_MAX: usize = 64;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::api::parse_time;
+use gossipd_core::reserved::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL, OPEN_OPTION, WITHOUT_EFFECT_OPTION};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
@@ -18,16 +19,14 @@ use crate::model::document::{Document, Spec as _};
 use crate::model::fields::check_name;
 use crate::model::json::{entry, field, field_mut, is_blank, labels, list, path, text};
 use crate::model::net::Pool;
-use crate::model::network::DOCKER_NETWORK;
-use crate::model::network::{HOST_NETWORK, ID_FIELD, MTU_OPTION, MTUS, Membership, NetworkSpec, parse_mtu};
-use crate::model::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL};
+use crate::model::network::{
+    DOCKER_NETWORK, HOST_NETWORK, ID_FIELD, MTU_OPTION, MTUS, Membership, NetworkSpec, parse_mtu,
+};
 use crate::model::schema::NETWORK;
 use crate::model::stored::typed;
 use crate::model::task::State;
 use crate::status::{Listing, time};
 
-/// Option of a network that is shown while these nodes do not keep it apart from others.
-const OPEN: &str = "gossipd.open-on";
 /// The option of the driver that has an effect.
 const ENCRYPTED: &str = "encrypted";
 /// How long a new network waits until traffic is encrypted on all nodes.
@@ -46,7 +45,7 @@ fn addresses(content: &Value, pool: Pool) -> Value {
         .map(|one| text(field(one, "Subnet")))
         .filter(|one| !one.is_empty() && *field(&pool, "Subnet") != *one);
     let unused: Vec<_> = subnets.chain((*field(content, "EnableIPv6") == true).then_some("IPv6")).collect();
-    let options = (!unused.is_empty()).then(|| json!({ "gossipd.without-effect": unused.join(", ") }));
+    let options = (!unused.is_empty()).then(|| json!({ WITHOUT_EFFECT_OPTION: unused.join(", ") }));
     let all: Vec<_> = std::iter::once(&pool).chain(asked.iter().filter(|one| **one != pool)).collect();
     json!({ "Driver": "default", "Options": options, "Config": all })
 }
@@ -210,7 +209,7 @@ impl Api {
                 if let Some(internal) = entry(&mut shown, "Internal") {
                     *internal = false.into();
                 }
-                if let Some(option) = entry(&mut shown, "Options").and_then(|options| entry(options, OPEN)) {
+                if let Some(option) = entry(&mut shown, "Options").and_then(|options| entry(options, OPEN_OPTION)) {
                     *option = open.into();
                 }
             }

@@ -10,6 +10,7 @@ use gossipd::api::{
 };
 use gossipd::client::ClientError;
 use gossipd::record::{Availability, NodeId, Role, Status};
+use gossipd_core::reserved::{ENGINE_LABEL, WORKER};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -19,7 +20,6 @@ use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::writer::Writer;
 use crate::model::fields::check_init;
 use crate::model::json::{field, labels, path, path_mut};
-use crate::model::protocol::{ENGINE_LABEL, WORKER};
 use crate::model::resources::Amounts;
 use crate::model::schema::INIT;
 use crate::model::stored::typed;

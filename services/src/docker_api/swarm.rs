@@ -6,6 +6,7 @@ use gossipd::api::{
 };
 use gossipd::client::ClientError;
 use gossipd::record::Role;
+use gossipd_core::reserved;
 use serde_json::{Value, json};
 
 use super::api::{Api, check_version, version_index};
@@ -31,7 +32,7 @@ const AUTOLOCK: &str = "EncryptionConfig.AutoLockManagers";
 /// The fields of the spec that can change, beside those of the [settings](FIELDS).
 const CHANGEABLE: [&str; 3] = ["CAConfig.NodeCertExpiry", "CAConfig.ForceRotate", AUTOLOCK];
 /// The registers in which gossipd keeps its part of the spec. With a spec from before their change, an update would undo the change.
-const DAEMON_REGISTERS: [&str; 2] = ["gossipd.cluster/autolock", "gossipd.cluster/cert-expiry-s"];
+const DAEMON_REGISTERS: [&str; 2] = [reserved::AUTOLOCK, reserved::CERT_EXPIRY];
 /// What gossipd 0.3.0 shows, whose daemon does not tell it.
 const CERT_EXPIRY_S: u64 = 90 * 24 * 3_600;
 

@@ -1,16 +1,17 @@
 //! `DELETE /volumes/NAME`. The ended container of a task stays, so that `docker volume prune` does not take its data. It must not keep a user
 //! from removing the volume by its name when the service no longer wants the task.
 
+use gossipd_core::reserved::TASK_LABEL;
+
 use super::api::Api;
 use crate::cluster::Tables;
 use crate::engine::api::Engine as _;
 use crate::engine::containers::Listed;
-use crate::model::record::LABEL;
 use crate::model::service::Mode;
 
 /// Whether a container is that of an ended task whose slot gets no further task.
 fn is_history(tables: &Tables, container: &Listed) -> bool {
-    let task = container.labels.get(LABEL).and_then(|name| tables.tasks().iter().find(|task| task.name == *name));
+    let task = container.labels.get(TASK_LABEL).and_then(|name| tables.tasks().iter().find(|task| task.name == *name));
     task.is_some_and(|task| {
         let is_wanted = tables.services.with_id(&task.service_id).is_some_and(|service| match service.spec.mode {
             Mode::Replicated(replicas) => task.record.slot <= replicas && !service.spec.is_job(),

@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::Result;
+use gossipd_core::reserved::CONTAINER_LABEL;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Docker, escape, typed};
-use crate::model::attached::{OPTION, Overlays};
+use crate::model::attached::Overlays;
 use crate::model::network::DOCKER_NETWORK;
 
 /// The state of a container, in the words of the engine.
@@ -181,7 +182,7 @@ impl Container {
 
     /// The overlay networks to which a user has attached it. None: it is in none.
     pub(crate) fn overlays(&self) -> Option<Overlays> {
-        serde_json::from_str(self.network_settings.own()?.driver_opts.get(OPTION)?).ok().map(Overlays::new)
+        serde_json::from_str(self.network_settings.own()?.driver_opts.get(CONTAINER_LABEL)?).ok().map(Overlays::new)
     }
 }
 

@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Result;
+use gossipd_core::reserved::CONTAINER_LABEL;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::containers::{Connection, Container};
 use super::{Docker, escape, typed};
-use crate::model::attached::{OPTION, Overlays};
+use crate::model::attached::Overlays;
 use crate::model::json::{path, text};
 use crate::model::net::Subnet;
 use crate::model::network::DOCKER_NETWORK;
@@ -102,7 +103,7 @@ impl Docker {
         }
         let address = address.map(|address| json!({ "IPv4Address": address }));
         let links = before.map(|before| &before.links).filter(|links| !links.is_empty());
-        let options = json!({ OPTION: overlays.text().to_string() });
+        let options = json!({ CONTAINER_LABEL: overlays.text().to_string() });
         let settings = json!({ "IPAMConfig": address, "Links": links, "MacAddress": overlays.mac_address(), "DriverOpts": options });
         let done = connect(settings).await;
         if let (Err(_), Some(Connection { driver_opts, .. })) = (&done, before) {

@@ -6,15 +6,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
+use gossipd_core::reserved::TASK_LABEL;
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt as _;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::escape;
 use super::volumes::is_anonymous;
-use super::{Docker, read_status};
-use crate::model::record::LABEL;
+use super::{Docker, escape, read_status};
 
 const FILTERS: &str = r#"{"type":["container","network","volume"]}"#;
 /// Time limit of a request.
@@ -83,7 +82,7 @@ impl Happened {
             (_, "start" | "die" | "rename" | "connect" | "disconnect") => self.attached.notify_one(),
             _ => {}
         }
-        if r#type == "container" && actor.attributes.as_ref().is_some_and(|labels| labels.contains_key(LABEL)) {
+        if r#type == "container" && actor.attributes.as_ref().is_some_and(|labels| labels.contains_key(TASK_LABEL)) {
             self.tasks.notify_one();
         }
     }

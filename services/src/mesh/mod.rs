@@ -66,7 +66,6 @@ mod wireguard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-
 use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result};
@@ -74,6 +73,7 @@ use gossipd::api::{AttachRequest, Degraded, EndpointSpec, EndpointsRequest, Prog
 use gossipd::client::Client;
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Status};
+use gossipd_core::reserved::{ADDRESSES_LABEL, GATEWAY, KEY_LABEL};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -102,7 +102,7 @@ use crate::host::names_link;
 use crate::host::tools::{LastError, batch, run_line};
 use crate::model::net::Subnet;
 use crate::model::problem::printable;
-use crate::model::protocol::{ADDRESSES_LABEL, AGENT_NUMBER, GATEWAY, KEY_LABEL, NETWORK};
+use crate::model::protocol::{AGENT_NUMBER, NETWORK};
 
 /// Changes within this time are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(20);

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
+use gossipd_core::reserved::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, INNER_KEY_LABEL};
 
 use super::config::{Remote, SECURE};
 use super::wireguard;
 use crate::cluster::SharedTables;
 use crate::host::tools::LastError;
 use crate::model::net::Subnet;
-use crate::model::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, INNER_KEY_LABEL};
 
 #[derive(Debug, Default)]
 pub(super) struct SecureLink {

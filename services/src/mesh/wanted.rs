@@ -25,13 +25,15 @@ use gossipd::api::{
 use gossipd::client::{MemberTable, NetworkTable};
 use gossipd::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
 use gossipd::record::{Availability, NodeId, Status};
+use gossipd_core::reserved::{
+    ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL, TASK_LABEL,
+};
 
 use super::config::{Backends, NetworkConfig, Remote, Unpublished};
 use super::{return_path, wireguard};
 use crate::host::listeners::Listening;
-use crate::model::fields::{LOCAL_LABEL, STICKY_LABEL};
 use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
-use crate::model::protocol::{ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, NETWORK};
+use crate::model::protocol::NETWORK;
 use crate::model::record;
 
 /// The ports on which the agent answers queries for names, on the address of the bridge.
@@ -173,7 +175,7 @@ impl Inputs<'_> {
 
     /// The place of a task in [`Tiers`]. The container of a node without an agent may have ended.
     fn tier(&self, endpoint: &Endpoint) -> usize {
-        let is_unknown = endpoint.labels.contains_key(record::LABEL) && !self.workers.contains(&endpoint.node);
+        let is_unknown = endpoint.labels.contains_key(TASK_LABEL) && !self.workers.contains(&endpoint.node);
         usize::from(!self.takes_traffic(endpoint.node) || is_unknown) + usize::from(!self.runs(endpoint.node))
     }
 
@@ -479,7 +481,7 @@ mod tests {
     fn task_of_a_node_without_its_agent_gets_connections_only_if_there_is_no_other_task() {
         let mut cluster = Cluster::new();
         for n in [2, 3] {
-            let labels = [(record::LABEL.to_owned(), String::new())].into();
+            let labels = [(TASK_LABEL.to_owned(), String::new())].into();
             cluster.endpoints.push(Endpoint { labels, ..web(n, &format!("10.210.{n}.2/24")) });
         }
         assert_eq!(cluster.tasks(), ["10.210.2.2:80", "10.210.3.2:80"]);

@@ -1,7 +1,7 @@
 //! Containers that users start in overlay networks: `docker run --network NAME`, `docker network connect NAME CONTAINER`.
 //!
 //! All of them are in the one network of the local engine that tasks have, too. A text of JSON names their overlay networks, with the aliases in each.
-//! The engine keeps it with the container, as the option [`OPTION`] of that network's driver. While the container runs, its node publishes an
+//! The engine keeps it with the container, as the option [`CONTAINER_LABEL`] of that network's driver. While the container runs, its node publishes an
 //! endpoint with the same text ([`crate::attached`]).
 //!
 //! The text has the form of a service's spec, so it gives a [`Membership`], and such a container finds names as a task does.
@@ -12,14 +12,12 @@ use std::sync::Arc;
 
 use gossipd::api::{Endpoint, EndpointSpec};
 use gossipd::record::NodeId;
+use gossipd_core::reserved::CONTAINER_LABEL;
 use serde_json::Value;
 
 use super::document::Spec as _;
 use super::json::{field, list, text};
 use super::network::Membership;
-
-/// Option of the engine's network, and label of the endpoint.
-pub(crate) const OPTION: &str = "gossipd.container";
 
 /// The field of a network in that text with the hardware address that the user wants there.
 pub(crate) const MAC_ADDRESS: &str = "MacAddress";
@@ -66,7 +64,7 @@ pub(crate) struct Attached {
 impl Attached {
     /// The container of an endpoint.
     pub(crate) fn read(endpoint: &Endpoint) -> Option<Self> {
-        let mut spec: Value = serde_json::from_str(endpoint.labels.get(OPTION)?).ok()?;
+        let mut spec: Value = serde_json::from_str(endpoint.labels.get(CONTAINER_LABEL)?).ok()?;
         let fields = spec.as_object_mut()?;
         let mut word = |name| Some(text(&fields.remove(name)?).to_owned());
         let (id, name) = (word("ID")?, word("Name")?);
@@ -93,7 +91,7 @@ impl Attached {
         EndpointSpec {
             task: Some(self.task()),
             addresses: vec![format!("{}/24", self.address)],
-            labels: [(OPTION.to_owned(), text.to_string())].into(),
+            labels: [(CONTAINER_LABEL.to_owned(), text.to_string())].into(),
             ..EndpointSpec::default()
         }
     }

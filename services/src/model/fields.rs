@@ -8,25 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::api::{
     PREFER_LABEL, PREFER_MIN_LABEL, PUBLISH_ADDRESS_LABEL, TAGS_LABEL, WEIGHT_LABEL, check_traffic_labels,
 };
+use gossipd_core::reserved::{
+    DOCKER_SOCKET_LABEL, LABEL_PREFIX, LOCAL_LABEL, PUBLISH_LABEL_PREFIX, REBALANCE_LABEL, STICKY_LABEL, VOLUMES_LABEL,
+};
 use serde_json::Value;
 
 use super::json::{field, is_blank, list, path, text};
 use super::schema::{CHOSEN_PORTS, CLUSTER, DROPPED, EMPTY, Field, Fill, INIT, SERVICE, Shape};
 
-/// Label of a service: [`CACHE`] if its tasks can start with empty volumes on any node, [`SHARED`] if all machines reach its volumes.
-pub(super) const VOLUMES_LABEL: &str = "gossipd.volumes";
+/// Values of [`VOLUMES_LABEL`]: tasks can start with empty volumes on any node; all machines reach the volumes.
 pub(super) const CACHE: &str = "cache";
 pub(super) const SHARED: &str = "shared";
-/// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that.
-pub(super) const SOCKET_LABEL: &str = "gossipd.docker-socket";
-/// Label of a service: `false` if its tasks stay where they are when another node has fewer.
-pub(super) const REBALANCE_LABEL: &str = "gossipd.rebalance";
-/// Labels of services and endpoints: connections of one client go to one task; tasks on the node that got the connection are preferred,
-/// which [`PREFER_LABEL`] can say for names, too.
-pub(crate) const STICKY_LABEL: &str = "gossipd.publish.sticky";
-pub(crate) const LOCAL_LABEL: &str = "gossipd.publish.local";
-/// A mistyped label that begins so could leave a port open.
-const PUBLISH_PREFIX: &str = "gossipd.publish.";
 /// The labels of a service that have an effect.
 const LABELS: [&str; 10] = [
     PUBLISH_ADDRESS_LABEL,
@@ -37,7 +29,7 @@ const LABELS: [&str; 10] = [
     WEIGHT_LABEL,
     TAGS_LABEL,
     VOLUMES_LABEL,
-    SOCKET_LABEL,
+    DOCKER_SOCKET_LABEL,
     REBALANCE_LABEL,
 ];
 /// What stands for a field that is no field: the value `sctp` of a port.
@@ -163,8 +155,8 @@ pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> 
     {
         return Err(format!("label {VOLUMES_LABEL}={value}: expected {CACHE} or {SHARED}, or leave the label out"));
     }
-    if let Some(key) = unknown_labels(spec, before).find(|key| key.starts_with(PUBLISH_PREFIX)) {
-        let known: Vec<_> = LABELS.into_iter().filter(|known| known.starts_with(PUBLISH_PREFIX)).collect();
+    if let Some(key) = unknown_labels(spec, before).find(|key| key.starts_with(PUBLISH_LABEL_PREFIX)) {
+        let known: Vec<_> = LABELS.into_iter().filter(|known| known.starts_with(PUBLISH_LABEL_PREFIX)).collect();
         return Err(format!("label {key} is not known: expected {}", known.join(", ")));
     }
     let known = unused_of_service(before);
@@ -177,13 +169,14 @@ pub(crate) fn unknown_labels(spec: &Value, before: &Value) -> impl Iterator<Item
     let [labels, known] = [spec, before].map(super::json::labels);
     labels
         .into_keys()
-        .filter(move |key| key.starts_with("gossipd.") && !LABELS.contains(&key.as_str()) && !known.contains_key(key))
+        .filter(move |key| key.starts_with(LABEL_PREFIX) && !LABELS.contains(&key.as_str()) && !known.contains_key(key))
 }
 
 /// Those labels of a service that say how traffic reaches its tasks.
 pub(super) fn traffic_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let of_traffic = [PREFER_LABEL, PREFER_MIN_LABEL, WEIGHT_LABEL, TAGS_LABEL];
-    let found = labels.iter().filter(|(key, _)| key.starts_with(PUBLISH_PREFIX) || of_traffic.contains(&key.as_str()));
+    let found =
+        labels.iter().filter(|(key, _)| key.starts_with(PUBLISH_LABEL_PREFIX) || of_traffic.contains(&key.as_str()));
     found.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 

@@ -1,4 +1,4 @@
-//! What the agents of all nodes agree on: the endpoints with which they describe their nodes, and where they answer each other.
+//! What the agents of all nodes agree on: the rules by which they plan, and where they answer each other. Names are in [`gossipd_core::reserved`].
 
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -74,30 +74,8 @@ impl Rules {
 /// The number of the latest rules that this agent knows. All nodes list it.
 pub(crate) const AGENT_NUMBER: u16 = Rules::V5 as u16;
 
-/// The network for overlay subnets, and the task that claims one.
+/// The network in which agents have their endpoints.
 pub(crate) const NETWORK: &str = "ingress";
-pub(crate) const GATEWAY: &str = "gateway";
-
-/// Label of [`GATEWAY`]: the public key of the node's WireGuard device.
-pub(crate) const KEY_LABEL: &str = "gossipd.wireguard.key";
-
-/// Labels of [`GATEWAY`], of nodes without `--encrypted`: that they could encrypt traffic between containers; the public key of the device with
-/// which they do so, inside their tunnels; and that all tunnels have it.
-pub(crate) const CAN_ENCRYPT_LABEL: &str = "gossipd.wireguard.possible";
-pub(crate) const INNER_KEY_LABEL: &str = "gossipd.wireguard.inner-key";
-pub(crate) const ENCRYPTS_LABEL: &str = "gossipd.wireguard.encrypts";
-
-/// Label of [`GATEWAY`]: all IPv4 addresses of the node, with commas between them.
-pub(crate) const ADDRESSES_LABEL: &str = "gossipd.node.addresses";
-
-/// The endpoint with which a node says whether it can run tasks: it has an agent, and its Docker Engine answers.
-pub(crate) const WORKER: &str = "worker";
-
-/// Label of [`WORKER`]: the version of the node's Docker Engine.
-pub(crate) const ENGINE_LABEL: &str = "gossipd.docker.version";
-
-/// Label of [`WORKER`]: the [amounts](crate::model::resources::Amounts) of the engine's generic resources, as JSON.
-pub(crate) const RESOURCES_LABEL: &str = "gossipd.docker.resources";
 
 /// What gossipd sends to the agent of its node before it leaves the cluster.
 pub(crate) const LEAVE_REQUEST: &str = r#"{"leave":true}"#;

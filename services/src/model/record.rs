@@ -1,7 +1,7 @@
 //! Tasks as endpoints. Each node writes those of its own tasks, and reads those of all.
 //!
 //! The endpoint's task is `SERVICE.SLOT.ID`, which is also the name of the container. What the scheduler needs beyond that is JSON
-//! in the label [`LABEL`].
+//! in the label [`TASK_LABEL`].
 //!
 //! # Other versions
 //! Nodes of the version before read what this one writes, during an upgrade and after the way back. So a new field has a default,
@@ -15,6 +15,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use gossipd_core::reserved::TASK_LABEL;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -29,9 +30,6 @@ pub(crate) const STABLE_RUN_MS: u64 = 60_000;
 /// itself: restarts and updates depend on failures.
 const HISTORY_SLOTS: usize = 2;
 
-/// The label of an endpoint that is a task.
-pub(crate) const LABEL: &str = "gossipd.task";
-
 /// What the error of a task begins with whose program has ended with another code than 0. The code and `)` follow.
 pub(crate) const EXIT_ERROR: &str = "task: non-zero exit (";
 
@@ -39,7 +37,7 @@ pub(crate) const EXIT_ERROR: &str = "task: non-zero exit (";
 const UNREADABLE: &str =
     "left as it is: its record is damaged, or of a later version of gossipd-services, which has to be installed here";
 
-/// The value of [`LABEL`].
+/// The value of [`TASK_LABEL`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskRecord {
     pub(crate) slot: u32,
@@ -154,7 +152,7 @@ impl TaskRecord {
 
     /// The record of an endpoint with these labels and this task; none: it is no task of the scheduler. `is_enabled`: it takes traffic.
     pub(crate) fn read(labels: &BTreeMap<String, String>, task: &str, is_enabled: bool) -> Option<Self> {
-        let text = labels.get(LABEL)?;
+        let text = labels.get(TASK_LABEL)?;
         Some(serde_json::from_str(text).unwrap_or_else(|_| Self::read_in_part(text, task, is_enabled)))
     }
 
@@ -173,7 +171,7 @@ impl TaskRecord {
 
     /// The label for an endpoint.
     pub(crate) fn label(&self) -> (String, String) {
-        (LABEL.to_owned(), serde_json::to_string(self).unwrap_or_default())
+        (TASK_LABEL.to_owned(), serde_json::to_string(self).unwrap_or_default())
     }
 }
 
@@ -230,7 +228,7 @@ mod tests {
         });
         let mut unreadable = 0;
         for text in cut.chain(changed) {
-            let labels = [(LABEL.to_owned(), text.clone())].into();
+            let labels = [(TASK_LABEL.to_owned(), text.clone())].into();
             let found = TaskRecord::read(&labels, "my.web.2.k94o", true);
             let is_kept = |one: &TaskRecord| !one.is_unreadable || one.slot == 2 && one.state == State::Running;
             assert!(found.as_ref().is_some_and(is_kept), "{text}: {found:?}");

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use gossipd::api::Port;
 use gossipd::record::network::{Protocol, PublishMode};
+use gossipd_core::reserved::{DOCKER_SOCKET_LABEL, REBALANCE_LABEL};
 use serde_json::Value;
 
 use super::document::Spec;
-use super::fields::{REBALANCE_LABEL, SOCKET_LABEL};
 use super::json::{count, field, is_blank, labels, list, path, text};
 use super::network::Membership;
 use super::placement::Placement;
@@ -402,7 +402,7 @@ impl ServiceSpec {
 
     /// Whether tasks that mount the engine's socket get it, and not the agent's.
     pub(crate) fn wants_engine_socket(&self) -> bool {
-        self.has_label(SOCKET_LABEL, "engine")
+        self.has_label(DOCKER_SOCKET_LABEL, "engine")
     }
 
     /// Whether the service has an address that stays while its tasks change.

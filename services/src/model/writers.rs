@@ -1,7 +1,9 @@
 //! The rules about data that follow from a spec: where its tasks write, and whether two tasks of a slot may run at once.
 
+use gossipd_core::reserved::VOLUMES_LABEL;
+
 use super::data::Data;
-use super::fields::{CACHE, SHARED, VOLUMES_LABEL};
+use super::fields::{CACHE, SHARED};
 use super::protocol::Rules;
 use super::service::{Mode, Mount, MountKind, Order, ServiceSpec};
 use super::template::Names;

@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use gossipd::client::{Client, Update, WatchOptions};
+use gossipd_core::reserved::TASK_LABEL;
 use serde_json::{Value, json};
 use testkit::released::fake::FakeDaemon;
 use testkit::released::recorded::{is_before, lines, lost, versions};
@@ -25,7 +26,7 @@ use crate::docker_api::sockets;
 use crate::engine::Docker;
 use crate::model::document::{Document, FileSpec, Spec, is_login_name};
 use crate::model::network::NetworkSpec;
-use crate::model::record::{LABEL, TaskRecord};
+use crate::model::record::TaskRecord;
 
 /// The tables of an agent whose gossipd says what the released one said.
 async fn tables(daemon: &FakeDaemon) -> (Client, SharedTables) {
@@ -75,7 +76,7 @@ async fn services_configs_secrets_and_tasks_of_released_versions_are_read() {
         let web = tables.services.find("web").unwrap();
         let env = |content: &Value| content["TaskTemplate"]["ContainerSpec"]["Env"].clone();
         assert_eq!((env(&web.content), web.previous.as_ref().map(env)), (["A=2"].into(), Some(["A=1"].into())));
-        let labelled = tables.network.endpoints().filter(|endpoint| endpoint.labels.contains_key(LABEL)).count();
+        let labelled = tables.network.endpoints().filter(|endpoint| endpoint.labels.contains_key(TASK_LABEL)).count();
         assert!(labelled > 5 && tables.tasks().len() == labelled);
         let is_read =
             |task: &ListedTask| !task.record.is_unreadable && tables.services.find(&task.service_id).is_some();
@@ -132,7 +133,7 @@ fn task_records_of_released_versions_keep_their_fields() {
         let mut states = BTreeSet::new();
         for line in lines(&version, "watch.ndjson") {
             for endpoint in ["value", "old", "new"].map(|name| &line[name]) {
-                let Some(label) = endpoint["labels"][LABEL].as_str() else { continue };
+                let Some(label) = endpoint["labels"][TASK_LABEL].as_str() else { continue };
                 let record: TaskRecord = serde_json::from_str(label).unwrap();
                 let (old, (_, new)) = (serde_json::from_str::<Value>(label).unwrap(), record.label());
                 assert_eq!(lost(&old, &serde_json::from_str(&new).unwrap(), &[]), [""; 0], "{label}");

@@ -14,6 +14,7 @@ use gossipd::api::{
 use gossipd::client::{ClientError, ResyncReason, Update};
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
 use gossipd::record::{Availability, NodeId, Status};
+use gossipd_core::reserved::{GATEWAY, WORKER};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -25,7 +26,7 @@ use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
 use crate::model::ids::fnv1a;
 use crate::model::problem::Problem;
-use crate::model::protocol::{AGENT_NUMBER, GATEWAY, WORKER};
+use crate::model::protocol::AGENT_NUMBER;
 use crate::planner::plan::is_broken;
 
 /// How long a member is silent until it is down.

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use gossipd::api::{EndpointSpec, EndpointsRequest};
+use gossipd_core::reserved::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, GATEWAY};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -12,7 +13,6 @@ use super::life::Fault;
 use super::meetings::holds;
 use super::operator::{NETWORK, spec};
 use super::{MACHINES, Shared, World};
-use crate::model::protocol::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, GATEWAY};
 
 /// `set_defect` gives the first machine a defect, or repairs it as the remedy says.
 fn assert_remedy_ends_finding(remedy: &str, set_defect: impl Fn(&mut World, bool)) {

@@ -25,10 +25,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use gossipd::api::{BOOT_LABEL, EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName, boot_id};
-
 use gossipd::record::network::{EndpointState, Protocol};
 use gossipd::record::{NodeId, Status};
-
+use gossipd_core::reserved::TASK_LABEL;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -44,7 +43,6 @@ use crate::engine::containers::{Container, Health, Phase};
 use crate::engine::request::NewContainer;
 use crate::host::addresses::Held;
 use crate::model::net::Subnet;
-use crate::model::record::LABEL;
 use crate::model::record::{EXIT_ERROR, TaskRecord};
 use crate::model::resources::variables;
 use crate::model::tar::archive;
@@ -414,7 +412,7 @@ impl TaskContainer {
         let ServiceRef { id, name } = &self.service;
         let swarm = |name: &str, value: &str| (format!("com.docker.swarm.{name}"), value.to_owned());
         [
-            (LABEL.to_owned(), self.name.clone()),
+            (TASK_LABEL.to_owned(), self.name.clone()),
             swarm("node.id", &node.to_string()),
             (SERVICE_LABEL.to_owned(), id.clone()),
             swarm("service.name", name),

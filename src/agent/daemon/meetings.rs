@@ -1,7 +1,7 @@
 //! Managers notice when two groups merge that were not meant for each other: both have seeds, and no seed of either group is a
 //! member of the other. That happens if two clusters have the same tokens, and a machine of one gets a former address of the other.
 //!
-//! The manager writes the register [`REGISTER`], so that all nodes report the merge, also after a restart.
+//! The manager writes the register [`GROUPS_MET`], so that all nodes report the merge, also after a restart.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use gossipd_core::node::{Member, Node};
 use gossipd_core::record::spec::{SpecField, SpecKey, SpecValue, Subject};
 use gossipd_core::record::{NodeId, Role};
+use gossipd_core::reserved::GROUPS_MET;
 use tokio::time::sleep;
 
 use super::Daemon;
@@ -18,8 +19,6 @@ use crate::agent::net::seeds;
 use crate::agent::security::settings::register;
 use crate::agent::security::standing;
 
-/// Its value is the address of one manager of each group, separated by a space.
-const REGISTER: &str = "gossipd/groups-met";
 /// How long a merge is reported.
 const REPORTED_MS: u64 = 24 * 3_600_000;
 /// The members of another group arrive within this time.
@@ -29,7 +28,7 @@ const ASKED_MAX: usize = 8;
 
 /// The value of the register, if it was written within the last day.
 pub(in crate::agent) fn recent(node: &Node, now_ms: u64) -> Option<String> {
-    let entry = node.spec(&SpecKey { subject: Subject::Cluster, field: SpecField::Register(REGISTER.to_owned()) })?;
+    let entry = node.spec(&SpecKey { subject: Subject::Cluster, field: SpecField::Register(GROUPS_MET.to_owned()) })?;
     let SpecValue::Register(_, value) = &entry.value else { return None };
     value.clone().filter(|_| now_ms.abs_diff(entry.timestamp.at.ms()) < REPORTED_MS)
 }
@@ -52,7 +51,7 @@ impl Daemon {
                 {
                     tracing::warn!(%stranger, "this group has merged with a group that has other seeds");
                     let value = format!("{} {stranger}", of.addresses().advertise);
-                    if let Err(error) = of.core.change_specs(vec![register(REGISTER, value)]).await {
+                    if let Err(error) = of.core.change_specs(vec![register(GROUPS_MET, value)]).await {
                         tracing::warn!(%error, "'gossipctl status' does not report the merge");
                     }
                 }

@@ -11,25 +11,24 @@ use axum::extract::State;
 use gossipd_client::api::{Problem, ProblemKind, RegisterRequest, RegisterResponse, SpecEntry};
 use gossipd_core::node::SpecChange;
 use gossipd_core::record::spec::{self, Hlc, SpecField, SpecKey, SpecValue, Subject};
+use gossipd_core::reserved::reserved_prefix;
 use gossipd_core::wire::signed_spec::SignedSpec;
 use tokio::time::{Instant, timeout};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, uncancelled};
 use super::nodes::{check_unlocked, wait_for_acks};
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::convert::api_spec;
 use crate::agent::membership::Membership;
 use crate::agent::time::unix_ms;
 
+#[cfg(test)]
+use super::openapi;
+
 /// How long a conditional write without `wait` waits for a new node to join.
 const JOIN_PATIENCE: Duration = Duration::from_secs(5);
 /// The times of registers that a lone group has created are below this number of milliseconds since the Unix epoch: February 1970.
 const EARLY_MS: u64 = 1 << 32;
-/// The registers below these names keep their real times. The services agent and the daemon compare the times of their registers.
-const RESERVED: [&str; 9] =
-    ["services", "networks", "configs", "secrets", "swarm", "vips", "jobs", "gossipd", "gossipd.cluster"];
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!("/v1/registers/{reference}", get(get_register), put(set_register)))
@@ -113,7 +112,8 @@ async fn set(
 ) -> Result<RegisterResponse, Problem> {
     let RegisterRequest { value, if_version, reason, wait: _ } = request;
     check_unlocked(membership)?;
-    let is_reserved = name.split_once('/').is_some_and(|(first, _)| RESERVED.contains(&first));
+    // The services agent and the daemon compare the times of their registers.
+    let is_reserved = reserved_prefix(&name).is_some();
     let is_early = !is_reserved && membership.surroundings.alone_since_ms(SystemTime::now()).is_some();
     let lock = &membership.register_lock;
     let held = if if_version.is_some() || is_early {

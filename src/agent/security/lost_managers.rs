@@ -1,16 +1,16 @@
 //! Managers that have failed while `forget_after` was set. The member list forgets them, but their disks have the key of the CA.
 //!
-//! So managers note them in the register [`NAME`]: `ID:CA:HOSTNAME`, separated by spaces. An entry counts while its CA is trusted.
+//! So managers note them in the register [`LOST_MANAGERS`]: `ID:CA:HOSTNAME`, separated by spaces. An entry counts while its CA is trusted.
 
 use std::collections::BTreeMap;
 
 use gossipd_core::node::{Member, Node, SpecChange};
 use gossipd_core::record::{NodeId, Role, Status};
+use gossipd_core::reserved::LOST_MANAGERS;
 use gossipd_core::wire::certificate::ca_tag;
 
 use super::settings::{register, register_value};
 
-const NAME: &str = "gossipd.cluster/lost-managers";
 /// So many entries, with so much of their host names, fit into a register. One entry is enough for the finding.
 const ENTRIES_MAX: usize = 6;
 const HOSTNAME_BYTES_MAX: usize = 44;
@@ -22,7 +22,7 @@ fn entries(node: &Node, trusted: &[Vec<u8>]) -> BTreeMap<NodeId, (u32, String)> 
         let (id, ca, name) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?);
         trusted.iter().any(|one| ca_tag(one) == ca).then(|| (id, (ca, name.to_owned())))
     };
-    register_value(node, NAME).unwrap_or_default().split(' ').filter_map(entry).collect()
+    register_value(node, LOST_MANAGERS).unwrap_or_default().split(' ').filter_map(entry).collect()
 }
 
 /// The write that adds the managers that are down, if the register lacks any.
@@ -42,7 +42,7 @@ pub(crate) fn to_note(node: &Node) -> Option<SpecChange> {
         }
     }
     let texts: Vec<_> = noted.iter().map(|(id, (ca, name))| format!("{id}:{ca}:{name}")).collect();
-    (noted != before).then(|| register(NAME, texts.join(" ")))
+    (noted != before).then(|| register(LOST_MANAGERS, texts.join(" ")))
 }
 
 /// The host names of the noted managers that are no longer listed.

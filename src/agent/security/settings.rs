@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`CERT_EXPIRY`] | seconds. Without it, managers keep the value of `init` |
 //! | [`AUTOLOCK`] | the id of the unlock key, or [`OFF`]. A manager that lacks the register stays [sealed](super::seal) |
-//! | [`WRAPPED`] | `CA:ID:KEY`: the unlock key, encrypted with the private key of the CA with that tag |
+//! | [`UNLOCK_KEY`] | `CA:ID:KEY`: the unlock key, encrypted with the private key of the CA with that tag |
 //!
 //! Managers write the last register again for each new CA. That never changes which key counts.
 
@@ -15,14 +15,12 @@ use gossipd_core::ca::{CERT_EXPIRY_MAX, CERT_EXPIRY_MIN};
 use gossipd_core::node::{Member, Node, SpecChange};
 use gossipd_core::record::spec::{SpecField, SpecKey, SpecValue, Subject};
 use gossipd_core::record::{Role, Status};
+use gossipd_core::reserved::{AUTOLOCK, CERT_EXPIRY, UNLOCK_KEY};
 
 use super::unlock_key::UnlockKey;
 use super::{NO_CA_KEY, Trust, TrustError, join};
 use crate::agent::protocol_task::handle::CoreHandle;
 
-const CERT_EXPIRY: &str = "gossipd.cluster/cert-expiry-s";
-const AUTOLOCK: &str = "gossipd.cluster/autolock";
-const WRAPPED: &str = "gossipd.cluster/unlock-key";
 const OFF: &str = "off";
 /// The major and minor version of the first daemon, and the number of the first services agent, that follow these settings.
 const FIRST_VERSION: [u32; 2] = [0, 4];
@@ -40,7 +38,7 @@ impl Registers {
     pub(crate) fn of(node: &Node) -> Self {
         let value = |name| register_value(node, name);
         let cert_expiry_s = value(CERT_EXPIRY).and_then(|text| text.parse().ok());
-        Self { cert_expiry_s, autolock: value(AUTOLOCK), wrapped: value(WRAPPED) }
+        Self { cert_expiry_s, autolock: value(AUTOLOCK), wrapped: value(UNLOCK_KEY) }
     }
 
     /// The id of the unlock key. None: autolock is off.
@@ -109,7 +107,7 @@ pub(crate) fn new_key(trust: &Trust) -> Result<[SpecChange; 2], TrustError> {
 
 fn wrap(trust: &Trust, key: &UnlockKey) -> Option<SpecChange> {
     let (ca, ca_key) = trust.ca_key(None)?;
-    Some(register(WRAPPED, format!("{ca}:{}:{}", key.id(), key.wrap(&ca_key)?)))
+    Some(register(UNLOCK_KEY, format!("{ca}:{}:{}", key.id(), key.wrap(&ca_key)?)))
 }
 
 /// Applies the registers to this node.

@@ -6,20 +6,9 @@ use std::time::Duration;
 
 pub use crate::record::network::CHECK_FAILURE_LABEL;
 
-/// Label of an endpoint with its health check: `http://HOST[:PORT]/PATH` or `tcp://HOST:PORT`. The endpoint's node runs
-/// the check.
-pub const CHECK_LABEL: &str = "gossipd.check";
-/// Label with the time between two checks. Default: "2s".
-pub const CHECK_INTERVAL_LABEL: &str = "gossipd.check.interval";
-/// Label with the time limit of a check. Default: "1s".
-pub const CHECK_TIMEOUT_LABEL: &str = "gossipd.check.timeout";
-/// Label with the number of failures in a row that make the endpoint unhealthy. Default: "2".
-pub const CHECK_FALL_LABEL: &str = "gossipd.check.fall";
-/// Label with the number of passes in a row that enable the endpoint again. Default: "1".
-pub const CHECK_RISE_LABEL: &str = "gossipd.check.rise";
-
-/// Label with the `Host` header of a check over HTTP. Default: the host and port of its URL.
-pub const CHECK_HOST_LABEL: &str = "gossipd.check.host";
+pub use gossipd_core::reserved::{
+    CHECK_FALL_LABEL, CHECK_HOST_LABEL, CHECK_INTERVAL_LABEL, CHECK_LABEL, CHECK_RISE_LABEL, CHECK_TIMEOUT_LABEL,
+};
 
 /// Default time between two checks.
 pub const CHECK_INTERVAL_DEFAULT: Duration = Duration::from_secs(2);

@@ -3,10 +3,7 @@
 use super::Member;
 use crate::record::near::{Nearness, Place, REGION_LABEL, ZONE_LABEL};
 
-/// Key that the daemon adds to [`Member::metadata`], with the value `indirect`: see [`Member::is_unreached`].
-pub const REACH_KEY: &str = "gossipd.reach";
-/// Key that the daemon adds to [`Member::metadata`], with the value `announced`: see [`Member::is_shutting_down`].
-pub const SHUTDOWN_KEY: &str = "gossipd.shutdown";
+pub use gossipd_core::reserved::{REACH_KEY, SHUTDOWN_KEY};
 
 impl Member {
     /// Whether the node is up, while the daemon that lists it does not reach it itself: the link between both is broken. Its

@@ -16,30 +16,10 @@ use super::schema;
 use crate::record::NodeId;
 use crate::record::network::{Cidr, EndpointId, EndpointState, NetworkId, Protocol, PublishMode, PublishedPort};
 
-/// Label with the file in the services directory that defines the endpoint. Set by the daemon.
-pub const FILE_LABEL: &str = "gossipd.file";
-
-/// Beginning of the task of an endpoint that `gossipctl answer` offers. Daemons log each call of such a task.
-pub const ANSWER_TASK_PREFIX: &str = "answer.";
-/// Label with the path of the Unix socket on which the program behind an endpoint answers calls of managers.
-pub const SOCKET_LABEL: &str = "gossipd.socket";
-
-/// Label of an endpoint with [`SOCKET_LABEL`]: a line that the daemon sends to the program before its node leaves the cluster. The node leaves
-/// when the program has closed the connection, or after 40 s.
-pub const LEAVE_LABEL: &str = "gossipd.before-leave";
-
-/// Label of a leased endpoint with [`SOCKET_LABEL`]: a line that the daemon sends to the program every 5 s. If the program does not close that
-/// connection within 5 s, it hangs, and its lease ends without a grace time.
-pub const PING_LABEL: &str = "gossipd.ping";
-
-/// Beginning of a label of any endpoint. The id of a node follows. The value is a warning that `gossipctl node rm` prints for this node.
-pub const REMOVAL_LABEL_PREFIX: &str = "gossipd.on-removal.";
-
-/// Label of an endpoint that stays enabled on a drained node, with the reason: `its volume is on this node`.
-pub const STAYS_LABEL: &str = "gossipd.stays";
-
-/// Label of an endpoint whose program does not outlast a reboot, with the [`boot_id`]. A daemon that starts in another boot disables the endpoint.
-pub const BOOT_LABEL: &str = "gossipd.boot";
+pub use gossipd_core::reserved::{
+    ANSWER_TASK_PREFIX, BOOT_LABEL, FILE_LABEL, LEAVE_LABEL, PING_LABEL, REMOVAL_LABEL_PREFIX, SOCKET_LABEL,
+    STAYS_LABEL,
+};
 
 /// The id that Linux has given to the present boot of this machine.
 #[must_use]

@@ -17,14 +17,7 @@ use super::id::NodeId;
 use super::limits::RecordError;
 use super::publish::{PUBLISH_ADDRESS_LABEL, PUBLISH_SUBNETS_MAX, publish_subnets};
 
-/// Label of an endpoint: how near its clients should be, as a [`Preference`].
-pub const PREFER_LABEL: &str = "gossipd.prefer";
-/// Label of an endpoint: while fewer endpoints than this are near, those in the next ring take traffic, too. Default: "1".
-pub const PREFER_MIN_LABEL: &str = "gossipd.prefer.min";
-/// Label of an endpoint: its share of the traffic, from 1 to [`WEIGHT_MAX`]. Default: "1".
-pub const WEIGHT_LABEL: &str = "gossipd.weight";
-/// Label of an endpoint: comma-separated names for it in DNS, such as `primary` in `primary.db.service.gossip.internal`.
-pub const TAGS_LABEL: &str = "gossipd.tags";
+pub use crate::reserved::{PREFER_LABEL, PREFER_MIN_LABEL, TAGS_LABEL, WEIGHT_LABEL};
 
 /// Label of a node with its region.
 pub const REGION_LABEL: &str = "region";

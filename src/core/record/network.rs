@@ -19,6 +19,8 @@ use super::id::{ID_DIGITS, NodeId, Version, base36_decode, base36_encode, id_typ
 use super::limits::{LABEL_KEY_BYTES_MAX, RecordError};
 use super::words::word_enum;
 
+pub use crate::reserved::CHECK_FAILURE_LABEL;
+
 /// Largest encoded endpoint, in bytes.
 pub const ENDPOINT_BYTES_MAX: usize = 60 * 1024;
 /// Largest encoded attachment, in bytes. It always fits into one datagram.
@@ -37,8 +39,6 @@ pub const ADDRESSES_MAX: usize = 8;
 pub const PORTS_MAX: usize = 256;
 /// Labels of an endpoint, at most.
 pub const ENDPOINT_LABELS_MAX: usize = 64;
-/// Label of an unhealthy endpoint: why its health check fails. The endpoint's node writes it.
-pub const CHECK_FAILURE_LABEL: &str = "gossipd.check.failure";
 /// Longest value of an endpoint's label, in bytes. All labels together must fit into [`ENDPOINT_BYTES_MAX`].
 pub const ENDPOINT_LABEL_BYTES_MAX: usize = 32 * 1024;
 

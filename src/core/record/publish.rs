@@ -2,9 +2,8 @@
 
 use super::network::Cidr;
 
-/// Label of an endpoint: comma-separated IPv4 subnets and addresses, such as `10.130.0.0/16`. Only the addresses of nodes in them have
-/// its published ports.
-pub const PUBLISH_ADDRESS_LABEL: &str = "gossipd.publish.address";
+pub use crate::reserved::PUBLISH_ADDRESS_LABEL;
+
 /// Most subnets in a label. They become one rule of nftables, which can have about 40.
 pub const PUBLISH_SUBNETS_MAX: usize = 16;
 

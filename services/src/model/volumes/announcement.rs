@@ -12,14 +12,12 @@ use anyhow::{Result, ensure};
 use gossipd::api::{Endpoint, EndpointSpec};
 use gossipd::record::NodeId;
 use gossipd::record::network::EndpointState;
+use gossipd_core::reserved::{SUM_LABEL, VOLUMES_LABEL, VOLUMES_TASK_PREFIX};
 use serde::{Deserialize, Serialize};
 
 use super::machine::Machine;
 use crate::model::ids::fnv1a;
 
-const TASK_PREFIX: &str = "volumes.";
-const PAGE_LABEL: &str = "gossipd.volumes";
-const SUM_LABEL: &str = "gossipd.volumes.sum";
 /// Bytes of a page. All labels of an endpoint have 32 KB.
 const PAGE_BYTES: usize = 16 * 1024;
 /// Pages of one node without the facts that gossipd 0.4.0 lacks, at most: some 10,000 volumes.
@@ -50,7 +48,7 @@ pub(crate) struct Announcement {
 
 /// The number of the page that an endpoint has; none: it has another purpose.
 pub(crate) fn page_number(endpoint: &Endpoint) -> Option<usize> {
-    endpoint.task.as_deref()?.strip_prefix(TASK_PREFIX)?.parse().ok().filter(|_| endpoint.service.is_none())
+    endpoint.task.as_deref()?.strip_prefix(VOLUMES_TASK_PREFIX)?.parse().ok().filter(|_| endpoint.service.is_none())
 }
 
 impl Announcement {
@@ -74,10 +72,10 @@ impl Announcement {
                 page.push(letter);
             }
             let sum = labels.is_empty().then(|| (SUM_LABEL.to_owned(), fnv1a(text.bytes()).to_string()));
-            labels.push(sum.into_iter().chain([(PAGE_LABEL.to_owned(), page)]).collect());
+            labels.push(sum.into_iter().chain([(VOLUMES_LABEL.to_owned(), page)]).collect());
         }
         let endpoint = |(number, labels)| EndpointSpec {
-            task: Some(format!("{TASK_PREFIX}{number}")),
+            task: Some(format!("{VOLUMES_TASK_PREFIX}{number}")),
             state: EndpointState::Disabled,
             labels,
             ..EndpointSpec::default()
@@ -94,7 +92,7 @@ impl Announcement {
     pub(crate) fn read<'a>(pages: impl Iterator<Item = &'a BTreeMap<String, String>>) -> Option<Self> {
         let mut pages = pages.peekable();
         let sum: u64 = pages.peek()?.get(SUM_LABEL)?.parse().ok()?;
-        let text: String = pages.filter_map(|labels| labels.get(PAGE_LABEL)).map(String::as_str).collect();
+        let text: String = pages.filter_map(|labels| labels.get(VOLUMES_LABEL)).map(String::as_str).collect();
         if fnv1a(text.bytes()) == sum { serde_json::from_str(&text).ok() } else { None }
     }
 }
@@ -132,7 +130,7 @@ mod tests {
     fn page_has_the_released_bytes() {
         let of_contract =
             |label: &str| (label.to_owned(), testkit::contract::line(&format!("page {label}")).to_owned());
-        let labels = [PAGE_LABEL, SUM_LABEL].map(of_contract).into();
+        let labels = [VOLUMES_LABEL, SUM_LABEL].map(of_contract).into();
         let page = Announcement::read([&labels].into_iter()).unwrap().endpoints().unwrap().remove(0);
         assert_eq!((page.task.as_deref(), page.labels), (Some(testkit::contract::line("page task")), labels));
     }
@@ -144,7 +142,7 @@ mod tests {
         let with_facts = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5,"line":4,"ended":6,"is_pending":true}],"is_planned":true,"missing":{"folder":8,"has_namesake":true},"is_empty":true,"changed":6,"setup":1,"export":2,"is_unmounted":true,"is_of_plugin":true}},"folder":9,"removed":{"old":[{"service":"db","slot":1,"stamp":2}]},"devices":{"/mnt/data":2}}}"#;
         for text in [text, with_facts] {
             let announcement: Announcement = serde_json::from_str(text).unwrap();
-            assert_eq!(announcement.endpoints().unwrap()[0].labels[PAGE_LABEL], text);
+            assert_eq!(announcement.endpoints().unwrap()[0].labels[VOLUMES_LABEL], text);
         }
     }
 }

@@ -13,6 +13,7 @@ use gossipd::api::Endpoint;
 use gossipd::api::watch::Values;
 use gossipd::client::{MemberTable, NetworkTable, Update};
 use gossipd::record::{NodeId, Status};
+use gossipd_core::reserved::VOLUMES;
 use serde::{Deserialize, Serialize};
 
 use super::announcement::{Announcement, page_number};
@@ -20,11 +21,9 @@ use super::machine::{Machine, Use, Volume};
 use crate::model::crypto::sha256;
 use crate::model::registers::{each_register, is_snapshot};
 
-const PREFIX: &str = "gossipd/volumes/";
-
 /// The register that gives up a volume of a node.
 pub(crate) fn register_name(node: NodeId, volume: &str) -> String {
-    format!("{PREFIX}{node}/{}", sha256(volume.as_bytes()))
+    format!("{VOLUMES}{node}/{}", sha256(volume.as_bytes()))
 }
 
 /// `gossipctl service volume use`. It counts as a use of the volume by the slot, and the agent of the node records it as such a use.
@@ -39,7 +38,7 @@ impl Choice {
     /// The name and the value of its register.
     pub(crate) fn register(&self) -> (String, String) {
         let key = format!("{}.{}/{}", self.used.service, self.used.slot, self.volume);
-        (format!("{PREFIX}use/{}", sha256(key.as_bytes())), serde_json::to_string(self).unwrap_or_default())
+        (format!("{VOLUMES}use/{}", sha256(key.as_bytes())), serde_json::to_string(self).unwrap_or_default())
     }
 }
 
@@ -196,7 +195,7 @@ impl Machines {
 
     /// Takes the value of a register. Returns whether the register is about volumes.
     pub(crate) fn read_register(&mut self, name: &str, value: Option<&str>) -> bool {
-        if !name.starts_with(PREFIX) {
+        if !name.starts_with(VOLUMES) {
             return false;
         }
         match value.and_then(|value| serde_json::from_str(value).ok()) {

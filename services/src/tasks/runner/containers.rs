@@ -6,21 +6,19 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Result;
-
+use gossipd_core::reserved::WORKER;
 use tokio::time::Instant;
 
 use super::own_tasks::OwnTasks;
 use super::steps::{ENGINE_GRACE, Steps};
 use super::worker_lease::WorkerLease;
-use crate::engine::containers::{Listed, Phase};
-use crate::model::network::HOST_NETWORK;
-use crate::planner::plan::is_broken;
-
 use crate::cluster::ListedTask;
+use crate::engine::containers::{Listed, Phase};
 use crate::host::tools::LastError;
+use crate::model::network::HOST_NETWORK;
 use crate::model::problem::Problem;
-use crate::model::protocol::WORKER;
 use crate::model::task::State;
+use crate::planner::plan::is_broken;
 
 /// When the Docker Engine is told again to stop or remove a container that is still there.
 const RETRY: Duration = Duration::from_secs(60);

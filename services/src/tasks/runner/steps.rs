@@ -9,6 +9,7 @@ use anyhow::{Result, bail};
 use gossipd::api::RegisterRequest;
 use gossipd::record::NodeId;
 use gossipd::record::network::PublishMode;
+use gossipd_core::reserved::TASK_LABEL;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,7 +21,6 @@ use crate::host::clock::now_unix_ms;
 use crate::host::listeners;
 use crate::model::document::Document;
 use crate::model::protocol::Rules;
-use crate::model::record::LABEL;
 use crate::model::task::State;
 use crate::model::template::Expanded;
 use crate::model::volumes::inventory::{Inventory, Questions};
@@ -250,7 +250,7 @@ impl Steps {
     pub(super) fn list(&self) {
         let (engine, asked) = (Arc::clone(&self.access.engine), Instant::now());
         self.spawn(async move {
-            let listed = timeout(ENGINE_GRACE, engine.list(LABEL, true)).await;
+            let listed = timeout(ENGINE_GRACE, engine.list(TASK_LABEL, true)).await;
             Some(Done::Listed {
                 asked,
                 containers: listed.unwrap_or_else(|_| bail!("the Docker Engine does not answer")),

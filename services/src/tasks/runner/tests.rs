@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use gossipd::client::{Client, Update};
 use gossipd::record::network::{EndpointId, NetworkId};
+use gossipd_core::reserved::TASK_LABEL;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -18,7 +19,6 @@ use crate::cluster::SharedTables;
 use crate::engine::Docker;
 use crate::host::local::Local;
 use crate::model::ids::fnv1a;
-use crate::model::record::LABEL;
 
 const TASK: &str = "web.1.k94opoyzv13r";
 /// The state of a container that goes on running after its start.
@@ -209,7 +209,7 @@ fn endpoint(task: &str, address: &str, labels: &Value) -> Value {
 }
 
 fn task(record: &str) -> Value {
-    endpoint(TASK, "10.210.1.2/24", &json!({ LABEL: record }))
+    endpoint(TASK, "10.210.1.2/24", &json!({ TASK_LABEL: record }))
 }
 
 /// Whether the container of [`TASK`] is stopped or removed.

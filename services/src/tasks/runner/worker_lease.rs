@@ -4,14 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd::api::{EndpointSpec, LEAVE_LABEL, LeaseRequest, PING_LABEL, SOCKET_LABEL};
-
 use gossipd::record::network::EndpointState;
+use gossipd_core::reserved::{ENGINE_LABEL, RESOURCES_LABEL, WORKER};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::model::protocol::{
-    ENGINE_LABEL, LEAVE_REQUEST, NETWORK, PING_REQUEST, RESOURCES_LABEL, WORKER, socket_path,
-};
+use crate::model::protocol::{LEAVE_REQUEST, NETWORK, PING_REQUEST, socket_path};
 use crate::tasks::access::Access;
 
 /// How long this node counts as one that can run tasks after its agent has ended.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use gossipd::cli::table::{printable, table};
+use gossipd_core::reserved::reserved_prefix;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::sync::watch;
@@ -21,9 +22,6 @@ use crate::names::{Names, unconfirmed};
 use crate::options::{ListArgs, WaitArgs};
 use crate::output::{Exit, Failure, Outcome, warn};
 
-/// The registers of the services agent and of the daemon are below these names.
-const RESERVED: [&str; 9] =
-    ["services", "networks", "configs", "secrets", "swarm", "vips", "jobs", "gossipd", "gossipd.cluster"];
 /// Time between two reports of a failed command. The daemon forgets them when it restarts.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the daemon lists the failure after a report, in seconds.
@@ -75,10 +73,6 @@ pub(crate) struct WriteArgs {
     /// Name of the register
     #[arg(value_parser = own_name)]
     name: String,
-}
-
-fn reserved_prefix(name: &str) -> Option<&str> {
-    name.split_once('/').map(|(first, _)| first).filter(|first| RESERVED.contains(first))
 }
 
 fn own_name(name: &str) -> Result<String, String> {

@@ -6,14 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use gossipd_core::reserved::HOSTS_LABEL;
 use serde::Serialize;
 
 use crate::api::{Endpoint, Member, Port, nearness, weight};
 use crate::record::Status;
 use crate::record::network::{EndpointState, Protocol};
 
-/// With this label, a manager allows any host name in the template `hosts`.
-const HOSTS_LABEL: &str = "gossipd.hosts";
 /// Names that every machine has for itself.
 const OWN_NAMES: [&str; 7] =
     ["localhost", "localhost4", "localhost6", "ip6-localhost", "ip6-loopback", "ip6-localnet", "broadcasthost"];

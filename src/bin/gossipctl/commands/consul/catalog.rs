@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use gossipd_core::reserved::LABEL_PREFIX;
 use serde_json::{Value, json};
 
 use super::query::{Query, Route};
@@ -46,7 +47,7 @@ pub(super) struct Catalog {
 fn instances<'a>(endpoint: &'a Endpoint, owner: Option<&Member>) -> Option<impl Iterator<Item = Instance> + use<'a>> {
     let (service, labels) = (endpoint.service.as_ref()?, &endpoint.labels);
     let address = endpoint.cidrs().map(|cidr| cidr.addr).min_by_key(IpAddr::is_ipv6)?;
-    let public = || labels.iter().filter(|(key, _)| !key.starts_with("gossipd."));
+    let public = || labels.iter().filter(|(key, _)| !key.starts_with(LABEL_PREFIX));
     let tag = |(key, value): (&String, &String)| {
         if key.starts_with(TAG_PREFIX) { value.clone() } else { format!("{key}={value}") }
     };
