@@ -36,7 +36,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
     let rng = RngStreams::new(seed);
     let regions = Regions::new(&file.region, file.nodes, &file.network)?;
     let context = SelectorContext { rng, regions: &regions, groups: &file.groups };
-    let has_names = !regions.names().is_empty();
+    let (has_names, is_random) = (!regions.names().is_empty(), file.generate.as_deref() == Some("random-faults"));
     let mut hosts = if has_names { named_hosts(file, &regions) } else { starts(&file.start, &context)? };
     for (n, extra) in file.extra.iter().enumerate() {
         hosts.push(extra_host(extra, &context, n)?);
@@ -60,7 +60,6 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         }
     }
     let watchers = file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<Vec<_>, _>>()?;
-    let is_random = file.generate.as_deref() == Some("random-faults");
     if is_random {
         let founders = if file.founders { file.start.managers } else { 0 };
         faults.extend(random_faults::faults(rng, regions.hosts(), founders));
@@ -100,13 +99,20 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         watchers,
         hosts,
     };
-    if is_random && file.turnover {
-        random_turnover::add(&mut plan, rng, file.start.managers);
-    }
-    if is_random && file.network.latency_us.is_none() && !has_names {
-        random_regions::add(&mut plan, rng);
+    if is_random {
+        vary(&mut plan, file, rng, has_names);
     }
     Ok(plan)
+}
+
+/// Lets a random plan replace its machines, and spread them over regions. `has_names`: the file names its regions.
+fn vary(plan: &mut Plan, file: &File, rng: RngStreams, has_names: bool) {
+    if file.turnover {
+        random_turnover::add(plan, rng, file.start.managers);
+    }
+    if file.network.latency_us.is_none() && !has_names {
+        random_regions::add(plan, rng);
+    }
 }
 
 /// The bounds on figures.
