@@ -39,6 +39,7 @@ pub fn state_file(bytes: &[u8]) {
     state_dir::parse_any(bytes);
     reading::select(bytes, &HistoryQuery::default());
     instance_data::parse_any(bytes);
+    assert!(gossipd_core::reserved::prints_what_it_parses(&String::from_utf8_lossy(bytes)));
 }
 
 /// A query to the DNS server.

@@ -1,14 +1,7 @@
 //! The data that only the services agents of managers have: secrets, logins at registries, and large configs. The daemon asks an agent
 //! where it would lose them otherwise: for a backup, after a restore, and before a manager goes.
 //!
-//! A request is a line of JSON for the program behind the endpoint [`WORKER`] (`services/src/docker_api/agents.rs`):
-//!
-//! | request | answer |
-//! |---|---|
-//! | `{"backup":null}` | a line [`Offer`], then the data. The daemon does not look into it |
-//! | `{"restore":BYTES}`, then that data | a line [`Verdict`] |
-//! | `{"handover":NODE}` | an empty line at once; then a line [`Verdict`]: whether the other managers have all that this node has |
-//!
+//! It sends an [`AgentRequest`] to the program behind the endpoint [`WORKER`], and does not look into the data.
 //! An agent of gossipd 0.3.0 or earlier closes the connection without an answer.
 
 use std::fs::File;
@@ -18,11 +11,9 @@ use gossipd_client::api::{Member, Problem, ProblemKind};
 use gossipd_core::node::Node;
 use gossipd_core::record::spec::SpecValue;
 use gossipd_core::record::{NodeId, Role, Status};
-use gossipd_core::reserved::{CONFIGS, SECRETS, WORKER};
+use gossipd_core::reserved::{AgentRequest, CONFIGS, Offer, SECRETS, Verdict, WORKER};
 use gossipd_core::wire::program_call::ProgramCall;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader, Take, copy};
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{sleep, timeout};
@@ -46,21 +37,6 @@ const LINE_BYTES_MAX: u64 = 8 * 1024;
 /// Secrets that a message names, at most.
 const NAMES_MAX: usize = 10;
 
-/// What an agent has for a backup.
-#[derive(Deserialize)]
-struct Offer {
-    /// Length of the data.
-    bytes: u64,
-    /// What it lacks, in words.
-    lacks: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Verdict {
-    /// Why not; none: yes.
-    refusal: Option<String>,
-}
-
 /// Why an agent has not answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Silence {
@@ -79,8 +55,8 @@ pub(super) struct Part {
     pub lacks: Option<String>,
 }
 
-fn request(value: &Value) -> ProgramCall {
-    ProgramCall { task: WORKER.to_owned(), request: format!("{value}\n") }
+fn request(request: &AgentRequest) -> ProgramCall {
+    ProgramCall { task: WORKER.to_owned(), request: serde_json::to_string(request).unwrap_or_default() + "\n" }
 }
 
 /// Reads the first line of an answer that is not empty.
@@ -94,7 +70,7 @@ async fn read_line<T: DeserializeOwned>(answer: &mut BufReader<impl AsyncRead + 
 async fn ask<T: DeserializeOwned>(
     Membership { trust, core, .. }: &Membership,
     member: &Member,
-    question: &Value,
+    question: &AgentRequest,
 ) -> Result<(T, BufReader<Answer>), Silence> {
     let asked = async {
         let answer = program_calls::call(trust, core, member.id, member.address, request(question)).await;
@@ -139,7 +115,7 @@ pub(super) async fn for_backup(membership: &Membership) -> Result<Part, Stopped>
     let why = if membership.trust.is_locked() {
         "this manager is locked; unlock it, and back up again"
     } else if own.role == Some(Role::Manager) {
-        match ask::<Offer>(membership, own, &json!({ "backup": null })).await {
+        match ask::<Offer>(membership, own, &AgentRequest::Backup(())).await {
             Ok((Offer { bytes, lacks }, rest)) => {
                 return Ok(Part { data: (bytes > 0).then(|| rest.take(bytes)), lacks });
             }
@@ -197,7 +173,7 @@ pub(super) async fn restore(core: CoreHandle, state: SharedState, mut stop: watc
 async fn send(core: &CoreHandle, file: File) -> Result<(), (String, Duration)> {
     let failed = |error: String| (error, RESTORE_PAUSE);
     let bytes = file.metadata().map_err(|error| failed(error.to_string()))?.len();
-    let agent = program_calls::call_program(core, request(&json!({ "restore": bytes }))).await;
+    let agent = program_calls::call_program(core, request(&AgentRequest::Restore(bytes))).await;
     let mut agent = agent.map_err(|error| (error, RESTORE_INTERVAL))?;
     // If the agent has hung up, its answer says why.
     let _ = copy(&mut tokio::fs::File::from_std(file), &mut agent).await;
@@ -232,7 +208,7 @@ pub(super) async fn check_handover<'a>(
     let refuse = |why: String| Err(ProblemKind::Conflict.problem(format!("{why}. {otherwise}")));
     let mut has_old_agent = false;
     for manager in managers.iter().filter(|member| member.status.is_up()) {
-        match ask(membership, manager, &json!({ "handover": node })).await {
+        match ask(membership, manager, &AgentRequest::Handover(node)).await {
             Ok((Verdict { refusal }, _)) => return refusal.map_or(Ok(held), refuse),
             Err(silence) => has_old_agent |= silence == Silence::Old,
         }
@@ -251,6 +227,17 @@ pub(super) async fn check_handover<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requests_have_the_released_bytes() {
+        for (asked, name) in [
+            (AgentRequest::Backup(()), "request backup"),
+            (AgentRequest::Restore(10_240), "request restore"),
+            (AgentRequest::Handover("bj8muio9ov1wkkxg7ts1lqozc".parse().unwrap()), "request handover"),
+        ] {
+            assert_eq!(request(&asked).request, format!("{}\n", testkit::contract::line(name)));
+        }
+    }
 
     #[tokio::test]
     async fn released_answers_are_read() {

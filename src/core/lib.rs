@@ -4,7 +4,8 @@
 //! A package of its own, so that it compiles while the daemon's other dependencies do.
 //!
 //! ```text
-//! reserved, record <- wire <- node, ca
+//! record <- wire <- node, ca
+//! record <- reserved
 //! dns
 //! ```
 #![forbid(unsafe_code)]

@@ -18,8 +18,7 @@ use gossipd::api::{CallRequest, EndpointSpec, EndpointsRequest};
 use gossipd::client::Client;
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Role};
-use gossipd_core::reserved::{HASHES_LABEL, NEEDS, WORKER};
-use serde::{Deserialize, Serialize};
+use gossipd_core::reserved::{AgentRequest, HASHES_LABEL, NEEDS, Piece, WORKER};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -31,7 +30,7 @@ use crate::host::clock::new_id;
 use crate::model::document::{Document, FileSpec, login_name};
 use crate::model::ids::fnv1a;
 use crate::model::placement;
-use crate::model::protocol::{NETWORK, Rules};
+use crate::model::protocol::{NETWORK, Rules, line};
 
 /// Hashes in the label, at most. The others follow when these have arrived, or after [`NEEDS_TURN`].
 const NEEDS_MAX: usize = 16;
@@ -52,20 +51,6 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Blobs that arrive at the same time, at most.
 const ARRIVING_MAX: usize = 32;
-
-/// A piece of a blob, from the agent of a manager.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Piece {
-    hash: String,
-    is_secret: bool,
-    /// Length of the whole blob.
-    bytes: usize,
-    /// Where the piece begins.
-    from: usize,
-    data: String,
-    /// Who sends the blob. Another manager may do so at the same time.
-    by: String,
-}
 
 /// Blobs of which some pieces have arrived.
 #[derive(Debug, Default)]
@@ -105,19 +90,9 @@ pub(crate) fn receive(piece: &Piece, arriving: &mut Arriving, blobs: &Blobs, is_
     Ok(())
 }
 
-/// What an agent asks another agent about blobs.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Request<'a> {
-    /// Take this piece.
-    Piece(Piece),
-    /// Which of the blobs with these hashes does the node keep?
-    Kept(&'a [&'a String]),
-}
-
 /// The answer of a node's agent to a request.
-pub(super) async fn call(client: &Client, node: NodeId, request: &Request<'_>) -> Result<String> {
-    let request = serde_json::to_string(request)?;
+pub(super) async fn call(client: &Client, node: NodeId, request: &AgentRequest) -> Result<String> {
+    let request = line(request);
     let (call, mut answer) = (CallRequest { task: WORKER.to_owned(), request: format!("{request}\n") }, String::new());
     client.call(&node.to_string(), &call).await?.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
     Ok(answer)
@@ -133,22 +108,19 @@ pub(crate) async fn send(client: &Client, node: NodeId, kind: Kind, blob: &[u8])
     for (n, data) in blob.chunks(PIECE_BYTES).enumerate() {
         let (hash, data, from) = (hash.clone(), STANDARD.encode(data), n * PIECE_BYTES);
         let piece = Piece { hash, is_secret: kind == Kind::Secret, bytes, from, data, by: by.clone() };
-        let request = Request::Piece(piece);
+        let request = AgentRequest::Piece(piece);
         let answer =
             timeout(CALL_TIMEOUT, call(client, node, &request)).await.context("the agent does not answer")??;
-        if answer != TAKEN {
+        if answer != Piece::TAKEN {
             bail!("{}", if answer.is_empty() { "the agent has ended" } else { answer.trim() });
         }
     }
     Ok(())
 }
 
-/// The answer to a piece that was taken.
-pub(crate) const TAKEN: &str = "taken\n";
-
 /// Answers the agent of a manager.
 pub(crate) async fn answer(stream: &mut (impl tokio::io::AsyncWrite + Unpin), done: Result<()>) -> Result<()> {
-    let answer = done.map_or_else(|error| format!("{error:#}\n"), |()| TAKEN.to_owned());
+    let answer = done.map_or_else(|error| format!("{error:#}\n"), |()| Piece::TAKEN.to_owned());
     stream.write_all(answer.as_bytes()).await?;
     Ok(())
 }
@@ -308,24 +280,6 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
     use super::*;
-
-    #[test]
-    fn requests_have_the_released_bytes() {
-        use testkit::contract::line;
-
-        use crate::model::protocol::{LEAVE_REQUEST, PING_REQUEST};
-        let [hash, other, data, by] = ["ab", "cd", "YWJj", "m1"].map(str::to_owned);
-        let piece = Piece { hash: hash.clone(), is_secret: true, bytes: 3, from: 0, data, by };
-        for (request, name) in
-            [(Request::Piece(piece), "request piece"), (Request::Kept(&[&hash, &other]), "request kept")]
-        {
-            assert_eq!(serde_json::to_string(&request).unwrap(), line(name));
-        }
-        assert_eq!(
-            [LEAVE_REQUEST, PING_REQUEST, TAKEN.trim()],
-            ["request leave", "request ping", "answer piece"].map(line)
-        );
-    }
 
     #[test]
     fn node_that_lacks_many_lost_blobs_also_asks_for_the_others() {

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use gossipd::api::{Member, ProgramReport};
 use gossipd::client::Client;
 use gossipd::record::{NodeId, Role, Status};
+use gossipd_core::reserved::{AgentRequest, Kept};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blobs, Inventory, Kind, exchange, inventory, is_hash, names};
@@ -48,14 +49,15 @@ pub(crate) fn kept(blobs: &Blobs, mut asked: Vec<String>) -> Vec<String> {
 
 /// Those of some blobs that the agent of a node keeps; none: it is of gossipd 0.3.0 or earlier, and cannot tell.
 async fn ask(client: &Client, node: NodeId, blobs: &Inventory) -> Result<Option<BTreeSet<String>>> {
-    let (hashes, mut kept) = (blobs.keys().collect::<Vec<_>>(), BTreeSet::new());
+    let (hashes, mut kept) = (blobs.keys().cloned().collect::<Vec<_>>(), BTreeSet::new());
     for asked in hashes.chunks(ASKED_MAX) {
-        let answer = timeout(ASK_TIMEOUT, exchange::call(client, node, &exchange::Request::Kept(asked))).await;
+        let answer = timeout(ASK_TIMEOUT, exchange::call(client, node, &AgentRequest::Kept(asked.to_vec()))).await;
         let answer = answer.context("the agent does not answer")??;
         if answer.is_empty() {
             return Ok(None);
         }
-        kept.extend(serde_json::from_str::<Vec<String>>(&answer)?);
+        let Kept::Hashes(hashes) = serde_json::from_str(&answer)? else { bail!("the manager is locked") };
+        kept.extend(hashes);
     }
     Ok(Some(kept))
 }

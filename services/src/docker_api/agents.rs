@@ -1,13 +1,5 @@
 //! The socket on which an agent answers those of other nodes. They call through gossipd, which encrypts the connections, and lets only managers
-//! call. A request is a line of JSON: for logs ([`crate::docker_api::logs`]), or one of these:
-//!
-//! | key | from | request |
-//! |---|---|---|
-//! | `piece` | an agent | take a piece of a blob ([`crate::blobs::exchange`]) |
-//! | `kept` | an agent | which of these hashes does this node keep? ([`crate::blobs::keepers`]) |
-//! | `handover`, `backup`, `restore` | gossipd | see `src/agent/services_data.rs` there |
-//! | `leave` | gossipd | stop all tasks: this node is about to leave its cluster |
-//! | `ping` | gossipd | close the connection: the agent does not hang |
+//! call. A request is an [`AgentRequest`], or a request for [logs](crate::docker_api::logs).
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -18,7 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use gossipd::api::EndpointsRequest;
 use gossipd::record::Role;
-use serde_json::{Value, json};
+use gossipd_core::reserved::{AgentRequest, Kept, Offer, Verdict};
+use serde::Serialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
@@ -30,7 +23,7 @@ use super::logs;
 use super::sockets::{accept, bind};
 use crate::blobs::exchange::{self, Arriving};
 use crate::blobs::{backup, inventory, keepers, names};
-use crate::model::protocol::{LEAVE_REQUEST, NETWORK, PING_REQUEST, SOCKETS_DIR, socket_path};
+use crate::model::protocol::{self, NETWORK, SOCKETS_DIR, socket_path};
 
 /// Longest request in bytes.
 const REQUEST_BYTES_MAX: u64 = 512 * 1024;
@@ -91,54 +84,50 @@ async fn end_tasks(mut stream: BufReader<UnixStream>, api: &Api) -> Result<()> {
 async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Arriving>) -> Result<()> {
     let mut line = String::new();
     timeout(TIMEOUT, (&mut stream).take(REQUEST_BYTES_MAX).read_line(&mut line)).await??;
-    if line.trim_end() == LEAVE_REQUEST {
-        return end_tasks(stream, &api).await;
-    }
-    if line.trim_end() == PING_REQUEST {
-        return Ok(());
-    }
-    let mut request: Value = serde_json::from_str(&line)?;
-    if let Some(asked) = request.get_mut("kept").map(Value::take) {
-        let asked = serde_json::from_value(asked)?;
-        // An empty list would say that no secret goes with this node.
-        if api.blobs.follow_lock(&api.client).await.is_err() || api.blobs.is_locked() {
-            return write_line(&mut stream, &json!("locked")).await;
-        }
-        let kept = spawn_blocking(move || keepers::kept(&api.blobs, asked)).await?;
-        return write_line(&mut stream, &json!(kept)).await;
-    }
-    if let Some(node) = request.get_mut("handover").map(Value::take) {
-        // Without any answer, gossipd would take an agent that ends meanwhile for one of an earlier version.
-        stream.write_all(b"\n").await?;
-        api.manager().await?;
-        let checked =
-            keepers::check_handover(&api.client, &api.tables, &api.blobs, serde_json::from_value(node)?).await;
-        return write_verdict(&mut stream, checked).await;
-    }
-    if request.get("backup").is_some() {
-        return timeout(ARCHIVE_TIMEOUT, back_up(&mut stream, api)).await?;
-    }
-    if let Some(bytes) = request.get("restore").and_then(Value::as_u64) {
-        let restored = timeout(ARCHIVE_TIMEOUT, restore(&mut stream, api, bytes)).await?;
-        return write_verdict(&mut stream, restored).await;
-    }
-    let Some(piece) = request.get_mut("piece").map(Value::take) else {
-        return logs::answer(stream, request, api.docker, api.tables).await;
+    let Ok(request) = serde_json::from_str(&line) else {
+        return logs::answer(stream, &line, api.docker, api.tables).await;
     };
-    let is_manager = api.tables.snapshot().own().and_then(|own| own.role) == Some(Role::Manager);
-    let taken = serde_json::from_value(piece).map_err(Into::into).and_then(|piece| {
-        let mut arriving = arriving.lock().unwrap_or_else(PoisonError::into_inner);
-        exchange::receive(&piece, &mut arriving, &api.blobs, is_manager)
-    });
-    exchange::answer(&mut stream, taken).await
+    match request {
+        AgentRequest::Leave(_) => end_tasks(stream, &api).await,
+        AgentRequest::Ping(_) => Ok(()),
+        AgentRequest::Kept(asked) => {
+            if api.blobs.follow_lock(&api.client).await.is_err() || api.blobs.is_locked() {
+                return write_line(&mut stream, &Kept::Locked).await;
+            }
+            let kept = spawn_blocking(move || keepers::kept(&api.blobs, asked)).await?;
+            write_line(&mut stream, &Kept::Hashes(kept)).await
+        }
+        AgentRequest::Handover(node) => {
+            // Without any answer, gossipd would take an agent that ends meanwhile for one of an earlier version.
+            stream.write_all(b"\n").await?;
+            api.manager().await?;
+            let checked = keepers::check_handover(&api.client, &api.tables, &api.blobs, node).await;
+            write_verdict(&mut stream, checked).await
+        }
+        AgentRequest::Backup(()) => timeout(ARCHIVE_TIMEOUT, back_up(&mut stream, api)).await?,
+        AgentRequest::Restore(bytes) => {
+            let restored = timeout(ARCHIVE_TIMEOUT, restore(&mut stream, api, bytes)).await?;
+            write_verdict(&mut stream, restored).await
+        }
+        AgentRequest::Piece(piece) => {
+            let is_manager = api.tables.snapshot().own().and_then(|own| own.role) == Some(Role::Manager);
+            let taken = exchange::receive(
+                &piece,
+                &mut arriving.lock().unwrap_or_else(PoisonError::into_inner),
+                &api.blobs,
+                is_manager,
+            );
+            exchange::answer(&mut stream, taken).await
+        }
+    }
 }
 
-async fn write_line(stream: &mut BufReader<UnixStream>, value: &Value) -> Result<()> {
-    Ok(stream.write_all(format!("{value}\n").as_bytes()).await?)
+async fn write_line(stream: &mut BufReader<UnixStream>, answer: &(impl Serialize + Sync)) -> Result<()> {
+    Ok(stream.write_all((protocol::line(answer) + "\n").as_bytes()).await?)
 }
 
 async fn write_verdict(stream: &mut BufReader<UnixStream>, done: Result<()>) -> Result<()> {
-    write_line(stream, &json!({ "refusal": done.err().map(|error| format!("{error:#}")) })).await
+    write_line(stream, &Verdict { refusal: done.err().map(|error| format!("{error:#}")) }).await
 }
 
 /// Sends the blobs of this manager, and says which ones it lacks.
@@ -160,7 +149,7 @@ async fn back_up(stream: &mut BufReader<UnixStream>, api: Api) -> Result<()> {
         }
         Err(error) => (Zeroizing::default(), Some(format!("the data of all secrets and large configs: {error:#}"))),
     };
-    write_line(stream, &json!({ "bytes": archive.len(), "lacks": lacks })).await?;
+    write_line(stream, &Offer { bytes: archive.len() as u64, lacks }).await?;
     Ok(stream.write_all(&archive).await?)
 }
 

@@ -15,7 +15,6 @@ use gossipd::api::CallRequest;
 use gossipd::client::Client;
 use gossipd_core::reserved::WORKER;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -183,11 +182,11 @@ async fn gather(
 /// Answers the agent that a client has asked.
 pub(super) async fn answer(
     mut stream: BufReader<UnixStream>,
-    request: Value,
+    request: &str,
     docker: Docker,
     tables: SharedTables,
 ) -> Result<()> {
-    let request: LogRequest = serde_json::from_value(request)?;
+    let request: LogRequest = serde_json::from_str(request)?;
     let mut known = BTreeSet::new();
     let start = |sources: &mut JoinSet<()>, frames: &mpsc::Sender<Frame>| {
         let locked = tables.snapshot();

@@ -11,12 +11,13 @@ use std::time::Duration;
 use gossipd::api::Member;
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Status};
+use gossipd_core::reserved::Feature;
 use tokio::time::Instant;
 
 use super::config::NetworkConfig;
 use crate::cluster::Tables;
 use crate::model::problem::Problem;
-use crate::model::protocol::Rules;
+use crate::model::protocol::programs;
 
 /// Time from the probes of a round to the next round. The kernel sends one refusal a second to each address.
 const ROUND: Duration = Duration::from_secs(5);
@@ -82,7 +83,7 @@ fn targets(config: &NetworkConfig, tables: &Tables) -> BTreeMap<NodeId, Ipv4Addr
     let enabled = tables.network.endpoints().filter(|one| one.state == EndpointState::Enabled);
     let in_use: BTreeSet<_> = enabled.map(|one| one.node).chain(tables.workers()).collect();
     let answers = |one: &&Member| {
-        let refuses_probes = one.services_agent.is_some_and(|agent| Rules::of(agent) >= Rules::V4);
+        let refuses_probes = programs(one).have_agent_with(Feature::TunnelProbes);
         refuses_probes && one.status == Status::Ready && !one.is_unreached() && in_use.contains(&one.id)
     };
     let subnets = tables.members.iter().filter(answers).filter_map(|one| Some((one.id, tables.subnet(one.id)?)));

@@ -25,8 +25,6 @@ use crate::model::net::Subnet;
 
 /// The nftables table.
 pub(super) const TABLE: &str = "gossipd_clients";
-/// The first agent that does all this ([`Member::services_agent`](gossipd::api::Member)).
-pub(super) const FIRST_AGENT: u16 = 3;
 /// Bit of a mark. The low 16 bits are the number of a node.
 const BACK: u32 = 0x2000_0000;
 const NUMBER: u32 = 0xffff;

@@ -26,14 +26,15 @@ use gossipd::client::{MemberTable, NetworkTable};
 use gossipd::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
 use gossipd::record::{Availability, NodeId, Status};
 use gossipd_core::reserved::{
-    ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL, TASK_LABEL,
+    ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, Feature, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL,
+    TASK_LABEL,
 };
 
 use super::config::{Backends, NetworkConfig, Remote, Unpublished};
-use super::{return_path, wireguard};
+use super::wireguard;
 use crate::host::listeners::Listening;
 use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
-use crate::model::protocol::NETWORK;
+use crate::model::protocol::{NETWORK, programs};
 use crate::model::record;
 
 /// The ports on which the agent answers queries for names, on the address of the bridge.
@@ -280,10 +281,10 @@ impl Inputs<'_> {
         let others = || tunnels().filter(|(node, _, tunnel)| *node != self.me && fits(tunnel));
         let is_matched = |node: NodeId| self.key(node).is_some() == self.is_encrypted;
         let keeps_clients =
-            |node| self.members.get(node)?.services_agent.map(|number| number >= return_path::FIRST_AGENT);
+            |node| self.members.get(node).is_some_and(|one| programs(one).have_agent_with(Feature::ReturnPath));
         let inner_key = |node| self.gateway(node)?.labels.get(INNER_KEY_LABEL).filter(|key| wireguard::is_key(key));
         let remote = |(node, subnet, address)| {
-            let keeps_clients = keeps_clients(node).unwrap_or_default();
+            let keeps_clients = keeps_clients(node);
             // An earlier agent does not know what the label of a later one means.
             let inner_key = inner_key(node).filter(|_| keeps_clients && self.has_secure_link).cloned();
             (subnet, Remote { address, key: self.key(node).cloned(), inner_key, keeps_clients })

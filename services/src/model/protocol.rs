@@ -3,6 +3,10 @@
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+use gossipd::api::Member;
+use gossipd_core::reserved::Programs;
+use serde::Serialize;
+
 use super::ids::fnv1a;
 
 /// The rules by which tasks are placed. Nodes that disagree over one leave slots empty, or fill them twice. So a changed rule applies when
@@ -77,11 +81,16 @@ pub(crate) const AGENT_NUMBER: u16 = Rules::V5 as u16;
 /// The network in which agents have their endpoints.
 pub(crate) const NETWORK: &str = "ingress";
 
-/// What gossipd sends to the agent of its node before it leaves the cluster.
-pub(crate) const LEAVE_REQUEST: &str = r#"{"leave":true}"#;
+/// A request or an answer as it is on the socket of an agent, without the end of its line.
+pub(crate) fn line(message: &impl Serialize) -> String {
+    serde_json::to_string(message).unwrap_or_default()
+}
 
-/// What gossipd sends to the agent of its node to find out whether it hangs.
-pub(crate) const PING_REQUEST: &str = r#"{"ping":true}"#;
+/// What a member tells of its programs.
+pub(crate) fn programs(member: &Member) -> Programs<'_> {
+    let protocol = member.protocol.map(|protocols| protocols.latest);
+    Programs { protocol, version: member.version.as_deref(), agent: member.services_agent }
+}
 
 /// The directory of the sockets on which agents answer each other.
 pub(crate) const SOCKETS_DIR: &str = "/run/gossipd-services";
@@ -90,4 +99,51 @@ pub(crate) const SOCKETS_DIR: &str = "/run/gossipd-services";
 pub(crate) fn socket_path(gossipd: &Path) -> PathBuf {
     let name = fnv1a(gossipd.as_os_str().as_bytes().iter().copied());
     Path::new(SOCKETS_DIR).join(format!("{name:016x}.sock"))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use gossipd_core::reserved::{AgentRequest, Kept, Offer, Piece, Verdict};
+    use serde::de::DeserializeOwned;
+
+    use super::*;
+
+    fn released<T: Serialize + DeserializeOwned>(name: &str) -> T {
+        let text = testkit::contract::line(name);
+        let message = serde_json::from_str(text).unwrap();
+        assert_eq!(line(&message), text);
+        message
+    }
+
+    #[test]
+    fn requests_and_answers_have_the_released_bytes() {
+        use AgentRequest::{Backup, Handover, Leave, Ping, Restore};
+        let names = ["backup", "restore", "handover", "kept", "piece", "leave", "ping"];
+        let requests = names.map(|name| released::<AgentRequest>(&format!("request {name}")));
+        assert!(matches!(
+            requests,
+            [
+                Backup(()),
+                Restore(10_240),
+                Handover(_),
+                AgentRequest::Kept(_),
+                AgentRequest::Piece(_),
+                Leave(true),
+                Ping(true)
+            ]
+        ));
+        assert!(serde_json::from_str::<AgentRequest>(testkit::contract::line("request logs")).is_err());
+        assert_eq!(
+            ["answer backup", "answer backup, incomplete"].map(|name| released::<Offer>(name).bytes),
+            [10_240, 0]
+        );
+        assert_eq!(["answer yes", "answer no"].map(|name| released::<Verdict>(name).refusal.is_some()), [false, true]);
+        assert_eq!(
+            ["answer kept", "answer kept, locked"].map(released::<Kept>),
+            [Kept::Hashes(vec!["ab".to_owned()]), Kept::Locked]
+        );
+        assert_eq!(Piece::TAKEN, format!("{}\n", testkit::contract::line("answer piece")));
+    }
 }

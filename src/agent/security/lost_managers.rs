@@ -1,28 +1,25 @@
 //! Managers that have failed while `forget_after` was set. The member list forgets them, but their disks have the key of the CA.
 //!
-//! So managers note them in the register [`LOST_MANAGERS`]: `ID:CA:HOSTNAME`, separated by spaces. An entry counts while its CA is trusted.
+//! So managers note them in a register ([`LostManagers`]). An entry counts while its CA is trusted.
 
 use std::collections::BTreeMap;
 
 use gossipd_core::node::{Member, Node, SpecChange};
 use gossipd_core::record::{NodeId, Role, Status};
-use gossipd_core::reserved::LOST_MANAGERS;
+use gossipd_core::reserved::{LostManager, LostManagers};
 use gossipd_core::wire::certificate::ca_tag;
 
-use super::settings::{register, register_value};
+use super::settings::{read, write};
 
 /// So many entries, with so much of their host names, fit into a register. One entry is enough for the finding.
 const ENTRIES_MAX: usize = 6;
 const HOSTNAME_BYTES_MAX: usize = 44;
 
-/// The entries of trusted CAs: the tag of the CA, and the host name.
-fn entries(node: &Node, trusted: &[Vec<u8>]) -> BTreeMap<NodeId, (u32, String)> {
-    let entry = |text: &str| {
-        let mut parts = text.splitn(3, ':');
-        let (id, ca, name) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?);
-        trusted.iter().any(|one| ca_tag(one) == ca).then(|| (id, (ca, name.to_owned())))
-    };
-    register_value(node, LOST_MANAGERS).unwrap_or_default().split(' ').filter_map(entry).collect()
+/// The entries of trusted CAs.
+fn entries(node: &Node, trusted: &[Vec<u8>]) -> BTreeMap<NodeId, LostManager> {
+    let LostManagers(mut entries) = read(node).unwrap_or_default();
+    entries.retain(|_, lost| trusted.iter().any(|one| ca_tag(one) == lost.ca));
+    entries
 }
 
 /// The write that adds the managers that are down, if the register lacks any.
@@ -38,15 +35,14 @@ pub(crate) fn to_note(node: &Node) -> Option<SpecChange> {
         let is_due = if noted.contains_key(&id) { has_newest } else { noted.len() < ENTRIES_MAX };
         if is_due {
             let name = meta.hostname.chars().filter(char::is_ascii_graphic).take(HOSTNAME_BYTES_MAX);
-            noted.insert(id, (newest, name.collect()));
+            noted.insert(id, LostManager { ca: newest, hostname: name.collect() });
         }
     }
-    let texts: Vec<_> = noted.iter().map(|(id, (ca, name))| format!("{id}:{ca}:{name}")).collect();
-    (noted != before).then(|| register(LOST_MANAGERS, texts.join(" ")))
+    (noted != before).then(|| write(&LostManagers(noted)))
 }
 
 /// The host names of the noted managers that are no longer listed.
 pub(crate) fn forgotten(node: &Node, trusted: &[Vec<u8>], members: &[Member]) -> Vec<String> {
     let is_listed = |id: NodeId| members.iter().any(|member| member.swim.identity.id == id);
-    entries(node, trusted).into_iter().filter(|(id, _)| !is_listed(*id)).map(|(_, (_, name))| name).collect()
+    entries(node, trusted).into_iter().filter(|(id, _)| !is_listed(*id)).map(|(_, lost)| lost.hostname).collect()
 }

@@ -1,12 +1,7 @@
 //! Settings that all managers follow. They are registers, so they need no message of their own.
 //!
-//! | register | value |
-//! |---|---|
-//! | [`CERT_EXPIRY`] | seconds. Without it, managers keep the value of `init` |
-//! | [`AUTOLOCK`] | the id of the unlock key, or [`OFF`]. A manager that lacks the register stays [sealed](super::seal) |
-//! | [`UNLOCK_KEY`] | `CA:ID:KEY`: the unlock key, encrypted with the private key of the CA with that tag |
-//!
-//! Managers write the last register again for each new CA. That never changes which key counts.
+//! They are [`CertExpiry`], [`Autolock`] and [`WrappedKey`]. Managers write the last register again for each new CA. That never changes which key
+//! counts.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,35 +10,28 @@ use gossipd_core::ca::{CERT_EXPIRY_MAX, CERT_EXPIRY_MIN};
 use gossipd_core::node::{Member, Node, SpecChange};
 use gossipd_core::record::spec::{SpecField, SpecKey, SpecValue, Subject};
 use gossipd_core::record::{Role, Status};
-use gossipd_core::reserved::{AUTOLOCK, CERT_EXPIRY, UNLOCK_KEY};
+use gossipd_core::reserved::{Autolock, CertExpiry, Feature, Programs, Register, WrappedKey};
 
 use super::unlock_key::UnlockKey;
 use super::{NO_CA_KEY, Trust, TrustError, join};
 use crate::agent::protocol_task::handle::CoreHandle;
 
-const OFF: &str = "off";
-/// The major and minor version of the first daemon, and the number of the first services agent, that follow these settings.
-const FIRST_VERSION: [u32; 2] = [0, 4];
-const FIRST_AGENT: u16 = 4;
-
 /// The registers, as this node knows them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Registers {
-    cert_expiry_s: Option<u64>,
-    autolock: Option<String>,
-    wrapped: Option<String>,
+    cert_expiry: Option<CertExpiry>,
+    autolock: Option<Autolock>,
+    wrapped: Option<WrappedKey>,
 }
 
 impl Registers {
     pub(crate) fn of(node: &Node) -> Self {
-        let value = |name| register_value(node, name);
-        let cert_expiry_s = value(CERT_EXPIRY).and_then(|text| text.parse().ok());
-        Self { cert_expiry_s, autolock: value(AUTOLOCK), wrapped: value(UNLOCK_KEY) }
+        Self { cert_expiry: read(node), autolock: read(node), wrapped: read(node) }
     }
 
     /// The id of the unlock key. None: autolock is off.
     pub(crate) fn key_id(&self) -> Option<&str> {
-        self.autolock.as_deref().filter(|id| *id != OFF)
+        if let Some(Autolock::Key(id)) = &self.autolock { Some(id) } else { None }
     }
 
     /// Whether a member is a manager that runs with the certificate of a worker. So is a new manager, for a moment.
@@ -52,20 +40,15 @@ impl Registers {
         self.autolock.is_some() && member.status.is_up() && member.role() == Some(Role::Manager) && acts_as_worker
     }
 
-    /// The tag of the CA for which the present unlock key is encrypted, and that text.
-    fn wrapped(&self) -> Option<(u32, &str)> {
-        let mut parts = self.wrapped.as_deref()?.split(':');
-        let (ca, id, key) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
-        (Some(id) == self.key_id()).then_some((ca, key))
+    /// The present unlock key, encrypted.
+    fn wrapped(&self) -> Option<&WrappedKey> {
+        self.wrapped.as_ref().filter(|wrapped| Some(wrapped.id.as_str()) == self.key_id())
     }
 }
 
 /// Whether a member would keep its secrets open as a manager, and give a locked manager its rights.
 pub(crate) fn has_earlier_version(member: &Member) -> bool {
-    member.meta.as_ref().is_some_and(|meta| {
-        let version = meta.agent_version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
-        version.lt(FIRST_VERSION) || meta.services_agent.is_some_and(|agent| agent < FIRST_AGENT)
-    })
+    member.meta.as_ref().is_some_and(|meta| Programs::of(meta).lack(Feature::Settings))
 }
 
 /// The host names of the managers that do not follow these settings.
@@ -77,9 +60,13 @@ pub(crate) fn earlier_managers(members: &[Member]) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn register_value(node: &Node, name: &str) -> Option<String> {
-    let key = SpecKey { subject: Subject::Cluster, field: SpecField::Register(name.to_owned()) };
-    if let SpecValue::Register(_, value) = &node.spec(&key)?.value { value.clone() } else { None }
+pub(super) fn read<R: Register>(node: &Node) -> Option<R> {
+    let key = SpecKey { subject: Subject::Cluster, field: SpecField::Register(R::NAME.to_owned()) };
+    if let SpecValue::Register(_, value) = &node.spec(&key)?.value { R::parse(value.as_deref()?) } else { None }
+}
+
+pub(super) fn write<R: Register>(value: &R) -> SpecChange {
+    register(R::NAME, value.print())
 }
 
 pub(crate) fn register(name: &str, value: String) -> SpecChange {
@@ -88,11 +75,11 @@ pub(crate) fn register(name: &str, value: String) -> SpecChange {
 }
 
 pub(crate) fn cert_expiry_change(validity: Duration) -> SpecChange {
-    register(CERT_EXPIRY, validity.as_secs().to_string())
+    write(&CertExpiry(validity.as_secs()))
 }
 
 pub(crate) fn autolock_off() -> SpecChange {
-    register(AUTOLOCK, OFF.to_owned())
+    write(&Autolock::Off)
 }
 
 /// The changes that turn autolock on with a new key, or replace the key.
@@ -102,12 +89,12 @@ pub(crate) fn autolock_off() -> SpecChange {
 pub(crate) fn new_key(trust: &Trust) -> Result<[SpecChange; 2], TrustError> {
     let key = UnlockKey::generate()?;
     let wrapped = wrap(trust, &key).ok_or_else(|| TrustError::Refused(NO_CA_KEY.to_owned()))?;
-    Ok([wrapped, register(AUTOLOCK, key.id())])
+    Ok([wrapped, write(&Autolock::Key(key.id()))])
 }
 
 fn wrap(trust: &Trust, key: &UnlockKey) -> Option<SpecChange> {
     let (ca, ca_key) = trust.ca_key(None)?;
-    Some(register(UNLOCK_KEY, format!("{ca}:{}:{}", key.id(), key.wrap(&ca_key)?)))
+    Some(write(&WrappedKey { ca, id: key.id(), key: key.wrap(&ca_key)? }))
 }
 
 /// Applies the registers to this node.
@@ -124,7 +111,8 @@ pub(crate) async fn follow(trust: &Trust, core: &CoreHandle) -> Result<(), Probl
         return Ok(trust.drop_seal(SystemTime::now())?);
     }
     let Some(own_expiry_s) = trust.cert_expiry_s() else { return Ok(()) };
-    let wanted_s = registers.cert_expiry_s.map(|s| s.clamp(CERT_EXPIRY_MIN.as_secs(), CERT_EXPIRY_MAX.as_secs()));
+    let wanted_s =
+        registers.cert_expiry.map(|CertExpiry(s)| s.clamp(CERT_EXPIRY_MIN.as_secs(), CERT_EXPIRY_MAX.as_secs()));
     if let Some(wanted_s) = wanted_s.filter(|wanted_s| *wanted_s != own_expiry_s) {
         trust.change_manager(|manager| manager.cert_expiry_s = wanted_s)?;
     }
@@ -136,7 +124,8 @@ pub(crate) async fn follow(trust: &Trust, core: &CoreHandle) -> Result<(), Probl
         return Ok(());
     };
     if trust.unlock_key().is_none_or(|key| key.id() != id) {
-        let sent = registers.wrapped().and_then(|(ca, key)| UnlockKey::from_wrapped(key, &trust.ca_key(Some(ca))?.1));
+        let sent =
+            registers.wrapped().and_then(|sent| UnlockKey::from_wrapped(&sent.key, &trust.ca_key(Some(sent.ca))?.1));
         // Otherwise this manager lacks the key of that CA yet, or another manager has to write the register again.
         let Some(key) = sent.filter(|key| key.id() == id) else { return Ok(()) };
         if role.is_none() {
@@ -148,7 +137,7 @@ pub(crate) async fn follow(trust: &Trust, core: &CoreHandle) -> Result<(), Probl
         trust.set_unlock_key(Some(key))?;
         tracing::info!("the secrets of this manager are sealed: it needs the unlock key after each start");
     }
-    let is_outdated = |(newest, _): (u32, _)| registers.wrapped().is_none_or(|(ca, _)| ca != newest);
+    let is_outdated = |(newest, _): (u32, _)| registers.wrapped().is_none_or(|wrapped| wrapped.ca != newest);
     if trust.ca_key(None).is_some_and(is_outdated)
         && let Some(change) = trust.unlock_key().and_then(|key| wrap(trust, &key))
     {
@@ -181,4 +170,32 @@ pub(crate) async fn unlock(trust: &Trust, core: &CoreHandle, key: &str) -> Resul
         join::announce_certificate(trust, core).await.map_err(Problem::internal)?;
     }
     follow(trust, core).await
+}
+
+#[cfg(test)]
+mod tests {
+    use gossipd_core::reserved::LostManagers;
+
+    use super::*;
+
+    fn released<R: Register>(variant: &str) -> R {
+        let text = testkit::contract::line(&format!("{}{variant}", R::NAME));
+        let value = R::parse(text).unwrap();
+        assert_eq!(value.print(), text);
+        value
+    }
+
+    #[test]
+    fn registers_have_the_released_bytes() {
+        let registers =
+            Registers { cert_expiry: Some(released("")), autolock: Some(released("")), wrapped: Some(released("")) };
+        assert_eq!(registers.cert_expiry, Some(CertExpiry(90 * 24 * 3_600)));
+        assert_eq!(
+            registers.wrapped().map(|wrapped| (wrapped.ca, wrapped.key.as_str())),
+            Some((0x1234_5678, "00ff10"))
+        );
+        assert_eq!(released::<Autolock>(", off"), Autolock::Off);
+        let names = released::<LostManagers>("").0.into_values().map(|manager| manager.hostname);
+        assert_eq!(Vec::from_iter(names), ["m2", "m:1"]);
+    }
 }

@@ -1,19 +1,18 @@
 //! Which nodes keep what an endpoint says of its published ports.
 
+use gossipd_core::reserved::{Feature, Programs};
+
 use super::Member;
 use crate::record::Status;
 use crate::record::publish::PUBLISH_ADDRESS_LABEL;
-
-/// The first services agent that knows [`PUBLISH_ADDRESS_LABEL`] ([`Member::services_agent`]).
-const FIRST_AGENT: u16 = 3;
 
 /// Checks that all nodes know [`PUBLISH_ADDRESS_LABEL`]. On one with an earlier services agent, all addresses have the port.
 ///
 /// # Errors
 /// A sentence that names the label and these nodes.
 pub fn check_publish_agents<'a>(members: impl Iterator<Item = &'a Member>) -> Result<(), String> {
-    let is_earlier =
-        |one: &&Member| one.status != Status::Left && one.services_agent.is_some_and(|number| number < FIRST_AGENT);
+    let programs = |one: &Member| Programs { agent: one.services_agent, ..Programs::default() };
+    let is_earlier = |one: &&Member| one.status != Status::Left && programs(one).lack(Feature::PublishAddress);
     let name = |one: &Member| one.hostname.clone().unwrap_or_else(|| one.id.to_string());
     let earlier: Vec<_> = members.filter(is_earlier).map(name).collect();
     if earlier.is_empty() {

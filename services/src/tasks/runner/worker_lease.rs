@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use gossipd::api::{EndpointSpec, LEAVE_LABEL, LeaseRequest, PING_LABEL, SOCKET_LABEL};
 use gossipd::record::network::EndpointState;
-use gossipd_core::reserved::{ENGINE_LABEL, RESOURCES_LABEL, WORKER};
+use gossipd_core::reserved::{AgentRequest, ENGINE_LABEL, RESOURCES_LABEL, WORKER};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::model::protocol::{LEAVE_REQUEST, NETWORK, PING_REQUEST, socket_path};
+use crate::model::protocol::{NETWORK, line, socket_path};
 use crate::tasks::access::Access;
 
 /// How long this node counts as one that can run tasks after its agent has ended.
@@ -53,8 +53,8 @@ async fn hold(access: Arc<Access>) {
             state: EndpointState::Disabled,
             labels: [
                 socket.clone(),
-                (LEAVE_LABEL.to_owned(), LEAVE_REQUEST.to_owned()),
-                (PING_LABEL.to_owned(), PING_REQUEST.to_owned()),
+                (LEAVE_LABEL.to_owned(), line(&AgentRequest::Leave(true))),
+                (PING_LABEL.to_owned(), line(&AgentRequest::Ping(true))),
             ]
             .into_iter()
             .chain(of_engine.clone())
