@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! record <- wire <- node, ca
-//! record <- reserved
+//! record <- reserved, traffic
 //! dns
 //! ```
 #![forbid(unsafe_code)]
@@ -17,6 +17,7 @@ pub mod dns;
 pub mod node;
 pub mod record;
 pub mod reserved;
+pub mod traffic;
 #[cfg(feature = "node")]
 pub mod wire;
 

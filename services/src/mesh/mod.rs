@@ -74,6 +74,7 @@ use gossipd::client::Client;
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{ADDRESSES_LABEL, GATEWAY, KEY_LABEL};
+use gossipd_core::traffic::Machine;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -376,7 +377,8 @@ impl Agent {
     /// What this node should have. `labels`: see [`Agent::labels`]. None: changes were missing since the last check.
     fn wanted(&self, me: NodeId, labels: &BTreeMap<String, String>) -> Option<Wanted> {
         let now = Instant::now();
-        let restarting = &self.restarting.iter().map(|(node, until)| (*node, *until > now)).collect();
+        let machine = |until: &Instant| if *until > now { Machine::LostDaemon } else { Machine::WithoutDaemon };
+        let machines = &self.restarting.iter().map(|(node, until)| (*node, machine(until))).collect();
         let tables = self.tables.snapshot();
         if tables.resyncs() != self.resyncs {
             return None;
@@ -391,7 +393,7 @@ impl Agent {
             listening: &self.listening,
             table: &tables.network,
             members: &tables.members,
-            restarting,
+            machines,
             services,
             workers: &tables.workers(),
             lost_ports: &tables.lost_ports().into_iter().map(|lost| (lost.loser.id.as_str(), lost.port)).collect(),

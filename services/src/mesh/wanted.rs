@@ -3,9 +3,8 @@
 //! Inputs: attachments, endpoints, conflicts and members. Output: the [`NetworkConfig`].
 //!
 //! # Which tasks take traffic
-//! An endpoint takes new connections if it is enabled, its node runs, and the node is neither drained nor shuts down. The task of a service also needs its node's agent. If that
-//! leaves no task of a published port, those on such nodes get them, and then those on nodes that are down: gossipd may have failed there, and not
-//! the tasks.
+//! Enabled endpoints of the first [`Traffic`] class that has any. So tasks on nodes that are down get the connections if no other task is left:
+//! gossipd may have failed there, and not the tasks. A task whose node has no agent is a last resort, as its container may have ended.
 //!
 //! Of these, the nearest ones get the connections, if the service prefers them ([`Nearness`]).
 //!
@@ -20,22 +19,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use gossipd::api::{
-    Endpoint, Member, Nearness, PREFER_LABEL, PUBLISH_ADDRESS_LABEL, Preference, nearness, publish_subnets, weight,
+    Endpoint, Nearness, PREFER_LABEL, PUBLISH_ADDRESS_LABEL, Preference, nearness, publish_subnets, weight,
 };
 use gossipd::client::{MemberTable, NetworkTable};
 use gossipd::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
-use gossipd::record::{Availability, NodeId, Status};
+use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{
     ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, Feature, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL,
     TASK_LABEL,
 };
+use gossipd_core::traffic::{Machine, Observed, Policy, Traffic};
 
 use super::config::{Backends, NetworkConfig, Remote, Unpublished};
 use super::wireguard;
 use crate::host::listeners::Listening;
 use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
+use crate::model::placement;
 use crate::model::protocol::{NETWORK, programs};
-use crate::model::record;
 
 /// The ports on which the agent answers queries for names, on the address of the bridge.
 const NAME_SERVER: [PublishedPort; 2] = [(Protocol::Tcp, 53), (Protocol::Udp, 53)];
@@ -71,8 +71,8 @@ fn backends(candidates: &[Candidate<'_>], me: NodeId, nearness: &Nearness) -> Ba
     backends
 }
 
-/// Tasks that take traffic; those on drained nodes; those on nodes that are down. The first that are not empty count.
-type Tiers<'a> = [Vec<Candidate<'a>>; 3];
+/// Tasks by their class. The first class counts.
+type Tiers<'a> = BTreeMap<Traffic, Vec<Candidate<'a>>>;
 
 /// What gossipd tells.
 #[derive(Debug, Clone, Copy)]
@@ -89,8 +89,8 @@ pub(crate) struct Inputs<'a> {
     pub(crate) listening: &'a Listening,
     pub(crate) table: &'a NetworkTable,
     pub(crate) members: &'a MemberTable,
-    /// Nodes that are down because only their gossipd has ended. True: not long ago, so their tasks stay.
-    pub(crate) restarting: &'a BTreeMap<NodeId, bool>,
+    /// The machines of silent nodes, as far as they are known.
+    pub(crate) machines: &'a BTreeMap<NodeId, Machine>,
     /// Virtual addresses, each with the id of its service.
     pub(crate) services: &'a BTreeMap<Ipv4Addr, String>,
     /// Nodes whose agents run tasks.
@@ -143,24 +143,11 @@ impl Inputs<'_> {
         gateways.filter_map(subnet).collect()
     }
 
-    /// Whether a node's tasks run, as far as gossipd knows.
-    fn runs(&self, node: NodeId) -> bool {
-        if self.is_isolated {
-            return node == self.me;
-        }
-        // A node that has announced a restart is suspect if its machine is silent, and is down much later. The tasks of a machine
-        // that shuts down keep their connections for their grace period.
-        let is_gone =
-            |one: &Member| one.status == Status::Suspect && one.maintenance_s.is_some() && !one.is_shutting_down();
-        self.members.get(node).is_some_and(|member| member.status.is_up() && !is_gone(member))
-            || self.restarting.get(&node) == Some(&true)
-    }
-
-    /// Whether a node's tasks get new connections.
-    fn takes_traffic(&self, node: NodeId) -> bool {
-        let is_draining =
-            |member: &Member| member.availability == Some(Availability::Drain) || member.is_shutting_down();
-        self.runs(node) && !self.members.get(node).is_some_and(is_draining)
+    /// What this node knows of a node.
+    fn observed(&self, node: NodeId) -> Observed {
+        let listed = self.members.get(node).map_or(Observed::new(Status::Left, None), placement::observed);
+        let machine = self.machines.get(&node).copied().unwrap_or(Machine::Unknown);
+        Observed { machine, is_cut_off: self.is_isolated && node != self.me, ..listed }
     }
 
     /// The addresses of an endpoint that this machine can reach.
@@ -174,20 +161,24 @@ impl Inputs<'_> {
         self.table.addresses(endpoint).filter(is_reachable).collect()
     }
 
-    /// The place of a task in [`Tiers`]. The container of a node without an agent may have ended.
-    fn tier(&self, endpoint: &Endpoint) -> usize {
+    /// Whether a task gets new connections.
+    fn traffic(&self, endpoint: &Endpoint) -> Traffic {
         let is_unknown = endpoint.labels.contains_key(TASK_LABEL) && !self.workers.contains(&endpoint.node);
-        usize::from(!self.takes_traffic(endpoint.node) || is_unknown) + usize::from(!self.runs(endpoint.node))
+        self.observed(endpoint.node).traffic(Policy::Mesh).max(if is_unknown {
+            Traffic::LastResort
+        } else {
+            Traffic::Takes
+        })
     }
 
-    /// Whether a machine has vanished with its tasks. Connections to a task whose host still answers go on.
+    /// Whether a machine has vanished with its tasks.
     fn is_lost(&self, node: NodeId) -> bool {
-        !self.runs(node) && !self.restarting.contains_key(&node)
+        !self.observed(node).keeps_connections()
     }
 
     /// The tasks that get the connections.
     fn choose(&self, tiers: Tiers<'_>, nearness: &Nearness) -> Backends {
-        let tier = tiers.into_iter().find(|tier| !tier.is_empty()).unwrap_or_default();
+        let tier = tiers.into_values().next().unwrap_or_default();
         backends(&tier, self.me, nearness)
     }
 
@@ -199,11 +190,15 @@ impl Inputs<'_> {
             let id = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
             let Some(id) = id.filter(|id| known.contains(id)) else { continue };
             let addresses = self.reachable(endpoint, subnets);
-            let Some(tier) = tasks.entry(id).or_default().get_mut(self.tier(endpoint)) else { continue };
             if !addresses.is_empty() {
                 let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, 0)).collect();
                 config.lost.extend(sockets.iter().filter(|_| self.is_lost(endpoint.node)));
-                tier.push(Candidate { endpoint, sockets });
+                tasks
+                    .entry(id)
+                    .or_default()
+                    .entry(self.traffic(endpoint))
+                    .or_default()
+                    .push(Candidate { endpoint, sockets });
             }
         }
         let backends: BTreeMap<_, _> =
@@ -224,7 +219,7 @@ impl Inputs<'_> {
             let service = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
             let host = self.table.attachment(endpoint.network, endpoint.node).map(|one| one.data_path_addr);
             let addresses = self.reachable(endpoint, subnets);
-            let (tier, is_lost) = (self.tier(endpoint), self.is_lost(endpoint.node));
+            let (tier, is_lost) = (self.traffic(endpoint), self.is_lost(endpoint.node));
             for port in endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress || is_local) {
                 let key = (port.protocol, port.published);
                 // A process with the address of its node listens on the published port itself.
@@ -238,7 +233,7 @@ impl Inputs<'_> {
                     config.unpublished.insert(key, Unpublished::Reserved);
                     continue;
                 }
-                let Some(tier) = published.entry(key).or_default().get_mut(tier) else { continue };
+                let tier = published.entry(key).or_default().entry(tier).or_default();
                 let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, port.target)).collect();
                 config.lost.extend(sockets.iter().filter(|_| is_lost));
                 tier.push(Candidate { endpoint, sockets });
@@ -290,7 +285,8 @@ impl Inputs<'_> {
             (subnet, Remote { address, key: self.key(node).cloned(), inner_key, keeps_clients })
         };
         let can_encrypt = |node| self.gateway(node).is_some_and(|one| one.labels.contains_key(CAN_ENCRYPT_LABEL));
-        let securable = others().filter(|(node, ..)| self.has_secure_link && self.runs(*node) && can_encrypt(*node));
+        let runs = |node| self.observed(node).traffic(Policy::Mesh) != Traffic::None;
+        let securable = others().filter(|(node, ..)| self.has_secure_link && runs(*node) && can_encrypt(*node));
         let mut config = NetworkConfig {
             own,
             securable: securable.map(|(_, subnet, _)| subnet).collect(),
@@ -344,7 +340,7 @@ mod tests {
         second: (Option<&'static str>, Option<u16>),
         endpoints: Vec<Endpoint>,
         conflicts: Vec<Conflict>,
-        restarting: BTreeMap<NodeId, bool>,
+        machines: BTreeMap<NodeId, Machine>,
         is_isolated: bool,
         listening: Listening,
         services: BTreeMap<Ipv4Addr, String>,
@@ -361,7 +357,7 @@ mod tests {
                 second: (None, None),
                 endpoints,
                 conflicts: Vec::new(),
-                restarting: BTreeMap::new(),
+                machines: BTreeMap::new(),
                 is_isolated: false,
                 listening: Listening::default(),
                 services: BTreeMap::new(),
@@ -402,7 +398,7 @@ mod tests {
             let pool = "10.210.0.0/16".parse().unwrap();
             let (is_encrypted, has_secure_link) = (false, false);
             let (is_isolated, listening) = (self.is_isolated, &self.listening);
-            let (table, members, restarting) = (&table, &members, &self.restarting);
+            let (table, members, machines) = (&table, &members, &self.machines);
             let services = &self.services;
             Inputs {
                 me: id(1),
@@ -413,7 +409,7 @@ mod tests {
                 listening,
                 table,
                 members,
-                restarting,
+                machines,
                 services,
                 workers: &self.workers,
                 lost_ports: &self.lost_ports,
@@ -527,11 +523,11 @@ mod tests {
         cluster.statuses = ["ready", "suspect", "down"];
         assert_eq!(cluster.tasks(), ["10.130.0.2:80", "10.210.1.2:80"]);
         assert_eq!(cluster.config().lost, ["10.210.3.2:80".parse().unwrap()].into());
-        cluster.restarting.insert(id(3), true);
+        cluster.machines.insert(id(3), Machine::LostDaemon);
         assert_eq!(cluster.tasks().len(), 3, "only its gossipd has ended");
-        cluster.restarting.insert(id(3), false);
+        cluster.machines.insert(id(3), Machine::WithoutDaemon);
         assert_eq!((cluster.tasks().len(), cluster.config().lost.len()), (2, 0), "connections go on");
-        cluster.restarting.insert(id(3), true);
+        cluster.machines.insert(id(3), Machine::LostDaemon);
         cluster.availabilities = ["drain", "active", "active"];
         assert_eq!(cluster.tasks(), ["10.130.0.2:80", "10.210.3.2:80"]);
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use gossipd::api::{Capacity, Member};
-use gossipd::record::NodeId;
-use gossipd::record::Role;
 use gossipd::record::network::Cidr;
+use gossipd::record::{NodeId, Role};
+use gossipd_core::traffic::{Announced, Observed};
 use serde_json::Value;
 
 use super::json::{count, field, list, path, text};
@@ -205,6 +205,13 @@ pub(crate) fn capacity(member: &Member) -> Resources {
         ..Resources::default()
     };
     member.capacity.as_ref().map(of).unwrap_or_default()
+}
+
+/// What the rule about traffic needs of a member.
+pub(crate) fn observed(member: &Member) -> Observed {
+    let restart = if member.maintenance_s.is_some() { Announced::Restart } else { Announced::Nothing };
+    let announced = if member.is_shutting_down() { Announced::Shutdown } else { restart };
+    Observed { announced, ..Observed::new(member.status, member.availability) }
 }
 
 #[cfg(test)]

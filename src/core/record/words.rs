@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::limits::RecordError;
+use crate::traffic::{Observed, Policy, Traffic};
 
 macro_rules! word_enum {
     ($(#[$doc:meta])* $name:ident, $what:literal, $expected:literal { $($(#[$vdoc:meta])* $variant:ident = $word:literal / $shown:literal),+ $(,)? }) => {
@@ -90,7 +91,7 @@ impl Status {
 
     /// Whether the endpoints of a node take traffic: it is ready, and operators have not drained it.
     pub fn takes_traffic(self, availability: Option<Availability>) -> bool {
-        self == Self::Ready && availability != Some(Availability::Drain)
+        Observed::new(self, availability).traffic(Policy::Lists) == Traffic::Takes
     }
 }
 

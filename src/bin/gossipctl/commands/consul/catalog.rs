@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::query::{Query, Route};
 use crate::api::{CHECK_FAILURE_LABEL, Endpoint, Member, tags, weight};
 use crate::record::network::{EndpointState, Protocol};
-use crate::record::{Availability, NodeId, Status};
+use crate::record::{NodeId, Status};
 
 /// The value of a label with this prefix is a tag.
 const TAG_PREFIX: &str = "consul.tag.";
@@ -214,12 +214,13 @@ impl Node {
 
     fn checks(&self) -> Vec<Value> {
         let Member { status, availability, spec, .. } = &self.member;
-        let drain = (*availability == Some(Availability::Drain)).then(|| {
+        // Each check tells one cause for which the node takes no traffic.
+        let drain = (!Status::Ready.takes_traffic(*availability)).then(|| {
             let reason =
                 spec.iter().find(|entry| entry.field == "availability").and_then(|entry| entry.reason.as_deref());
             check(self, None, ["_node_maintenance", "Node Maintenance Mode", "maintenance"], reason.or(Some("drained")))
         });
-        let failure = (*status != Status::Ready).then_some("Agent not live or unreachable");
+        let failure = (!status.takes_traffic(None)).then_some("Agent not live or unreachable");
         drain.into_iter().chain([check(self, None, ["serfHealth", "Serf Health Status", ""], failure)]).collect()
     }
 }

@@ -1,0 +1,140 @@
+//! Which nodes get traffic: the one rule for the daemon's lists, DNS, `render`, Consul's API, the mesh, and the names of containers.
+//!
+//! Among the nodes of one [`Traffic`] class, [`Nearness`](crate::record::near::Nearness) chooses. It also puts nodes behind a broken link last.
+
+use crate::record::{Availability, Status};
+
+/// Whether the endpoints of a node get new connections. A lower class comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Traffic {
+    /// They do.
+    Takes,
+    /// They probably work, but should get connections only if no endpoint takes them.
+    LastResort,
+    /// They are probably gone.
+    None,
+}
+
+/// What a node has announced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Announced {
+    /// Nothing.
+    Nothing,
+    /// Its daemon restarts. If the node is suspect meanwhile, its machine is silent.
+    Restart,
+    /// Its machine shuts down. The node is suspect, and its programs have their grace period.
+    Shutdown,
+}
+
+/// What the reader knows about the machine of a node that does not answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Machine {
+    /// Nothing.
+    Unknown,
+    /// It refuses connections, so only its daemon has ended. That was a moment ago.
+    LostDaemon,
+    /// It has been without its daemon for a longer time.
+    WithoutDaemon,
+}
+
+/// What a reader knows about a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Observed {
+    /// Its status.
+    pub status: Status,
+    /// Its availability.
+    pub availability: Option<Availability>,
+    /// What it has announced.
+    pub announced: Announced,
+    /// Its machine.
+    pub machine: Machine,
+    /// The reader's own node is isolated, so the status of this other node is outdated.
+    pub is_cut_off: bool,
+}
+
+/// Who asks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Policy {
+    /// A list of endpoints.
+    Lists,
+    /// The mesh. A suspect node takes traffic there.
+    Mesh,
+}
+
+impl Observed {
+    /// A node of which the reader knows only this.
+    pub const fn new(status: Status, availability: Option<Availability>) -> Self {
+        Self { status, availability, announced: Announced::Nothing, machine: Machine::Unknown, is_cut_off: false }
+    }
+
+    /// Whether the node gets new connections.
+    pub fn traffic(self, policy: Policy) -> Traffic {
+        let Self { status, availability, announced, machine, is_cut_off } = self;
+        let is_silent = !status.is_up() || status == Status::Suspect && announced == Announced::Restart;
+        let is_doubtful = policy == Policy::Lists && status == Status::Suspect && machine != Machine::LostDaemon;
+        if is_cut_off || is_silent && machine != Machine::LostDaemon {
+            Traffic::None
+        } else if is_doubtful || announced == Announced::Shutdown || availability == Some(Availability::Drain) {
+            Traffic::LastResort
+        } else {
+            Traffic::Takes
+        }
+    }
+
+    /// Whether open connections to the node stay. Otherwise the mesh ends them, so that their clients do not wait.
+    pub fn keeps_connections(self) -> bool {
+        self.traffic(Policy::Mesh) != Traffic::None || self.machine != Machine::Unknown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::NodeId;
+    use crate::record::near::Nearness;
+
+    #[test]
+    fn state_of_a_node_decides_its_traffic_and_its_open_connections() {
+        use Status::{Down, Left, Ready, Suspect};
+        use Traffic::{LastResort, None, Takes};
+        let node = |status| Observed::new(status, Some(Availability::Active));
+        let with = |availability, status| Observed::new(status, Some(availability));
+        let after = |announced, status| Observed { announced, ..node(status) };
+        let on = |machine, status| Observed { machine, ..node(status) };
+        let rows = [
+            (node(Ready), Takes, true),
+            (Observed::new(Ready, Option::None), Takes, true),
+            (with(Availability::Pause, Ready), Takes, true),
+            (after(Announced::Restart, Ready), Takes, true),
+            (on(Machine::LostDaemon, Suspect), Takes, true),
+            (on(Machine::LostDaemon, Down), Takes, true),
+            (node(Suspect), Takes, true),
+            (with(Availability::Drain, Ready), LastResort, true),
+            (with(Availability::Drain, Suspect), LastResort, true),
+            (Observed { machine: Machine::LostDaemon, ..with(Availability::Drain, Down) }, LastResort, true),
+            (after(Announced::Shutdown, Suspect), LastResort, true),
+            (on(Machine::WithoutDaemon, Down), None, true),
+            (after(Announced::Restart, Suspect), None, false),
+            (after(Announced::Shutdown, Down), None, false),
+            (node(Down), None, false),
+            (with(Availability::Drain, Down), None, false),
+            (node(Left), None, false),
+            (Observed { is_cut_off: true, ..node(Ready) }, None, false),
+        ];
+        for (observed, traffic, keeps_connections) in rows {
+            assert_eq!(
+                (observed.traffic(Policy::Mesh), observed.keeps_connections()),
+                (traffic, keeps_connections),
+                "{observed:?}"
+            );
+        }
+        let listed = Status::ALL.iter().filter(|status| status.takes_traffic(Option::None));
+        assert_eq!(Vec::from_iter(listed), [&Ready]);
+
+        // A ready node behind a broken link comes last in its class.
+        let ([reached, unreached], labels) = ([1, 2].map(|n| NodeId::from_bytes([n; 16])), Default::default());
+        let nearness = Nearness::default().with_unreached([unreached]);
+        let first = |nodes: &[NodeId]| nearness.priorities(nodes.iter().map(|node| (*node, &labels)))[0] == 0;
+        assert_eq!([first(&[unreached, reached]), first(&[unreached])], [false, true]);
+    }
+}
