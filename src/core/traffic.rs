@@ -52,15 +52,6 @@ pub struct Observed {
     pub is_cut_off: bool,
 }
 
-/// Who asks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Policy {
-    /// A list of endpoints.
-    Lists,
-    /// The mesh. A suspect node takes traffic there.
-    Mesh,
-}
-
 impl Observed {
     /// A node of which the reader knows only this.
     pub const fn new(status: Status, availability: Option<Availability>) -> Self {
@@ -68,10 +59,10 @@ impl Observed {
     }
 
     /// Whether the node gets new connections.
-    pub fn traffic(self, policy: Policy) -> Traffic {
+    pub fn traffic(self) -> Traffic {
         let Self { status, availability, announced, machine, is_cut_off } = self;
         let is_silent = !status.is_up() || status == Status::Suspect && announced == Announced::Restart;
-        let is_doubtful = policy == Policy::Lists && status == Status::Suspect && machine != Machine::LostDaemon;
+        let is_doubtful = status == Status::Suspect && machine != Machine::LostDaemon;
         if is_cut_off || is_silent && machine != Machine::LostDaemon {
             Traffic::None
         } else if is_doubtful || announced == Announced::Shutdown || availability == Some(Availability::Drain) {
@@ -83,7 +74,7 @@ impl Observed {
 
     /// Whether open connections to the node stay. Otherwise the mesh ends them, so that their clients do not wait.
     pub fn keeps_connections(self) -> bool {
-        self.traffic(Policy::Mesh) != Traffic::None || self.machine != Machine::Unknown
+        self.traffic() != Traffic::None || self.machine != Machine::Unknown
     }
 }
 
@@ -108,7 +99,7 @@ mod tests {
             (after(Announced::Restart, Ready), Takes, true),
             (on(Machine::LostDaemon, Suspect), Takes, true),
             (on(Machine::LostDaemon, Down), Takes, true),
-            (node(Suspect), Takes, true),
+            (node(Suspect), LastResort, true),
             (with(Availability::Drain, Ready), LastResort, true),
             (with(Availability::Drain, Suspect), LastResort, true),
             (Observed { machine: Machine::LostDaemon, ..with(Availability::Drain, Down) }, LastResort, true),
@@ -123,7 +114,7 @@ mod tests {
         ];
         for (observed, traffic, keeps_connections) in rows {
             assert_eq!(
-                (observed.traffic(Policy::Mesh), observed.keeps_connections()),
+                (observed.traffic(), observed.keeps_connections()),
                 (traffic, keeps_connections),
                 "{observed:?}"
             );

@@ -14,9 +14,10 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use gossipd::api::{Member, nearness};
-use gossipd::record::{Availability, NodeId, Status};
+use gossipd::api::nearness;
+use gossipd::record::NodeId;
 use gossipd_core::dns::Data;
+use gossipd_core::traffic::Traffic;
 
 use crate::cluster::{ListedTask, Tables};
 use crate::engine::name_servers::DOMAIN;
@@ -25,6 +26,7 @@ use crate::model::attached::SHORT_ID_CHARS;
 use crate::model::document::Document;
 use crate::model::net::only_v4;
 use crate::model::network::{DOCKER_NETWORK, Membership};
+use crate::model::placement;
 use crate::model::task::State;
 
 /// Before the name of a service: all of its tasks.
@@ -258,22 +260,16 @@ fn is_ready(task: &ListedTask, has_starting: bool) -> bool {
 /// The addresses of a service's tasks that take traffic: of the nearest ones, if it prefers them. `has_starting`: of all, also of those
 /// that are not ready yet, or are about to move.
 fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv4Addr> {
-    let is_up = |task: &&ListedTask| {
-        let member = tables.members.get(task.node);
-        member.is_some_and(|one| one.status.is_up() && (has_starting || one.availability != Some(Availability::Drain)))
+    let traffic = |task: &ListedTask| {
+        tables.members.get(task.node).map_or(Traffic::None, |one| placement::observed(one).traffic())
     };
     let own = tables.tasks().iter().filter(|task| task.service_id == service.id);
-    let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting)).filter(is_up).collect();
-    let labels = service.spec.traffic_labels();
+    let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting) && traffic(task) != Traffic::None).collect();
     if has_starting {
         return ready.into_iter().flat_map(v4).collect();
     }
-    let is_going =
-        |one: &Member| one.status == Status::Suspect && (one.is_shutting_down() || one.maintenance_s.is_some());
-    let stays = |task: &&ListedTask| !tables.members.get(task.node).is_some_and(is_going);
-    if ready.iter().any(stays) {
-        ready.retain(stays);
-    }
+    let (first, labels) = (ready.iter().map(|task| traffic(task)).min(), service.spec.traffic_labels());
+    ready.retain(|task| Some(traffic(task)) == first);
     let priorities = nearness(tables.members.iter()).priorities(ready.iter().map(|task| (task.node, &labels)));
     ready.into_iter().zip(priorities).filter(|(_, priority)| *priority == 0).flat_map(|(task, _)| v4(task)).collect()
 }

@@ -28,7 +28,7 @@ use gossipd_core::reserved::{
     ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, Feature, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL,
     TASK_LABEL,
 };
-use gossipd_core::traffic::{Machine, Observed, Policy, Traffic};
+use gossipd_core::traffic::{Machine, Observed, Traffic};
 
 use super::config::{Backends, NetworkConfig, Remote, Unpublished};
 use super::wireguard;
@@ -164,11 +164,7 @@ impl Inputs<'_> {
     /// Whether a task gets new connections.
     fn traffic(&self, endpoint: &Endpoint) -> Traffic {
         let is_unknown = endpoint.labels.contains_key(TASK_LABEL) && !self.workers.contains(&endpoint.node);
-        self.observed(endpoint.node).traffic(Policy::Mesh).max(if is_unknown {
-            Traffic::LastResort
-        } else {
-            Traffic::Takes
-        })
+        self.observed(endpoint.node).traffic().max(if is_unknown { Traffic::LastResort } else { Traffic::Takes })
     }
 
     /// Whether a machine has vanished with its tasks.
@@ -285,7 +281,7 @@ impl Inputs<'_> {
             (subnet, Remote { address, key: self.key(node).cloned(), inner_key, keeps_clients })
         };
         let can_encrypt = |node| self.gateway(node).is_some_and(|one| one.labels.contains_key(CAN_ENCRYPT_LABEL));
-        let runs = |node| self.observed(node).traffic(Policy::Mesh) != Traffic::None;
+        let runs = |node| self.observed(node).traffic() != Traffic::None;
         let securable = others().filter(|(node, ..)| self.has_secure_link && runs(*node) && can_encrypt(*node));
         let mut config = NetworkConfig {
             own,
@@ -520,7 +516,7 @@ mod tests {
         let mut cluster = Cluster::new();
         cluster.endpoints.extend([web(1, "10.210.1.2/24"), web(2, "10.130.0.2/24"), web(3, "10.210.3.2/24")]);
         assert_eq!(cluster.tasks(), ["10.130.0.2:80", "10.210.1.2:80", "10.210.3.2:80"]);
-        cluster.statuses = ["ready", "suspect", "down"];
+        cluster.statuses = ["ready", "ready", "down"];
         assert_eq!(cluster.tasks(), ["10.130.0.2:80", "10.210.1.2:80"]);
         assert_eq!(cluster.config().lost, ["10.210.3.2:80".parse().unwrap()].into());
         cluster.machines.insert(id(3), Machine::LostDaemon);
@@ -594,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn task_behind_a_broken_link_or_on_a_machine_that_goes_off_gets_connections_only_if_it_is_the_last() {
+    fn task_of_a_suspect_or_behind_a_broken_link_gets_connections_only_if_it_is_the_last() {
         use gossipd::api::{REACH_KEY, SHUTDOWN_KEY};
         let used = |cluster: &Cluster| {
             let published = cluster.config().published.into_values();
@@ -602,7 +598,7 @@ mod tests {
         };
         for (case, status, second, is_used) in [
             ("restarts", "ready", (None, Some(10)), true),
-            ("may refute", "suspect", (None, None), true),
+            ("may refute", "suspect", (None, None), false),
             ("broken link", "ready", (Some(REACH_KEY), None), false),
             ("shuts down", "suspect", (Some(SHUTDOWN_KEY), None), false),
             ("silent after its goodbye", "suspect", (None, Some(10)), false),

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::limits::RecordError;
-use crate::traffic::{Observed, Policy, Traffic};
+use crate::traffic::{Observed, Traffic};
 
 macro_rules! word_enum {
     ($(#[$doc:meta])* $name:ident, $what:literal, $expected:literal { $($(#[$vdoc:meta])* $variant:ident = $word:literal / $shown:literal),+ $(,)? }) => {
@@ -91,7 +91,7 @@ impl Status {
 
     /// Whether the endpoints of a node take traffic: it is ready, and operators have not drained it.
     pub fn takes_traffic(self, availability: Option<Availability>) -> bool {
-        Observed::new(self, availability).traffic(Policy::Lists) == Traffic::Takes
+        Observed::new(self, availability).traffic() == Traffic::Takes
     }
 }
 
