@@ -27,7 +27,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context as _, Result};
 use gossipd::api::watch::Topic;
 use gossipd::api::{Endpoint, Member};
-use gossipd::client::{Client, MemberTable, NetworkTable, ResyncReason, Update, WatchOptions};
+use gossipd::client::{Client, MemberTable, NetworkTable, Notice, ResyncReason, Standing, Update, WatchOptions};
 use gossipd::record::network::{Cidr, EndpointId, EndpointState};
 use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{self, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, RESOURCES_LABEL, WORKER};
@@ -82,8 +82,6 @@ pub(crate) struct Tables {
     tasks: OnceLock<Arc<[ListedTask]>>,
     /// See [`Tables::attached`]. Empty after a change of endpoints.
     attached: OnceLock<Arc<[Attached]>>,
-    /// See [`Tables::resyncs`].
-    resyncs: u64,
     /// How many updates have changed something else than a spec entry.
     pub(crate) other_changes: u64,
     /// The event stream is interrupted, since this node is in no cluster, or gossipd does not answer.
@@ -133,7 +131,6 @@ impl Tables {
 
             tasks: OnceLock::new(),
             attached: OnceLock::new(),
-            resyncs: 0,
             other_changes: 0,
             is_interrupted: false,
         }
@@ -158,21 +155,19 @@ impl Tables {
         removed.retain(|service| has_tasks(service) && !self.services.exists(&service.id, &service.name));
         self.removed_services = removed;
 
-        self.resyncs += u64::from(matches!(update, Update::Resync { .. }));
         self.other_changes +=
             u64::from(!matches!(update, Update::Change(change) if change.values.topic() == Some(Topic::Specs)));
         self.is_interrupted = false;
     }
 
-    /// How many times changes were missing. The tables keep their content until the snapshot arrives. gossipd may have been restarted:
-    /// then the snapshot has the tasks of this node only.
-    pub(crate) const fn resyncs(&self) -> u64 {
-        self.resyncs
-    }
-
     /// Whether there may be news that the tables do not get by themselves soon.
     pub(crate) const fn is_interrupted(&self) -> bool {
         self.is_interrupted
+    }
+
+    /// Whether the tables can be trusted. gossipd that has just started knows the tasks of its own node only.
+    pub(crate) const fn standing(&self) -> Standing {
+        self.members.standing()
     }
 
     /// This node; none: it is in no cluster.
@@ -414,8 +409,19 @@ impl SharedTables {
         self.change(|tables| tables.apply(update));
     }
 
+    /// Takes what gossipd has told about its own knowledge.
+    pub(crate) fn set_standing(&self, standing: Standing) {
+        if self.snapshot().standing() != standing {
+            self.change(|tables| {
+                tables.members.follow(&Notice::Standing(standing));
+                tables.other_changes += 1;
+            });
+        }
+    }
+
     /// gossipd tells nothing at present.
     pub(crate) fn interrupt(&self) {
+        self.set_standing(Standing::Disconnected);
         self.change(|tables| tables.is_interrupted = true);
     }
 
@@ -436,20 +442,25 @@ impl SharedTables {
     pub(crate) async fn follow(&self, client: &Client) -> Result<()> {
         let mut updates = client.watch(WatchOptions::default());
         loop {
-            let update = tokio::select! {
-                update = updates.next() => update.context("the event stream has ended")?,
+            let notice = tokio::select! {
+                notice = updates.next_notice() => notice.context("the event stream has ended")?,
                 () = self.reconnect.notified() => {
                     updates = client.watch(WatchOptions::default());
-                    Ok(Update::Resync { reason: ResyncReason::Gone("the event stream was interrupted".to_owned()) })
+                    let reason = ResyncReason::Gone("the event stream was interrupted".to_owned());
+                    Ok(Notice::Update(Update::Resync { reason }))
                 }
             };
-            match update {
-                Ok(update) => {
+            match notice {
+                Ok(Notice::Update(update)) => {
                     if let Update::Resync { reason } = &update {
+                        // The tables keep their content until the snapshot arrives.
                         tracing::warn!("missed changes: {reason}");
+                        self.set_standing(Standing::Disconnected);
                     }
                     self.apply(&update);
                 }
+                Ok(Notice::Standing(standing)) => self.set_standing(standing),
+                Ok(_) => {}
                 // The subscription reconnects by itself. The tables keep their content until then.
                 Err(error) => {
                     tracing::warn!("{error}");

@@ -8,7 +8,7 @@ use gossipd::api::{
     InitRequest, JoinRequest, LeaveRequest, ManagerStatus, Member, NodeOptions, ProblemKind, RemoveRequest, SelfInfo,
     UpdateRequest,
 };
-use gossipd::client::ClientError;
+use gossipd::client::{ClientError, Standing};
 use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd_core::reserved::{ENGINE_LABEL, WORKER};
 use serde_json::{Value, json};
@@ -32,8 +32,6 @@ const INFO_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the first request of a command waits for gossipd.
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pause between two questions to gossipd.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// What every Docker Engine has for the tasks of services. Programs choose among them.
 const PLUGINS: [(&str, &str); 8] = [
     ("Log", "fluentd"),
@@ -298,11 +296,13 @@ impl Api {
         let remotes = field(body, "RemoteAddrs").as_array().into_iter().flatten().filter_map(address).collect();
         self.client.join(&JoinRequest { token, remotes, node: options(body)? }).await?;
         // The first full-state sync brings the services and nodes. The node is a member in any case.
+        let mut changes = self.tables.changes();
         let has_joined = async {
-            while !self.client.self_info().await?.cluster.is_none_or(|cluster| cluster.joined) {
-                sleep(POLL_INTERVAL).await;
-            }
-            Ok::<_, ClientError>(())
+            self.catch_up(self.client.self_info().await?.cluster.map_or(0, |cluster| cluster.revision)).await?;
+            // The sender lives as long as the tables.
+            let _ =
+                changes.wait_for(|tables| matches!(tables.standing(), Standing::Current | Standing::Isolated)).await;
+            Ok::<_, Refusal>(())
         };
         let _ = timeout(JOIN_TIMEOUT, has_joined).await;
         Ok(Value::Null)

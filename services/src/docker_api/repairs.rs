@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use gossipd::api::{Degraded, Member};
+use gossipd::api::Member;
+use gossipd::client::Standing;
 use gossipd::record::{Role, Status};
 use tokio::time::sleep;
 
@@ -103,8 +104,7 @@ impl Api {
     }
 
     async fn repair(&self, due: &BTreeSet<String>) -> Result<(), Refusal> {
-        let cluster = self.manager().await?.cluster;
-        if cluster.is_none_or(|cluster| !cluster.joined || cluster.degraded.contains(&Degraded::Isolated)) {
+        if self.tables.snapshot().standing() != Standing::Current {
             return Ok(());
         }
         let writer = self.writer().await?;

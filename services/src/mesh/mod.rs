@@ -28,16 +28,13 @@
 //!
 //! # A restart of gossipd
 //! gossipd that has just started knows the tasks of its own node only. Until it has compared its lists with other nodes, this
-//! machine keeps the configuration that it has.
+//! machine keeps the configuration that it has, for [`SYNC_PATIENCE`] at most. A node that hears no other node uses its own tasks, if it has any.
 //!
 //! # What the event stream does not tell
-//! * A node that hears no other node keeps its member list. Then it uses its own tasks only, if there are any. The agent looks
-//!   every [`POLL_INTERVAL`].
 //! * Another program may delete or replace the rules of the firewall. The agent looks every [`POLL_INTERVAL`] whether there was any change.
 //! * A process of this machine may begin to listen on a published port. The port is its own from then on. The agent looks every
 //!   [`LISTENING_INTERVAL`]: the list takes milliseconds.
 
-mod complete_lists;
 mod config;
 mod firewall;
 pub(crate) mod flow;
@@ -69,8 +66,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result};
-use gossipd::api::{AttachRequest, Degraded, EndpointSpec, EndpointsRequest, ProgramReport, SelfInfo};
-use gossipd::client::Client;
+use gossipd::api::{AttachRequest, EndpointSpec, EndpointsRequest, ProgramReport};
+use gossipd::client::{Client, Standing};
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{ADDRESSES_LABEL, GATEWAY, KEY_LABEL};
@@ -80,7 +77,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use self::complete_lists::CompleteLists;
 use self::config::{NetworkConfig, SECURE, TUNNEL};
 use self::lost_tasks::LostTasks;
 use self::other_firewalls::OtherFirewalls;
@@ -119,6 +115,8 @@ const CLAIM_DELAY: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of looking for processes that listen on a published port.
 const LISTENING_INTERVAL: Duration = Duration::from_secs(10);
+/// Longest wait for the first sync of gossipd. None of the other nodes may run.
+const SYNC_PATIENCE: Duration = Duration::from_secs(10);
 /// How long the tasks of a host stay that has lost only its gossipd.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
 /// The setting with which this machine forwards packets.
@@ -136,8 +134,6 @@ struct Agent {
     tables: SharedTables,
     local: Local,
     secure_link: SecureLink,
-    /// How many times changes were missing before the last check ([`Tables::resyncs`](crate::cluster::Tables::resyncs)).
-    resyncs: u64,
     /// Nodes whose gossipd has ended, but not their host, and until when their tasks get new connections.
     restarting: BTreeMap<NodeId, Instant>,
     /// See [`links::host_addresses`].
@@ -150,9 +146,8 @@ struct Agent {
     listening_due: Instant,
     /// When this node may claim a subnet: the other nodes' claims have arrived by then.
     claim_due: Option<Instant>,
-    complete_lists: CompleteLists,
-    /// Whether this node hears no other node.
-    is_isolated: bool,
+    /// When this node goes on although gossipd has not synced.
+    sync_due: Option<Instant>,
     /// Nodes that were suspect or down at the last pass.
     silent: BTreeSet<NodeId>,
     lost_tasks: LostTasks,
@@ -225,19 +220,18 @@ pub(crate) async fn run_agent(
                 due = Instant::now() + RETRY;
             }
             agent.report_problem(done.err()).await;
-            let soon = agent.restarting.values().chain(&agent.claim_due).chain(&agent.complete_lists.due);
+            let soon = agent.restarting.values().chain(&agent.claim_due).chain(&agent.sync_due);
             due = soon.copied().filter(|at| *at > Instant::now()).fold(due, Instant::min);
         }
         agent.test_tunnels().await;
         let changed = tokio::select! {
             changed = timeout_at(due, changes.changed()) => changed,
             () = sleep(POLL_INTERVAL) => {
-                let isolated = agent.client.self_info().await.map_or(agent.is_isolated, |daemon| is_isolated(&daemon));
                 let is_read = agent.listening_due <= Instant::now();
                 let needs_look = agent.needs_firewall_look() || agent.lost_tasks.is_due();
                 let waits = agent.applied.as_ref().is_some_and(NetworkConfig::waits_for_answers);
                 let has_other_listeners = is_read && agent.has_ports() && listeners::read().is_some_and(|found| found != agent.listening);
-                if waits || isolated != agent.is_isolated || needs_look || has_other_listeners {
+                if waits || needs_look || has_other_listeners {
                     due = Instant::now();
                 }
                 if is_read {
@@ -259,11 +253,6 @@ pub(crate) async fn run_agent(
     }
 }
 
-/// Whether the daemon hears no other node.
-fn is_isolated(daemon: &SelfInfo) -> bool {
-    daemon.cluster.as_ref().is_some_and(|cluster| cluster.degraded.contains(&Degraded::Isolated))
-}
-
 impl Agent {
     fn new(
         client: Client,
@@ -277,7 +266,6 @@ impl Agent {
             client,
             tables,
             local,
-            resyncs: 0,
             restarting: BTreeMap::new(),
             addresses: String::new(),
             overlaps: Overlaps::default(),
@@ -285,8 +273,7 @@ impl Agent {
             listening: Listening::default(),
             listening_due: Instant::now(),
             claim_due: None,
-            complete_lists: CompleteLists::unknown(),
-            is_isolated: false,
+            sync_due: None,
             silent: BTreeSet::new(),
             lost_tasks: LostTasks::default(),
             applied: None,
@@ -310,24 +297,19 @@ impl Agent {
 
     /// One pass.
     async fn check(&mut self) -> Result<()> {
-        let (resyncs, revision) = {
-            let tables = self.tables.snapshot();
-            (tables.resyncs(), tables.network.revision())
-        };
-        if resyncs != self.resyncs {
-            (self.resyncs, self.complete_lists) = (resyncs, CompleteLists::unknown());
+        let standing = self.tables.snapshot().standing();
+        self.sync_due =
+            (standing == Standing::NotSynced).then(|| self.sync_due.unwrap_or_else(|| Instant::now() + SYNC_PATIENCE));
+        if standing == Standing::Disconnected || self.sync_due.is_some_and(|due| Instant::now() < due) {
+            return Ok(());
         }
         // Read each time: the node has a new id after it has left and rejoined.
         let daemon = self.client.self_info().await?;
         let me = daemon.id;
-        self.is_isolated = is_isolated(&daemon);
         self.daemon = daemon
             .cluster
             .as_ref()
             .map(|cluster| Daemon { advertised: cluster.advertise_addr.ip(), listening: cluster.listen_addr.ip() });
-        if !self.complete_lists.are_told(&self.client, &daemon, revision).await? {
-            return Ok(());
-        }
         self.find_restarting_daemons().await;
         // Without a list, the ports of other processes stay theirs.
         let has_ports = self.has_ports();
@@ -344,7 +326,8 @@ impl Agent {
         self.secure_link.update(&self.tables);
         let labels = self.labels(me)?;
         // The lists may be incomplete again, or have their first port. The next check follows at once.
-        let wanted = self.wanted(me, &labels).filter(|wanted| has_ports || wanted.config.published.is_empty());
+        let wanted =
+            self.wanted(me, &labels, standing).filter(|wanted| has_ports || wanted.config.published.is_empty());
         let Some(Wanted { is_attached, is_told, subnets, mut config, revision }) = wanted else {
             return Ok(());
         };
@@ -374,13 +357,13 @@ impl Agent {
         failed.map_or(Ok(()), Err)
     }
 
-    /// What this node should have. `labels`: see [`Agent::labels`]. None: changes were missing since the last check.
-    fn wanted(&self, me: NodeId, labels: &BTreeMap<String, String>) -> Option<Wanted> {
+    /// What this node should have. `labels`: see [`Agent::labels`]. None: the tables no longer have this standing.
+    fn wanted(&self, me: NodeId, labels: &BTreeMap<String, String>, standing: Standing) -> Option<Wanted> {
         let now = Instant::now();
         let machine = |until: &Instant| if *until > now { Machine::LostDaemon } else { Machine::WithoutDaemon };
         let machines = &self.restarting.iter().map(|(node, until)| (*node, machine(until))).collect();
         let tables = self.tables.snapshot();
-        if tables.resyncs() != self.resyncs {
+        if tables.standing() != standing {
             return None;
         }
         let services = &tables.virtual_services().map(|(address, one)| (address, one.id.clone())).collect();
@@ -389,7 +372,7 @@ impl Agent {
             pool: self.args.default_addr_pool,
             is_encrypted: self.args.encrypted,
             has_secure_link: self.secure_link.exists(),
-            is_isolated: self.is_isolated,
+            is_isolated: standing == Standing::Isolated,
             listening: &self.listening,
             table: &tables.network,
             members: &tables.members,
@@ -499,7 +482,7 @@ impl Agent {
         if probes.is_due() {
             let finding = {
                 let tables = self.tables.snapshot();
-                probes.next_round(self.applied.as_ref().filter(|_| !self.is_isolated && tables.is_synced()), &tables);
+                probes.next_round(self.applied.as_ref().filter(|_| tables.standing() == Standing::Current), &tables);
                 probes.finding(self.args.data_path_port, &tables)
             };
             report.tell(&self.client, finding).await;

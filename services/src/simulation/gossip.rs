@@ -11,7 +11,7 @@ use gossipd::api::{
     BOOT_LABEL, Degraded, Endpoint, EndpointSpec, EndpointsRequest, LeaseRequest, Member, ProblemKind, ProgramReport,
     RegisterRequest, SelfInfo, SpecEntry,
 };
-use gossipd::client::{ClientError, ResyncReason, Update};
+use gossipd::client::{ClientError, ResyncReason, Standing, Update};
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
 use gossipd::record::{Availability, NodeId, Status};
 use gossipd_core::reserved::{GATEWAY, WORKER};
@@ -125,6 +125,15 @@ impl Gossipd {
             endpoints: self.known.tables.iter().flat_map(|table| table.endpoints.values().cloned()).collect(),
             conflicts: Vec::new(),
         });
+        reader.set_standing(self.standing());
+    }
+
+    fn standing(&self) -> Standing {
+        match (self.has_joined(), self.is_isolated) {
+            (false, _) => Standing::NotSynced,
+            (true, true) => Standing::Isolated,
+            (true, false) => Standing::Current,
+        }
     }
 
     pub(super) fn stop(&mut self) {
@@ -249,6 +258,7 @@ impl Gossipd {
             |other: &usize| *other != self.me && self.heard[*other].is_none_or(|(at, _)| at.elapsed() > DETECTION);
         let silent: Vec<_> = (0..MACHINES).filter(is_silent).collect();
         self.is_isolated = silent.len() == MACHINES - 1;
+        self.reader.iter().for_each(|reader| reader.set_standing(self.standing()));
         if !self.is_isolated {
             for other in silent {
                 if self.heard[other].is_some() && self.members[other].status == Status::Ready {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gossipd::api::Member;
-
+use gossipd::client::Standing;
 use gossipd::record::{NodeId, Status};
 use tokio::time::Instant;
 
@@ -119,11 +119,11 @@ impl Decisions {
 
     /// What this node does next.
     pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks) -> Decided {
-        let now_ms = self.now_ms();
+        let (now_ms, tables) = (self.now_ms(), own.access.tables.snapshot());
+        self.is_complete &= tables.standing() == Standing::Current;
         if !self.is_complete {
             self.interrupt();
         }
-        let tables = own.access.tables.snapshot();
         let members: Vec<&Member> = tables.members.iter().filter(|member| member.status != Status::Left).collect();
         let mut workers = tables.workers();
         workers.insert(me);

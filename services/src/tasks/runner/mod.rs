@@ -22,12 +22,38 @@
 //! # Tasks with data
 //! Such a task ([`OwnTasks::has_data`]) is live until its container is known to have ended: a live task holds its slot on all nodes.
 
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use self::decisions::Decided;
+use anyhow::Result;
+use gossipd::client::Standing;
+use gossipd::record::NodeId;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use self::containers::Containers;
+use self::decisions::{Decided, Decisions};
+use self::own_tasks::{OwnTask, OwnTasks};
+use self::own_volumes::OwnVolumes;
+use self::steps::{Done, Steps};
+use self::uses::depends_on_volumes;
 use super::access::Access;
+use super::container::{Exit, Outcome, Started};
+use super::mounted_files;
+use super::start_failures::StartFailures;
+use crate::cluster::report::{Report, Reports};
 use crate::host::metrics::{STARTS, TASKS};
+use crate::host::tools::LastError;
+use crate::model::document::Document;
 use crate::model::net::Subnet;
+use crate::model::problem::Problem;
+use crate::model::record::TaskRecord;
+use crate::model::service::Mode;
+use crate::model::task::State;
+use crate::planner::plan::{Action, Reason};
 
 mod containers;
 mod decisions;
@@ -42,41 +68,11 @@ mod worker_lease;
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
-use std::net::IpAddr;
-use std::path::PathBuf;
-use std::time::Duration;
-
-use anyhow::Result;
-use gossipd::api::Degraded;
-
-use gossipd::record::NodeId;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
-
-use self::containers::Containers;
-use self::decisions::Decisions;
-use self::own_tasks::{OwnTask, OwnTasks};
-use self::own_volumes::OwnVolumes;
-use self::steps::{Done, Steps};
-use self::uses::depends_on_volumes;
-use super::container::{Exit, Outcome, Started};
-use super::mounted_files;
-use super::start_failures::StartFailures;
-use crate::cluster::report::{Report, Reports};
-use crate::host::tools::LastError;
-use crate::model::document::Document;
-use crate::model::problem::Problem;
-use crate::model::record::TaskRecord;
-use crate::model::service::Mode;
-use crate::model::task::State;
-use crate::planner::plan::{Action, Reason};
-
 /// Interval of passes while something changes: the planner waits for times, too.
 const TICK: Duration = Duration::from_millis(100);
 /// How long after the last change a pass each [`POLL_INTERVAL`] is enough.
 const CALM_AFTER: Duration = Duration::from_secs(5);
-/// Interval of asking the daemon whether it hears others, and the Docker Engine for its containers.
+/// Interval of asking the daemon whether it runs, and the Docker Engine for its containers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After a longer time between two answers of the daemon, one of the two programs has stood still.
 const PAUSE_MIN: Duration = Duration::from_millis(2_800);
@@ -102,6 +98,8 @@ struct Runner {
     reports: (Report, Reports<{ VOLUME_REPORTS.len() }>),
     /// When the daemon has last answered.
     answered: Instant,
+    /// The last answer was that of the node whose tables these are.
+    has_answer: bool,
     /// Since when the daemon is in no cluster.
     left_since: Option<Instant>,
 }
@@ -161,14 +159,15 @@ impl Runner {
             start_failures: StartFailures::default(),
             reports: (Report::new("services"), Reports::new(VOLUME_REPORTS)),
             answered: Instant::now(),
+            has_answer: false,
             left_since: None,
         }
     }
 
-    /// Asks the daemon for what the event stream does not tell.
+    /// Asks the daemon who this node is. The answer also shows that neither program has stood still.
     async fn poll(&mut self) -> Result<()> {
         self.containers.set_old();
-        self.decisions.is_complete = false;
+        self.has_answer = false;
         let daemon = self.own.access.daemon.self_info().await?;
         if std::mem::replace(&mut self.answered, Instant::now()).elapsed() > PAUSE_MIN {
             self.decisions.interrupt();
@@ -182,11 +181,9 @@ impl Runner {
         if !tables.snapshot().is_synced() {
             return Ok(());
         }
-        self.decisions.is_complete = cluster.joined && !cluster.degraded.contains(&Degraded::Isolated);
         if self.own.me() != Some(daemon.id) {
             // The event stream of a new membership may not be open yet.
             if tables.snapshot().own().is_none_or(|own| own.id != daemon.id) {
-                self.decisions.is_complete = false;
                 if tables.snapshot().is_interrupted() {
                     tables.reconnect();
                 }
@@ -196,6 +193,7 @@ impl Runner {
             self.volumes.adopt(&tables, cluster.id, daemon.id);
             self.decisions.interrupt();
         }
+        self.has_answer = true;
         for state in State::ALL {
             TASKS.set(state.word(), self.own.iter().filter(|(_, own)| own.record.state == state).count());
         }
@@ -248,6 +246,8 @@ impl Runner {
     }
 
     async fn pass(&mut self) -> Result<()> {
+        self.decisions.is_complete =
+            self.has_answer && self.own.access.tables.snapshot().standing() == Standing::Current;
         // The network agent claims the subnet.
         let subnet = |me: NodeId| Some((me, self.own.access.tables.snapshot().subnet(me)?));
         let Some((me, subnet)) = self.own.me().and_then(subnet) else { return Ok(()) };

@@ -116,6 +116,7 @@ impl Machine {
             endpoints: tasks.iter().chain([&gateway]).cloned().map(parse).collect(),
             conflicts: Vec::new(),
         });
+        self.runner.own.access.tables.set_standing(Standing::Current);
     }
 
     /// Waits for the next result of a step.
