@@ -26,10 +26,6 @@
 //! | `rpc_server`, `address_watch`, `maintenance` | the other tasks of a membership |
 //! | `history` | the files with what this node has seen |
 //! | `daemon` | joins and leaves clusters |
-//! | `versions` | versions of gossipd among the members |
-//! | `refusals` | who has to do what if certificates are refused |
-//! | `broken_links` | ready members that this node does not reach itself |
-//! | `autolock`, `autoscaling` | the findings about locked managers; about seeds, founders and forgotten managers |
 //! | `findings`, `systemd` | what is wrong with this node and its cluster; the watchdog |
 //! | `history_task` | feeds the history |
 //! | `http` | the local API |
@@ -43,10 +39,7 @@
 //! before it is used.
 
 mod address_watch;
-mod autolock;
-mod autoscaling;
 mod boot;
-mod broken_links;
 pub mod config;
 mod convert;
 mod daemon;
@@ -73,7 +66,6 @@ mod program_calls;
 mod program_reports;
 mod protocol_task;
 mod references;
-mod refusals;
 mod rpc_server;
 mod security;
 mod services_data;
@@ -81,7 +73,6 @@ mod services_dir;
 mod storage;
 mod systemd;
 mod time;
-mod versions;
 
 use std::io;
 use std::net::SocketAddr;

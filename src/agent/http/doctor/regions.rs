@@ -6,7 +6,7 @@ use std::time::Duration;
 use gossipd_client::api::{Finding, FindingCode, Member, Severity};
 use gossipd_core::node::reachability::{COUNTED, PathReport};
 
-use crate::agent::refusals::list;
+use crate::agent::findings::refusals::list;
 
 /// No cable between two places on earth needs so long, there and back.
 const SLOW: Duration = Duration::from_millis(400);

@@ -6,6 +6,12 @@
 //! A new finding needs: a line in the list of [`FindingCode`], its class in [`class`], the fact in [`MemberFacts`], its text in
 //! [`MemberFacts::check`], and a row in the test.
 
+mod autolock;
+mod autoscaling;
+mod broken_links;
+pub(super) mod refusals;
+mod versions;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,10 +26,11 @@ use gossipd_core::record::spec::Timestamp;
 use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 use gossipd_core::wire::protocol::Protocol;
 
+use self::autolock::Autolock;
+use self::autoscaling::Autoscaling;
+use self::refusals::{Refusals, list, name, shortened};
+use self::versions::Versions;
 use super::address_watch::ignored_addresses;
-use super::autolock::Autolock;
-use super::autoscaling::{self, Autoscaling};
-use super::broken_links;
 use super::convert::manager_status;
 use super::daemon::token_source::ca_key_on_disk;
 use super::daemon::unattended::SeedState;
@@ -33,13 +40,11 @@ use super::mutex::lock;
 use super::net::refused::{WRONG_CLOCK, differs_from, rejoin_here};
 use super::protocol_task::errors::Stopped;
 use super::protocol_task::messages::IdentityConflict;
-use super::refusals::{Refusals, list, name, shortened};
 use super::security::lost_managers;
 use super::security::restored::Restore;
 use super::security::settings::Registers;
 use super::services_data;
 use super::time::{rfc3339, unix_ms};
-use super::versions::Versions;
 
 /// Lost settings listed in a finding.
 const SETTINGS_MAX: usize = 20;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use gossipd_core::node::Member;
 
-use super::security::Trust;
-use super::security::settings::{Registers, earlier_managers};
+use crate::agent::security::Trust;
+use crate::agent::security::settings::{Registers, earlier_managers};
 
 /// What this node knows of autolock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

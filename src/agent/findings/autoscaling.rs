@@ -5,9 +5,9 @@ use gossipd_core::node::{Member, Node};
 use gossipd_core::record::Role;
 use gossipd_core::record::spec::{SpecField, SpecKey, Subject, Timestamp};
 
-use super::daemon::unattended::SeedState;
 use super::refusals::list;
-use super::security::join::token_spec;
+use crate::agent::daemon::unattended::SeedState;
+use crate::agent::security::join::token_spec;
 
 const NEW_TOKEN: &str = "write the output of 'gossipctl join-token -q worker' (for managers: 'gossipctl join-token -q founder') on a manager of that cluster into the token file here, and into the launch template";
 

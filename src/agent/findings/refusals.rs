@@ -4,9 +4,11 @@ use gossipd_core::node::Member;
 use gossipd_core::record::{NodeId, Role, Status};
 use gossipd_core::wire::certificate::ca_tag;
 
-use super::net::refused::{Cause, RESTORED_MANAGER, Side, WRONG_CLOCK, differs_from, leave_or_follow, rejoin_here};
-use super::protocol_task::rpc_client::Untrusted;
-use super::security::Trust;
+use crate::agent::net::refused::{
+    Cause, RESTORED_MANAGER, Side, WRONG_CLOCK, differs_from, leave_or_follow, rejoin_here,
+};
+use crate::agent::protocol_task::rpc_client::Untrusted;
+use crate::agent::security::Trust;
 
 /// Names listed in a finding; further ones are only counted.
 const NAMES_MAX: usize = 5;
@@ -27,7 +29,7 @@ struct Refusal {
 
 /// All such members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Refusals {
+pub(in crate::agent) struct Refusals {
     all: Vec<Refusal>,
     /// Another member accepts this node's certificate.
     is_accepted: bool,
@@ -38,7 +40,7 @@ pub(super) struct Refusals {
 impl Refusals {
     /// `others`: all members but this node. `trusted`: the CAs that this node trusts. `has_newer_manager`: a manager among the seeds
     /// has a newer CA.
-    pub(super) fn among(
+    pub(in crate::agent) fn among(
         others: &[&Member],
         trusted: &[Vec<u8>],
         trust: &Trust,
@@ -113,17 +115,17 @@ impl Refusals {
     }
 
     /// Whether a finding about this node explains why the member is down here.
-    pub(super) fn is_explained(&self, member: &Member) -> bool {
+    pub(in crate::agent) fn is_explained(&self, member: &Member) -> bool {
         self.all.iter().any(|one| one.id == member.swim.identity.id && self.is_here(one))
     }
 
     /// Whether managers may run though this node reaches none: then no new one is needed.
-    pub(super) fn explain_missing_managers(&self) -> bool {
+    pub(in crate::agent) fn explain_missing_managers(&self) -> bool {
         self.all.iter().any(|one| one.role == Role::Manager || self.is_here(one))
     }
 
     /// What is wrong if this node has to join again, and the remedy.
-    pub(super) fn unknown_ca(&self, role: Role) -> Option<(String, String)> {
+    pub(in crate::agent) fn unknown_ca(&self, role: Role) -> Option<(String, String)> {
         let is_unknown = |one: &Refusal| one.cause == Cause::Ca(Side::Here);
         let names = self.names(is_unknown);
         if names.is_empty() {
@@ -144,7 +146,7 @@ impl Refusals {
     }
 
     /// What is wrong with the clocks, and the remedy, if no member accepts this node's certificate for that reason.
-    pub(super) fn clock_here(&self) -> Option<(String, String)> {
+    pub(in crate::agent) fn clock_here(&self) -> Option<(String, String)> {
         let differing = self.all.iter().filter(|one| self.is_here(one));
         let (one, ahead_ms) = differing
             .filter_map(|one| match one.cause {
@@ -160,7 +162,7 @@ impl Refusals {
     }
 
     /// What has to be done on the machines of other members, and how many these are.
-    pub(super) fn needs_there(&self) -> (String, usize) {
+    pub(in crate::agent) fn needs_there(&self) -> (String, usize) {
         let there: Vec<_> = self.all.iter().filter(|one| one.is_down && !self.is_here(one)).collect();
         let needs: Vec<_> = there
             .iter()
@@ -183,18 +185,18 @@ impl Refusals {
 }
 
 /// The host name of a member.
-pub(super) fn name(member: &Member) -> String {
+pub(in crate::agent) fn name(member: &Member) -> String {
     let record = member.meta.as_ref();
     record.map_or_else(|| member.swim.identity.id.to_string(), |record| record.hostname.clone())
 }
 
 /// The first names, and the number of further ones.
-pub(super) fn list(names: &[String]) -> String {
+pub(in crate::agent) fn list(names: &[String]) -> String {
     shortened(names, NAMES_MAX)
 }
 
 /// The first `count` names, separated by commas, and the number of further ones.
-pub(super) fn shortened(names: &[String], count: usize) -> String {
+pub(in crate::agent) fn shortened(names: &[String], count: usize) -> String {
     let named = names.iter().take(count).map(String::as_str).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(count) {
         0 => named,
@@ -205,7 +207,7 @@ pub(super) fn shortened(names: &[String], count: usize) -> String {
 #[cfg(test)]
 impl Refusals {
     /// A worker has a CA that this node does not know.
-    pub(super) fn unknown_to(name: &str) -> Self {
+    pub(in crate::agent) fn unknown_to(name: &str) -> Self {
         Self::of(&[(name, Role::Worker, Cause::Ca(Side::Here))], false)
     }
 
