@@ -1,0 +1,275 @@
+//! Each fact causes its finding, and the findings name their remedies.
+
+use gossipd_client::api::NodeCounts;
+use gossipd_core::node::{Degraded, Health};
+use gossipd_core::record::{Availability, ClusterId, NodeId};
+
+use super::autolock::Autolock;
+use super::autoscaling::Autoscaling;
+use super::facts::{CaRotation, MemberFacts};
+use super::refusals::Refusals;
+use super::versions::Versions;
+use super::*;
+use crate::agent::daemon::unattended::SeedState;
+use crate::agent::protocol_task::messages::IdentityConflict;
+use crate::agent::security::restored::Restore;
+
+const NOW_MS: u64 = 1_800_000_000_000;
+
+fn well() -> MemberFacts {
+    MemberFacts {
+        now_ms: NOW_MS,
+        cluster: ClusterId::from_bytes([1; 16]),
+        role: Role::Worker,
+        availability: Availability::Active,
+        advertise: ([10, 0, 0, 5], 7946).into(),
+        address_problems: Vec::new(),
+        ignored_addresses: Vec::new(),
+        write_error: None,
+        lost_database: None,
+        service_errors: Vec::new(),
+        listen_errors: Vec::new(),
+        program_reports: Vec::new(),
+        health: Health::default(),
+        clocks: Vec::new(),
+        is_joined: true,
+        is_forming: false,
+        contact: Some(([10, 0, 0, 1], 7946).into()),
+        versions: Versions::EQUAL,
+        certificate_expires_at_ms: NOW_MS + 1,
+        renewal_error: None,
+        nodes: NodeCounts::default(),
+        down: Vec::new(),
+        managers_up: vec!["m1".to_owned()],
+        managers_down: vec!["m2".to_owned()],
+        ca_change: None,
+        refusals: Refusals::default(),
+        is_backup_outdated: false,
+        restore: None,
+        false_reporters: Vec::new(),
+        broken_links: Vec::new(),
+        autolock: Autolock::default(),
+        autoscaling: Autoscaling::default(),
+        conflict: None,
+        spec_store_percent: 79,
+        failing_checks: Vec::new(),
+    }
+}
+
+fn facts(change: impl FnOnce(&mut MemberFacts)) -> Facts {
+    let mut known = well();
+    change(&mut known);
+    Facts::Inside(Box::new(known))
+}
+
+fn sick(reason: Degraded) -> Facts {
+    facts(|known| known.health.reasons = vec![reason])
+}
+
+fn changing(waiting: &[&str], is_down: bool) -> Facts {
+    let waiting = waiting.iter().map(|name| (*name).to_owned()).collect();
+    let reason = Some("manager m3 was removed".to_owned());
+    facts(|known| known.ca_change = Some(CaRotation { reason, waiting, is_down }))
+}
+
+fn without_managers(down: &[&str], role: Role) -> Facts {
+    facts(|known| {
+        known.role = role;
+        known.managers_up.clear();
+        known.managers_down = down.iter().map(|name| (*name).to_owned()).collect();
+    })
+}
+
+fn only_manager(change: impl FnOnce(&mut Autoscaling)) -> Facts {
+    facts(|known| {
+        (known.role, known.managers_up) = (Role::Manager, Vec::new());
+        change(&mut known.autoscaling);
+    })
+}
+
+/// Each local finding with facts that cause it. The test below fails for a missing code.
+fn cases() -> Vec<(FindingCode, Facts)> {
+    use FindingCode as Code;
+    vec![
+        (
+            Code::Removed,
+            Facts::Outside { removed: Some("this node was removed".to_owned()), seeds: SeedState::default() },
+        ),
+        (Code::NotInCluster, Facts::Outside { removed: None, seeds: SeedState::default() }),
+        (Code::NotSynced, facts(|known| known.is_joined = false)),
+        (Code::Isolated, sick(Degraded::Isolated)),
+        (Code::UdpBlocked, sick(Degraded::UdpBlocked)),
+        (Code::Slow, sick(Degraded::Slow)),
+        (Code::ClockSkew, sick(Degraded::ClockSkew)),
+        (Code::Storage, facts(|known| known.write_error = Some("the disk of /x is full".to_owned()))),
+        (Code::StoreLost, facts(|known| known.lost_database = Some("/x/store.redb".into()))),
+        (Code::AddressMissing, facts(|known| known.address_problems = vec!["no interface has it".to_owned()])),
+        (Code::CertExpired, facts(|known| known.certificate_expires_at_ms = NOW_MS)),
+        (Code::CertExpiring, facts(|known| known.renewal_error = Some("no manager is known".to_owned()))),
+        (Code::NoManager, without_managers(&[], Role::Worker)),
+        (Code::ManagersDown, without_managers(&["m1", "m2"], Role::Worker)),
+        (Code::CaUnknown, facts(|known| known.refusals = Refusals::unknown_to("w2"))),
+        (Code::MembersDown, facts(|known| known.down = vec![(NodeId::from_bytes([2; 16]), "w2".to_owned())])),
+        (Code::CaChanging, changing(&[], false)),
+        (Code::ServicesInvalid, facts(|known| known.service_errors = vec!["web.toml:3: unknown field".to_owned()])),
+        (Code::ChecksFailing, facts(|known| known.failing_checks = vec!["web (HTTP status 503)".to_owned()])),
+        (Code::FalseReports, facts(|known| known.false_reporters = vec!["w2".to_owned()])),
+        (Code::VersionSkew, facts(|known| known.versions.too_old = vec!["w2 (gossipd 0.1.0)".to_owned()])),
+        (Code::SpecsFull, facts(|known| known.spec_store_percent = 80)),
+        (Code::ListenFailed, facts(|known| known.listen_errors = vec!["dns.listen: cannot listen".to_owned()])),
+        (
+            Code::IdentityConflict,
+            facts(|known| known.conflict = Some(IdentityConflict { addr: None, yields: true, at_ms: NOW_MS })),
+        ),
+        (
+            Code::ProgramReport,
+            facts(|known| known.program_reports = vec![("the command failed".to_owned(), "repair it".to_owned())]),
+        ),
+        (Code::BackupOutdated, facts(|known| known.is_backup_outdated = true)),
+        (Code::SettingsLost, facts(|known| known.restore = Some(Restore { has_old_ca: true, lost: Vec::new() }))),
+        (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
+        (Code::ManagerLocked, facts(|known| known.autolock.is_locked_here = true)),
+        (Code::ManagerUnsealed, facts(|known| known.autolock.earlier = vec!["m2".to_owned()])),
+        (
+            Code::TokenOutdated,
+            only_manager(|known| (known.is_lone_founder, known.seeds.newer_ca) = (true, well().contact)),
+        ),
+        (Code::FounderAlone, only_manager(|known| known.seeds.unmet = vec!["m2".to_owned()])),
+        (Code::ManagerForgotten, only_manager(|known| known.forgotten = vec!["m3".to_owned()])),
+        (Code::TokenLost, only_manager(|known| known.lost_token = Some(Role::Worker))),
+        (Code::AutolockTokenFile, facts(|known| known.autolock.token_file = Some("/x/token".into()))),
+        (Code::GroupsMerged, facts(|known| known.autoscaling.merged = Some("10.0.0.1:1 10.0.0.2:1".to_owned()))),
+    ]
+}
+
+#[test]
+fn each_fact_causes_its_finding() {
+    for (code, facts) in cases() {
+        let findings = facts.findings();
+        assert_eq!(findings.iter().map(|finding| finding.code).collect::<Vec<_>>(), [code], "{facts:?}");
+        let there: Vec<_> = facts.table().filter(|(_, _, is_there)| *is_there).map(|(code, ..)| code).collect();
+        assert_eq!(there, [code]);
+        assert!(!findings[0].what.is_empty() && !findings[0].remedy.is_empty());
+    }
+    let local: Vec<_> = FindingCode::ALL.into_iter().filter(|code| class(*code).is_some()).collect();
+    assert_eq!(cases().into_iter().map(|(code, _)| code).collect::<Vec<_>>(), local);
+}
+
+#[test]
+fn healthy_cluster_has_no_findings() {
+    let cases = [
+        facts(|_| ()),
+        // Managers issue their own certificates, and admit nodes.
+        without_managers(&[], Role::Manager),
+        without_managers(&["m2"], Role::Manager),
+        // Any machine at a seed can claim a newer CA.
+        facts(|known| {
+            let seeds = &mut known.autoscaling.seeds;
+            (seeds.newer_ca, seeds.join_error) = (known.contact, Some("its token is outdated".to_owned()));
+        }),
+    ];
+    for facts in cases {
+        assert_eq!(facts.findings(), [], "{facts:?}");
+        assert_eq!(facts.table().filter(|(_, _, is_there)| *is_there).count(), 0);
+    }
+}
+
+#[test]
+fn ca_rotation_is_reported_until_it_is_complete() {
+    let said =
+        |facts: &Facts| facts.findings().into_iter().map(|f| format!("{}: {}", f.what, f.remedy)).collect::<String>();
+    insta::assert_snapshot!(said(&changing(&[], false)), @"the cluster's CA is being changed (manager m3 was removed): until that is over, a machine that has held the old key can still issue certificates: wait: it takes seconds, and 'gossipctl ca' shows how far it is; a node that reports ca-unknown needs 'gossipctl join' with a present token");
+    insta::assert_snapshot!(said(&changing(&["w3"], true)), @"the cluster's CA is being changed (manager m3 was removed), and waits for w3: until that is over, a machine that has held the old key can still issue certificates: start gossipd on the nodes that are down, or run 'gossipctl node rm NODE' on a manager");
+}
+
+#[test]
+fn finding_about_clocks_says_how_they_differ_as_no_node_knows_which_one_is_right() {
+    const HOUR_MS: i64 = 3_600_000;
+    let said = |clocks: &[(&str, i64)]| {
+        let facts = facts(|known| {
+            known.health.reasons = vec![Degraded::ClockSkew];
+            known.clocks = clocks.iter().map(|(name, hours)| ((*name).to_owned(), hours * HOUR_MS)).collect();
+        });
+        facts.findings().into_iter().map(|f| f.what).collect::<String>()
+    };
+    // Three machines: an exact one, and two that are 5 h ahead.
+    insta::assert_snapshot!(said(&[("b", 5), ("c", 5)]), @"the clock of this machine differs by 10 s or more from that of most other members: it is 5 h behind that of b, 5 h behind that of c");
+    // One is 5 h ahead, and one 3 h behind: what these two say. The exact one is between them, and says nothing.
+    insta::assert_snapshot!(said(&[("a", -5), ("c", -8)]), @"the clock of this machine differs by 10 s or more from that of most other members: it is 5 h ahead of that of a, 8 h ahead of that of c");
+    insta::assert_snapshot!(said(&[("a", 3), ("b", 8)]), @"the clock of this machine differs by 10 s or more from that of most other members: it is 3 h behind that of a, 8 h behind that of b");
+    // One is 2 h ahead, and one 5 h: what the exact one says, and the last one. The other is between them.
+    insta::assert_snapshot!(said(&[("b", 2), ("c", 5)]), @"the clock of this machine differs by 10 s or more from that of most other members: it is 2 h behind that of b, 5 h behind that of c");
+    insta::assert_snapshot!(said(&[("a", -5), ("b", -3)]), @"the clock of this machine differs by 10 s or more from that of most other members: it is 5 h ahead of that of a, 3 h ahead of that of b");
+    let remedy = sick(Degraded::ClockSkew).findings().remove(0).remedy;
+    insta::assert_snapshot!(remedy, @"run 'timedatectl' on these machines: where it says 'System clock synchronized: no', run 'timedatectl set-ntp true'");
+}
+
+#[test]
+fn missing_sync_refers_to_the_finding_that_says_why() {
+    let advice = |change: fn(&mut MemberFacts)| {
+        let facts = facts(|known| {
+            known.is_joined = false;
+            change(known);
+        });
+        let found = facts.findings().into_iter().find(|finding| finding.code == FindingCode::NotSynced);
+        found.unwrap().remedy
+    };
+    let certificate = advice(|known| known.certificate_expires_at_ms = NOW_MS);
+    assert_eq!(certificate, "do what 'cert-expired' says: that ends this, too");
+    let ca = advice(|known| known.refusals = Refusals::unknown_to("w2"));
+    assert_eq!(ca, "do what 'ca-unknown' says: that ends this, too");
+    assert!(advice(|_| ()).starts_with("run 'gossipctl doctor"));
+}
+
+#[test]
+fn finding_about_versions_names_the_nodes_and_the_version_that_is_needed() {
+    let said = |change: fn(&mut Versions)| {
+        let findings = facts(|known| change(&mut known.versions)).findings();
+        findings.into_iter().map(|f| format!("{}: {}", f.what, f.remedy)).collect::<String>()
+    };
+    insta::assert_snapshot!(said(|versions| versions.too_old = vec!["w2 (gossipd 0.1.0)".to_owned()]), @"this node exchanges nothing with w2 (gossipd 0.1.0): the versions are too far apart: upgrade them to gossipd 0.1.0 or later");
+    insta::assert_snapshot!(said(|versions| versions.too_new = vec!["w2 (gossipd 0.9.0)".to_owned()]), @"this node exchanges nothing with w2 (gossipd 0.9.0): the versions are too far apart: upgrade this node, one version after the other");
+    insta::assert_snapshot!(said(|versions| versions.refusal = Some("use gossipd 0.9.0".to_owned())), @"a member refuses the requests of this node: use gossipd 0.9.0: install that version here");
+}
+
+#[test]
+fn only_findings_about_this_node_degrade_it() {
+    let found = cases().into_iter().flat_map(|(_, facts)| facts.findings()).map(|finding| finding.code);
+    let degraded: Vec<_> = found.filter(|code| degrades(*code)).map(FindingCode::word).collect();
+    let expected = [
+        "removed",
+        "not-synced",
+        "isolated",
+        "udp-blocked",
+        "slow",
+        "clock-skew",
+        "storage",
+        "address-missing",
+        "cert-expired",
+        "ca-unknown",
+        "token-outdated",
+    ];
+    assert_eq!(degraded, expected);
+}
+
+#[test]
+fn problems_come_first_and_long_lists_are_shortened() {
+    let facts = facts(|known| {
+        known.health.reasons = vec![Degraded::Slow];
+        known.managers_up.clear();
+        known.down = (1..=7).map(|n| (NodeId::from_bytes([n; 16]), format!("w{n}"))).collect();
+    });
+    let said: Vec<_> = facts.findings().into_iter().map(|f| format!("{}: {}", f.severity.word(), f.what)).collect();
+    insta::assert_snapshot!(said.join("\n"), @"
+    problem: no manager is reachable (m2): no node can join, and certificates are not renewed
+    warning: this node, or its datagrams, are delayed
+    warning: 7 members are down: w1, w2, w3, w4, w5 and 2 more
+    ");
+}
+
+#[test]
+fn codes_without_a_class_are_those_that_only_doctor_reports() {
+    for code in FindingCode::ALL {
+        assert_eq!(class(code).is_none(), code.command() == "doctor", "{code:?}");
+    }
+}
