@@ -3,15 +3,14 @@
 use gossipd_client::api::{HistoryQuery, parse_time};
 
 use super::config::Settings;
-use super::dns;
 use super::history::reading;
-use super::instance_data;
+use super::machine::instance_data;
 use super::net::seeds;
 use super::security::founder::FounderToken;
 use super::security::join_token::Token;
 use super::security::unlock_key::UnlockKey;
-use super::services_dir;
 use super::storage::state_dir;
+use super::{dns, services_dir};
 
 /// A join token or an unlock key, as an operator types it.
 pub fn join_token(text: &str) {

@@ -5,31 +5,26 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `references` | finds the network or endpoint that a request names |
 //! | `mutex`, `time`, `logging` | locks; times and durations as text; log output |
 //! | `net` | sockets between nodes, TLS, addresses of this machine |
 //! | `config` | configuration file and command line |
 //! | `storage` | the state directory and the database in it |
 //! | `metrics` | Prometheus metrics |
-//! | `program_reports` | problems that programs of this machine report |
 //! | `convert` | protocol core's types to API types |
 //! | `event_log` | recent changes, for the event stream |
 //! | `protocol_task` | the task that owns the `Node`; write-behind to the database |
 //! | `security` | keys, certificates, join tokens, CA rotation; join and renewal between nodes |
 //! | `leases` | endpoints that are tied to connections |
 //! | `membership` | handles of a running membership |
-//! | `boot` | endpoints that end with a boot of the machine |
-//! | `health_checks` | the task that checks this node's endpoints |
-//! | `endpoints` | which endpoints can take traffic; writes to those of this node |
-//! | `program_calls` | calls between programs of different nodes |
-//! | `services_data` | the secrets of the services agent: in backups, and when a manager goes |
-//! | `rpc_server`, `address_watch`, `maintenance` | the other tasks of a membership |
+//! | `endpoints` | which endpoints can take traffic; writes to those of this node, and their health checks |
+//! | `programs` | calls between programs, their reports, and the data of the services agent |
+//! | `member_tasks` | the other tasks of a membership: TCP server, addresses, periodic jobs |
 //! | `history` | the files with what this node has seen |
+//! | `machine` | the boot of this machine, and its place at a provider |
 //! | `daemon` | joins and leaves clusters |
-//! | `findings`, `systemd` | what is wrong with this node and its cluster; the watchdog |
-//! | `history_task` | feeds the history |
+//! | `findings` | what is wrong with this node and its cluster |
 //! | `http` | the local API |
-//! | `listeners` | addresses for DNS and metrics |
+//! | `daemon_tasks` | feeds the history; addresses for DNS and metrics; systemd's watchdog |
 //! | `dns` | DNS server |
 //! | `services_dir` | services that files register |
 //! | `fuzzing` | bodies of the fuzz targets |
@@ -38,40 +33,31 @@
 //! Blocking calls run on other threads. A task may be stopped at any await: state that must survive is on the disk
 //! before it is used.
 
-mod address_watch;
-mod boot;
 pub mod config;
 mod convert;
 mod daemon;
+mod daemon_tasks;
 mod dns;
 mod endpoints;
 mod event_log;
 mod findings;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
-mod health_checks;
 mod history;
-mod history_task;
 mod http;
-mod instance_data;
 mod leases;
-mod listeners;
 pub mod logging;
-mod maintenance;
+mod machine;
+mod member_tasks;
 mod membership;
 pub mod metrics;
 mod mutex;
 mod net;
-mod program_calls;
-mod program_reports;
+mod programs;
 mod protocol_task;
-mod references;
-mod rpc_server;
 mod security;
-mod services_data;
 mod services_dir;
 mod storage;
-mod systemd;
 mod time;
 
 use std::io;
@@ -91,8 +77,12 @@ use tokio::task::JoinHandle;
 
 use self::config::{ConfigError, OnTerminate, Overrides, Settings};
 use self::daemon::{Daemon, ResumeError};
+use self::daemon_tasks::listeners::FirstTry;
+use self::daemon_tasks::systemd;
+use self::endpoints::health_checks;
 use self::http::unix_socket::{ApiSocket, SocketError};
-use self::listeners::FirstTry;
+use self::machine::instance_data;
+use self::member_tasks::rpc_server;
 use self::security::founder::FounderToken;
 use self::storage::files::StateError;
 use self::storage::state_dir::StateDir;
@@ -281,7 +271,7 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
     let reloads = tokio::sync::watch::Sender::new(0_u64);
     tokio::spawn(services_dir::run(Arc::clone(&daemon), reloads.subscribe(), stopped.clone()));
     tokio::spawn(Arc::clone(&daemon).follow_seeds(stopped.clone()));
-    let history = tokio::spawn(history_task::run(Arc::clone(&daemon), stopped.clone()));
+    let history = tokio::spawn(daemon_tasks::history::run(Arc::clone(&daemon), stopped.clone()));
     after_first_sync(&daemon, systemd::run(Arc::clone(&daemon), stopped));
     let reason = loop {
         tokio::select! {

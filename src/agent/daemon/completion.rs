@@ -15,10 +15,10 @@ use gossipd_core::wire::rpc::Reply;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::agent::member_tasks::rpc_server::Service;
 use crate::agent::net::tcp::Topic;
 use crate::agent::protocol_task::errors::Stopped;
 use crate::agent::protocol_task::handle::CoreHandle;
-use crate::agent::rpc_server::Service;
 use crate::agent::security::Trust;
 use crate::agent::security::standing::{self, Surroundings};
 

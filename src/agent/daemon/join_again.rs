@@ -17,7 +17,7 @@ use super::{
     Daemon, FIRST_SYNC_DEADLINE, RESTART_NOTICE_DEADLINE, already_in_cluster, announce, check_remotes, join_problem,
     parse_token,
 };
-use crate::agent::address_watch::AddressConfig;
+use crate::agent::member_tasks::address_watch::AddressConfig;
 use crate::agent::membership::{Membership, count_nodes};
 use crate::agent::metrics;
 use crate::agent::net::addresses::{Addresses, interface_addrs};

@@ -36,14 +36,15 @@ use tokio::time::{sleep, timeout};
 
 use self::completion::{Completion, FORMING};
 use self::unattended::SeedState;
-use super::address_watch::{AddressConfig, AddressWatch};
-use super::boot;
 use super::config::{OnTerminate, Settings};
+use super::endpoints::health_checks;
 use super::event_log::EventLog;
-use super::health_checks;
 use super::history;
 use super::leases::Leases;
-use super::maintenance::{SavedContacts, maintain, save_contacts};
+use super::machine::boot;
+use super::member_tasks::address_watch::{AddressConfig, AddressWatch};
+use super::member_tasks::maintenance::{SavedContacts, maintain, save_contacts};
+use super::member_tasks::rpc_server::{self, Service};
 use super::membership::{Membership, count_nodes};
 use super::metrics::{self, Recorder};
 use super::mutex::lock;
@@ -53,12 +54,12 @@ use super::net::addresses::{
 use super::net::seeds;
 use super::net::sockets::{BindError, Sockets};
 use super::net::tcp::Connection;
-use super::program_calls::{self, CALLS_MAX};
-use super::program_reports::ProgramReports;
+use super::programs::calls::{self, CALLS_MAX};
+use super::programs::reports::ProgramReports;
+use super::programs::services_data;
 use super::protocol_task::clock::Clock;
 use super::protocol_task::messages::CoreProgress;
 use super::protocol_task::{self, TaskEnv};
-use super::rpc_server::{self, Service};
 use super::security::founder::{self, Damaged, FounderToken};
 use super::security::join::{self, JoinError, Joined};
 use super::security::join_token::{Token, TokenError};
@@ -66,7 +67,6 @@ use super::security::seal::LOCKED;
 use super::security::standing::{self, Surroundings};
 use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
-use super::services_data;
 use super::storage::files::StateError;
 use super::storage::state_dir::{Mark, SharedState, StateDir, StoredCluster};
 use super::time::{parse_duration, rfc3339, unix_ms};
@@ -691,7 +691,7 @@ impl Daemon {
         let _handover =
             if force { None } else { Some(services_data::check_handover(&membership, self.me(), otherwise).await?) };
         tokio::select! {
-            () = program_calls::before_leave(&membership.core) => {}
+            () = calls::before_leave(&membership.core) => {}
             () = self.stopping() => {}
         }
         let acknowledged = announce(&membership, Command::Leave, LEAVE_DEADLINE).await;

@@ -8,9 +8,9 @@ use gossipd_core::node::{Instant, Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState, Protocol, PublishedPort};
 use gossipd_core::record::{NodeId, RecordError};
 
+use super::references::{find_network, not_attached};
 use crate::agent::convert::streamed_member;
 use crate::agent::membership::{Membership, isolated_ms};
-use crate::agent::references::{find_network, not_attached};
 use crate::session::DownNodes;
 
 /// Which endpoints to list. An empty field selects all.

@@ -13,10 +13,10 @@ use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkError, NetworkId};
 use gossipd_core::wire::endpoint_delta::VersionRef;
 
+use super::health_checks::Check;
+use super::references::{Prefer, derive_id, find_endpoint, find_network, hostname, network_title, not_attached};
 use crate::agent::convert::parse_endpoint;
-use crate::agent::health_checks::Check;
 use crate::agent::membership::Membership;
-use crate::agent::references::{Prefer, derive_id, find_endpoint, find_network, hostname, network_title, not_attached};
 
 /// Requests with this many endpoints are parsed on another thread: the protocol task runs on this one.
 const SPECS_MANY: usize = 256;

@@ -16,19 +16,19 @@ use super::autoscaling::{self, Autoscaling};
 use super::broken_links;
 use super::refusals::{Refusals, name};
 use super::versions::Versions;
-use crate::agent::address_watch::ignored_addresses;
 use crate::agent::convert::manager_status;
 use crate::agent::daemon::token_source::ca_key_on_disk;
 use crate::agent::daemon::unattended::SeedState;
 use crate::agent::daemon::{Daemon, meetings};
+use crate::agent::member_tasks::address_watch::ignored_addresses;
 use crate::agent::membership::Membership;
 use crate::agent::mutex::lock;
+use crate::agent::programs::services_data;
 use crate::agent::protocol_task::errors::Stopped;
 use crate::agent::protocol_task::messages::IdentityConflict;
 use crate::agent::security::lost_managers;
 use crate::agent::security::restored::Restore;
 use crate::agent::security::settings::Registers;
-use crate::agent::services_data;
 use crate::agent::time::unix_ms;
 
 /// Wrong failure reports of one member in some ten minutes that are a finding.

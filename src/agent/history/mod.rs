@@ -1,4 +1,4 @@
-//! The history: what this node has seen, in files that outlive the daemon. `history_task` feeds it.
+//! The history: what this node has seen, in files that outlive the daemon. `daemon_tasks::history` feeds it.
 //!
 //! | module | content |
 //! |---|---|

@@ -14,14 +14,15 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::extract::{App, MayWrite};
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use super::stream_body::Source;
 use crate::agent::mutex::lock;
-use crate::agent::services_data::{self, Part};
+use crate::agent::programs::services_data::{self, Part};
 use crate::agent::storage::backup::{END_BYTES, around_services_data};
 use crate::agent::time::unix_ms;
+
+#[cfg(test)]
+use super::openapi;
 
 /// The media type of the archive.
 const TAR: &str = "application/x-tar";

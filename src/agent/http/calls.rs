@@ -9,11 +9,12 @@ use tokio::io::AsyncReadExt as _;
 
 use super::extract::{App, Body, MayWrite, Reference};
 use super::members::find;
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use super::stream_body::Source;
-use crate::agent::program_calls;
+use crate::agent::programs::calls;
+
+#[cfg(test)]
+use super::openapi;
 
 /// The media type of a program's answer.
 const BYTES: &str = "application/octet-stream";
@@ -39,11 +40,11 @@ async fn call(
     let membership = daemon.member()?;
     let member = find(membership.members().await?.members, &reference)?;
     let request = ProgramCall { task, request };
-    let answer = program_calls::call(&membership.trust, &membership.core, member.id, member.address, request).await?;
+    let answer = calls::call(&membership.trust, &membership.core, member.id, member.address, request).await?;
     Ok(ProgramAnswer(answer).into_answer())
 }
 
-struct ProgramAnswer(program_calls::Answer);
+struct ProgramAnswer(calls::Answer);
 
 impl Source for ProgramAnswer {
     const MEDIA_TYPE: &'static str = BYTES;

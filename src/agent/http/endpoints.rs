@@ -6,13 +6,14 @@ use gossipd_core::node::Node;
 use gossipd_core::record::network::{EndpointId, EndpointName, NetworkId};
 
 use super::extract::{Answer, App, Json, Params, Reference, parse_list};
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::convert::api_endpoint;
 use crate::agent::endpoints::listing::{ListedEndpoint, Listing, Selection, list};
-use crate::agent::references::{Prefer, find_endpoint};
+use crate::agent::endpoints::references::{Prefer, find_endpoint};
 use crate::session::DownNodes;
+
+#[cfg(test)]
+use super::openapi;
 
 pub(super) fn routes() -> Routes {
     Routes::new()

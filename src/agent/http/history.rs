@@ -7,21 +7,23 @@ use std::time::{Duration, SystemTime};
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
-#[cfg(test)]
-use gossipd_client::api::HistoryEntry;
 use gossipd_client::api::{HistoryQuery, Problem, ProblemKind, parse_time};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::extract::{App, Params};
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use super::stream_body::{self, Source};
+use crate::agent::endpoints::references::{Kind, only};
 use crate::agent::history::{FOLDER, reading};
 use crate::agent::mutex::lock;
-use crate::agent::references::{Kind, only};
 use crate::agent::time::{rfc3339, unix_ms};
+
+#[cfg(test)]
+use gossipd_client::api::HistoryEntry;
+
+#[cfg(test)]
+use super::openapi;
 
 /// How long a request waits for the latest changes to be written, and for its turn.
 const WAIT: Duration = Duration::from_secs(2);

@@ -14,17 +14,18 @@ use tokio::sync::watch;
 use super::endpoint_writes::BODY_BYTES_MAX;
 use super::endpoints::api_endpoints;
 use super::extract::{App, Body, MayWrite};
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use super::stream_body::{Source, line};
+use crate::agent::endpoints::references::find_network;
 use crate::agent::endpoints::writes::parse_endpoints;
 use crate::agent::leases::{LeaseId, Leases};
 use crate::agent::membership::Membership;
-use crate::agent::program_calls;
+use crate::agent::programs::calls;
 use crate::agent::protocol_task::handle::CoreHandle;
-use crate::agent::references::find_network;
 use crate::agent::time::parse_duration;
+
+#[cfg(test)]
+use super::openapi;
 
 /// Time between two heartbeats to the program. A failed write shows that its connection is closed.
 const HEARTBEAT: Duration = Duration::from_secs(5);
@@ -97,7 +98,7 @@ impl Source for LeaseConnection {
         let hangs = async {
             tokio::time::sleep(HEARTBEAT).await;
             let Some((core, call)) = &self.ping else { return false };
-            program_calls::hangs(core, call.clone()).await
+            calls::hangs(core, call.clone()).await
         };
         tokio::select! {
             biased;

@@ -6,10 +6,11 @@ use gossipd_client::api::{Member, MemberFilter, Members, Problem, ProblemKind};
 use gossipd_core::record::{Availability, Role, Status};
 
 use super::extract::{Answer, App, Json, Params, Reference, parse_list};
+use super::routes::{Routes, routes};
+use crate::agent::endpoints::references::{Kind, only};
+
 #[cfg(test)]
 use super::openapi;
-use super::routes::{Routes, routes};
-use crate::agent::references::{Kind, only};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -11,15 +11,16 @@ use gossipd_core::record::network::NetworkId;
 use gossipd_core::wire::endpoint_delta::Scope;
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Params, Reference, parse_wait, uncancelled};
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use super::seen::wait_for_acks;
 use crate::agent::convert::{api_attachment, api_conflict, parse_mac};
+use crate::agent::endpoints::references::{find_network, network_id, network_name, network_names};
 use crate::agent::membership::Membership;
 use crate::agent::net::addresses::{AddrSpec, interface_addrs, ip_of};
-use crate::agent::references::{find_network, network_id, network_name, network_names};
 use crate::session::DownNodes;
+
+#[cfg(test)]
+use super::openapi;
 
 pub(super) fn routes() -> Routes {
     Routes::new()

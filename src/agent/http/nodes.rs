@@ -13,18 +13,19 @@ use gossipd_core::wire::signed_spec::{SignedSpec, SpecVersion};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, uncancelled};
 use super::members::{find, find_to_remove, is_gone};
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::convert::api_spec;
 use crate::agent::membership::Membership;
+use crate::agent::programs::services_data::check_handover;
 use crate::agent::protocol_task::errors::AckError;
 use crate::agent::protocol_task::messages::AckTarget;
 use crate::agent::security::ca_rotation::new_ca;
 use crate::agent::security::seal::LOCKED;
 use crate::agent::security::settings::{Registers, has_earlier_version};
-use crate::agent::services_data::check_handover;
 use crate::agent::time::unix_ms;
+
+#[cfg(test)]
+use super::openapi;
 
 /// Longest host name in the reason for a CA rotation, in bytes. A longer one is replaced by the node id.
 const NAME_BYTES_MAX: usize = 64;

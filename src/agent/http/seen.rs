@@ -11,13 +11,14 @@ use gossipd_core::wire::endpoint_delta::{Scope, VersionRef};
 use super::extract::{Answer, App, Json, Params, Reference, parse_wait};
 use super::members::find;
 use super::nodes::acks_unknown;
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
+use crate::agent::endpoints::references::{CANDIDATES_MAX, find_network, hostname, network_title, not_attached};
 use crate::agent::membership::Membership;
 use crate::agent::protocol_task::acks::Acks;
 use crate::agent::protocol_task::messages::AckTarget;
-use crate::agent::references::{CANDIDATES_MAX, find_network, hostname, network_title, not_attached};
+
+#[cfg(test)]
+use super::openapi;
 
 /// Default time to wait for acknowledgements in `GET .../seen`.
 const ACKS_WAIT: Duration = Duration::from_secs(2);

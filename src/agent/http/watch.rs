@@ -20,17 +20,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::extract::{App, Params, parse_list};
-#[cfg(test)]
-use super::openapi;
 use super::routes::{Routes, routes};
 use super::stream_body::{self, Source};
 use crate::agent::convert::object;
+use crate::agent::endpoints::references::network_id;
 use crate::agent::event_log::{EventLog, ReaderSlot};
 use crate::agent::membership::Membership;
 use crate::agent::metrics;
-use crate::agent::references::network_id;
 use crate::agent::time::parse_duration;
 use crate::session::{Filter, Session, Sink, Snapshot, SnapshotItem, StreamMessage};
+
+#[cfg(test)]
+use super::openapi;
 
 /// Approximate size of one write. The connection of a reader that does not read buffers up to 16 of them.
 const WRITE_BYTES: usize = 4_096;

@@ -45,7 +45,7 @@ pub(crate) enum Topic {
     Rpc,
     /// `wire::join_rpc`, for `security::join`.
     Join,
-    /// `wire::program_call`, for `program_calls`.
+    /// `wire::program_call`, for `programs::calls`.
     Call,
 }
 

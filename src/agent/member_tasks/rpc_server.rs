@@ -1,7 +1,7 @@
 //! The TCP server between nodes: accepts connections within limits, and passes requests on.
 //!
 //! RPCs of members go to the protocol task; join, renewal and manager requests go to `security::join`; calls to programs go to
-//! `program_calls`.
+//! `programs::calls`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -12,23 +12,24 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::mutex::lock;
-use super::net::addresses::SharedAddresses;
-use super::net::tcp::{Request, Topic};
-use super::protocol_task::handle::CoreHandle;
-use super::security::standing::Surroundings;
-use super::security::{Trust, join};
-use super::{metrics, program_calls};
+use crate::agent::metrics;
+use crate::agent::mutex::lock;
+use crate::agent::net::addresses::SharedAddresses;
+use crate::agent::net::tcp::{Request, Topic};
+use crate::agent::programs::calls;
+use crate::agent::protocol_task::handle::CoreHandle;
+use crate::agent::security::standing::Surroundings;
+use crate::agent::security::{Trust, join};
 
 /// Open connections. Each needs about 30 KB during its handshake.
-pub(super) const CONNECTIONS_MAX: usize = 512;
+pub(in crate::agent) const CONNECTIONS_MAX: usize = 512;
 /// Open connections from one host, so that a single host cannot use up [`CONNECTIONS_MAX`].
 const CONNECTIONS_PER_HOST_MAX: usize = 64;
 /// Pause after a failed accept (no descriptors left), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// What the server needs to answer requests.
-pub(super) struct Service {
+pub(in crate::agent) struct Service {
     /// Certificates and tokens.
     pub trust: Arc<Trust>,
     /// The protocol task.
@@ -43,7 +44,7 @@ pub(super) struct Service {
 
 /// Serves until `stop` becomes true or its sender is dropped. A listener from `moved` replaces the current one.
 /// Requests in progress are aborted at the end; each can be repeated.
-pub(super) async fn serve(
+pub(in crate::agent) async fn serve(
     mut listener: TcpListener,
     mut moved: mpsc::Receiver<TcpListener>,
     service: Arc<Service>,
@@ -200,7 +201,7 @@ async fn handle(tcp: TcpStream, from: SocketAddr, service: &Service) -> bool {
             }
             Err(_) => return false,
         },
-        (Topic::Call, _) => return program_calls::answer(&service.core, &service.calls, request).await,
+        (Topic::Call, _) => return calls::answer(&service.core, &service.calls, request).await,
         (Topic::Rpc, None) => {
             tracing::debug!(%from, "RPC without a member's certificate refused");
             return false;

@@ -22,13 +22,13 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::net::tcp::{Connection, Request, TIMEOUT_MAX};
-use super::protocol_task::callers;
-use super::protocol_task::handle::CoreHandle;
-use super::security::{Trust, join};
+use crate::agent::net::tcp::{Connection, Request, TIMEOUT_MAX};
+use crate::agent::protocol_task::callers;
+use crate::agent::protocol_task::handle::CoreHandle;
+use crate::agent::security::{Trust, join};
 
 /// Calls from other nodes at the same time.
-pub(super) const CALLS_MAX: usize = 32;
+pub(in crate::agent) const CALLS_MAX: usize = 32;
 /// Time limit for a local program to accept the request.
 const PROGRAM_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a node that leaves waits for its programs. Clients wait a minute for the whole leave.
@@ -37,13 +37,13 @@ const LEAVE_WAIT: Duration = Duration::from_secs(40);
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The answer of a program.
-pub(super) type Answer = Box<dyn AsyncRead + Send + Unpin>;
+pub(in crate::agent) type Answer = Box<dyn AsyncRead + Send + Unpin>;
 
 /// Calls a program of a member, which has this address.
 ///
 /// # Errors
 /// `unreachable`: the member does not answer. `refused`: the member or its program refuses, or there is no such program.
-pub(super) async fn call(
+pub(in crate::agent) async fn call(
     trust: &Trust,
     core: &CoreHandle,
     node: NodeId,
@@ -78,7 +78,7 @@ pub(super) async fn call(
 }
 
 /// Answers a call from another node. Returns whether that succeeded.
-pub(super) async fn answer(core: &CoreHandle, slots: &Semaphore, mut request: Request) -> bool {
+pub(in crate::agent) async fn answer(core: &CoreHandle, slots: &Semaphore, mut request: Request) -> bool {
     let body = std::mem::take(&mut request.body);
     let opened = match (request.peer, slots.try_acquire(), ProgramCall::from_bytes(&body)) {
         (_, Err(_), _) => Err("too many calls at once; try again in a moment".to_owned()),
@@ -106,7 +106,7 @@ pub(super) async fn answer(core: &CoreHandle, slots: &Semaphore, mut request: Re
 }
 
 /// Tells the programs that have asked for it ([`LEAVE_LABEL`]) that this node is about to leave, and waits until they are done.
-pub(super) async fn before_leave(core: &CoreHandle) {
+pub(in crate::agent) async fn before_leave(core: &CoreHandle) {
     let call =
         |one: Endpoint| Some(ProgramCall { request: format!("{}\n", one.labels.get(LEAVE_LABEL)?), task: one.task? });
     let calls = core.query(move |node| own_endpoints(node).filter_map(call).take(CALLS_MAX).collect::<Vec<_>>()).await;
@@ -123,7 +123,7 @@ pub(super) async fn before_leave(core: &CoreHandle) {
 }
 
 /// Whether a program takes a request, and does not close the connection in time. A socket that cannot be reached proves no hang.
-pub(super) async fn hangs(core: &CoreHandle, call: ProgramCall) -> bool {
+pub(in crate::agent) async fn hangs(core: &CoreHandle, call: ProgramCall) -> bool {
     let Ok(mut program) = call_program(core, call).await else { return false };
     timeout(PROGRAM_DEADLINE, copy(&mut program, &mut sink())).await.is_err()
 }
@@ -135,7 +135,7 @@ fn own_endpoints(node: &Node) -> impl Iterator<Item = Endpoint> {
 }
 
 /// Sends a request to a program of this machine. Its answer follows.
-pub(super) async fn call_program(core: &CoreHandle, call: ProgramCall) -> Result<UnixStream, String> {
+pub(in crate::agent) async fn call_program(core: &CoreHandle, call: ProgramCall) -> Result<UnixStream, String> {
     let ProgramCall { task, request } = call;
     let wanted = task.clone();
     let find = move |node: &Node| {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use gossipd_client::api::{Problem, ProblemKind, ProgramReport};
 use gossipd_core::record::is_hidden;
 
-use super::mutex::lock;
+use crate::agent::mutex::lock;
 
 /// Reports at once, at most.
 const REPORTS_MAX: usize = 32;
@@ -19,14 +19,14 @@ const FOR_S_MAX: u32 = 86_400;
 
 /// The reports, by their names.
 #[derive(Debug, Default)]
-pub(super) struct ProgramReports(Mutex<BTreeMap<String, (ProgramReport, Instant)>>);
+pub(in crate::agent) struct ProgramReports(Mutex<BTreeMap<String, (ProgramReport, Instant)>>);
 
 impl ProgramReports {
     /// Replaces the report with this name.
     ///
     /// # Errors
     /// `bad-request` if a text is too long or has control characters, `conflict` if there are too many reports.
-    pub(super) fn set(&self, name: &str, report: ProgramReport) -> Result<(), Problem> {
+    pub(in crate::agent) fn set(&self, name: &str, report: ProgramReport) -> Result<(), Problem> {
         let is_good = |text: &str| text.len() <= TEXT_BYTES_MAX && !text.contains(is_hidden);
         let texts = [Some(name), report.what.as_deref(), Some(&report.remedy)];
         if !texts.into_iter().flatten().all(is_good) || !(1..=FOR_S_MAX).contains(&report.for_s) {
@@ -48,7 +48,7 @@ impl ProgramReports {
     }
 
     /// What is wrong, and how to fix it.
-    pub(super) fn current(&self) -> Vec<(String, String)> {
+    pub(in crate::agent) fn current(&self) -> Vec<(String, String)> {
         let now = Instant::now();
         let reports = lock(&self.0);
         let current = reports.values().filter(|(_, until)| *until > now).map(|(report, _)| report);

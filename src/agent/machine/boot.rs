@@ -7,7 +7,7 @@ use gossipd_core::node::{Node, Now, Write};
 use gossipd_core::record::network::{Endpoint, EndpointState};
 
 /// Disables this node's endpoints of earlier boots. The daemon calls it before the node sends its first message.
-pub(super) fn disable_earlier_endpoints(node: &mut Node, now: Now) {
+pub(in crate::agent) fn disable_earlier_endpoints(node: &mut Node, now: Now) {
     let Some(present) = boot_id() else { return };
     let is_earlier = |endpoint: Endpoint| {
         endpoint.state != EndpointState::Disabled && endpoint.labels.get(BOOT_LABEL).is_some_and(|boot| boot != present)

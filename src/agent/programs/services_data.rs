@@ -18,12 +18,12 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader, T
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{sleep, timeout};
 
-use super::membership::Membership;
-use super::mutex::lock;
-use super::program_calls::{self, Answer};
-use super::protocol_task::errors::Stopped;
-use super::protocol_task::handle::CoreHandle;
-use super::storage::state_dir::SharedState;
+use super::calls::{self, Answer};
+use crate::agent::membership::Membership;
+use crate::agent::mutex::lock;
+use crate::agent::protocol_task::errors::Stopped;
+use crate::agent::protocol_task::handle::CoreHandle;
+use crate::agent::storage::state_dir::SharedState;
 
 /// Time limit of an answer. An agent waits for the other managers for 10 s.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(20);
@@ -48,7 +48,7 @@ enum Silence {
 
 /// The agent's part of a backup.
 #[derive(Default)]
-pub(super) struct Part {
+pub(in crate::agent) struct Part {
     /// The data, as long as its limit.
     pub data: Option<Take<BufReader<Answer>>>,
     /// What the backup lacks and what to do, in words.
@@ -73,7 +73,7 @@ async fn ask<T: DeserializeOwned>(
     question: &AgentRequest,
 ) -> Result<(T, BufReader<Answer>), Silence> {
     let asked = async {
-        let answer = program_calls::call(trust, core, member.id, member.address, request(question)).await;
+        let answer = calls::call(trust, core, member.id, member.address, request(question)).await;
         let mut answer = BufReader::new(answer.map_err(|_| Silence::Away)?);
         Ok((read_line(&mut answer).await?, answer))
     };
@@ -108,7 +108,7 @@ fn listed(secrets: &[String]) -> String {
 ///
 /// # Errors
 /// [`Stopped`].
-pub(super) async fn for_backup(membership: &Membership) -> Result<Part, Stopped> {
+pub(in crate::agent) async fn for_backup(membership: &Membership) -> Result<Part, Stopped> {
     let Some(secrets) = membership.core.query(secrets).await? else { return Ok(Part::default()) };
     let members = membership.members().await?.members;
     let Some(own) = members.iter().find(|member| member.is_self) else { return Ok(Part::default()) };
@@ -134,14 +134,14 @@ pub(super) async fn for_backup(membership: &Membership) -> Result<Part, Stopped>
 }
 
 /// What is wrong and the remedy, while the data of a restored backup waits for the agent.
-pub(super) fn waiting(state: &SharedState) -> Option<(String, String)> {
+pub(in crate::agent) fn waiting(state: &SharedState) -> Option<(String, String)> {
     let what = "the secrets and configs of the restored backup are still in services.tar in the state directory";
     let remedy = "start the services agent and its Docker Engine here; if both run, the log of gossipd says why the agent has not stored them";
     (!matches!(lock(state).services_data(), Ok(None))).then(|| (what.to_owned(), remedy.to_owned()))
 }
 
 /// Passes the data of a restored backup on to the agent, and deletes it when the agent has stored it.
-pub(super) async fn restore(core: CoreHandle, state: SharedState, mut stop: watch::Receiver<bool>) {
+pub(in crate::agent) async fn restore(core: CoreHandle, state: SharedState, mut stop: watch::Receiver<bool>) {
     let mut logged = String::new();
     let restored = async {
         loop {
@@ -173,7 +173,7 @@ pub(super) async fn restore(core: CoreHandle, state: SharedState, mut stop: watc
 async fn send(core: &CoreHandle, file: File) -> Result<(), (String, Duration)> {
     let failed = |error: String| (error, RESTORE_PAUSE);
     let bytes = file.metadata().map_err(|error| failed(error.to_string()))?.len();
-    let agent = program_calls::call_program(core, request(&AgentRequest::Restore(bytes))).await;
+    let agent = calls::call_program(core, request(&AgentRequest::Restore(bytes))).await;
     let mut agent = agent.map_err(|error| (error, RESTORE_INTERVAL))?;
     // If the agent has hung up, its answer says why.
     let _ = copy(&mut tokio::fs::File::from_std(file), &mut agent).await;
@@ -191,7 +191,7 @@ async fn send(core: &CoreHandle, file: File) -> Result<(), (String, Duration)> {
 ///
 /// # Errors
 /// `conflict`.
-pub(super) async fn check_handover<'a>(
+pub(in crate::agent) async fn check_handover<'a>(
     membership: &'a Membership,
     node: NodeId,
     otherwise: &str,

@@ -35,12 +35,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::event_log::EventLog;
-use super::protocol_task::errors::{Stopped, WriteRefused};
-use super::protocol_task::handle::CoreHandle;
+use crate::agent::event_log::EventLog;
+use crate::agent::protocol_task::errors::{Stopped, WriteRefused};
+use crate::agent::protocol_task::handle::CoreHandle;
 
 /// Checks that run at the same time, at most. Each needs a descriptor.
-pub(super) const CONCURRENT_MAX: usize = 32;
+pub(in crate::agent) const CONCURRENT_MAX: usize = 32;
 /// Pause after a change in the cluster before this node's endpoints are read again.
 const SETTLE_TIME: Duration = Duration::from_millis(10);
 /// Shortest time between two writes that change only the reason.
@@ -61,7 +61,7 @@ enum Target {
 
 /// The health check of an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Check {
+pub(in crate::agent) struct Check {
     /// `HOST:PORT`.
     address: String,
     /// The `Host` header.
@@ -80,7 +80,7 @@ impl Check {
     ///
     /// # Errors
     /// `bad-request`, with the label and its value.
-    pub(super) fn of_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, Problem> {
+    pub(in crate::agent) fn of_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, Problem> {
         let Some(url) = labels.get(CHECK_LABEL) else { return Ok(None) };
         let bad = |label: &str, value: &str, expected: &str| {
             ProblemKind::BadRequest.problem(format!("health check {label} = {value:?}: expected {expected}"))
@@ -199,7 +199,7 @@ fn own_checks(node: &Node) -> BTreeMap<Key, Check> {
 }
 
 /// Runs the checks until `stop` becomes true or its sender is dropped.
-pub(super) async fn run(core: CoreHandle, event_log: Arc<EventLog>, mut stop: watch::Receiver<bool>) {
+pub(in crate::agent) async fn run(core: CoreHandle, event_log: Arc<EventLog>, mut stop: watch::Receiver<bool>) {
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}

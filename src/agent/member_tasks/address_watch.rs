@@ -15,16 +15,16 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-use super::config::Settings;
-use super::mutex::lock;
-use super::net::addresses::{
+use crate::agent::config::Settings;
+use crate::agent::mutex::lock;
+use crate::agent::net::addresses::{
     AddrError, AddrSpec, Addresses, InterfaceAddr, SharedAddresses, choose, interface_addrs, ip_of,
 };
-use super::net::sockets::{BindError, Sockets};
-use super::protocol_task::errors::Stopped;
-use super::protocol_task::handle::CoreHandle;
-use super::security::Trust;
-use super::storage::state_dir::StoredCluster;
+use crate::agent::net::sockets::{BindError, Sockets};
+use crate::agent::protocol_task::errors::Stopped;
+use crate::agent::protocol_task::handle::CoreHandle;
+use crate::agent::security::Trust;
+use crate::agent::storage::state_dir::StoredCluster;
 
 /// Time between two checks. A check reads the addresses of all interfaces: 40 µs on a machine with four, so 0.002 % of
 /// a processor. There are no checks if all addresses are fixed.
@@ -32,7 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The addresses that the operator asked for, in the options of `init` or `join` and in the configuration.
 #[derive(Debug, Clone)]
-pub(super) struct AddressConfig {
+pub(in crate::agent) struct AddressConfig {
     listen: Option<AddrSpec>,
     advertise: Option<AddrSpec>,
     data_path: Option<AddrSpec>,
@@ -44,7 +44,7 @@ impl AddressConfig {
     ///
     /// # Errors
     /// [`AddrError`] if an option is not an address.
-    pub(super) fn new(options: &NodeOptions, settings: &Settings) -> Result<Self, AddrError> {
+    pub(in crate::agent) fn new(options: &NodeOptions, settings: &Settings) -> Result<Self, AddrError> {
         let Settings { listen_addr, advertise_addr, data_path_addr, port, .. } = settings;
         let option = |text: &Option<String>, configured: &Option<AddrSpec>| match text {
             Some(text) => text.parse().map(Some),
@@ -62,7 +62,7 @@ impl AddressConfig {
     ///
     /// # Errors
     /// [`AddrError`] if an option is not an address.
-    pub(super) fn of_member(stored: &StoredCluster, settings: &Settings) -> Result<Self, AddrError> {
+    pub(in crate::agent) fn of_member(stored: &StoredCluster, settings: &Settings) -> Result<Self, AddrError> {
         let mut config = Self::new(&stored.options.known(), settings)?;
         if let Some(chosen) = stored.chosen_addr.clone().filter(|_| !config.names_an_address()) {
             config.advertise = Some(AddrSpec::chosen(chosen));
@@ -71,7 +71,7 @@ impl AddressConfig {
     }
 
     /// Whether the operator named the address that other nodes use.
-    pub(super) fn names_an_address(&self) -> bool {
+    pub(in crate::agent) fn names_an_address(&self) -> bool {
         self.advertise.is_some() || self.listen.as_ref().is_some_and(|listen| !listen.is_unspecified())
     }
 
@@ -80,7 +80,7 @@ impl AddressConfig {
     ///
     /// # Errors
     /// [`AddrError`], with the candidates if there are several.
-    pub(super) fn choose(&mut self, local: Option<IpAddr>) -> Result<Option<InterfaceAddr>, AddrError> {
+    pub(in crate::agent) fn choose(&mut self, local: Option<IpAddr>) -> Result<Option<InterfaceAddr>, AddrError> {
         if self.names_an_address() {
             return Ok(None);
         }
@@ -93,7 +93,7 @@ impl AddressConfig {
     ///
     /// # Errors
     /// [`AddrError`].
-    pub(super) fn resolve(&self) -> Result<Addresses, AddrError> {
+    pub(in crate::agent) fn resolve(&self) -> Result<Addresses, AddrError> {
         self.resolve_among(&interface_addrs())
     }
 
@@ -102,7 +102,7 @@ impl AddressConfig {
     ///
     /// # Errors
     /// [`AddrError`].
-    pub(super) fn resolve_at_start(&self, last: &[InterfaceAddr]) -> Result<Addresses, AddrError> {
+    pub(in crate::agent) fn resolve_at_start(&self, last: &[InterfaceAddr]) -> Result<Addresses, AddrError> {
         self.resolve_at_start_among(interface_addrs(), last)
     }
 
@@ -125,7 +125,7 @@ impl AddressConfig {
     }
 
     /// Whether an interface of this machine must have the advertised address. Otherwise NAT may translate it.
-    pub(super) fn advertises_interface(&self) -> bool {
+    pub(in crate::agent) fn advertises_interface(&self) -> bool {
         self.advertise.as_ref().or(self.listen.as_ref()).is_some_and(AddrSpec::may_change)
     }
 
@@ -135,7 +135,7 @@ impl AddressConfig {
     }
 
     /// Whether an address depends on an interface, so that changes must be followed.
-    pub(super) fn may_change(&self) -> bool {
+    pub(in crate::agent) fn may_change(&self) -> bool {
         [&self.listen, &self.advertise, &self.data_path].into_iter().flatten().any(AddrSpec::may_change)
     }
 
@@ -161,7 +161,7 @@ impl AddressConfig {
 }
 
 /// The addresses of the configuration that have no effect, because `init` or `join` named others: what, and the remedy.
-pub(super) fn ignored_addresses(options: &NodeOptions, settings: &Settings) -> Vec<(String, String)> {
+pub(in crate::agent) fn ignored_addresses(options: &NodeOptions, settings: &Settings) -> Vec<(String, String)> {
     let Settings { listen_addr, advertise_addr, data_path_addr, .. } = settings;
     ignored_among(options, [listen_addr, advertise_addr, data_path_addr], &interface_addrs())
 }
@@ -193,7 +193,7 @@ fn ignored_among(
 ///
 /// # Errors
 /// A text for the log; the next call tries again.
-pub(super) async fn move_attachments(trust: &Trust, core: &CoreHandle) -> Result<(), String> {
+pub(in crate::agent) async fn move_attachments(trust: &Trust, core: &CoreHandle) -> Result<(), String> {
     let data_path = core.query(Node::data_path_addr).await.map_err(|e| e.to_string())?;
     let before = trust.stored().data_path;
     if before == Some(data_path) {
@@ -235,7 +235,7 @@ async fn move_host_endpoints(core: &CoreHandle, before: IpAddr, data_path: IpAdd
 }
 
 /// A task that checks this machine's addresses.
-pub(super) struct AddressWatch {
+pub(in crate::agent) struct AddressWatch {
     /// The configured addresses.
     pub config: AddressConfig,
     /// The current addresses.
@@ -250,7 +250,7 @@ pub(super) struct AddressWatch {
 
 impl AddressWatch {
     /// Runs until `stop` becomes true or its sender is dropped.
-    pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
+    pub(in crate::agent) async fn run(self, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => {}

@@ -12,13 +12,14 @@ use gossipd_core::record::{NodeId, Role};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::mutex::lock;
-use super::protocol_task::handle::CoreHandle;
-use super::security::token_rotation::finish_interrupted_rotations;
-use super::security::{Trust, ca_rotation, join, lost_managers, settings};
-use super::storage::state_dir::SharedState;
-use super::time::{rfc3339, unix_ms};
-use super::{address_watch, metrics};
+use super::address_watch;
+use crate::agent::metrics;
+use crate::agent::mutex::lock;
+use crate::agent::protocol_task::handle::CoreHandle;
+use crate::agent::security::token_rotation::finish_interrupted_rotations;
+use crate::agent::security::{Trust, ca_rotation, join, lost_managers, settings};
+use crate::agent::storage::state_dir::SharedState;
+use crate::agent::time::{rfc3339, unix_ms};
 
 /// Time between two runs.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -30,7 +31,12 @@ const SETTLE_TIME: Duration = Duration::from_millis(200);
 const MANAGER_SYNC_EVERY: u32 = 6;
 
 /// Runs the jobs until `stop` becomes true or its sender is dropped.
-pub(super) async fn maintain(trust: Arc<Trust>, core: CoreHandle, state: SharedState, mut stop: watch::Receiver<bool>) {
+pub(in crate::agent) async fn maintain(
+    trust: Arc<Trust>,
+    core: CoreHandle,
+    state: SharedState,
+    mut stop: watch::Receiver<bool>,
+) {
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
@@ -143,7 +149,7 @@ fn log_failed_renewal(trust: &Trust, error: &str) {
 
 /// What was stored last.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct SavedContacts {
+pub(in crate::agent) struct SavedContacts {
     /// The addresses of other members.
     contacts: Vec<SocketAddr>,
     /// Each member with its generation, and since when it is down.
@@ -154,7 +160,7 @@ pub(super) struct SavedContacts {
 
 /// Stores the addresses of other members and the member list, unless `saved` is the same. Other changes of node
 /// metadata do not cause a write: they are stored with the next one.
-pub(super) async fn save_contacts(core: &CoreHandle, state: &SharedState, saved: &mut SavedContacts) {
+pub(in crate::agent) async fn save_contacts(core: &CoreHandle, state: &SharedState, saved: &mut SavedContacts) {
     let known = |node: &Node| (node.contacts(), node.known_members());
     let is_complete = core.progress().is_complete;
     let Ok((contacts, members)) = core.query(known).await else { return };

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::daemon::Daemon;
+use crate::agent::daemon::Daemon;
 
 /// Time between two tries.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The first try to bind an address.
-pub(super) struct FirstTry<T> {
+pub(in crate::agent) struct FirstTry<T> {
     key: &'static str,
     addr: SocketAddr,
     bound: io::Result<T>,
@@ -26,7 +26,7 @@ impl<T> FirstTry<T> {
     ///
     /// # Errors
     /// The address and the system's error, unless this node `is_member`.
-    pub(super) async fn new<F: Future<Output = io::Result<T>>>(
+    pub(in crate::agent) async fn new<F: Future<Output = io::Result<T>>>(
         key: &'static str,
         addr: Option<SocketAddr>,
         is_member: bool,
@@ -40,7 +40,7 @@ impl<T> FirstTry<T> {
     }
 
     /// Tries again until the address is bound. `daemon` reports the error until then.
-    pub(super) async fn bound<F: Future<Output = io::Result<T>>>(
+    pub(in crate::agent) async fn bound<F: Future<Output = io::Result<T>>>(
         self,
         daemon: &Daemon,
         bind: impl Fn(SocketAddr) -> F,

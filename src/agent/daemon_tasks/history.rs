@@ -13,16 +13,16 @@ use gossipd_core::node::Node;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::convert::object;
-use super::daemon::Daemon;
-use super::findings;
-use super::history::FOLDER;
-use super::history::entries::{self, ended, gap, note};
-use super::history::recorder::{NO_CLUSTER, NOT_RUNNING, Recorder};
-use super::membership::Membership;
-use super::mutex::lock;
-use super::net::refused::difference;
-use super::time::{rfc3339, unix_ms};
+use crate::agent::convert::object;
+use crate::agent::daemon::Daemon;
+use crate::agent::findings;
+use crate::agent::history::FOLDER;
+use crate::agent::history::entries::{self, ended, gap, note};
+use crate::agent::history::recorder::{NO_CLUSTER, NOT_RUNNING, Recorder};
+use crate::agent::membership::Membership;
+use crate::agent::mutex::lock;
+use crate::agent::net::refused::difference;
+use crate::agent::time::{rfc3339, unix_ms};
 use crate::session::{Filter, ReadResult, snapshot};
 
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ fn filter() -> Filter {
 }
 
 /// Records each membership. After `stop`, it returns when the last one has ended.
-pub(super) async fn run(daemon: Arc<Daemon>, mut stop: watch::Receiver<bool>) {
+pub(in crate::agent) async fn run(daemon: Arc<Daemon>, mut stop: watch::Receiver<bool>) {
     let (mut memberships, settings) = (daemon.memberships(), &daemon.settings);
     if settings.history_bytes == 0 {
         return;

@@ -51,7 +51,7 @@ fn labels(text: &[u8]) -> io::Result<BTreeMap<String, String>> {
 }
 
 /// Adds the region and zone in the file at `path` to the labels, if there is such a file. Labels that are there stay.
-pub(super) fn add_place(path: &Path, configured: &mut BTreeMap<String, String>) {
+pub(in crate::agent) fn add_place(path: &Path, configured: &mut BTreeMap<String, String>) {
     let mut text = Vec::new();
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut text));
     let mut all = match read.and_then(|_| labels(&text)) {
@@ -71,7 +71,7 @@ pub(super) fn add_place(path: &Path, configured: &mut BTreeMap<String, String>) 
 
 /// Reads any bytes, for fuzzing.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(super) fn parse_any(text: &[u8]) {
+pub(in crate::agent) fn parse_any(text: &[u8]) {
     let _ = labels(text);
 }
 

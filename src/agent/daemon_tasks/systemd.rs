@@ -11,19 +11,19 @@ use sd_notify::NotifyState;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::daemon::Daemon;
-use super::protocol_task::errors::Stopped;
+use crate::agent::daemon::Daemon;
+use crate::agent::protocol_task::errors::Stopped;
 
 /// Notifications within the watchdog's time limit, so that one may be late or lost.
 const NOTIFICATIONS_PER_LIMIT: u32 = 3;
 
 /// The daemon stops.
-pub(super) fn stopping() {
+pub(in crate::agent) fn stopping() {
     notify(NotifyState::Stopping);
 }
 
 /// Reports that the daemon is ready. Then notifies the watchdog, if it is enabled, until the daemon stops.
-pub(super) async fn run(daemon: Arc<Daemon>, mut stop: watch::Receiver<bool>) {
+pub(in crate::agent) async fn run(daemon: Arc<Daemon>, mut stop: watch::Receiver<bool>) {
     notify(NotifyState::Ready);
     let Some(limit) = sd_notify::watchdog_enabled() else { return };
     let period = limit / NOTIFICATIONS_PER_LIMIT;

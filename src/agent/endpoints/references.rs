@@ -9,11 +9,11 @@ use gossipd_core::record::{ClusterId, NodeId};
 use ring::digest::{SHA256, digest};
 
 /// Candidates in one problem, at most.
-pub(super) const CANDIDATES_MAX: usize = 10;
+pub(in crate::agent) const CANDIDATES_MAX: usize = 10;
 
 /// What a reference can name, for the text of a problem.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Kind {
+pub(in crate::agent) struct Kind {
     /// Its name in the plural.
     pub plural: &'static str,
     /// What to use instead of a reference that fits several.
@@ -24,7 +24,7 @@ pub(super) struct Kind {
 ///
 /// # Errors
 /// `ambiguous` if there are several. `row` describes a candidate.
-pub(super) fn only<T>(
+pub(in crate::agent) fn only<T>(
     mut matches: Vec<T>,
     reference: &str,
     Kind { plural, remedy }: Kind,
@@ -39,7 +39,7 @@ pub(super) fn only<T>(
 }
 
 /// Derives an id from names. All nodes derive the same id.
-pub(super) fn derive_id<const N: usize>(parts: [&[u8]; N]) -> [u8; 16] {
+pub(in crate::agent) fn derive_id<const N: usize>(parts: [&[u8]; N]) -> [u8; 16] {
     let mut text = Vec::new();
     for part in parts {
         // With the lengths, "ab", "c" differs from "a", "bc".
@@ -52,7 +52,7 @@ pub(super) fn derive_id<const N: usize>(parts: [&[u8]; N]) -> [u8; 16] {
 }
 
 /// All networks with the names that attached nodes use for them.
-pub(super) fn network_names(node: &Node) -> BTreeMap<NetworkId, BTreeSet<String>> {
+pub(in crate::agent) fn network_names(node: &Node) -> BTreeMap<NetworkId, BTreeSet<String>> {
     let mut names: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (_, network, attachment) in node.endpoints().attachments() {
         names.entry(network).or_default().insert(attachment.name);
@@ -76,7 +76,7 @@ fn known_network(node: &Node, reference: &str) -> Result<Option<NetworkId>, Prob
 ///
 /// # Errors
 /// `not-found`, `ambiguous`.
-pub(super) fn find_network(node: &Node, reference: &str) -> Result<NetworkId, Problem> {
+pub(in crate::agent) fn find_network(node: &Node, reference: &str) -> Result<NetworkId, Problem> {
     known_network(node, reference)?.ok_or_else(|| {
         ProblemKind::NotFound
             .problem(format!("no node is attached to network {reference:?}; 'gossipctl network ls' lists the networks"))
@@ -88,7 +88,7 @@ pub(super) fn find_network(node: &Node, reference: &str) -> Result<NetworkId, Pr
 ///
 /// # Errors
 /// `ambiguous`.
-pub(super) fn network_id(node: &Node, cluster: ClusterId, reference: &str) -> Result<NetworkId, Problem> {
+pub(in crate::agent) fn network_id(node: &Node, cluster: ClusterId, reference: &str) -> Result<NetworkId, Problem> {
     Ok(match (known_network(node, reference)?, reference.parse()) {
         (Some(id), _) | (None, Ok(id)) => id,
         (None, Err(_)) => {
@@ -98,23 +98,23 @@ pub(super) fn network_id(node: &Node, cluster: ClusterId, reference: &str) -> Re
 }
 
 /// The host name of a node, or its id if the name is unknown.
-pub(super) fn hostname(node: &Node, id: NodeId) -> String {
+pub(in crate::agent) fn hostname(node: &Node, id: NodeId) -> String {
     let member = node.members().into_iter().find(|member| member.swim.identity.id == id);
     member.and_then(|member| member.meta).map_or_else(|| id.to_string(), |record| record.hostname.clone())
 }
 
 /// The first of the names that attached nodes use for a network.
-pub(super) fn network_name(node: &Node, id: NetworkId) -> Option<String> {
+pub(in crate::agent) fn network_name(node: &Node, id: NetworkId) -> Option<String> {
     network_names(node).remove(&id)?.into_iter().next()
 }
 
 /// A network as `NAME (ID)`.
-pub(super) fn network_title(node: &Node, id: NetworkId) -> String {
+pub(in crate::agent) fn network_title(node: &Node, id: NetworkId) -> String {
     network_name(node, id).map_or_else(|| id.to_string(), |name| format!("{name} ({id})"))
 }
 
 /// The text of a problem: this node is not attached to the network, so it does not have its endpoints.
-pub(super) fn not_attached(node: &Node, network: NetworkId) -> String {
+pub(in crate::agent) fn not_attached(node: &Node, network: NetworkId) -> String {
     let name = network_name(node, network).unwrap_or_else(|| network.to_string());
     format!(
         "this node is not attached to network {}; attach it ('gossipctl network attach {name}'), or ask an attached node ('gossipctl network inspect {name}' names them)",
@@ -124,7 +124,7 @@ pub(super) fn not_attached(node: &Node, network: NetworkId) -> String {
 
 /// Which endpoints a reference can name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Prefer {
+pub(in crate::agent) enum Prefer {
     /// All endpoints alike.
     None,
     /// This node's endpoints, if any of them matches.
@@ -135,7 +135,7 @@ pub(super) enum Prefer {
 ///
 /// # Errors
 /// `not-found`, `ambiguous`.
-pub(super) fn find_endpoint(
+pub(in crate::agent) fn find_endpoint(
     node: &Node,
     reference: &str,
     network: Option<&str>,

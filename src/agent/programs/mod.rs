@@ -1,0 +1,6 @@
+//! The programs beside the daemon: [`calls`] between those of different nodes, their [`reports`] of problems, and the data that only the
+//! services agent has ([`services_data`]).
+
+pub(super) mod calls;
+pub(super) mod reports;
+pub(super) mod services_data;
