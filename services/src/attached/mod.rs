@@ -23,7 +23,7 @@ use gossipd::record::NodeId;
 use gossipd_core::reserved::TASK_LABEL;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::report::Report;
+use crate::cluster::report::Reporter;
 use crate::cluster::{SharedTables, Tables};
 use crate::engine::Docker;
 use crate::engine::api::Engine as _;
@@ -34,7 +34,7 @@ use crate::host::tools::LastError;
 use crate::model::attached::{Attached, Overlays};
 use crate::model::net::{Pool, Subnet};
 use crate::model::network::DOCKER_NETWORK;
-use crate::model::problem::Problem;
+use crate::model::problem::{Kind, Problem};
 use crate::model::protocol::NETWORK;
 
 /// How long the address of a container that has ended stays its own, and how long the engine may be silent until all have ended.
@@ -183,13 +183,13 @@ impl OwnAttached {
     /// Keeps the endpoints of all containers until the program ends. `pools`: the addresses of tasks and of services.
     pub(crate) async fn keep_endpoints(&self, pools: [Pool; 2]) -> Infallible {
         let (mut last, mut last_error) = (Pass::default(), LastError::default());
-        let (mut report, mut failed_since) = (Report::new("attached"), None);
+        let (mut report, mut failed_since) = (Reporter::new(&[Kind::Attached]), None);
         loop {
             let done = self.look(self.place().await, pools, &mut last).await;
             failed_since = last_error.record(&done).then(|| failed_since.unwrap_or_else(Instant::now));
             // A container that ends in the middle of a look is no problem.
             let lasting = done.err().filter(|_| failed_since.is_some_and(|since| since.elapsed() >= POLL_INTERVAL));
-            report.tell(&self.client, lasting.map(|error| problem(&error))).await;
+            report.tell(&self.client, lasting.iter().map(problem).collect()).await;
             let _ = timeout(POLL_INTERVAL, self.docker.happened().attached.notified()).await;
             sleep(PAUSE).await;
         }
@@ -318,7 +318,11 @@ impl OwnAttached {
 /// The finding about an error that lasts.
 fn problem(error: &Error) -> Problem {
     let remedy = "the services agent tries again every five seconds; correct what the message names";
-    (format!("an overlay network does not work for a container of this node: {error:#}"), remedy.to_owned())
+    Problem::new(
+        Kind::Attached,
+        format!("an overlay network does not work for a container of this node: {error:#}"),
+        remedy,
+    )
 }
 
 /// The last look at the containers.

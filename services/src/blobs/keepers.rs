@@ -8,16 +8,17 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use gossipd::api::{Member, ProgramReport};
+use gossipd::api::Member;
 use gossipd::client::Client;
 use gossipd::record::{NodeId, Role, Status};
 use gossipd_core::reserved::{AgentRequest, Kept};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blobs, Inventory, Kind, exchange, inventory, is_hash, names};
-use crate::cluster::report::TEXT_CHARS_MAX;
+use crate::cluster::report::Reporter;
 use crate::cluster::{SharedTables, Tables};
-use crate::model::problem::printable;
+use crate::model::problem::Kind::{DataLacking, DataLost, DataOfOthers};
+use crate::model::problem::Problem;
 
 /// How long a manager that goes waits for the others to get its blobs.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,10 +32,6 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Interval of looking while a manager lacks blobs, and otherwise without a change.
 const INTERVAL: Duration = Duration::from_secs(2);
 const CALM_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a report holds, in seconds.
-const HOLDS_S: u32 = 60;
-/// The names of the reports at the daemon.
-const REPORTS: [&str; 3] = ["services-data-lost", "services-data-lacking", "services-data-of-others"];
 /// Characters of a list of names in a report.
 const NAMES_CHARS_MAX: usize = 300;
 
@@ -181,23 +178,27 @@ fn lacking_here(blobs: &Blobs, all: &Inventory, checked: &mut BTreeSet<String>) 
     lacking
 }
 
-/// What the [`REPORTS`] say, with their remedies.
-fn texts(lost: &Inventory, lacking: &Inventory, others: &[String]) -> [Option<(String, &'static str)>; 3] {
+/// The findings about blobs that are lost, about those that this manager lacks, and about other managers.
+fn problems(lost: &Inventory, lacking: &Inventory, others: &[String]) -> Vec<Problem> {
     let listed = |blobs: &Inventory| (!blobs.is_empty()).then(|| names(blobs, NAMES_CHARS_MAX));
     let others = (!others.is_empty()).then(|| others.join(", "));
-    [
-        listed(lost).map(|names| (format!("the data of {names} is lost: no manager has it"), LOST_REMEDY)),
-        listed(lacking).map(|names| (format!("this manager lacks the data of {names}"), LACKING_REMEDY)),
-        others.map(|names| (format!("other managers lack the data of secrets or configs: {names}"), LACKING_REMEDY)),
-    ]
+    let texts = [
+        (DataLost, listed(lost).map(|names| format!("the data of {names} is lost: no manager has it")), LOST_REMEDY),
+        (DataLacking, listed(lacking).map(|names| format!("this manager lacks the data of {names}")), LACKING_REMEDY),
+        (
+            DataOfOthers,
+            others.map(|names| format!("other managers lack the data of secrets or configs: {names}")),
+            LACKING_REMEDY,
+        ),
+    ];
+    texts.into_iter().filter_map(|(kind, what, remedy)| Some(Problem::new(kind, what?, remedy))).collect()
 }
 
 /// On a manager, reports blobs that are lost, and managers that lack some, until the program ends.
 pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) -> Infallible {
     let mut changes = tables.changes();
     let (mut own, mut others, mut checked) = (Since(BTreeMap::new()), Since(BTreeMap::new()), BTreeSet::new());
-    // An earlier process may have reported something.
-    let (mut are_reported, mut logged) = ([true; REPORTS.len()], Inventory::new());
+    let (mut reporter, mut logged) = (Reporter::new(&[DataLost, DataLacking, DataOfOthers]), Inventory::new());
     loop {
         let all = {
             let tables = tables.snapshot();
@@ -221,14 +222,7 @@ pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) ->
         for (_, item) in lost.iter().filter(|(hash, _)| !logged.contains_key(*hash)) {
             tracing::warn!("the data of {} is lost", item.name);
         }
-        for ((name, text), is_reported) in REPORTS.iter().zip(texts(&lost, &lacking, &behind)).zip(&mut are_reported) {
-            let (what, remedy) = text.unzip();
-            let what = what.map(|what| printable(&what, TEXT_CHARS_MAX));
-            let report = ProgramReport { what, remedy: remedy.unwrap_or_default().to_owned(), for_s: HOLDS_S };
-            if (*is_reported || report.what.is_some()) && client.report_problem(name, &report).await.is_ok() {
-                *is_reported = report.what.is_some();
-            }
-        }
+        reporter.tell(&client, problems(&lost, &lacking, &behind)).await;
         logged = lost;
         sleep(INTERVAL).await;
         if own.0.is_empty() && others.0.is_empty() {
@@ -242,6 +236,7 @@ pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) ->
 mod tests {
     use super::*;
     use crate::blobs::Item;
+    use crate::cluster::report::TEXT_CHARS_MAX;
 
     #[test]
     fn only_intact_files_with_a_hash_as_their_name_are_kept() -> Result<()> {
@@ -260,7 +255,7 @@ mod tests {
     fn report_of_many_long_names_fits_and_counts_the_rest() {
         let item = |n: usize| (n.to_string(), Item { kind: Kind::Secret, name: format!("secret {n:064}") });
         let many: Inventory = (0..100).map(item).collect();
-        for (what, remedy) in texts(&many, &many, &[]).into_iter().flatten() {
+        for Problem { what, remedy, .. } in problems(&many, &many, &[]) {
             assert!(what.contains(" and 96 more") && what.len().max(remedy.len()) <= TEXT_CHARS_MAX, "{what}");
         }
     }

@@ -16,12 +16,10 @@ mod key;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::fs::{self};
-use std::io::{self};
-
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use gossipd::client::Client;
@@ -31,11 +29,12 @@ use zeroize::Zeroizing;
 
 use self::key::KeyFile;
 use crate::cluster::Tables;
-use crate::cluster::report::Report;
+use crate::cluster::report::Reporter;
 use crate::host::files::{check_in_memory, write_file};
 use crate::host::tools::LastError;
 use crate::model::crypto;
 use crate::model::document::{Document, FileSpec, is_login_name, login_name};
+use crate::model::problem::{self, Problem};
 
 /// Random bytes before the data of a secret.
 pub(crate) const SALT_BYTES: usize = 32;
@@ -219,12 +218,13 @@ impl Blobs {
 
     /// Does that each second, until the future is dropped.
     pub(crate) async fn keep_sealed(&self, client: &Client) -> Infallible {
-        let (mut last_error, mut report) = (LastError::default(), Report::new("autolock"));
+        let (mut last_error, mut report) = (LastError::default(), Reporter::new(&[problem::Kind::Autolock]));
         loop {
             let done = self.follow_lock(client).await;
             last_error.record(&done);
             let remedy = "the services agent tries again every second; correct what the message names";
-            report.tell(client, done.err().map(|error| (format!("{error:#}"), remedy.to_owned()))).await;
+            let problem = done.err().map(|error| Problem::new(problem::Kind::Autolock, format!("{error:#}"), remedy));
+            report.tell(client, Vec::from_iter(problem)).await;
             sleep(Duration::from_secs(1)).await;
         }
     }

@@ -1,13 +1,13 @@
-//! A finding of `gossipctl status` on this node.
+//! Turns problems into findings of `gossipctl status` on this node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gossipd::api::ProgramReport;
-
 use tokio::time::Instant;
 
 use super::daemon::Daemon;
-use crate::model::problem::{Problem, printable};
+use crate::model::problem::{Kind, Problem, printable};
 
 /// How long a report holds, if this program ends, in seconds.
 const HOLDS_S: u32 = 3_600;
@@ -16,54 +16,44 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Longest text that the daemon takes.
 pub(crate) const TEXT_CHARS_MAX: usize = 500;
 
+/// Keeps the daemon's reports of some kinds up to date.
 #[derive(Debug)]
-pub(crate) struct Report {
-    /// Its name at the daemon.
-    name: &'static str,
-    /// What the daemon knows, and since when. None: that of an earlier process, perhaps.
-    told: Option<(Option<Problem>, Instant)>,
+pub(crate) struct Reporter {
+    kinds: &'static [Kind],
+    /// What the daemon knows under each name, and since when. Without an entry, it may have the report of an earlier process.
+    told: BTreeMap<&'static str, (Option<Problem>, Instant)>,
 }
 
-impl Report {
-    pub(crate) const fn new(name: &'static str) -> Self {
-        Self { name, told: None }
+impl Reporter {
+    pub(crate) const fn new(kinds: &'static [Kind]) -> Self {
+        Self { kinds, told: BTreeMap::new() }
     }
 
-    /// Tells the daemon of a problem, or that there is none any more.
-    pub(crate) async fn tell(&mut self, daemon: &dyn Daemon, problem: Option<Problem>) {
-        if self
-            .told
-            .as_ref()
-            .is_some_and(|(known, at)| *known == problem && (problem.is_none() || at.elapsed() < INTERVAL))
-        {
+    /// Tells the daemon of all present problems of its kinds. If a kind has too many, its last report says how many more there are.
+    pub(crate) async fn tell(&mut self, daemon: &dyn Daemon, problems: Vec<Problem>) {
+        for kind in self.kinds {
+            let (names, mut own) =
+                (kind.names(), Vec::from_iter(problems.iter().filter(|one| one.kind == *kind).cloned()));
+            let more = own.len().saturating_sub(names.len());
+            if let Some(last) = own.get_mut(names.len() - 1).filter(|_| more > 0) {
+                last.what.push_str(&format!(" (and {more} more)"));
+            }
+            let mut own = own.into_iter();
+            for name in names {
+                self.send(daemon, name, own.next()).await;
+            }
+        }
+    }
+
+    async fn send(&mut self, daemon: &dyn Daemon, name: &'static str, problem: Option<Problem>) {
+        let is_known = |(known, at): &(_, Instant)| *known == problem && (problem.is_none() || at.elapsed() < INTERVAL);
+        if self.told.get(name).is_some_and(is_known) {
             return;
         }
-        let what = problem.as_ref().map(|(what, _)| printable(what, TEXT_CHARS_MAX));
-        let remedy = problem.as_ref().map(|(_, remedy)| printable(remedy, TEXT_CHARS_MAX)).unwrap_or_default();
-        if daemon.report(self.name, ProgramReport { what, remedy, for_s: HOLDS_S }).await.is_ok() {
-            self.told = Some((problem, Instant::now()));
-        }
-    }
-}
-
-/// Findings of one kind, with a name for each.
-#[derive(Debug)]
-pub(crate) struct Reports<const N: usize>([Report; N]);
-
-impl<const N: usize> Reports<N> {
-    pub(crate) fn new(names: [&'static str; N]) -> Self {
-        Self(names.map(Report::new))
-    }
-
-    /// Tells the daemon of the first problems. The last finding says how many more there are.
-    pub(crate) async fn tell(&mut self, daemon: &dyn Daemon, mut problems: Vec<Problem>) {
-        let more = problems.len().saturating_sub(N);
-        if let Some((what, _)) = problems.get_mut(N - 1).filter(|_| more > 0) {
-            what.push_str(&format!(" (and {more} more)"));
-        }
-        let mut problems = problems.into_iter();
-        for report in &mut self.0 {
-            report.tell(daemon, problems.next()).await;
+        let what = problem.as_ref().map(|problem| printable(&problem.what, TEXT_CHARS_MAX));
+        let remedy = problem.as_ref().map(|problem| printable(&problem.remedy, TEXT_CHARS_MAX)).unwrap_or_default();
+        if daemon.report(name, ProgramReport { what, remedy, for_s: HOLDS_S }).await.is_ok() {
+            self.told.insert(name, (problem, Instant::now()));
         }
     }
 }

@@ -34,8 +34,7 @@ use tokio::time::{sleep, timeout};
 use self::answer::answer;
 use self::forward::{Forwarder, read_message, write_message};
 use self::names::{Found, Known};
-pub(crate) use self::names::{hidden_names, service_with_name, shared_names};
-use crate::cluster::report::Report;
+use crate::cluster::report::Reporter;
 use crate::cluster::{ListedTask, SharedTables};
 use crate::engine::process;
 use crate::host::local::Local;
@@ -45,6 +44,9 @@ use crate::host::socket_keeper::{self, Keeper};
 use crate::host::tools::LastError;
 use crate::host::{names_link, netns};
 use crate::model::network::Membership;
+use crate::model::problem::{Kind, Problem};
+
+pub(crate) use self::names::{hidden_names, service_with_name, shared_names};
 
 /// Queries that wait for other name servers, and connections, at most.
 const FORWARDED_MAX: usize = 256;
@@ -114,13 +116,13 @@ pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) ->
     // Until then, the names are not known. Queries wait in the sockets of the last process, or the other servers of the containers answer.
     while !has_subnet(&tables) && changes.changed().await.is_ok() {}
     let server = Server::new(tables, local, None);
-    let (mut report, mut last_error) = (Report::new("names"), LastError::default());
+    let (mut report, mut last_error) = (Reporter::new(&[Kind::Names]), LastError::default());
     loop {
         let served = async {
             let sockets = Sockets::for_bridge()?;
             let while_linked = async {
                 while names_link::exists() {
-                    report.tell(&client, None).await;
+                    report.tell(&client, Vec::new()).await;
                     sleep(RETRY).await;
                 }
             };
@@ -134,7 +136,7 @@ pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) ->
         if let Err(error) = served {
             let what = format!("the containers of this node find no service by its name: {error:#}");
             let remedy = "the services agent tries again every second; correct what the message names";
-            report.tell(&client, Some((what, remedy.to_owned()))).await;
+            report.tell(&client, vec![Problem::new(Kind::Names, what, remedy)]).await;
         }
         sleep(RETRY).await;
     }

@@ -19,10 +19,11 @@ use super::api::Api;
 use super::refusal::Refusal;
 use crate::cluster::Tables;
 use crate::cluster::documents::{Documents, writer_name};
-use crate::cluster::report::Reports;
+use crate::cluster::report::Reporter;
 use crate::cluster::writer::Writer;
 use crate::host::tools::LastError;
 use crate::model::document::Spec;
+use crate::model::problem::Kind;
 use crate::status::conflicts;
 
 /// Interval of passes.
@@ -31,7 +32,6 @@ const INTERVAL: Duration = Duration::from_secs(3);
 const PASSES: u32 = 2;
 /// Passes in a row that have to find a piece of another node. Its head arrives within a minute, at the latest by a full-state sync.
 const FOREIGN_PASSES: u32 = 21;
-const REPORTS: [&str; 4] = ["conflicts-1", "conflicts-2", "conflicts-3", "conflicts-4"];
 
 /// The ids of the services without an address, and the names of the documents without a text.
 fn damaged(tables: &Tables) -> BTreeSet<String> {
@@ -78,7 +78,7 @@ async fn remove_lost<T: Spec>(documents: &Documents<T>, writer: &Writer<'_>) -> 
 impl Api {
     /// Runs until the future is dropped.
     pub(crate) async fn keep_objects_whole(&self) -> Infallible {
-        let (mut reports, mut last_error) = (Reports::new(REPORTS), LastError::default());
+        let (mut reports, mut last_error) = (Reporter::new(&[Kind::Open, Kind::Conflicts]), LastError::default());
         let (mut found, mut passes) = (Vec::new(), BTreeMap::<String, u32>::new());
         loop {
             sleep(INTERVAL).await;

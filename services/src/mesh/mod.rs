@@ -66,7 +66,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result};
-use gossipd::api::{AttachRequest, EndpointSpec, EndpointsRequest, ProgramReport};
+use gossipd::api::{AttachRequest, EndpointSpec, EndpointsRequest};
 use gossipd::client::{Client, Standing};
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Status};
@@ -90,7 +90,7 @@ use self::veths::Veths;
 use self::wanted::Inputs;
 use crate::args::AgentArgs;
 use crate::cluster::SharedTables;
-use crate::cluster::report::Report;
+use crate::cluster::report::Reporter;
 use crate::engine::Docker;
 use crate::host::listeners::{self, Listening};
 use crate::host::local::Local;
@@ -98,7 +98,7 @@ use crate::host::metrics::MESH_PASSES;
 use crate::host::names_link;
 use crate::host::tools::{LastError, batch, run_line};
 use crate::model::net::Subnet;
-use crate::model::problem::printable;
+use crate::model::problem::{Kind, Problem};
 use crate::model::protocol::{AGENT_NUMBER, NETWORK};
 
 /// Changes within this time are applied together.
@@ -121,9 +121,6 @@ const SYNC_PATIENCE: Duration = Duration::from_secs(10);
 const RESTART_GRACE: Duration = Duration::from_secs(10);
 /// The setting with which this machine forwards packets.
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
-/// The name of the mesh's report of a problem, and its longest text.
-const REPORT: &str = "mesh";
-const REPORT_CHARS_MAX: usize = 300;
 /// Time in which a running host refuses a connection.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -164,9 +161,10 @@ struct Agent {
     /// Whether `iptables` has tables of its own.
     is_iptables_legacy: bool,
     other_firewalls: OtherFirewalls,
-    probes: (Probes, Report),
-    /// Whether gossipd knows of a problem of the mesh.
-    has_problem: bool,
+    probes: Probes,
+    /// What the last pass has found.
+    problem: Option<Problem>,
+    reporter: Reporter,
     /// When the configuration has to be compared with the kernel's configuration again.
     comparison_due: Instant,
 }
@@ -219,11 +217,11 @@ pub(crate) async fn run_agent(
             if last_error.record(&done) {
                 due = Instant::now() + RETRY;
             }
-            agent.report_problem(done.err()).await;
+            agent.problem = agent.problem_after(done.err());
             let soon = agent.restarting.values().chain(&agent.claim_due).chain(&agent.sync_due);
             due = soon.copied().filter(|at| *at > Instant::now()).fold(due, Instant::min);
         }
-        agent.test_tunnels().await;
+        agent.report().await;
         let changed = tokio::select! {
             changed = timeout_at(due, changes.changed()) => changed,
             () = sleep(POLL_INTERVAL) => {
@@ -284,8 +282,9 @@ impl Agent {
             generation: None,
             is_iptables_legacy: iptables::is_legacy(),
             other_firewalls: OtherFirewalls::default(),
-            probes: (Probes::default(), Report::new("tunnel")),
-            has_problem: true,
+            probes: Probes::default(),
+            problem: None,
+            reporter: Reporter::new(&[Kind::Mesh, Kind::Tunnel]),
             comparison_due: Instant::now(),
         }
     }
@@ -453,40 +452,33 @@ impl Agent {
         self.silent = silent.into_keys().collect();
     }
 
-    /// Tells gossipd what keeps tasks of this node from being reached. `gossipctl status` shows it.
-    async fn report_problem(&mut self, error: Option<Error>) {
+    /// What keeps tasks of this node from being reached. `error`: that of the last pass.
+    fn problem_after(&self, error: Option<Error>) -> Option<Problem> {
         let failed = |error| {
             let what = format!("the published ports of this node are not up to date: {error:#}");
-            [what, "the services agent tries again every two seconds; correct what the message names".to_owned()]
+            Problem::new(
+                Kind::Mesh,
+                what,
+                "the services agent tries again every two seconds; correct what the message names",
+            )
         };
         let of_config = |config| self.other_firewalls.finding(config).or_else(|| notices::finding(config));
-        let found = error.map(failed).or_else(|| self.applied.as_ref().and_then(of_config));
         let pool = self.args.default_addr_pool;
-        let found = found
-            .or_else(|| pool::of_other_pool(pool, &self.tables.snapshot()))
-            .or_else(|| self.overlaps.finding(pool));
-        if found.is_none() && !self.has_problem {
-            return;
-        }
-        let (what, remedy) =
-            found.map_or_else(Default::default, |[what, remedy]| (Some(printable(&what, REPORT_CHARS_MAX)), remedy));
-        let for_s = u32::try_from(3 * CHECK_INTERVAL.as_secs()).unwrap_or(u32::MAX);
-        self.has_problem = what.is_some();
-        // gossipd may have just ended, and an earlier one has no such reports.
-        let _ = self.client.report_problem(REPORT, &ProgramReport { what, remedy, for_s }).await;
+        let found = error.map(failed).or_else(|| self.applied.as_ref().and_then(of_config));
+        found.or_else(|| pool::of_other_pool(pool, &self.tables.snapshot())).or_else(|| self.overlaps.finding(pool))
     }
 
-    /// Begins a round of probes if it is due, and tells gossipd what the earlier rounds have found.
-    async fn test_tunnels(&mut self) {
-        let (probes, report) = &mut self.probes;
-        if probes.is_due() {
-            let finding = {
-                let tables = self.tables.snapshot();
-                probes.next_round(self.applied.as_ref().filter(|_| tables.standing() == Standing::Current), &tables);
-                probes.finding(self.args.data_path_port, &tables)
-            };
-            report.tell(&self.client, finding).await;
-        }
+    /// Begins a round of probes if it is due, and tells gossipd what passes and probes have found.
+    async fn report(&mut self) {
+        let of_tunnels = {
+            let tables = self.tables.snapshot();
+            if self.probes.is_due() {
+                self.probes
+                    .next_round(self.applied.as_ref().filter(|_| tables.standing() == Standing::Current), &tables);
+            }
+            self.probes.finding(self.args.data_path_port, &tables)
+        };
+        self.reporter.tell(&self.client, self.problem.iter().cloned().chain(of_tunnels).collect()).await;
     }
 
     /// Sets up links and routes. A step that fails holds back no other step.

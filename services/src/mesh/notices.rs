@@ -4,21 +4,23 @@ use std::net::Ipv4Addr;
 
 use super::config::{NetworkConfig, Unpublished};
 use crate::model::net::PublishedPort;
+use crate::model::problem::{Kind, Problem};
 
 /// What keeps clients from tasks although the configuration is in force, and how to fix it.
-pub(super) fn finding(config: &NetworkConfig) -> Option<[String; 2]> {
+pub(super) fn finding(config: &NetworkConfig) -> Option<Problem> {
     if let Some(node) = config.mismatched.first() {
-        return Some([
+        return Some(Problem::new(
+            Kind::Mesh,
             format!("this node has no tunnel to node {node}: only one of both agents has --encrypted"),
-            "start the services agents of all nodes with --encrypted, or all without (/etc/default/gossipd-services)"
-                .to_owned(),
-        ]);
+            "start the services agents of all nodes with --encrypted, or all without (/etc/default/gossipd-services)",
+        ));
     }
     let ((protocol, port), _) = config.unpublished.iter().find(|(_, cause)| **cause == Unpublished::InUse)?;
-    Some([
+    Some(Problem::new(
+        Kind::Mesh,
         format!("port {port}/{protocol} is not published on this node: another process listens on it"),
         format!("end the process that 'ss -lnp --{protocol} sport = {port}' shows, or publish another port"),
-    ])
+    ))
 }
 
 /// Logs what has changed.

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNEL, TUNNELS};
 use super::table::Table;
 use crate::host::tools::{field, run_line};
+use crate::model::problem::{Kind, Problem};
 
 /// The counters of all ways.
 pub(super) const COUNTERS: [&str; 6] = ["entered", "passed", "arrived", "admitted", "wrapped", "unwrapped"];
@@ -138,12 +139,12 @@ impl OtherFirewalls {
     }
 
     /// What is wrong, and how to fix it.
-    pub(super) fn finding(&self, config: &NetworkConfig) -> Option<[String; 2]> {
+    pub(super) fn finding(&self, config: &NetworkConfig) -> Option<Problem> {
         let (way, Firewall::Chain(chain)) = self.found.first_key_value()? else {
             let what = "firewalld refuses the packets of other nodes for the tasks of this node";
             let remedy =
                 "run firewall-cmd --permanent --zone=trusted --add-interface=gossipd+ && firewall-cmd --reload";
-            return Some([what, remedy].map(str::to_owned));
+            return Some(Problem::new(Kind::Mesh, what, remedy));
         };
         let rule = |condition: &str| format!("insert rule {chain} {condition} accept");
         let (packets, rules, they) = if *way == Way::Inside {
@@ -156,10 +157,11 @@ impl OtherFirewalls {
                 "both rules",
             )
         };
-        Some([
+        Some(Problem::new(
+            Kind::Mesh,
             format!("the firewall of this node drops {packets}: the policy of the nftables chain '{chain}' is 'drop'"),
             format!("run nft '{rules}', and add {they} to the file from which the firewall is loaded"),
-        ])
+        ))
     }
 }
 
@@ -190,7 +192,7 @@ mod tests {
             let counter = |name: &str, packets: u64| json!({ "counter": { "name": name, "packets": packets } });
             let counters = json!({ "nftables": [counter("entered", entered), counter("passed", passed)] });
             obstacle.count(Way::ToTasks, &counters, is_changed, || chains.clone());
-            obstacle.finding(&NetworkConfig::default()).map(|[what, _]| what.contains("'inet filter forward'"))
+            obstacle.finding(&NetworkConfig::default()).map(|problem| problem.what.contains("'inet filter forward'"))
         };
         assert_eq!(look(9, 9, false, &closed), None, "packets pass");
         assert_eq!(look(10, 9, false, &closed), None, "one packet");

@@ -6,6 +6,7 @@ use gossipd::record::network::Cidr;
 
 use crate::cluster::Tables;
 use crate::model::net::{Pool, Subnet, only_v4};
+use crate::model::problem::{Kind, Problem};
 
 /// A route with a prefix up to this length stands for "all private addresses", as a default route stands for all addresses.
 const WIDE_PREFIX: u8 = 8;
@@ -28,30 +29,32 @@ impl Overlaps {
         self.0.iter().any(|route| subnet.has(route.addr) || route.contains(subnet.gateway().into()))
     }
 
-    pub(super) fn finding(&self, pool: Pool) -> Option<[String; 2]> {
+    pub(super) fn finding(&self, pool: Pool) -> Option<Problem> {
         let route = self.0.first()?;
-        Some([
-            format!("the pool {pool} of the tasks overlaps this machine's route to {route}: addresses there can be unreachable"),
-            "start the services agents of all nodes with a --default-addr-pool that no network has (/etc/default/gossipd-services); their tasks restart"
-                .to_owned(),
-        ])
+        Some(Problem::new(
+            Kind::Mesh,
+            format!(
+                "the pool {pool} of the tasks overlaps this machine's route to {route}: addresses there can be unreachable"
+            ),
+            "start the services agents of all nodes with a --default-addr-pool that no network has (/etc/default/gossipd-services); their tasks restart",
+        ))
     }
 }
 
 /// A running node whose subnet is outside of this node's pool. There is no tunnel to that node.
-pub(super) fn of_other_pool(pool: Pool, tables: &Tables) -> Option<[String; 2]> {
+pub(super) fn of_other_pool(pool: Pool, tables: &Tables) -> Option<Problem> {
     let is_outside = |address: &Ipv4Addr| pool.subnet_of(*address).is_none();
     let others = tables.members.iter().filter(|one| one.status.is_up() && !one.is_self);
     let mut subnets = others.filter_map(|one| Some((one.id, tables.subnet(one.id)?)));
     let (node, subnet) = subnets.find(|(_, subnet)| is_outside(&subnet.gateway()))?;
-    Some([
+    Some(Problem::new(
+        Kind::Mesh,
         format!(
             "this node has no tunnel to node {}: its subnet {subnet} is not in this node's pool {pool}",
             tables.host_name(node)
         ),
-        "start the services agents of all nodes with the same --default-addr-pool (/etc/default/gossipd-services)"
-            .to_owned(),
-    ])
+        "start the services agents of all nodes with the same --default-addr-pool (/etc/default/gossipd-services)",
+    ))
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::config::NetworkConfig;
 use crate::cluster::Tables;
-use crate::model::problem::Problem;
+use crate::model::problem::{Kind, Problem};
 use crate::model::protocol::programs;
 
 /// Time from the probes of a round to the next round. The kernel sends one refusal a second to each address.
@@ -141,16 +141,21 @@ impl Probes {
         let (loss, nodes) = self.lasting()?;
         let nodes = nodes.into_iter().map(|node| tables.host_name(node)).collect::<Vec<_>>().join(", ");
         Some(match loss {
-            Loss::All => (
-                format!("the tunnel on port {port}/udp passes no packet between this node and {nodes}: requests for tasks there fail"),
+            Loss::All => Problem::new(
+                Kind::Tunnel,
+                format!(
+                    "the tunnel on port {port}/udp passes no packet between this node and {nodes}: requests for tasks there fail"
+                ),
                 format!(
                     "open the port in the firewalls of these nodes and of the provider; with ufw: ufw allow in on INTERFACE to any port {port} proto udp"
                 ),
             ),
-            Loss::Large(bytes) => (
-                format!("the tunnel on port {port}/udp loses packets of {bytes} bytes on their way to {nodes}: large requests and answers hang"),
-                "give the private interface of each node the MTU that the network carries: ip link set INTERFACE mtu BYTES, and the same in its configuration"
-                    .to_owned(),
+            Loss::Large(bytes) => Problem::new(
+                Kind::Tunnel,
+                format!(
+                    "the tunnel on port {port}/udp loses packets of {bytes} bytes on their way to {nodes}: large requests and answers hang"
+                ),
+                "give the private interface of each node the MTU that the network carries: ip link set INTERFACE mtu BYTES, and the same in its configuration",
             ),
         })
     }

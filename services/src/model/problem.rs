@@ -1,7 +1,21 @@
 //! What people read of a problem.
 
-/// What is wrong, and what to do.
-pub(crate) type Problem = (String, String);
+pub(crate) use gossipd_core::reserved::ReportKind as Kind;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Problem {
+    pub(crate) kind: Kind,
+    /// What is wrong.
+    pub(crate) what: String,
+    /// What to do.
+    pub(crate) remedy: String,
+}
+
+impl Problem {
+    pub(crate) fn new(kind: Kind, what: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { kind, what: what.into(), remedy: remedy.into() }
+    }
+}
 
 /// A text as the daemon takes it.
 pub(crate) fn printable(text: &str, chars_max: usize) -> String {

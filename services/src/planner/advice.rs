@@ -9,7 +9,7 @@ use gossipd::record::NodeId;
 use super::homes::remarks::Remark;
 use super::homes::{Cause, Place, Unread, Wait};
 use super::plan::Obstacle;
-use crate::model::problem::{Problem, printable};
+use crate::model::problem::{Kind, Problem, printable};
 use crate::model::protocol::Rules;
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::machine::Volume;
@@ -105,7 +105,7 @@ impl Advice<'_> {
         if matches!(cause, Cause::Down | Cause::Gone | Cause::Missing | Cause::Excluded) {
             remedy += &format!(". To give the data up: '{}'", forget_command(self.machines, node, volumes));
         }
-        (what, remedy)
+        problem(what, remedy)
     }
 
     fn of_reader(&self, writer: &str, volume: &str, why: Unread) -> Problem {
@@ -123,7 +123,7 @@ impl Advice<'_> {
                 format!("copy those to {}, and run '{}'", name(node), self.choose(&name(node), &["VOLUME".to_owned()])),
             ),
         };
-        (
+        problem(
             format!("waits for volume {volume}: its writer {writer} {what}"),
             format!("{cure}. If the task can do without that data: '{}'", self.label("cache")),
         )
@@ -138,7 +138,7 @@ impl Advice<'_> {
             Wait::Apart { node, volumes, other: (other, volume) } => {
                 let (name, other, all) = (machines.name(*node), machines.name(*other), volumes.join(", "));
                 let choose = self.choose(&name, std::slice::from_ref(volume));
-                (
+                problem(
                     format!("waits for volume {volume}, which is on {other}, while {name} has {all}"),
                     format!("copy the volume to {name}, or create it there empty. Then run '{choose}'"),
                 )
@@ -148,7 +148,7 @@ impl Advice<'_> {
                 let (volume, shared) =
                     (volume(copies), self.if_shared(copies.iter().map(|(node, name)| (*node, name))));
                 let choose = self.choose(NODE, std::slice::from_ref(&volume));
-                (
+                problem(
                     format!(
                         "waits until you say which volume {volume} has its data; there are copies on {}",
                         named.join(", ")
@@ -162,7 +162,7 @@ impl Advice<'_> {
                 let named: Vec<_> = copies.iter().take(NAMED_MAX).map(|(node, _)| machines.name(*node)).collect();
                 let volume = volume(copies);
                 let choose = self.choose(NODE, std::slice::from_ref(&volume));
-                (
+                problem(
                     format!(
                         "waits for a node on which volume {volume} would be empty: other data of that name is on {}",
                         named.join(", ")
@@ -178,7 +178,7 @@ impl Advice<'_> {
     pub(crate) fn of_obstacle(&self, obstacle: &Obstacle) -> String {
         let text = match obstacle {
             Obstacle::Home(wait) => {
-                let (what, remedy) = self.of_wait(wait);
+                let Problem { what, remedy, .. } = self.of_wait(wait);
                 format!("{what}: {remedy}")
             }
             Obstacle::Writer(node) => {
@@ -189,6 +189,10 @@ impl Advice<'_> {
     }
 }
 
+fn problem(what: String, remedy: String) -> Problem {
+    Problem::new(Kind::Volumes, what, remedy)
+}
+
 /// The finding for a remark about a service.
 pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> Problem {
     let (Remark::OtherCopy { slot, copy, .. } | Remark::NotOwn { slot, copy } | Remark::ReadsApart { slot, copy, .. }) =
@@ -197,7 +201,7 @@ pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> 
     let (name, volumes) = (machines.name(*node), std::slice::from_ref(volume));
     let choose = advice.choose(&name, volumes);
     match remark {
-        Remark::OtherCopy { home, .. } => (
+        Remark::OtherCopy { home, .. } => problem(
             format!(
                 "service {service} keeps its data on {}, but there is another volume {volume} on {}",
                 machines.name(*home),
@@ -209,13 +213,13 @@ pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> 
                 forget_command(machines, *node, volumes)
             ),
         ),
-        Remark::NotOwn { .. } => (
+        Remark::NotOwn { .. } => problem(
             format!(
                 "task {service}.{slot} runs on volume {volume} on {name}, but its data was given up: the next task does not start there"
             ),
             format!("to keep that copy: '{choose}'"),
         ),
-        Remark::ReadsApart { node, writer, .. } => (
+        Remark::ReadsApart { node, writer, .. } => problem(
             format!(
                 "task {service}.{slot} reads volume {volume} on {}, but service {writer} writes it on {name}",
                 machines.name(*node)
@@ -245,7 +249,7 @@ pub(crate) fn of_earlier_agents(rules: Rules, nodes: &[String]) -> Problem {
         "a task that fails can start on an empty volume of another node"
     };
     let what = format!("{risk}, until these nodes have gossipd-services 0.5.0: {}", nodes.join(", "));
-    (what, "upgrade them, or remove those that are gone".to_owned())
+    problem(what, "upgrade them, or remove those that are gone".to_owned())
 }
 
 /// The warning for the removal of a node; none: no service has data there.

@@ -3,10 +3,10 @@
 use clap::Parser as _;
 
 use super::data::Writer;
+use super::gossip::Finding;
 use super::{MACHINES, Shared};
 use crate::args::{Cli, Command, VolumeCommand};
 use crate::cli::volumes::{choose, forget};
-use crate::model::problem::Problem;
 
 /// The command in a remedy that begins with `gossipctl service volume` and this word.
 pub(super) fn command_in<'a>(remedy: &'a str, verb: &str) -> Option<&'a str> {
@@ -24,7 +24,7 @@ fn machine_of(node: &str) -> usize {
 
 impl Shared {
     /// The findings about volumes on a machine.
-    pub(super) fn volume_findings(&self, machine: usize) -> Vec<Problem> {
+    pub(super) fn volume_findings(&self, machine: usize) -> Vec<Finding> {
         let world = self.lock();
         let reports = world.machines[machine].gossipd.reports.iter();
         reports.filter(|(name, _)| name.starts_with("volumes")).map(|(_, report)| report.clone()).collect()
@@ -76,7 +76,7 @@ impl Shared {
     }
 
     /// Follows the finding about a task that waits. The operator knows where the last row of the slot is.
-    pub(super) async fn end_wait(&self, (what, remedy): &Problem) {
+    pub(super) async fn end_wait(&self, (what, remedy): &Finding) {
         // The disk is gone for good, and the writer wants no task.
         if what.contains("its writer") && remedy.contains("gossipd.volumes=cache reader") {
             let operator = self.operator(0).unwrap();

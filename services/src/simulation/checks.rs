@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{MACHINES, Shared, World};
 use crate::cluster::Tables;
+use crate::model::problem::Kind;
 use crate::model::service::Mode;
 
 /// The longest delay of a restart is 160 s.
@@ -23,7 +24,10 @@ impl World {
     /// The findings about writes that have met, and their remedies.
     pub(super) fn conflicts(&self, machine: usize) -> Vec<(String, String)> {
         let reports = self.machines[machine].gossipd.reports.iter();
-        reports.filter(|(name, _)| name.starts_with("conflicts")).map(|(_, report)| report.clone()).collect()
+        reports
+            .filter(|(name, _)| matches!(Kind::of(name), Some(Kind::Conflicts | Kind::Open)))
+            .map(|(_, report)| report.clone())
+            .collect()
     }
 
     /// Rule 3.

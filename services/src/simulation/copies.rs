@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::advice::command_in;
+use super::gossip::Finding;
 use super::life::Fault;
 use super::meetings::holds;
 use super::operator::{Operator, spec};
 use super::{MACHINES, Shared};
-use crate::model::problem::Problem;
 use crate::model::protocol::AGENT_NUMBER;
 
 /// A service with these volumes. It only reads those that end with `:ro`.
@@ -60,7 +60,7 @@ impl Shared {
 
     /// The only finding about volumes on a machine, which has to have these words.
     #[track_caller]
-    fn only_finding(&self, machine: usize, words: &str) -> Problem {
+    fn only_finding(&self, machine: usize, words: &str) -> Finding {
         let findings = self.volume_findings(machine);
         assert!(findings.len() == 1 && findings[0].0.contains(words), "{findings:#?}");
         let remedy = &findings[0].1;
@@ -75,7 +75,7 @@ impl Shared {
         assert_eq!(self.volume_findings(0), []);
     }
 
-    async fn follow(&self, (_, remedy): &Problem, verb: &str, node: usize) -> String {
+    async fn follow(&self, (_, remedy): &Finding, verb: &str, node: usize) -> String {
         let line = command_in(remedy, verb).unwrap().replace("NODE", &format!("node{node}"));
         self.run_command(0, &line).await.unwrap()
     }

@@ -25,13 +25,15 @@ use crate::cluster::daemon::{Answer, Daemon, Held};
 use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
 use crate::model::ids::fnv1a;
-use crate::model::problem::Problem;
 use crate::model::protocol::AGENT_NUMBER;
 use crate::planner::plan::is_broken;
 
 /// How long a member is silent until it is down.
 const DETECTION: Duration = Duration::from_millis(300);
 const LEASE_GRACE: Duration = Duration::from_secs(5);
+
+/// What a report says, and its remedy.
+pub(super) type Finding = (String, String);
 
 pub(super) fn node_id(machine: usize) -> NodeId {
     NodeId::from_bytes([u8::try_from(machine + 1).unwrap(); 16])
@@ -71,7 +73,7 @@ pub(super) struct Gossipd {
     /// The tables of the agent, while one runs.
     reader: Option<SharedTables>,
     /// The findings of `gossipctl status`, by name.
-    pub(super) reports: BTreeMap<String, Problem>,
+    pub(super) reports: BTreeMap<String, Finding>,
     /// That of the machine, for the writers of documents.
     lock: Arc<Mutex<()>>,
 }

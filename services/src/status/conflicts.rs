@@ -6,7 +6,7 @@ use gossipd::record::Status;
 use crate::cluster::Tables;
 use crate::cluster::conflicts::LostPort;
 use crate::model::document::Document;
-use crate::model::problem::Problem;
+use crate::model::problem::{Kind, Problem};
 use crate::model::protocol::Rules;
 
 /// All findings.
@@ -31,7 +31,8 @@ fn of_silent_agents(tables: &Tables) -> Option<Problem> {
     };
     let nodes: Vec<_> = tables.members.iter().filter(is_silent).map(|one| tables.host_name(one.id)).collect();
     let nodes = Some(nodes.join(", ")).filter(|nodes| !nodes.is_empty())?;
-    Some((
+    Some(Problem::new(
+        Kind::Conflicts,
         format!(
             "the state of the tasks on {nodes} is unknown: the services agent or the Docker Engine does not answer there"
         ),
@@ -43,7 +44,8 @@ fn of_port(LostPort { port: (protocol, port), winner, loser }: &LostPort<'_>) ->
     let (winner, name) = (&winner.name, &loser.name);
     let target = loser.spec.ports.iter().find(|one| (one.protocol, one.published) == (*protocol, *port));
     let target = target.map_or(*port, |one| one.target);
-    (
+    Problem::new(
+        Kind::Conflicts,
         format!("port {port}/{protocol} does not lead to service {name}: the older service {winner} has the same port"),
         format!(
             "on a manager: docker service update --publish-rm {target}/{protocol} {name}, then --publish-add another port"
@@ -57,7 +59,8 @@ fn of_network(tables: &Tables, service: &Document) -> Option<Problem> {
     let is_internal = tables.are_internal(service.spec.membership.networks(), tables.is_separated(service));
     let (name, effect) =
         (&service.name, if is_internal { "; its tasks reach nothing outside of their networks" } else { "" });
-    Some((
+    Some(Problem::new(
+        Kind::Conflicts,
         format!("service {name} uses the network {network}, which was removed at the same time{effect}"),
         format!("on a manager: deploy its stack again, or docker service rm {name} and create the service again"),
     ))
@@ -75,7 +78,7 @@ fn of_file(tables: &Tables, service: &Document) -> Option<Problem> {
             ("removed at the same time".to_owned(), format!("docker {kind} create {file} FILE, then "))
         };
         let name = &service.name;
-        Some((
+        Some(Problem::new(Kind::Conflicts,
             format!("service {name} uses the {kind} {file}, which was {fate}; no new task can start"),
             format!("on a manager: {create}docker service update --{kind}-rm {file} --{kind}-add {file} {name}, with its former target and mode"),
         ))
@@ -99,7 +102,7 @@ fn of_earlier_agents(tables: &Tables) -> Option<Problem> {
             Rules::V4 => has_protection(service) && is_damaged(service),
             _ => has_protection(service) || service.spec.labels.contains_key(PUBLISH_ADDRESS_LABEL),
         })?;
-        Some((
+        Some(Problem::new(Kind::Open,
             format!(
                 "service {} may be open on {nodes}: an earlier services agent does not keep its networks internal and encrypted, or its ports restricted",
                 service.name

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::daemon::Daemon;
-use crate::cluster::report::Report;
+use crate::cluster::report::Reporter;
 use crate::cluster::{ListedTask, SharedTables, Tables};
 use crate::dns::hidden_names;
 use crate::engine::Docker;
@@ -21,6 +21,7 @@ use crate::engine::containers::Container;
 use crate::engine::namespace::{RULE_TIMEOUT_S, bypass_engine_server};
 use crate::engine::request::hiding_link;
 use crate::host::tools::LastError;
+use crate::model::problem::{Kind, Problem};
 
 /// When a rule is written again.
 const RENEWAL: Duration = Duration::from_secs(RULE_TIMEOUT_S as u64 / 3);
@@ -38,7 +39,8 @@ struct Known {
 /// Runs until the future is dropped.
 pub(crate) async fn keep_hidden(daemon: &dyn Daemon, docker: &Docker, tables: &SharedTables) -> Infallible {
     let (mut changes, mut known) = (tables.changes(), BTreeMap::new());
-    let (mut report, mut last_error, mut failed_since) = (Report::new("host-names"), LastError::default(), None);
+    let (mut report, mut last_error, mut failed_since) =
+        (Reporter::new(&[Kind::HostNames]), LastError::default(), None);
     loop {
         let done = pass(docker, &tables.snapshot(), &mut known).await;
         failed_since = last_error.record(&done).then(|| failed_since.unwrap_or_else(Instant::now));
@@ -46,12 +48,11 @@ pub(crate) async fn keep_hidden(daemon: &dyn Daemon, docker: &Docker, tables: &S
         let lasting = done.err().filter(|_| failed_since.is_some_and(|since| since.elapsed() >= INTERVAL));
         let remedy = "the services agent tries again every five seconds; correct what the message names";
         let problem = |error| {
-            (
-                format!("a task may get the address of a container outside of its networks for a name: {error:#}"),
-                remedy.to_owned(),
-            )
+            let what =
+                format!("a task may get the address of a container outside of its networks for a name: {error:#}");
+            Problem::new(Kind::HostNames, what, remedy)
         };
-        report.tell(daemon, lasting.map(problem)).await;
+        report.tell(daemon, Vec::from_iter(lasting.map(problem))).await;
         let _ = timeout(INTERVAL, changes.changed()).await;
         sleep(PAUSE).await;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::problem::{Problem, printable};
+use crate::model::problem::{Kind, Problem, printable};
 
 /// Longest reason in a report, in characters.
 const REASON_CHARS_MAX: usize = 200;
@@ -36,7 +36,11 @@ impl StartFailures {
     pub(crate) fn problem(&mut self, is_present: impl Fn(&str, u64) -> bool) -> Option<Problem> {
         self.reasons.retain(|service, (version, _)| is_present(service, *version));
         let service = self.reasons.keys().next()?;
-        Some((self.text()?, format!("'gossipctl service ps {service}' shows where they run instead")))
+        Some(Problem::new(
+            Kind::Tasks,
+            self.text()?,
+            format!("'gossipctl service ps {service}' shows where they run instead"),
+        ))
     }
 }
 

@@ -8,14 +8,17 @@
 //! | `names` | the table of all labels, task names and registers of gossipd |
 //! | `values` | the values of the daemon's registers |
 //! | `calls` | the requests on the socket of a services agent, and their answers |
+//! | `reports` | the kinds of problems that the services agent reports |
 //! | `features` | which members know a feature |
 
 mod calls;
 mod features;
 mod names;
+mod reports;
 mod values;
 
 pub use self::calls::{AgentRequest, Kept, Offer, Piece, Verdict};
 pub use self::features::{Feature, Programs};
 pub use self::names::*;
+pub use self::reports::ReportKind;
 pub use self::values::{Autolock, CertExpiry, LostManager, LostManagers, Register, WrappedKey, prints_what_it_parses};

@@ -13,7 +13,7 @@ use gossipd::record::NodeId;
 use crate::cluster::Tables;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::view::ViewData;
-use crate::model::problem::printable;
+use crate::model::problem::{Problem, printable};
 use crate::model::volumes::known::{Machines, Presence};
 use crate::model::volumes::machine::{Use, Volume};
 use crate::planner::advice::{Advice, last_change};
@@ -107,7 +107,8 @@ fn what_follows(tables: &Tables, registers: &[(String, String)]) -> Vec<String> 
                 Home::Own(node) | Home::Found(node) => format!("starts on the copy on {}.", machines.name(node)),
                 Home::Anywhere(_) | Home::Reading(_) => "starts with an empty volume.".to_owned(),
                 Home::Waits(wait) => {
-                    let (what, remedy) = Advice { machines, service: &document.name, slot }.of_wait(&wait);
+                    let Problem { what, remedy, .. } =
+                        Advice { machines, service: &document.name, slot }.of_wait(&wait);
                     format!("{what}: {remedy}")
                 }
             };

@@ -16,7 +16,7 @@ use crate::cluster::ListedTask;
 use crate::engine::containers::{Listed, Phase};
 use crate::host::tools::LastError;
 use crate::model::network::HOST_NETWORK;
-use crate::model::problem::Problem;
+use crate::model::problem::{Kind, Problem};
 use crate::model::task::State;
 use crate::planner::plan::is_broken;
 
@@ -79,7 +79,7 @@ impl Containers {
             self.steps.access.engine.socket().display()
         );
         let remedy = "if the engine was stopped, run 'systemctl start docker'; otherwise its log says why";
-        self.is_engine_away().then(|| (what, remedy.to_owned()))
+        self.is_engine_away().then(|| Problem::new(Kind::Tasks, what, remedy))
     }
 
     /// Asks for the containers if the last list is old.

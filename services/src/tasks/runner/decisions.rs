@@ -52,8 +52,10 @@ pub(super) struct Decisions {
     /// Since when that is so, without a pause.
     informed_since_ms: u64,
     departures: Departures,
-    /// What is wrong with volumes. None: the next pass finds out.
-    pub(super) problems: Option<Vec<Problem>>,
+    /// What is wrong with volumes.
+    problems: Vec<Problem>,
+    /// The next pass looks for problems again.
+    are_problems_old: bool,
     /// Services whose update is under way, if this node may have to roll it back.
     updating: BTreeSet<String>,
     /// Services whose earlier spec this node brings back, with the index of the spec that has failed.
@@ -71,7 +73,8 @@ impl Decisions {
             is_complete: false,
             informed_since_ms: 0,
             departures: Departures::default(),
-            problems: None,
+            problems: Vec::new(),
+            are_problems_old: true,
             updating: BTreeSet::new(),
             rolled_back: BTreeMap::new(),
             registers: Registers::default(),
@@ -91,6 +94,12 @@ impl Decisions {
     /// This node may have missed something until now.
     pub(super) fn interrupt(&mut self) {
         self.informed_since_ms = self.now_ms();
+    }
+
+    /// What an earlier pass has found. The next pass looks again.
+    pub(super) fn problems(&mut self) -> &[Problem] {
+        self.are_problems_old = true;
+        &self.problems
     }
 
     /// See [`Departures::ending`].
@@ -145,7 +154,7 @@ impl Decisions {
             silence_ms,
             storage: &storage,
         };
-        let mut problems = self.problems.is_none().then(Problems::default);
+        let mut problems = std::mem::take(&mut self.are_problems_old).then(Problems::default);
         let (mut decided, decides) = (Decided::default(), tables.decides(me));
         let mut updating = BTreeSet::new();
         let with_tasks: BTreeSet<_> = tasks.iter().map(|task| &task.service).collect();
@@ -173,7 +182,7 @@ impl Decisions {
         }
         self.updating = updating;
         if let Some(Problems { waiting, remarks, .. }) = problems {
-            self.problems = Some(unprotected(&tables).into_iter().chain(waiting).chain(remarks).collect());
+            self.problems = unprotected(&tables).into_iter().chain(waiting).chain(remarks).collect();
         }
         if self.is_complete {
             self.registers.clean_up(&tables, decides);
@@ -218,8 +227,8 @@ impl Problems {
         let machines = &view.storage.machines;
         for (slot, obstacle) in obstacles(view, service).into_iter().filter(|_| !service.is_stack_growing) {
             let Obstacle::Home(wait) = obstacle else { continue };
-            let (what, remedy) = Advice { machines, service: name, slot }.of_wait(&wait);
-            self.waiting.push((format!("task {name}.{slot} {what}"), remedy));
+            let problem = Advice { machines, service: name, slot }.of_wait(&wait);
+            self.waiting.push(Problem { what: format!("task {name}.{slot} {}", problem.what), ..problem });
         }
         for remark in remarks(view, service) {
             if !matches!(&remark, Remark::OtherCopy { copy, .. } if !self.copies.insert(copy.clone())) {

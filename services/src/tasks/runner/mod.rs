@@ -44,12 +44,12 @@ use super::access::Access;
 use super::container::{Exit, Outcome, Started};
 use super::mounted_files;
 use super::start_failures::StartFailures;
-use crate::cluster::report::{Report, Reports};
+use crate::cluster::report::Reporter;
 use crate::host::metrics::{STARTS, TASKS};
 use crate::host::tools::LastError;
 use crate::model::document::Document;
 use crate::model::net::Subnet;
-use crate::model::problem::Problem;
+use crate::model::problem::Kind;
 use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::State;
@@ -76,8 +76,6 @@ const CALM_AFTER: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After a longer time between two answers of the daemon, one of the two programs has stood still.
 const PAUSE_MIN: Duration = Duration::from_millis(2_800);
-/// Findings about volumes, at most.
-const VOLUME_REPORTS: [&str; 4] = ["volumes-1", "volumes-2", "volumes-3", "volumes-4"];
 /// How long the daemon has to be in no cluster until this node's containers end.
 const LEAVE_GRACE: Duration = Duration::from_secs(10);
 /// Longest error of a task, in characters.
@@ -94,8 +92,7 @@ struct Runner {
     decisions: Decisions,
     steps: Steps,
     start_failures: StartFailures,
-    /// That of the engine or of [`StartFailures`], and those about volumes.
-    reports: (Report, Reports<{ VOLUME_REPORTS.len() }>),
+    reporter: Reporter,
     /// When the daemon has last answered.
     answered: Instant,
     /// The last answer was that of the node whose tables these are.
@@ -157,7 +154,7 @@ impl Runner {
             decisions: Decisions::new(),
             steps,
             start_failures: StartFailures::default(),
-            reports: (Report::new("services"), Reports::new(VOLUME_REPORTS)),
+            reporter: Reporter::new(&[Kind::Tasks, Kind::Volumes]),
             answered: Instant::now(),
             has_answer: false,
             left_since: None,
@@ -202,19 +199,11 @@ impl Runner {
         let is_present = |service: &str, version| {
             tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.version == version)
         };
-        let problem = self.containers.problem().or_else(|| self.start_failures.problem(is_present));
-        self.reports.0.tell(&*self.own.access.daemon, problem).await;
-        if let Some(problems) = self.decisions.problems.take() {
-            self.report_volumes(
-                self.volumes.problem(self.containers.are_known()).into_iter().chain(problems).collect(),
-            )
-            .await;
-        }
+        let of_tasks = self.containers.problem().or_else(|| self.start_failures.problem(is_present));
+        let own = of_tasks.into_iter().chain(self.volumes.problem(self.containers.are_known()));
+        let problems = own.chain(self.decisions.problems().iter().cloned()).collect();
+        self.reporter.tell(&*self.own.access.daemon, problems).await;
         Ok(())
-    }
-
-    async fn report_volumes(&mut self, problems: Vec<Problem>) {
-        self.reports.1.tell(&*self.own.access.daemon, problems).await;
     }
 
     /// This node is in no cluster: its tasks end. Not at once, as the daemon may have started a moment ago.
@@ -224,7 +213,7 @@ impl Runner {
                 self.own.forget_all();
             }
             self.containers.list();
-            self.report_volumes(Vec::new()).await;
+            self.reporter.tell(&*self.own.access.daemon, Vec::new()).await;
         }
     }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::Result;
 use gossipd::api::{EndpointsRequest, REMOVAL_LABEL_PREFIX};
 use gossipd::record::{ClusterId, NodeId};
-
 use tokio::time::Instant;
 
 use super::own_tasks::OwnTasks;
@@ -18,7 +17,7 @@ use super::uses::{Recorder, depends_on_volumes};
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
-use crate::model::problem::Problem;
+use crate::model::problem::{Kind, Problem};
 use crate::model::task::State;
 use crate::model::volumes::announcement::{Announcement, Ending};
 use crate::model::volumes::inventory::Inventory;
@@ -280,13 +279,14 @@ impl OwnVolumes {
         if let Some((error, remedy)) =
             list.or(self.size_error.as_ref().map(|error| (error, "remove volumes that you do not need")))
         {
-            return Some((
+            return Some(Problem::new(
+                Kind::Volumes,
                 format!("no task with data starts here, as the volumes are not announced: {error}"),
-                remedy.to_owned(),
+                remedy,
             ));
         }
         let (error, _) = self.store_error.as_ref()?;
         let what = format!("after a restart, this node may not know which machines have volumes: {error}");
-        Some((what, "make room on that disk, or repair it".to_owned()))
+        Some(Problem::new(Kind::Volumes, what, "make room on that disk, or repair it"))
     }
 }

@@ -1,0 +1,75 @@
+//! The kinds of problems that the services agent reports to its daemon. A report has no field for its kind, so its name tells the kind.
+
+/// What a problem of the services agent is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReportKind {
+    /// Published ports, address pools and firewalls.
+    Mesh,
+    /// A tunnel loses packets.
+    Tunnel,
+    /// Containers do not reach the name server.
+    Names,
+    /// A task may find a container outside of its networks by name.
+    HostNames,
+    /// The networks of a container that a user has started.
+    Attached,
+    /// Tasks do not start on this node.
+    Tasks,
+    /// Tasks wait for volumes, or a volume has further copies.
+    Volumes,
+    /// Writes have met, or the agent of another node does not answer.
+    Conflicts,
+    /// A service may lack its protection on some node.
+    Open,
+    /// The agent cannot seal or open its secrets.
+    Autolock,
+    /// No manager has the data of a secret or config.
+    DataLost,
+    /// This manager lacks such data.
+    DataLacking,
+    /// Other managers lack such data.
+    DataOfOthers,
+}
+
+impl ReportKind {
+    /// All kinds.
+    pub const ALL: [Self; 13] = [
+        Self::Mesh,
+        Self::Tunnel,
+        Self::Names,
+        Self::HostNames,
+        Self::Attached,
+        Self::Tasks,
+        Self::Volumes,
+        Self::Conflicts,
+        Self::Open,
+        Self::Autolock,
+        Self::DataLost,
+        Self::DataLacking,
+        Self::DataOfOthers,
+    ];
+
+    /// The names of its reports. The daemon lists so many problems of the kind at once.
+    pub const fn names(self) -> &'static [&'static str] {
+        match self {
+            Self::Mesh => &["mesh"],
+            Self::Tunnel => &["tunnel"],
+            Self::Names => &["names"],
+            Self::HostNames => &["host-names"],
+            Self::Attached => &["attached"],
+            Self::Tasks => &["services"],
+            Self::Volumes => &["volumes-1", "volumes-2", "volumes-3", "volumes-4"],
+            Self::Conflicts => &["conflicts-1", "conflicts-2", "conflicts-3", "conflicts-4"],
+            Self::Open => &["services-open"],
+            Self::Autolock => &["autolock"],
+            Self::DataLost => &["services-data-lost"],
+            Self::DataLacking => &["services-data-lacking"],
+            Self::DataOfOthers => &["services-data-of-others"],
+        }
+    }
+
+    /// The kind of the report with this name. None: it is from another program.
+    pub fn of(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.names().contains(&name))
+    }
+}
