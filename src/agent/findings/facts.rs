@@ -23,6 +23,7 @@ use crate::agent::daemon::{Daemon, meetings};
 use crate::agent::member_tasks::address_watch::ignored_addresses;
 use crate::agent::membership::Membership;
 use crate::agent::mutex::lock;
+use crate::agent::programs::reports::Reported;
 use crate::agent::programs::services_data;
 use crate::agent::protocol_task::errors::Stopped;
 use crate::agent::protocol_task::messages::IdentityConflict;
@@ -71,7 +72,7 @@ pub(in crate::agent) struct MemberFacts {
     /// Addresses of the configuration that cannot be bound.
     pub(super) listen_errors: Vec<String>,
     /// Problems that programs on this machine report, with the remedies.
-    pub(super) program_reports: Vec<(String, String)>,
+    pub(super) program_reports: Vec<Reported>,
     /// Local health.
     pub health: Health,
     /// Members whose clocks are so many milliseconds ahead of this machine's (negative: behind).

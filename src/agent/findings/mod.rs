@@ -10,6 +10,7 @@ mod autolock;
 mod autoscaling;
 mod broken_links;
 mod facts;
+mod programs;
 pub(super) mod refusals;
 #[cfg(test)]
 mod tests;
@@ -50,6 +51,8 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::IdentityConflict
         | Code::ManagerLocked
         | Code::AutolockTokenFile
+        | Code::DataLost
+        | Code::ServiceOpen
         | Code::ManagerUnsealed => (Severity::Problem, false),
         Code::NotInCluster
         | Code::StoreLost
@@ -68,6 +71,11 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::ManagerForgotten
         | Code::TokenLost
         | Code::GroupsMerged
+        | Code::DataAtRisk
+        | Code::ServiceTrouble
+        | Code::TasksFailing
+        | Code::VolumeTrouble
+        | Code::NetworkTrouble
         | Code::ListenFailed => (Severity::Warning, false),
         // Those of `doctor`, as a test says.
         _ => return None,

@@ -3,6 +3,7 @@
 use gossipd_client::api::NodeCounts;
 use gossipd_core::node::{Degraded, Health};
 use gossipd_core::record::{Availability, ClusterId, NodeId};
+use gossipd_core::reserved::ReportKind;
 
 use super::autolock::Autolock;
 use super::autoscaling::Autoscaling;
@@ -11,6 +12,7 @@ use super::refusals::Refusals;
 use super::versions::Versions;
 use super::*;
 use crate::agent::daemon::unattended::SeedState;
+use crate::agent::programs::reports::Reported;
 use crate::agent::protocol_task::messages::IdentityConflict;
 use crate::agent::security::restored::Restore;
 
@@ -87,7 +89,40 @@ fn only_manager(change: impl FnOnce(&mut Autoscaling)) -> Facts {
     })
 }
 
-/// Each local finding with facts that cause it. The test below fails for a missing code.
+fn reported(kind: Option<ReportKind>) -> Facts {
+    facts(|known| {
+        known.program_reports = vec![Reported { kind, what: "it fails".to_owned(), remedy: "repair it".to_owned() }]
+    })
+}
+
+/// The findings about the services agent, each with a kind of report that causes it.
+const OF_AGENT: [(FindingCode, ReportKind); 7] = [
+    (FindingCode::DataLost, ReportKind::DataLost),
+    (FindingCode::DataAtRisk, ReportKind::DataOfOthers),
+    (FindingCode::ServiceOpen, ReportKind::Open),
+    (FindingCode::ServiceTrouble, ReportKind::Conflicts),
+    (FindingCode::TasksFailing, ReportKind::Tasks),
+    (FindingCode::VolumeTrouble, ReportKind::Volumes),
+    (FindingCode::NetworkTrouble, ReportKind::Tunnel),
+];
+
+#[test]
+fn report_of_the_agent_has_its_own_finding_too_and_is_a_problem_only_for_lost_data_or_an_open_service() {
+    for kind in ReportKind::ALL {
+        let (general, own): (Vec<_>, Vec<_>) =
+            reported(Some(kind)).findings().into_iter().partition(|one| one.code == FindingCode::ProgramReport);
+        let ([general], [own]) = (&general[..], &own[..]) else { panic!("{kind:?}: {own:?}") };
+        assert_eq!((&general.what, general.severity, degrades(own.code)), (&own.what, Severity::Warning, false));
+        assert_eq!(
+            own.severity == Severity::Problem,
+            [ReportKind::DataLost, ReportKind::Open].contains(&kind),
+            "{kind:?}"
+        );
+        assert!(OF_AGENT.iter().all(|(code, of)| *of != kind || *code == own.code), "{kind:?}");
+    }
+}
+
+/// Each other local finding with facts that cause it. The test below fails for a missing code.
 fn cases() -> Vec<(FindingCode, Facts)> {
     use FindingCode as Code;
     vec![
@@ -121,10 +156,7 @@ fn cases() -> Vec<(FindingCode, Facts)> {
             Code::IdentityConflict,
             facts(|known| known.conflict = Some(IdentityConflict { addr: None, yields: true, at_ms: NOW_MS })),
         ),
-        (
-            Code::ProgramReport,
-            facts(|known| known.program_reports = vec![("the command failed".to_owned(), "repair it".to_owned())]),
-        ),
+        (Code::ProgramReport, reported(None)),
         (Code::BackupOutdated, facts(|known| known.is_backup_outdated = true)),
         (Code::SettingsLost, facts(|known| known.restore = Some(Restore { has_old_ca: true, lost: Vec::new() }))),
         (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
@@ -152,7 +184,10 @@ fn each_fact_causes_its_finding() {
         assert!(!findings[0].what.is_empty() && !findings[0].remedy.is_empty());
     }
     let local: Vec<_> = FindingCode::ALL.into_iter().filter(|code| class(*code).is_some()).collect();
-    assert_eq!(cases().into_iter().map(|(code, _)| code).collect::<Vec<_>>(), local);
+    assert_eq!(
+        cases().into_iter().map(|(code, _)| code).chain(OF_AGENT.map(|(code, _)| code)).collect::<Vec<_>>(),
+        local
+    );
 }
 
 #[test]

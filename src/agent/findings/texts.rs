@@ -8,7 +8,7 @@ use gossipd_core::wire::protocol::Protocol;
 use super::facts::{CaRotation, Facts, MemberFacts};
 use super::refusals::{list, shortened};
 use super::versions::Versions;
-use super::{autoscaling, broken_links};
+use super::{autoscaling, broken_links, programs};
 use crate::agent::net::refused::{WRONG_CLOCK, differs_from, rejoin_here};
 use crate::agent::protocol_task::messages::IdentityConflict;
 use crate::agent::security::restored::Restore;
@@ -144,15 +144,11 @@ impl MemberFacts {
                 .filter(|conflict| self.now_ms < conflict.at_ms + CONFLICT_MS)
                 .and_then(|conflict| self.report_conflict(conflict))
                 .or_else(|| self.autoscaling.report_copy()),
-            Code::ProgramReport if !self.program_reports.is_empty() => {
-                let (what, remedies): (Vec<_>, Vec<_>) = self.program_reports.iter().cloned().unzip();
-                report(what.join("; "), remedies.join("; "))
-            }
             Code::LinkBroken if !self.health.reasons.contains(&Degraded::Isolated) => {
                 broken_links::report(&self.broken_links)
             }
             Code::VersionSkew => self.check_versions(),
-            _ => self.check_keys(code),
+            _ => programs::report(&self.program_reports, code).or_else(|| self.check_keys(code)),
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use gossipd_client::api::{Problem, ProblemKind, ProgramReport};
 use gossipd_core::record::is_hidden;
+use gossipd_core::reserved::ReportKind;
 
 use crate::agent::mutex::lock;
 
@@ -16,6 +17,15 @@ const REPORTS_MAX: usize = 32;
 const TEXT_BYTES_MAX: usize = 500;
 /// Longest time that a report holds, in seconds.
 const FOR_S_MAX: u32 = 86_400;
+
+/// A problem that a program has reported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::agent) struct Reported {
+    /// None: the program is not the services agent.
+    pub kind: Option<ReportKind>,
+    pub what: String,
+    pub remedy: String,
+}
 
 /// The reports, by their names.
 #[derive(Debug, Default)]
@@ -48,11 +58,14 @@ impl ProgramReports {
     }
 
     /// What is wrong, and how to fix it.
-    pub(in crate::agent) fn current(&self) -> Vec<(String, String)> {
+    pub(in crate::agent) fn current(&self) -> Vec<Reported> {
         let now = Instant::now();
         let reports = lock(&self.0);
-        let current = reports.values().filter(|(_, until)| *until > now).map(|(report, _)| report);
-        current.filter_map(|report| Some((report.what.clone()?, report.remedy.clone()))).collect()
+        let current = reports.iter().filter(|(_, (_, until))| *until > now);
+        let reported = |(name, (report, _)): (&String, &(ProgramReport, _))| {
+            Some(Reported { kind: ReportKind::of(name), what: report.what.clone()?, remedy: report.remedy.clone() })
+        };
+        current.filter_map(reported).collect()
     }
 }
 
@@ -69,7 +82,10 @@ mod tests {
         let reports = ProgramReports::default();
         reports.set("a", report(Some("one"))).unwrap();
         reports.set("a", report(Some("two"))).unwrap();
-        assert_eq!(reports.current(), [("two".to_owned(), "repair it".to_owned())]);
+        assert_eq!(
+            reports.current(),
+            [Reported { kind: None, what: "two".to_owned(), remedy: "repair it".to_owned() }]
+        );
         reports.set("a", report(None)).unwrap();
         assert_eq!(reports.current(), []);
     }

@@ -11,7 +11,7 @@ use gossipd_client::api::{Member, Problem, ProblemKind};
 use gossipd_core::node::Node;
 use gossipd_core::record::spec::SpecValue;
 use gossipd_core::record::{NodeId, Role, Status};
-use gossipd_core::reserved::{AgentRequest, CONFIGS, Offer, SECRETS, Verdict, WORKER};
+use gossipd_core::reserved::{AgentRequest, CONFIGS, Offer, ReportKind, SECRETS, Verdict, WORKER};
 use gossipd_core::wire::program_call::ProgramCall;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader, Take, copy};
@@ -19,6 +19,7 @@ use tokio::sync::{MutexGuard, watch};
 use tokio::time::{sleep, timeout};
 
 use super::calls::{self, Answer};
+use super::reports::Reported;
 use crate::agent::membership::Membership;
 use crate::agent::mutex::lock;
 use crate::agent::protocol_task::errors::Stopped;
@@ -134,10 +135,14 @@ pub(in crate::agent) async fn for_backup(membership: &Membership) -> Result<Part
 }
 
 /// What is wrong and the remedy, while the data of a restored backup waits for the agent.
-pub(in crate::agent) fn waiting(state: &SharedState) -> Option<(String, String)> {
+pub(in crate::agent) fn waiting(state: &SharedState) -> Option<Reported> {
     let what = "the secrets and configs of the restored backup are still in services.tar in the state directory";
     let remedy = "start the services agent and its Docker Engine here; if both run, the log of gossipd says why the agent has not stored them";
-    (!matches!(lock(state).services_data(), Ok(None))).then(|| (what.to_owned(), remedy.to_owned()))
+    (!matches!(lock(state).services_data(), Ok(None))).then(|| Reported {
+        kind: Some(ReportKind::DataLacking),
+        what: what.to_owned(),
+        remedy: remedy.to_owned(),
+    })
 }
 
 /// Passes the data of a restored backup on to the agent, and deletes it when the agent has stored it.

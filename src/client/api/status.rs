@@ -266,6 +266,20 @@ finding_codes! {
     AutolockTokenFile = "autolock-token-file" by "status",
     /// Two groups with the same tokens and different seeds have merged within the last day.
     GroupsMerged = "groups-merged" by "status",
+    /// No manager has the data of a secret, a login or a large config.
+    DataLost = "data-lost" by "status",
+    /// A manager lacks the data of secrets or configs, or cannot seal it.
+    DataAtRisk = "data-at-risk" by "status",
+    /// A service may lack its protection on a node with an earlier services agent.
+    ServiceOpen = "service-open" by "status",
+    /// Writes of services have met, or the services agent of a node does not answer.
+    ServiceTrouble = "service-trouble" by "status",
+    /// Tasks do not start on this node.
+    TasksFailing = "tasks-failing" by "status",
+    /// A task waits for its volume, or a volume has further copies.
+    VolumeTrouble = "volume-trouble" by "status",
+    /// Published ports, tunnels or names of containers do not work on this node.
+    NetworkTrouble = "network-trouble" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until
