@@ -67,7 +67,7 @@ fn model_and_planner_have_no_input_output_or_clock() {
 
 /// Where JSON is parsed or written: the files of the model that read a stored text, the engine, the readers of `ip -j` and `nft -j`, and
 /// the Docker API.
-const EDGES: [&str; 23] = [
+const EDGES: [&str; 24] = [
     "model/attached.rs",
     "model/document.rs",
     "model/equality.rs",
@@ -90,6 +90,7 @@ const EDGES: [&str; 23] = [
     "mesh/ruleset.rs",
     "mesh/veths.rs",
     "mesh/vxlan.rs",
+    "status/docker_json.rs",
     "docker_api/",
 ];
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use gossipd::client::Client;
 use gossipd::record::Role;
-
 use tokio::time::{sleep, timeout};
 
 use super::events::Events;
@@ -18,7 +17,7 @@ use crate::cluster::daemon::Daemon;
 use crate::cluster::documents::Documents;
 use crate::engine::Docker;
 use crate::host::local::Local;
-use crate::model::document::{Document, Spec};
+use crate::model::document::{Document, Spec, version_index};
 use crate::model::net::{DATA_PATH_PORT, Pool};
 
 /// How long a request waits until the tables are up to date.
@@ -64,11 +63,6 @@ pub(crate) fn find<T: Spec>(
         Some(name) => refuse(503, unreadable(kind, &name)),
         None => refuse(404, format!("{kind} {reference} not found")),
     })
-}
-
-/// `Version.Index` for clients, which send it back with a change. JavaScript has integers up to 2^53.
-pub(super) const fn version_index(index: u64) -> u64 {
-    index & ((1 << 53) - 1)
 }
 
 /// Refuses a change of something that has changed since the client has read it.

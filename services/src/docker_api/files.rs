@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use zeroize::Zeroizing;
 
-use super::api::{Api, check_version, find, version_index};
+use super::api::{Api, check_version, find};
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
 use crate::blobs::{Kind, Reference, SALT_BYTES, exchange};
@@ -19,13 +19,12 @@ use crate::cluster::Tables;
 use crate::cluster::documents::{BYTES_MAX, Change, Documents};
 use crate::cluster::writer::Writer;
 use crate::host::clock::{new_id, now_unix_ms};
-use crate::model::crypto;
-use crate::model::document::{Document, FileSpec, is_login_name, login_name};
+use crate::model::document::{Document, FileSpec, is_login_name, login_name, version_index};
 use crate::model::fields::check_name;
 use crate::model::json::{entry, field, is_blank, labels, path, text};
 use crate::model::schema::FILE_SPEC;
 use crate::model::stored::{set_default, typed};
-use crate::model::{placement, template};
+use crate::model::{crypto, placement, template};
 use crate::status::time;
 
 /// Longest name, as in Docker: a SHA-256 in hexadecimal digits.

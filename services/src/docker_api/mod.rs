@@ -9,7 +9,6 @@
 //! | [`routes`], [`api`] | which handler answers a request; what all handlers need |
 //! | [`nodes`] | `/info`, `/swarm`, `/nodes` |
 //! | [`services`] | `/services`, `/tasks` |
-//! | [`listing`] | services and tasks in Docker's JSON |
 //! | [`logs`] | `service logs`, from all nodes |
 //! | [`agents`] | what agents ask each other |
 //! | [`attach`], [`containers`] | containers in overlay networks: requests for them, and how clients see them |
@@ -32,7 +31,6 @@ mod fake;
 mod files;
 pub(crate) mod http;
 
-mod listing;
 mod logs;
 mod networks;
 pub(crate) mod nodes;

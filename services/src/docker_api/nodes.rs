@@ -14,10 +14,11 @@ use gossipd_core::reserved::{ENGINE_LABEL, WORKER};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::api::{Api, check_version, role, version_index};
+use super::api::{Api, check_version, role};
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::writer::Writer;
+use crate::model::document::version_index;
 use crate::model::fields::check_init;
 use crate::model::json::{field, labels, path, path_mut};
 use crate::model::resources::Amounts;

@@ -28,6 +28,7 @@ use crate::model::protocol::Rules;
 use crate::model::service::ServiceSpec;
 use crate::model::task::TaskName;
 use crate::model::{equality, stored};
+use crate::status::docker_json::Shown;
 use crate::status::{Listing, TaskStatus};
 
 /// Published ports for services that name none, as in Docker Swarm.
@@ -104,6 +105,13 @@ fn check(content: &Value, before: &Value) -> Result<ServiceSpec, Refusal> {
 }
 
 impl Api {
+    /// The present state, for an answer.
+    async fn shown_state(&self) -> Shown {
+        let tables = self.tables.snapshot();
+        let uses_host = tables.services.all().any(|one| one.spec.membership.uses_host_network());
+        Shown::new(tables, if uses_host { self.host_network().await } else { None })
+    }
+
     fn document(&self, reference: &str) -> Result<Arc<Document>, Refusal> {
         find(&self.tables.snapshot().services, "service", reference)
     }
@@ -133,13 +141,12 @@ impl Api {
     pub(crate) async fn service(&self, reference: &str, request: &Request) -> Reply {
         self.manager().await?;
         let document = self.document(reference)?;
-        let mut service = self.shown_state().await.service(&document);
-        if request.is_set("insertDefaults")
-            && let Some(spec) = service.get_mut("Spec")
-        {
-            stored::insert_defaults(spec);
-        }
-        Ok(service)
+        let shown = self.shown_state().await;
+        Ok(if request.is_set("insertDefaults") {
+            shown.service_with_defaults(&document)
+        } else {
+            shown.service(&document)
+        })
     }
 
     /// Writes a spec. It is in the tables when this returns.

@@ -9,14 +9,14 @@ use gossipd::record::Role;
 use gossipd_core::reserved;
 use serde_json::{Value, json};
 
-use super::api::{Api, check_version, version_index};
+use super::api::{Api, check_version};
 use super::http::Request;
 use super::nodes::{NOT_IN_SWARM, cert_expiry, init_request};
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::documents::Change;
 use crate::cluster::writer::Writer;
 use crate::host::clock::{new_id, now_unix_ms};
-use crate::model::document::Spec as _;
+use crate::model::document::{Spec as _, version_index};
 use crate::model::fields::refuse_change;
 use crate::model::json::{entry, field, is_blank, labels, path, text};
 use crate::model::protocol::Rules;

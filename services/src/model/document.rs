@@ -59,6 +59,11 @@ impl Document {
     }
 }
 
+/// `Version.Index` for clients, which send it back with a change. JavaScript has integers up to 2^53.
+pub(crate) const fn version_index(index: u64) -> u64 {
+    index & ((1 << 53) - 1)
+}
+
 /// A config or a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FileSpec {

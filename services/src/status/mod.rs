@@ -3,6 +3,7 @@
 //! [`waiting`] has the slots without a task, [`update`] the progress of an update, [`conflicts`] the findings about writes that have met.
 
 pub(crate) mod conflicts;
+pub(crate) mod docker_json;
 pub(crate) mod update;
 mod waiting;
 

@@ -2,26 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use gossipd::record::network::{Cidr, PublishMode};
 use serde_json::{Value, json};
 
-use super::api::{Api, version_index};
-use crate::cluster::ListedTask;
-use crate::model::document::{Document, Spec as _};
+use super::{Listing, TaskStatus, time};
+use crate::cluster::{ListedTask, Tables};
+use crate::model::document::{Document, Spec as _, version_index};
 use crate::model::json::{entry, field, list, path, text};
 use crate::model::network::{DOCKER_NETWORK as NETWORK, HOST_NETWORK};
 use crate::model::service::ServiceSpec;
 use crate::model::stored;
 use crate::model::task::State;
-use crate::status::{Listing, TaskStatus, time};
 
 /// The exit code that containerd gives if a program has never started, or if containerd does not know how it ended.
 const UNKNOWN_EXIT_CODE: i64 = 255;
 
 /// The state of the cluster, for one answer.
-pub(super) struct Shown {
-    pub(super) listing: Listing,
+pub(crate) struct Shown {
+    pub(crate) listing: Listing,
     /// By the ids of their services.
     virtual_addresses: BTreeMap<String, Ipv4Addr>,
     /// The id of the network `host`, where a service uses it.
@@ -37,6 +37,19 @@ fn with(mut object: Value, more: Value) -> Value {
 }
 
 impl Shown {
+    /// `host_network`: the id that the local engine has for the network `host`. None: specs show its name.
+    pub(crate) fn new(tables: Arc<Tables>, host_network: Option<String>) -> Self {
+        let virtual_addresses = tables.virtual_services().map(|(address, one)| (one.id.clone(), address)).collect();
+        Self { listing: Listing::new(tables), virtual_addresses, host_network }
+    }
+
+    /// A service with the defaults of all fields that its spec leaves out.
+    pub(crate) fn service_with_defaults(&self, document: &Document) -> Value {
+        let mut service = self.service(document);
+        service.get_mut("Spec").into_iter().for_each(stored::insert_defaults);
+        service
+    }
+
     /// A stored spec as clients see it.
     fn spec(&self, stored: &Value) -> Value {
         stored::shown(stored, |network| match &self.host_network {
@@ -45,7 +58,7 @@ impl Shown {
         })
     }
 
-    pub(super) fn service(&self, document: &Document) -> Value {
+    pub(crate) fn service(&self, document: &Document) -> Value {
         let address = self.virtual_addresses.get(&document.id);
         let shown = |stored: &Value| {
             let mut spec = self.spec(stored);
@@ -106,7 +119,7 @@ impl Shown {
         own.into_iter().chain(overlays).map(attachment).collect()
     }
 
-    pub(super) fn task(&self, status: &TaskStatus<'_>, document: &Document) -> Value {
+    pub(crate) fn task(&self, status: &TaskStatus<'_>, document: &Document) -> Value {
         let TaskStatus { id, slot, node, state, desired, since, reason, task } = status;
         let mut template = field(&self.spec(&document.content), "TaskTemplate").clone();
         let mut status =
@@ -137,16 +150,5 @@ impl Shown {
         let shown = json!({ "ID": id, "UpdatedAt": since, "Labels": {}, "Spec": template, "ServiceID": document.id, "Slot": slot,
             "NodeID": node, "Status": status, "DesiredState": desired });
         with(shown, more)
-    }
-}
-
-impl Api {
-    /// The present state, for an answer.
-    pub(super) async fn shown_state(&self) -> Shown {
-        let tables = self.tables.snapshot();
-        let uses_host = tables.services.all().any(|one| one.spec.membership.uses_host_network());
-        let host_network = if uses_host { self.host_network().await } else { None };
-        let virtual_addresses = tables.virtual_services().map(|(address, one)| (one.id.clone(), address)).collect();
-        Shown { listing: Listing::new(tables), virtual_addresses, host_network }
     }
 }
