@@ -29,5 +29,6 @@ mod released;
 mod simulation;
 mod status;
 mod tasks;
+mod writes;
 
 pub use crate::cli::run;

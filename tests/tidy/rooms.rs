@@ -3,7 +3,7 @@
 use super::{code_without_tests, name, rust_files, segments, without_comments};
 
 /// A room may use those before it.
-const ROOMS: [&str; 15] = [
+const ROOMS: [&str; 16] = [
     "model",
     "host",
     "args",
@@ -11,6 +11,7 @@ const ROOMS: [&str; 15] = [
     "planner",
     "cluster",
     "blobs",
+    "writes",
     "dns",
     "mesh",
     "attached",
@@ -50,6 +51,18 @@ fn rooms_of_the_services_agent_import_downwards() {
 }
 
 #[test]
+fn command_line_uses_no_docker_api_and_writes_use_no_engine() {
+    for (room, path, code) in files() {
+        let others: &[&str] = match ROOMS[room] {
+            "cli" => &["docker_api", "engine"],
+            "writes" => &["engine", "host::http"],
+            _ => &[],
+        };
+        others.iter().for_each(|other| assert!(!code.contains(&format!("crate::{other}")), "{path} uses {other}"));
+    }
+}
+
+#[test]
 fn only_the_command_line_of_the_services_agent_prints() {
     for (room, path, code) in files() {
         assert!(ROOMS[room] == "cli" || !code.contains("println!"), "{path} has to use tracing");
@@ -65,9 +78,9 @@ fn model_and_planner_have_no_input_output_or_clock() {
     }
 }
 
-/// Where JSON is parsed or written: the files of the model that read a stored text, the engine, the readers of `ip -j` and `nft -j`, and
-/// the Docker API.
-const EDGES: [&str; 24] = [
+/// Where JSON is parsed or written: the files of the model that read a stored text, the engine, the readers of `ip -j` and `nft -j`, the
+/// writes of specs, and the Docker API.
+const EDGES: [&str; 25] = [
     "model/attached.rs",
     "model/document.rs",
     "model/equality.rs",
@@ -90,6 +103,7 @@ const EDGES: [&str; 24] = [
     "mesh/ruleset.rs",
     "mesh/veths.rs",
     "mesh/vxlan.rs",
+    "writes/",
     "status/docker_json.rs",
     "docker_api/",
 ];

@@ -23,8 +23,10 @@ use crate::docker_api::{self, events};
 use crate::engine::{Docker, watcher};
 use crate::host::local::Local;
 use crate::host::{logging, metrics};
+use crate::status::conflicts;
 use crate::tasks::access::Access;
 use crate::tasks::{hidden_names, runner, volumes_file};
+use crate::writes::Writes;
 use crate::{dns, mesh};
 
 /// Interval of looking whether gossipd answers.
@@ -66,6 +68,12 @@ async fn on_own_thread<F: Future<Output = Result<()>>>(
     ended.await?
 }
 
+/// Gives the Docker API the options of the agent.
+fn api_of(args: &AgentArgs, api: Api) -> Api {
+    let writes = Writes { vip_pool: args.vip_pool, ..api.writes.clone() };
+    Api { writes, pool: args.default_addr_pool, data_path_port: args.data_path_port, ..api }
+}
+
 /// Runs the parts of the agent. It ends when one of them does.
 pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     logging::start(args.log_level, args.log_format);
@@ -89,8 +97,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     docker.task_socket = tasks.as_ref().map(|socket| socket.path.clone());
     let client = connect(socket, &docker, tasks.as_ref()).await?;
     let (blobs, memory) = (Blobs::new(&args.state_dir), volumes_file::path(&args.state_dir));
-    let api = Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone());
-    let api = Api { vip_pool: args.vip_pool, pool: args.default_addr_pool, data_path_port: args.data_path_port, ..api };
+    let api = api_of(&args, Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone()));
     let tasks = sockets::serve_tasks(tasks, api.clone());
     let serve = |path: Option<PathBuf>, is_readonly| {
         let api = Api { is_readonly, ..api.clone() };
@@ -129,7 +136,8 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
         never = until_end => match never {},
         never = events::record(api.clone()) => match never {},
         never = api.attached.keep_endpoints(pools) => match never {},
-        never = api.keep_objects_whole() => match never {},
+        never = api.writes.keep_objects_whole() => match never {},
+        never = conflicts::report(&client, &tables) => match never {},
         never = api.blobs.keep_sealed(&client) => match never {},
         never = keepers => match never {},
         done = exchange => done,

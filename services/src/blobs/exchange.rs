@@ -14,29 +14,28 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use gossipd::api::{CallRequest, EndpointSpec, EndpointsRequest};
+use gossipd::api::{EndpointSpec, EndpointsRequest};
 use gossipd::client::Client;
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Role};
-use gossipd_core::reserved::{AgentRequest, HASHES_LABEL, NEEDS, Piece, WORKER};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use gossipd_core::reserved::{AgentRequest, HASHES_LABEL, NEEDS, Piece};
+use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blobs, Kind, Reference, reference};
+use crate::cluster::daemon::Daemon;
 use crate::cluster::documents::Documents;
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::new_id;
 use crate::model::document::{Document, FileSpec, login_name};
 use crate::model::ids::fnv1a;
 use crate::model::placement;
-use crate::model::protocol::{NETWORK, Rules, line};
+use crate::model::protocol::{NETWORK, Rules};
 
 /// Hashes in the label, at most. The others follow when these have arrived, or after [`NEEDS_TURN`].
 const NEEDS_MAX: usize = 16;
 const NEEDS_TURN: Duration = Duration::from_secs(5);
-/// Longest answer of an agent.
-const ANSWER_BYTES_MAX: u64 = 128 * 1024;
 /// Bytes of a blob in one call.
 const PIECE_BYTES: usize = 256 * 1024;
 /// Longest blob. Docker has configs of up to 1,000 KB.
@@ -90,27 +89,18 @@ pub(crate) fn receive(piece: &Piece, arriving: &mut Arriving, blobs: &Blobs, is_
     Ok(())
 }
 
-/// The answer of a node's agent to a request.
-pub(super) async fn call(client: &Client, node: NodeId, request: &AgentRequest) -> Result<String> {
-    let request = line(request);
-    let (call, mut answer) = (CallRequest { task: WORKER.to_owned(), request: format!("{request}\n") }, String::new());
-    client.call(&node.to_string(), &call).await?.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
-    Ok(answer)
-}
-
 /// Sends a blob to the agent of a node.
 ///
 /// # Errors
 /// The node does not answer, or refuses it.
-pub(crate) async fn send(client: &Client, node: NodeId, kind: Kind, blob: &[u8]) -> Result<()> {
+pub(crate) async fn send(daemon: &dyn Daemon, node: NodeId, kind: Kind, blob: &[u8]) -> Result<()> {
     let Reference { hash, bytes } = Reference::of(blob);
     let by = new_id()?;
     for (n, data) in blob.chunks(PIECE_BYTES).enumerate() {
         let (hash, data, from) = (hash.clone(), STANDARD.encode(data), n * PIECE_BYTES);
         let piece = Piece { hash, is_secret: kind == Kind::Secret, bytes, from, data, by: by.clone() };
         let request = AgentRequest::Piece(piece);
-        let answer =
-            timeout(CALL_TIMEOUT, call(client, node, &request)).await.context("the agent does not answer")??;
+        let answer = timeout(CALL_TIMEOUT, daemon.call(node, request)).await.context("the agent does not answer")??;
         if answer != Piece::TAKEN {
             bail!("{}", if answer.is_empty() { "the agent has ended" } else { answer.trim() });
         }

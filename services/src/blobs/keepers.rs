@@ -15,6 +15,7 @@ use gossipd_core::reserved::{AgentRequest, Kept};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blobs, Inventory, Kind, exchange, inventory, is_hash, names};
+use crate::cluster::daemon::Daemon;
 use crate::cluster::report::Reporter;
 use crate::cluster::{SharedTables, Tables};
 use crate::model::problem::Kind::{DataLacking, DataLost, DataOfOthers};
@@ -48,7 +49,7 @@ pub(crate) fn kept(blobs: &Blobs, mut asked: Vec<String>) -> Vec<String> {
 async fn ask(client: &Client, node: NodeId, blobs: &Inventory) -> Result<Option<BTreeSet<String>>> {
     let (hashes, mut kept) = (blobs.keys().cloned().collect::<Vec<_>>(), BTreeSet::new());
     for asked in hashes.chunks(ASKED_MAX) {
-        let answer = timeout(ASK_TIMEOUT, exchange::call(client, node, &AgentRequest::Kept(asked.to_vec()))).await;
+        let answer = timeout(ASK_TIMEOUT, Daemon::call(client, node, AgentRequest::Kept(asked.to_vec()))).await;
         let answer = answer.context("the agent does not answer")??;
         if answer.is_empty() {
             return Ok(None);

@@ -92,7 +92,7 @@ pub(crate) struct Item {
 /// Blobs by their hashes.
 pub(crate) type Inventory = BTreeMap<String, Item>;
 
-fn reference(document: &Document<FileSpec>) -> Option<Reference> {
+pub(crate) fn reference(document: &Document<FileSpec>) -> Option<Reference> {
     Reference::parse(&document.spec.data)
 }
 

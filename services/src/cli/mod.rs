@@ -5,8 +5,9 @@ pub(crate) mod volumes;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -16,17 +17,15 @@ use gossipd::record::NodeId;
 use tokio::time::timeout;
 
 use crate::args::{Cli, Command, VolumeCommand};
-use crate::blobs::Blobs;
 use crate::cluster::{ListedTask, SharedTables};
-use crate::docker_api::api::unreadable;
-use crate::docker_api::api::{Api, find};
-use crate::engine::Docker;
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::protocol::NETWORK;
 use crate::model::service::Mode;
 use crate::model::task::State;
+use crate::status::docker_json::Shown;
 use crate::status::{Listing, ServiceStatus, TaskStatus, time};
+use crate::writes::{Writes, find, unreadable};
 use crate::{agent, mesh};
 
 /// How long gossipd may take to list everything.
@@ -45,19 +44,17 @@ pub async fn run() -> ExitCode {
             Command::Ls => list(&listing(&connect().await?).await?),
             Command::Ps { service } => tasks(&listing(&connect().await?).await?, &service)?,
             Command::Inspect { pretty: true, service } => describe(&listing(&connect().await?).await?, &service)?,
-            Command::Inspect { pretty: false, service } => {
-                println!("{}", connect().await?.inspect_service(&service).await?)
-            }
+            Command::Inspect { pretty: false, service } => inspect(&connect().await?, &service).await?,
             Command::Scale { services } => scale(&connect().await?, &services).await?,
             Command::Rm { services } => remove(&connect().await?, &services).await?,
             Command::Volume(VolumeCommand::Ls) => print_table(&volumes::table(&connect().await?.tables.snapshot())),
             Command::Volume(VolumeCommand::Forget { node, volumes }) => {
-                let api = connect().await?;
-                print_lines(&volumes::forget::run(&api.client, &api.tables.snapshot(), &node, &volumes).await?);
+                let writes = connect().await?;
+                print_lines(&volumes::forget::run(&*writes.daemon, &writes.tables.snapshot(), &node, &volumes).await?);
             }
             Command::Volume(VolumeCommand::Use(args)) => {
-                let api = connect().await?;
-                print_lines(&volumes::choose::run(&api.client, &api.tables, &args).await?);
+                let writes = connect().await?;
+                print_lines(&volumes::choose::run(&*writes.daemon, &writes.tables, &args).await?);
             }
         }
         anyhow::Ok(())
@@ -79,8 +76,8 @@ async fn cleanup(socket: &Path) {
     }
 }
 
-/// The handlers of the Docker API, with the present state.
-async fn connect(socket: &Path) -> Result<Api> {
+/// The way to gossipd, with the present state.
+async fn connect(socket: &Path) -> Result<Writes> {
     let client = Client::connect(socket).await?;
     let tables = SharedTables::new();
     let mut updates = client.watch(WatchOptions::default());
@@ -101,15 +98,13 @@ async fn connect(socket: &Path) -> Result<Api> {
             later.apply(&update);
         }
     });
-    // No command of this module asks the engine.
-    let blobs = Blobs::new(Path::new(""));
-    Ok(Api::new(client, Docker::new(PathBuf::new()), tables, blobs))
+    Ok(Writes::new(Arc::new(client), tables))
 }
 
 /// The present state, if this node is a manager.
-async fn listing(api: &Api) -> Result<Listing> {
-    api.manager().await?;
-    Ok(Listing::new(api.tables.snapshot()))
+async fn listing(writes: &Writes) -> Result<Listing> {
+    writes.manager().await?;
+    Ok(Listing::new(writes.tables.snapshot()))
 }
 
 /// Prints a table with columns of equal width.
@@ -216,6 +211,13 @@ fn tasks(listing: &Listing, reference: &str) -> Result<()> {
     Ok(())
 }
 
+/// Prints a service as `docker service inspect` does.
+async fn inspect(writes: &Writes, reference: &str) -> Result<()> {
+    writes.manager().await?;
+    println!("{:#}", Shown::new(writes.tables.snapshot(), None).service_with_defaults(&*writes.service(reference)?));
+    Ok(())
+}
+
 /// Shows a service, and what happens next.
 fn describe(listing: &Listing, reference: &str) -> Result<()> {
     let service = find(&listing.tables.services, "service", reference)?;
@@ -234,19 +236,19 @@ fn describe(listing: &Listing, reference: &str) -> Result<()> {
 }
 
 /// Changes the number of replicas: `web=5`.
-async fn scale(api: &Api, services: &[String]) -> Result<()> {
+async fn scale(writes: &Writes, services: &[String]) -> Result<()> {
     for argument in services {
         let parsed = argument.split_once('=').and_then(|(name, count)| Some((name, count.parse::<u32>().ok()?)));
         let Some((name, count)) = parsed else { bail!("{argument:?}: expected SERVICE=REPLICAS, such as web=5") };
-        api.scale_service(name, count).await?;
+        writes.scale(name, count).await?;
         println!("{name} scaled to {count}");
     }
     Ok(())
 }
 
-async fn remove(api: &Api, services: &[String]) -> Result<()> {
+async fn remove(writes: &Writes, services: &[String]) -> Result<()> {
     for service in services {
-        api.remove_service(service).await?;
+        writes.remove(service).await?;
         println!("{service}");
     }
     Ok(())

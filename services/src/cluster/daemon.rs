@@ -1,22 +1,27 @@
-//! What the runner and the writers of documents need of gossipd. [`Client`] is the real one.
+//! What the runner, the room `writes` and all reporters need of gossipd. [`Client`] is the real one.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use gossipd::api::{EndpointsRequest, LeaseRequest, ProgramReport, RegisterRequest, SelfInfo};
+use gossipd::api::{CallRequest, EndpointsRequest, LeaseRequest, ProgramReport, RegisterRequest, SelfInfo};
 use gossipd::client::{Client, ClientError};
 use gossipd::record::NodeId;
-use tokio::time::{Instant, sleep};
+use gossipd_core::reserved::{AgentRequest, WORKER};
+use tokio::io::AsyncReadExt as _;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::host::Pending;
-use crate::model::protocol::NETWORK;
+use crate::model::protocol::{NETWORK, line};
 
 /// Locked by the program that writes documents.
 const LOCK: &str = "/run/gossipd-services.lock";
 const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+const SETTINGS_TIMEOUT: Duration = Duration::from_millis(500);
+/// Longest answer of an agent.
+const ANSWER_BYTES_MAX: u64 = 128 * 1024;
 
 pub(crate) type Answer<'a, T> = Pending<'a, Result<T, ClientError>>;
 /// A lock, until it is dropped.
@@ -27,6 +32,12 @@ pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
     fn socket(&self) -> &Path;
 
     fn self_info(&self) -> Answer<'_, SelfInfo>;
+
+    /// Whether this node is a manager that waits for its unlock key.
+    fn is_locked(&self) -> Pending<'_, bool>;
+
+    /// The answer of a node's agent to a request.
+    fn call(&self, node: NodeId, request: AgentRequest) -> Pending<'_, Result<String>>;
 
     /// Changes endpoints of this node in the network of the agents. `wait`: for the agents of the other nodes. Returns the nodes that have
     /// not confirmed the change in that time.
@@ -54,6 +65,25 @@ impl Daemon for Client {
 
     fn self_info(&self) -> Answer<'_, SelfInfo> {
         Box::pin(Self::self_info(self))
+    }
+
+    fn is_locked(&self) -> Pending<'_, bool> {
+        Box::pin(async {
+            timeout(SETTINGS_TIMEOUT, self.settings()).await.is_ok_and(|settings| settings.is_ok_and(|one| one.locked))
+        })
+    }
+
+    fn call(&self, node: NodeId, request: AgentRequest) -> Pending<'_, Result<String>> {
+        Box::pin(async move {
+            let (call, mut answer) =
+                (CallRequest { task: WORKER.to_owned(), request: line(&request) + "\n" }, String::new());
+            Self::call(self, &node.to_string(), &call)
+                .await?
+                .take(ANSWER_BYTES_MAX)
+                .read_to_string(&mut answer)
+                .await?;
+            Ok(answer)
+        })
     }
 
     fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, Vec<NodeId>> {

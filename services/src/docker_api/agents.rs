@@ -100,7 +100,7 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
         AgentRequest::Handover(node) => {
             // Without any answer, gossipd would take an agent that ends meanwhile for one of an earlier version.
             stream.write_all(b"\n").await?;
-            api.manager().await?;
+            api.writes.manager().await?;
             let checked = keepers::check_handover(&api.client, &api.tables, &api.blobs, node).await;
             write_verdict(&mut stream, checked).await
         }
@@ -133,7 +133,7 @@ async fn write_verdict(stream: &mut BufReader<UnixStream>, done: Result<()>) -> 
 /// Sends the blobs of this manager, and says which ones it lacks.
 async fn back_up(stream: &mut BufReader<UnixStream>, api: Api) -> Result<()> {
     let packed = async {
-        api.manager().await?;
+        api.writes.manager().await?;
         api.blobs.follow_lock(&api.client).await?;
         let (blobs, all) = (api.blobs.clone(), inventory(&api.tables.snapshot()));
         spawn_blocking(move || backup::pack(&blobs, all)).await?

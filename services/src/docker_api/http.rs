@@ -50,6 +50,7 @@ impl Request {
     }
 
     /// A request of this program itself.
+    #[cfg(test)]
     pub(crate) fn with_parameters(parameters: &[(&str, &str)]) -> Self {
         let query = parameters.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         Self { query, ..Self::default() }

@@ -356,7 +356,7 @@ pub(super) fn subject(request: &Request) -> Option<(&str, &str)> {
 impl Api {
     /// The service or task, and whether its tasks have a terminal.
     pub(super) async fn find_logs(&self, (kind, reference): (&str, &str)) -> Result<(Subject, bool), Refusal> {
-        self.manager().await?;
+        self.writes.manager().await?;
         let tables = self.tables.snapshot();
         let has_terminal = |service: &str| {
             let document = tables.services.find(service);

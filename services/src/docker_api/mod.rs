@@ -14,7 +14,6 @@
 //! | [`attach`], [`containers`] | containers in overlay networks: requests for them, and how clients see them |
 //! | [`networks`], [`files`] | overlay networks; configs and secrets |
 //! | [`volumes`] | the removal of a volume that ended tasks still have |
-//! | [`repairs`] | findings and repairs after writes that have met |
 //! | [`events`] | `docker events`, with those of the cluster |
 //!
 //! Requests about local containers, images and volumes never depend on gossipd. What is not supported is refused with a sentence.
@@ -35,7 +34,6 @@ mod logs;
 mod networks;
 pub(crate) mod nodes;
 mod refusal;
-mod repairs;
 mod routes;
 mod services;
 

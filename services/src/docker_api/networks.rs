@@ -125,7 +125,7 @@ impl Api {
             .map_or(0, |times| times.into_iter().flatten().filter_map(|ms| ms.parse().ok()).min().unwrap_or(u64::MAX));
         let pruned = self.docker.post(&format!("/networks/prune?{}", request.raw_query), &Value::Null).await?;
         let mut deleted = list(field(&pruned, "NetworksDeleted")).to_vec();
-        let overlays = if self.manager().await.is_ok() { self.overlays().await } else { Documents::new("") };
+        let overlays = if self.writes.manager().await.is_ok() { self.overlays().await } else { Documents::new("") };
         for network in overlays.all().filter(|one| one.created_ms <= until_ms) {
             let labels = labels(&network.content);
             let is_spared = filters.is_set("label!") && filters.match_labels("label!", &labels);
@@ -158,9 +158,9 @@ impl Api {
 
     /// The present overlay networks. Without gossipd, those that are known.
     pub(super) async fn overlays(&self) -> Documents<NetworkSpec> {
-        match self.daemon.self_info().await.map(|daemon| daemon.cluster) {
+        match self.writes.daemon.self_info().await.map(|daemon| daemon.cluster) {
             Ok(None) => return Documents::new(""),
-            Ok(Some(cluster)) => _ = self.catch_up(cluster.revision).await,
+            Ok(Some(cluster)) => _ = self.writes.catch_up(cluster.revision).await,
             Err(_) => {}
         }
         self.tables.snapshot().overlays.clone()
@@ -268,7 +268,7 @@ impl Api {
     }
 
     pub(crate) async fn create_network(&self, body: &Value) -> Reply {
-        let writer = self.writer().await?;
+        let writer = self.writes.writer().await?;
         let (body, findings) = typed(body, &NETWORK);
         findings.check().map_err(|message| refuse(400, message))?;
         let (name, body) = (text(field(&body, "Name")), &body);
@@ -349,7 +349,7 @@ impl Api {
         }
         self.wait_for_removed_tasks(is_own).await;
         let removed = async {
-            let writer = self.writer().await?;
+            let writer = self.writes.writer().await?;
             // A service may have been created in it meanwhile, or another network with its name.
             self.check_unused(&what, |one| one.spec.membership.networks().any(is_own))?;
             let tables = self.tables.snapshot();

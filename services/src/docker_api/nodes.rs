@@ -17,7 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::{Api, check_version, role};
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
-use crate::cluster::writer::Writer;
 use crate::model::document::version_index;
 use crate::model::fields::check_init;
 use crate::model::json::{field, labels, path, path_mut};
@@ -44,10 +43,8 @@ const PLUGINS: [(&str, &str); 8] = [
     ("Network", "overlay"),
     ("Volume", "local"),
 ];
-const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";
 const IN_SWARM: &str =
     "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
-pub(super) const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
 
 fn text(value: &Value) -> Option<String> {
     value.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
@@ -165,7 +162,7 @@ impl Api {
             let tables = self.tables.snapshot();
             (tables.own().map(|own| own.role), tables.is_interrupted())
         };
-        if self.blobs.is_locked() && self.is_locked().await {
+        if self.blobs.is_locked() && self.writes.daemon.is_locked().await {
             return "locked".to_owned();
         }
         if is_interrupted || own.is_none() {
@@ -183,40 +180,6 @@ impl Api {
         let tables = self.tables.snapshot();
         let workers = tables.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER));
         workers.filter_map(|one| Some((one.node, one.labels.get(ENGINE_LABEL)?.clone()))).collect()
-    }
-
-    async fn daemon(&self) -> Result<SelfInfo, Refusal> {
-        let daemon = self.daemon.self_info().await?;
-        if daemon.cluster.is_none() { Err(refuse(503, NOT_IN_SWARM)) } else { Ok(daemon) }
-    }
-
-    /// Whether this node is a manager that waits for its unlock key.
-    async fn is_locked(&self) -> bool {
-        timeout(STATE_TIMEOUT, self.client.settings()).await.is_ok_and(|settings| settings.is_ok_and(|one| one.locked))
-    }
-
-    /// This node, which has to be a manager, as in a Swarm. The tables have all that it knows.
-    pub(crate) async fn manager(&self) -> Result<SelfInfo, Refusal> {
-        let daemon = self.daemon().await?;
-        match &daemon.cluster {
-            Some(cluster) if cluster.role == Role::Manager => {
-                self.catch_up(cluster.revision).await?;
-                Ok(daemon)
-            }
-            _ if self.is_locked().await => Err(refuse(503, LOCKED)),
-            _ => Err(refuse(
-                503,
-                "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
-            )),
-        }
-    }
-
-    /// The right to write on this node, which has to be a manager. The tables have all earlier writes through it.
-    pub(super) async fn writer(&self) -> Result<Writer<'_>, Refusal> {
-        let me = self.manager().await?.id;
-        let writer = Writer::lock(&*self.daemon, me, &self.tables.snapshot()).await?;
-        self.manager().await?;
-        Ok(writer)
     }
 
     pub(super) async fn members(&self) -> Result<Vec<Member>, Refusal> {
@@ -252,7 +215,7 @@ impl Api {
                 let managers: Vec<_> =
                     managers.map(|member| json!({ "NodeID": member.id, "Addr": member.address })).collect();
                 let is_manager = cluster.role == Role::Manager;
-                let state = if !is_manager && self.is_locked().await { "locked" } else { "active" };
+                let state = if !is_manager && self.writes.daemon.is_locked().await { "locked" } else { "active" };
                 json!({
                     "NodeID": id, "NodeAddr": cluster.advertise_addr.ip(), "LocalNodeState": state, "ControlAvailable": is_manager, "Error": "",
                     "RemoteManagers": managers, "Nodes": cluster.nodes, "Managers": cluster.managers,
@@ -299,7 +262,7 @@ impl Api {
         // The first full-state sync brings the services and nodes. The node is a member in any case.
         let mut changes = self.tables.changes();
         let has_joined = async {
-            self.catch_up(self.client.self_info().await?.cluster.map_or(0, |cluster| cluster.revision)).await?;
+            self.writes.catch_up(self.client.self_info().await?.cluster.map_or(0, |cluster| cluster.revision)).await?;
             // The sender lives as long as the tables.
             let _ =
                 changes.wait_for(|tables| matches!(tables.standing(), Standing::Current | Standing::Isolated)).await;
@@ -329,7 +292,7 @@ impl Api {
     }
 
     pub(super) async fn nodes(&self, request: &Request) -> Reply {
-        self.manager().await?;
+        self.writes.manager().await?;
         let filters = request.filters();
         filters.check(&["id", "name", "role", "membership", "node.label", "label"])?;
         let members = self.members().await?;
@@ -350,7 +313,7 @@ impl Api {
     }
 
     pub(super) async fn node(&self, reference: &str) -> Reply {
-        let daemon = self.manager().await?;
+        let daemon = self.writes.manager().await?;
         let reference = if reference == "self" { daemon.id.to_string() } else { reference.to_owned() };
         let member = self.member(&reference).await?;
         let members = self.members().await?;

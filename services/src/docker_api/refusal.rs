@@ -3,6 +3,8 @@
 use gossipd::client::ClientError;
 use serde_json::Value;
 
+use crate::writes::{Cause, Refused};
+
 /// An error for the client: it prints the message after "Error response from daemon:".
 #[derive(Debug)]
 pub(crate) struct Refusal {
@@ -25,21 +27,29 @@ pub(super) fn refuse(status: u16, message: impl Into<String>) -> Refusal {
     Refusal { status, message: message.into() }
 }
 
+impl From<Refused> for Refusal {
+    fn from(Refused { cause, message }: Refused) -> Self {
+        let status = match cause {
+            Cause::Invalid => 400,
+            Cause::Missing => 404,
+            Cause::Exists => 409,
+            Cause::Failed => 500,
+            Cause::Unsupported => 501,
+            Cause::Unavailable => 503,
+            Cause::OfDaemon(status) => status,
+        };
+        Self { status, message }
+    }
+}
+
 impl From<ClientError> for Refusal {
     fn from(error: ClientError) -> Self {
-        match error {
-            ClientError::Problem(problem) => refuse(problem.status, problem.to_string()),
-            // To Docker's users, "the daemon" is the Docker Engine.
-            error => refuse(503, format!("gossipd does not answer: {error}")),
-        }
+        Refused::from(error).into()
     }
 }
 
 impl From<anyhow::Error> for Refusal {
     fn from(error: anyhow::Error) -> Self {
-        match error.downcast::<ClientError>() {
-            Ok(error) => error.into(),
-            Err(error) => refuse(500, format!("{error:#}")),
-        }
+        Refused::from(error).into()
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::api::{Api, check_version};
 use super::http::Request;
-use super::nodes::{NOT_IN_SWARM, cert_expiry, init_request};
+use super::nodes::{cert_expiry, init_request};
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::documents::Change;
 use crate::cluster::writer::Writer;
@@ -23,6 +23,7 @@ use crate::model::protocol::Rules;
 use crate::model::schema::{CLUSTER, INIT};
 use crate::model::settings::{self, FIELDS, Settings};
 use crate::model::stored::typed;
+use crate::writes::NOT_IN_SWARM;
 
 /// The document with the labels of the cluster.
 const DOCUMENT: &str = "default";
@@ -78,7 +79,7 @@ impl Api {
 
     /// Stores the labels of the cluster, the number by which clients ask for a new CA, and the settings. `spec`: that of the request.
     async fn write_cluster(&self, spec: &Value) -> Result<(), Refusal> {
-        let writer = self.writer().await?;
+        let writer = self.writes.writer().await?;
         let rotations = path(spec, "CAConfig.ForceRotate").as_u64().unwrap_or(0);
         let content = json!({ "Labels": labels(spec), (FORCE_ROTATE): rotations });
         self.write_changed(&writer, DOCUMENT, &content, &json!({ "Labels": {}, (FORCE_ROTATE): 0 })).await?;
@@ -132,7 +133,7 @@ impl Api {
     }
 
     pub(super) async fn cluster(&self) -> Reply {
-        let daemon = self.manager().await?;
+        let daemon = self.writes.manager().await?;
         let cluster = daemon.cluster.ok_or_else(|| refuse(503, NOT_IN_SWARM))?;
         let since = self.members().await?.into_iter().filter_map(|member| member.joined_at).min();
         let (ca, of_daemon) = (self.client.ca().await?, self.daemon_settings().await?);
@@ -140,7 +141,7 @@ impl Api {
             [DOCUMENT, settings::DOCUMENT].map(|name| self.cluster_document(name));
         let mut index = index.max(later).max(1);
         for name in DAEMON_REGISTERS {
-            index = index.max(self.daemon.register_version(name).await?);
+            index = index.max(self.writes.daemon.register_version(name).await?);
         }
         let rotations = field(&content, FORCE_ROTATE).as_u64().unwrap_or(0);
         let expiry_ns = of_daemon.cert_expiry_s.unwrap_or(CERT_EXPIRY_S).saturating_mul(1_000_000_000);
@@ -177,7 +178,7 @@ impl Api {
         let autolock = (*field(&body, "AutoLockManagers") == true || *path(spec, AUTOLOCK) == true).then_some(true);
         if let Some(cluster) = own.cluster.filter(|_| *field(&body, "ForceNewCluster") == true) {
             self.become_only_manager(cluster.role).await?;
-            self.write_settings(&self.writer().await?, spec).await?;
+            self.write_settings(&self.writes.writer().await?, spec).await?;
             self.change_daemon_settings(spec, autolock).await?;
             return Ok(json!(own.id));
         }
@@ -209,7 +210,7 @@ impl Api {
     }
 
     pub(super) async fn unlock_key(&self) -> Reply {
-        self.manager().await?;
+        self.writes.manager().await?;
         let key = if self.daemon_settings().await?.autolock { self.client.unlock_key().await?.key } else { None };
         Ok(json!({ "UnlockKey": key.unwrap_or_default() }))
     }

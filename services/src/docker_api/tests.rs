@@ -254,7 +254,7 @@ async fn config_that_an_earlier_version_has_not_checked_hides_no_other() {
     agent.create("configs", &json!({ "Name": "good", "Data": "eA==" })).await;
     let documents = agent.api.tables.snapshot().configs.clone();
     let (content, change) = (json!({ "Name": "bad", "Data": "no base64!" }), crate::cluster::documents::Change::new(1));
-    documents.write(&agent.api.writer().await.unwrap(), ("bad", "b1"), (&content, 0), change).await.unwrap();
+    documents.write(&agent.api.writes.writer().await.unwrap(), ("bad", "b1"), (&content, 0), change).await.unwrap();
     let listed = agent.get("/configs").await;
     let data: Vec<_> =
         listed.as_array().unwrap().iter().map(|one| (&one["Spec"]["Name"], &one["Spec"]["Data"])).collect();
@@ -463,7 +463,7 @@ async fn only_requests_for_containers_in_overlay_networks_are_changed() {
 
 /// Stores a service without the checks of this version.
 async fn store(agent: &Agent, spec: &Value) {
-    let (writer, change) = (agent.api.writer().await.unwrap(), crate::cluster::documents::Change::new(1));
+    let (writer, change) = (agent.api.writes.writer().await.unwrap(), crate::cluster::documents::Change::new(1));
     agent.api.tables.snapshot().services.write(&writer, ("web", "w1"), (spec, 0), change).await.unwrap();
 }
 
@@ -494,7 +494,7 @@ async fn value_that_is_refused_today_keeps_no_stored_service_from_being_scaled_o
         assert!(answer["message"].as_str().is_some_and(|message| message.contains(refusal)), "{spec}: {answer}");
 
         store(&agent, &spec).await;
-        agent.api.scale_service("web", 2).await.unwrap_or_else(|refusal| panic!("{spec}: {refusal}"));
+        agent.api.writes.scale("web", 2).await.unwrap_or_else(|refusal| panic!("{spec}: {refusal}"));
         let scaled = agent.get("/services/web").await;
         assert_eq!(
             (&scaled["Spec"]["Mode"]["Replicated"]["Replicas"], scaled.get("UpdateStatus")),
@@ -516,7 +516,7 @@ async fn stored_values_that_a_client_cannot_read_are_in_no_list() {
     assert_eq!((status, &answer["message"]), (400, &json!(refusal)));
     let change = crate::cluster::documents::Change::new(1);
     let overlays = agent.api.tables.snapshot().overlays.clone();
-    overlays.write(&agent.api.writer().await.unwrap(), ("typo", "n1"), (&network, 0), change).await.unwrap();
+    overlays.write(&agent.api.writes.writer().await.unwrap(), ("typo", "n1"), (&network, 0), change).await.unwrap();
     assert_eq!(
         agent.get("/networks/typo").await["IPAM"]["Config"][1],
         json!({ "Subnet": null, "Gateway": "10.9.0.1" })

@@ -58,9 +58,9 @@ impl Shared {
             (before, row)
         };
         let printed = match parse(line) {
-            VolumeCommand::Use(args) => choose::run(&*api.daemon, &api.tables, &args).await,
+            VolumeCommand::Use(args) => choose::run(&*api.writes.daemon, &api.tables, &args).await,
             VolumeCommand::Forget { node, volumes } => {
-                forget::run(&*api.daemon, &api.tables.snapshot(), &node, &volumes).await
+                forget::run(&*api.writes.daemon, &api.tables.snapshot(), &node, &volumes).await
             }
             VolumeCommand::Ls => Ok(Vec::new()),
         };

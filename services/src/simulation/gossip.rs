@@ -14,7 +14,7 @@ use gossipd::api::{
 use gossipd::client::{ClientError, ResyncReason, Standing, Update};
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
 use gossipd::record::{Availability, NodeId, Status};
-use gossipd_core::reserved::{GATEWAY, WORKER};
+use gossipd_core::reserved::{AgentRequest, GATEWAY, WORKER};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -341,6 +341,14 @@ impl Daemon for Socket {
             let info = json!({ "id": node_id(daemon.me), "hostname": "", "version": "", "state": "active", "cluster": cluster });
             Ok(serde_json::from_value(info).unwrap())
         }))
+    }
+
+    fn is_locked(&self) -> Pending<'_, bool> {
+        Box::pin(async { false })
+    }
+
+    fn call(&self, _: NodeId, _: AgentRequest) -> Pending<'_, anyhow::Result<String>> {
+        Box::pin(async { anyhow::bail!("simulated agents have no sockets") })
     }
 
     fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, Vec<NodeId>> {

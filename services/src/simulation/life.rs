@@ -8,13 +8,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::data::Disk;
-use super::engine::{Condition, Program};
+use super::engine::{self, Condition, Program};
 use super::operator::{NETWORK, VOLUME, spec};
-use super::{MACHINES, Shared, engine, gossip};
+use super::{MACHINES, Shared, gossip};
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
 use crate::host::clock::now_unix_ms;
 use crate::host::local::Local;
+use crate::status::conflicts;
 use crate::tasks::access::Access;
 use crate::tasks::runner;
 
@@ -70,14 +71,16 @@ impl Shared {
         let (tables, happened) = (SharedTables::new(), Arc::default());
         let daemon = Arc::new(gossip::Socket { world: self.clone(), machine });
         let engine = Arc::new(engine::Socket { world: self.clone(), machine, happened: Arc::clone(&happened) });
-        let repairs = self.api(machine, tables.clone());
+        let writes = self.api(machine, tables.clone()).writes;
         let mut world = self.lock();
         let file = world.disk.path().join(machine.to_string());
         let access = Access::new(daemon, engine, tables.clone(), Local::default(), Blobs::new(&file));
         let own = &mut world.machines[machine];
         own.gossipd.subscribe(Some(tables.clone()));
         own.dockerd.happened = happened;
-        let agent = async move { tokio::join!(biased; runner::run(access, file), repairs.keep_objects_whole()) };
+        let agent = async move {
+            tokio::join!(biased; runner::run(access, file), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables))
+        };
         own.agent = Some((tokio::spawn(agent).abort_handle(), tables));
     }
 

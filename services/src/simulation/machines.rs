@@ -68,7 +68,7 @@ async fn set_gateway_labels(world: &Shared, machine: usize, labels: &[&str]) {
     let labels = labels.iter().map(|label| ((*label).to_owned(), "true".to_owned())).collect();
     let set = vec![EndpointSpec { task, addresses, labels, ..EndpointSpec::default() }];
     let request = EndpointsRequest { set, ..EndpointsRequest::default() };
-    world.operator(machine).unwrap().api.daemon.write_endpoints(request, None).await.unwrap();
+    world.operator(machine).unwrap().api.writes.daemon.write_endpoints(request, None).await.unwrap();
     world.calm().await;
 }
 

@@ -157,10 +157,10 @@ fn pieces_of_a_manager_that_was_demoted_during_its_write_are_deleted_after_a_min
         };
         let is_left_after = async |seconds| {
             sleep(Duration::from_secs(seconds)).await;
-            last.api.daemon.register_version(&piece).await.unwrap() > 0
+            last.api.writes.daemon.register_version(&piece).await.unwrap() > 0
         };
         let request = RegisterRequest { value: Some("{".to_owned()), ..RegisterRequest::default() };
-        last.api.daemon.write_register(&piece, request).await.unwrap();
+        last.api.writes.daemon.write_register(&piece, request).await.unwrap();
         set_role(Role::Worker);
         assert!(is_left_after(55).await, "its head may be on its way");
         assert!(!is_left_after(15).await);
@@ -402,13 +402,13 @@ fn services_that_are_created_at_once_beside_a_slow_node_keep_their_addresses() {
 #[test]
 fn service_is_refused_while_the_pool_of_addresses_is_full_and_created_with_a_larger_pool() {
     holds(async |_, mut first, _| {
-        first.api.vip_pool = "10.211.0.0/23".parse().unwrap();
-        for address in first.api.vip_pool.addresses(0) {
+        first.api.writes.vip_pool = "10.211.0.0/23".parse().unwrap();
+        for address in first.api.writes.vip_pool.addresses(0) {
             let request = RegisterRequest { value: Some("of a user".to_owned()), ..RegisterRequest::default() };
-            first.api.daemon.write_register(&format!("vips/{address}"), request).await.unwrap();
+            first.api.writes.daemon.write_register(&format!("vips/{address}"), request).await.unwrap();
         }
         assert!(first.deploy(&spec("web", 1, 1)).await.unwrap_err().ends_with("a larger --vip-pool"));
-        first.api.vip_pool = Pool::VIRTUAL;
+        first.api.writes.vip_pool = Pool::VIRTUAL;
         first.deploy(&spec("web", 1, 1)).await.unwrap();
     });
 }

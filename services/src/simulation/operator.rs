@@ -11,6 +11,7 @@ use crate::cluster::SharedTables;
 use crate::docker_api::api::Api;
 use crate::docker_api::http::Request;
 use crate::engine::Docker;
+use crate::writes::Writes;
 
 /// The one overlay network.
 pub(super) const NETWORK: &str = "back";
@@ -58,7 +59,10 @@ impl Shared {
     pub(super) fn api(&self, machine: usize, tables: SharedTables) -> Api {
         let client = self.lock().client.clone();
         let api = Api::new(client, Docker::new("/nowhere".into()), tables, Blobs::new(Path::new("")));
-        Api { daemon: Arc::new(gossip::Socket { world: self.clone(), machine }), ..api }
+        Api {
+            writes: Writes { daemon: Arc::new(gossip::Socket { world: self.clone(), machine }), ..api.writes.clone() },
+            ..api
+        }
     }
 
     /// None: the agent of the machine does not run.
@@ -102,11 +106,11 @@ impl Operator {
     }
 
     pub(super) async fn scale(&self, name: &str, count: u32) -> Done {
-        self.ask(format!("scale {name}={count}"), self.api.scale_service(name, count)).await
+        self.ask(format!("scale {name}={count}"), self.api.writes.scale(name, count)).await
     }
 
     pub(super) async fn remove(&self, name: &str) -> Done {
-        self.ask(format!("rm {name}"), self.api.remove_service(name)).await
+        self.ask(format!("rm {name}"), self.api.writes.remove(name)).await
     }
 
     pub(super) async fn create_network(&self, is_internal: bool) -> Done {

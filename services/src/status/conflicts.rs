@@ -1,13 +1,33 @@
 //! Findings that all nodes report: about writes that have met, protections that an earlier version ends, and agents that do not answer.
 
+use std::convert::Infallible;
+use std::time::Duration;
+
 use gossipd::api::{Member, PUBLISH_ADDRESS_LABEL};
 use gossipd::record::Status;
+use tokio::time::sleep;
 
-use crate::cluster::Tables;
 use crate::cluster::conflicts::LostPort;
+use crate::cluster::daemon::Daemon;
+use crate::cluster::report::Reporter;
+use crate::cluster::{SharedTables, Tables};
 use crate::model::document::Document;
 use crate::model::problem::{Kind, Problem};
 use crate::model::protocol::Rules;
+
+/// Interval of looking.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Reports what two looks in a row have found, until the future is dropped: the registers of one write arrive one by one.
+pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infallible {
+    let (mut reporter, mut found) = (Reporter::new(&[Kind::Open, Kind::Conflicts]), Vec::new());
+    loop {
+        sleep(INTERVAL).await;
+        let present = findings(&tables.snapshot());
+        reporter.tell(daemon, present.iter().filter(|one| found.contains(*one)).cloned().collect()).await;
+        found = present;
+    }
+}
 
 /// All findings.
 pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {

@@ -261,7 +261,7 @@ impl Runner {
                 !(starts && document.as_deref().is_some_and(depends_on_volumes))
             });
         }
-        rollbacks.into_iter().for_each(|document| self.steps.roll_back(me, document));
+        rollbacks.into_iter().for_each(|document| self.steps.roll_back(document));
         if !registers.is_empty() {
             self.steps.write_registers(registers);
         }

@@ -7,17 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use gossipd::api::RegisterRequest;
-use gossipd::record::NodeId;
 use gossipd::record::network::PublishMode;
 use gossipd_core::reserved::TASK_LABEL;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::own_tasks::{OwnTask, OwnTasks};
-use crate::cluster::documents::Change;
-use crate::cluster::writer::Writer;
 use crate::engine::containers::Listed;
-use crate::host::clock::now_unix_ms;
 use crate::host::listeners;
 use crate::model::document::Document;
 use crate::model::protocol::Rules;
@@ -29,6 +25,7 @@ use crate::tasks::container::{Exit, Place, STOP_RETRY, Started, Stopped, TaskCon
 use crate::tasks::expected_volumes::Expected;
 use crate::tasks::files::{ReadyFiles, TaskFiles};
 use crate::tasks::mounted_files;
+use crate::writes::Writes;
 
 /// How long the Docker Engine may be silent until this node's tasks count as ended.
 pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
@@ -273,23 +270,11 @@ impl Steps {
     }
 
     /// Brings the earlier spec of a service back.
-    pub(super) fn roll_back(&self, me: NodeId, document: Arc<Document>) {
-        let (daemon, tables) = (Arc::clone(&self.access.daemon), self.access.tables.snapshot());
+    pub(super) fn roll_back(&self, document: Arc<Document>) {
+        let writes = Writes::new(Arc::clone(&self.access.daemon), self.access.tables.clone());
         self.spawn(async move {
-            let (names, content) =
-                ((document.name.as_str(), document.id.as_str()), (document.previous.as_ref()?, document.index));
-            let change = Change {
-                is_rollback: true,
-                is_separated: tables.is_separated(&document),
-                ..Change::new(now_unix_ms())
-            };
-            tracing::info!("service {}: the update has failed; the earlier spec comes back", document.name);
-            let written = async {
-                let writer = Writer::lock(&*daemon, me, &tables).await?;
-                tables.services.write(&writer, names, content, change).await
-            };
-            if let Err(error) = written.await {
-                tracing::warn!("service {}: {error:#}", document.name);
+            if let Err(error) = writes.roll_back(&document).await {
+                tracing::warn!("service {}: {error}", document.name);
             }
             None
         });

@@ -1,5 +1,4 @@
-//! What follows after writes have met. Each node reports the [conflicts](crate::status::conflicts) that people have to resolve. One manager
-//! makes the objects whole that need no decision:
+//! What follows after writes have met. One manager makes the objects whole that need no decision:
 //!
 //! * a separated service gets a virtual address again;
 //! * the removal of a document whose text is [lost](crate::cluster::documents) is completed.
@@ -15,16 +14,12 @@ use gossipd::client::Standing;
 use gossipd::record::{Role, Status};
 use tokio::time::sleep;
 
-use super::api::Api;
-use super::refusal::Refusal;
+use super::{Refused, Writes};
 use crate::cluster::Tables;
 use crate::cluster::documents::{Documents, writer_name};
-use crate::cluster::report::Reporter;
 use crate::cluster::writer::Writer;
 use crate::host::tools::LastError;
 use crate::model::document::Spec;
-use crate::model::problem::Kind;
-use crate::status::conflicts;
 
 /// Interval of passes.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -67,7 +62,7 @@ fn stray_pieces(tables: &Tables) -> BTreeMap<String, u32> {
     pieces
 }
 
-async fn remove_lost<T: Spec>(documents: &Documents<T>, writer: &Writer<'_>) -> Result<(), Refusal> {
+async fn remove_lost<T: Spec>(documents: &Documents<T>, writer: &Writer<'_>) -> Result<(), Refused> {
     for name in documents.lost().collect::<Vec<_>>() {
         tracing::info!("{name} is removed: a removal has met another write");
         documents.remove(writer, name).await?;
@@ -75,23 +70,20 @@ async fn remove_lost<T: Spec>(documents: &Documents<T>, writer: &Writer<'_>) -> 
     Ok(())
 }
 
-impl Api {
+impl Writes {
     /// Runs until the future is dropped.
     pub(crate) async fn keep_objects_whole(&self) -> Infallible {
-        let (mut reports, mut last_error) = (Reporter::new(&[Kind::Open, Kind::Conflicts]), LastError::default());
-        let (mut found, mut passes) = (Vec::new(), BTreeMap::<String, u32>::new());
+        let (mut passes, mut last_error) = (BTreeMap::<String, u32>::new(), LastError::default());
         loop {
             sleep(INTERVAL).await;
-            let (findings, damaged) = {
+            let damaged = {
                 let tables = self.tables.snapshot();
-                let decides = tables.own().is_some_and(|own| tables.decides(own.id));
                 let mut all = stray_pieces(&tables);
-                if decides {
+                if tables.own().is_some_and(|own| tables.decides(own.id)) {
                     all.extend(damaged(&tables).into_iter().map(|name| (name, PASSES)));
                 }
-                (conflicts::findings(&tables), all)
+                all
             };
-            reports.tell(&*self.daemon, findings.iter().filter(|one| found.contains(*one)).cloned().collect()).await;
             let count = |name: &String| (name.clone(), passes.get(name).map_or(1, |count| count.saturating_add(1)));
             passes = damaged.keys().map(count).collect();
             let is_due = |name: &String| passes.get(name) >= damaged.get(name);
@@ -99,11 +91,10 @@ impl Api {
             if !due.is_empty() {
                 last_error.record(&self.repair(&due).await.map_err(anyhow::Error::from));
             }
-            found = findings;
         }
     }
 
-    async fn repair(&self, due: &BTreeSet<String>) -> Result<(), Refusal> {
+    async fn repair(&self, due: &BTreeSet<String>) -> Result<(), Refused> {
         if self.tables.snapshot().standing() != Standing::Current {
             return Ok(());
         }

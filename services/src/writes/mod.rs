@@ -1,0 +1,137 @@
+//! Writes of services: create, update, scale, remove, roll back and repair. The Docker API, the command line and the runner call them.
+//! This room knows no HTTP and no Docker Engine.
+//!
+//! | module | part |
+//! |---|---|
+//! | [`checks`] | what a request makes of a spec, and why it is refused (pure) |
+//! | [`services`] | the writes |
+//! | [`files`] | configs, secrets and logins, with their data |
+//! | [`repairs`] | the writes that follow after writes have met |
+
+pub(crate) mod checks;
+pub(crate) mod files;
+mod refusal;
+mod repairs;
+pub(crate) mod services;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gossipd::api::SelfInfo;
+use gossipd::record::Role;
+use tokio::time::{sleep, timeout};
+
+pub(crate) use self::refusal::{Cause, Refused};
+use crate::cluster::SharedTables;
+use crate::cluster::daemon::Daemon;
+use crate::cluster::documents::Documents;
+use crate::cluster::writer::Writer;
+use crate::model::document::{Document, Spec, version_index};
+use crate::model::net::Pool;
+
+/// How long a request waits until the tables are up to date.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause between two tries to open the event stream.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
+const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";
+pub(crate) const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
+
+/// What all writes need.
+#[derive(Debug, Clone)]
+pub(crate) struct Writes {
+    pub(crate) daemon: Arc<dyn Daemon>,
+    pub(crate) tables: SharedTables,
+    /// Where the virtual addresses of new services come from.
+    pub(crate) vip_pool: Pool,
+}
+
+/// What people see of a service, config or network whose register this version cannot read.
+pub(crate) fn unreadable(kind: &str, name: &str) -> String {
+    format!(
+        "{kind} {name} cannot be read here: a part of it has not arrived yet, or a later version of gossipd-services has written it, which has to be installed here"
+    )
+}
+
+/// A document, by name or id.
+pub(crate) fn find<T: Spec>(
+    documents: &Documents<T>,
+    kind: &str,
+    reference: &str,
+) -> Result<Arc<Document<T>>, Refused> {
+    documents.find(reference).cloned().ok_or_else(|| match documents.name(reference) {
+        Some(name) => Cause::Unavailable.refuse(unreadable(kind, &name)),
+        None => Cause::Missing.refuse(format!("{kind} {reference} not found")),
+    })
+}
+
+/// Refuses a change of something that has changed since the client has read it. `read`: the index that the client has seen.
+pub(crate) fn check_index(read: Option<u64>, index: u64) -> Result<(), Refused> {
+    // gossipd 0.1.0 sends the whole number.
+    if read.is_some_and(|read| read == index || read == version_index(index)) {
+        return Ok(());
+    }
+    Err(Cause::Failed.refuse("rpc error: code = Unknown desc = update out of sequence"))
+}
+
+impl Writes {
+    pub(crate) const fn new(daemon: Arc<dyn Daemon>, tables: SharedTables) -> Self {
+        Self { daemon, tables, vip_pool: Pool::VIRTUAL }
+    }
+
+    /// This node, which has to be in a cluster.
+    pub(crate) async fn member(&self) -> Result<SelfInfo, Refused> {
+        let daemon = self.daemon.self_info().await?;
+        if daemon.cluster.is_none() { Err(Cause::Unavailable.refuse(NOT_IN_SWARM)) } else { Ok(daemon) }
+    }
+
+    /// This node, which has to be a manager, as in a Swarm. The tables have all that it knows.
+    pub(crate) async fn manager(&self) -> Result<SelfInfo, Refused> {
+        let daemon = self.member().await?;
+        match &daemon.cluster {
+            Some(cluster) if cluster.role == Role::Manager => {
+                self.catch_up(cluster.revision).await?;
+                Ok(daemon)
+            }
+            _ if self.daemon.is_locked().await => Err(Cause::Unavailable.refuse(LOCKED)),
+            _ => Err(Cause::Unavailable.refuse("This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
+            )),
+        }
+    }
+
+    /// The right to write on this node, which has to be a manager. The tables have all earlier writes through it.
+    pub(crate) async fn writer(&self) -> Result<Writer<'_>, Refused> {
+        let me = self.manager().await?.id;
+        let writer = Writer::lock(&*self.daemon, me, &self.tables.snapshot()).await?;
+        self.manager().await?;
+        Ok(writer)
+    }
+
+    /// Waits until the tables have all that gossipd knew at a revision: an answer from them would miss a change that was just accepted, or
+    /// tell of the cluster that this node has left.
+    pub(crate) async fn catch_up(&self, revision: u64) -> Result<(), Refused> {
+        let mut changes = self.tables.changes();
+        let caught_up = async {
+            loop {
+                let is_interrupted = {
+                    let tables = self.tables.snapshot();
+                    if tables.network.revision() >= revision {
+                        return;
+                    }
+                    tables.is_interrupted()
+                };
+                if is_interrupted {
+                    self.tables.reconnect();
+                    sleep(RECONNECT_INTERVAL).await;
+                } else {
+                    // The sender lives as long as the tables.
+                    let _ = changes.changed().await;
+                }
+            }
+        };
+        timeout(CATCH_UP_TIMEOUT, caught_up).await.map_err(|_| {
+            Cause::Unavailable.refuse(
+                "the services agent has not learnt the present state of the cluster from gossipd yet: try again",
+            )
+        })
+    }
+}

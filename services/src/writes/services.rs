@@ -1,0 +1,192 @@
+//! The writes of services. Each one holds the [`Writer`] from its [checks](super::checks) to its last register.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::checks::{self, Checked, Submitted};
+use super::files::Login;
+use super::{Cause, Refused, Writes, check_index, find};
+use crate::cluster::documents::Change;
+use crate::cluster::virtual_addresses;
+use crate::cluster::writer::Writer;
+use crate::host::clock::{new_id, now_unix_ms};
+use crate::model::document::Document;
+use crate::model::json::path_mut;
+use crate::model::protections::Protections;
+use crate::model::service::ServiceSpec;
+use crate::model::{equality, stored};
+
+/// Virtual addresses that a manager tries for one service. Others may choose the same one at the same time.
+const ADDRESSES_TRIED_MAX: usize = 10;
+
+/// What an update makes of a service.
+pub(crate) enum Next {
+    Spec(Submitted),
+    /// Its previous spec.
+    Previous {
+        asks_for_address: bool,
+    },
+}
+
+/// A new service.
+#[derive(Debug)]
+pub(crate) struct Created {
+    pub(crate) id: String,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Writes {
+    /// A service, by name or id.
+    pub(crate) fn service(&self, reference: &str) -> Result<Arc<Document>, Refused> {
+        find(&self.tables.snapshot().services, "service", reference)
+    }
+
+    pub(crate) async fn create(&self, submitted: Submitted, login: Option<Login<'_>>) -> Result<Created, Refused> {
+        let writer = self.writer().await?;
+        let id = Protections::default().mark(&new_id()?);
+        let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
+        if let Some(login) = login {
+            self.write_login(&writer, &id, login).await?;
+        }
+        if let Err(refusal) = self.assign_address(&writer, &id, &spec).await {
+            self.manager().await?;
+            self.remove_login(&writer, &id).await?;
+            return Err(refusal);
+        }
+        self.write(&writer, (&spec.name, &id), (&content, 0), self.change()).await?;
+        Ok(Created { id, warnings })
+    }
+
+    /// Changes a service. `read`: the index that the client has seen. Returns warnings.
+    pub(crate) async fn update(
+        &self,
+        reference: &str,
+        read: Option<u64>,
+        next: Next,
+        login: Option<Login<'_>>,
+    ) -> Result<Vec<String>, Refused> {
+        let writer = self.writer().await?;
+        let document = self.service(reference)?;
+        check_index(read, document.index)?;
+        self.replace(&writer, &document, next, login).await
+    }
+
+    /// Changes the number of tasks, as `docker service scale` does.
+    pub(crate) async fn scale(&self, reference: &str, count: u32) -> Result<(), Refused> {
+        let writer = self.writer().await?;
+        let document = self.service(reference)?;
+        let mut body = stored::shown(&document.content, |network| self.tables.snapshot().network_id(network));
+        let place =
+            if document.spec.is_job() { "Mode.ReplicatedJob.TotalCompletions" } else { "Mode.Replicated.Replicas" };
+        let Some(replicas) = path_mut(&mut body, place) else {
+            return Err(Cause::Invalid.refuse(format!("service {reference} is global: it has one task on each node")));
+        };
+        *replicas = count.into();
+        let mut submitted = Submitted::new(&body);
+        submitted.asks_for_address = false;
+        self.replace(&writer, &document, Next::Spec(submitted), None).await.map(drop)
+    }
+
+    /// Brings the previous spec of a service back, as its update has failed. Does nothing if the service has changed since.
+    pub(crate) async fn roll_back(&self, failed: &Document) -> Result<(), Refused> {
+        let writer = self.writer().await?;
+        let is_present =
+            self.tables.snapshot().services.with_id(&failed.id).is_some_and(|one| one.index == failed.index);
+        let Some(previous) = failed.previous.as_ref().filter(|_| is_present) else { return Ok(()) };
+        tracing::info!("service {}: the update has failed; the earlier spec comes back", failed.name);
+        let change =
+            Change { is_rollback: true, is_separated: self.tables.snapshot().is_separated(failed), ..self.change() };
+        self.write(&writer, (&failed.name, &failed.id), (previous, failed.index), change).await
+    }
+
+    pub(crate) async fn remove(&self, reference: &str) -> Result<(), Refused> {
+        let writer = self.writer().await?;
+        let (documents, id, name) = {
+            let all = &self.tables.snapshot().services;
+            let name =
+                all.name(reference).ok_or_else(|| Cause::Missing.refuse(format!("service {reference} not found")))?;
+            (all.only(&name), all.find(&name).map(|document| document.id.clone()), name)
+        };
+        documents.remove(&writer, &name).await?;
+        if let Some(id) = id {
+            self.remove_login(&writer, &id).await?;
+        }
+        Ok(())
+    }
+
+    async fn replace(
+        &self,
+        writer: &Writer<'_>,
+        document: &Document,
+        next: Next,
+        login: Option<Login<'_>>,
+    ) -> Result<Vec<String>, Refused> {
+        let (tables, is_rollback) = (self.tables.snapshot(), matches!(next, Next::Previous { .. }));
+        let (asks_for_address, Checked { content, spec, warnings }) = match next {
+            Next::Spec(submitted) => (submitted.asks_for_address, checks::update(&tables, submitted, document)?),
+            Next::Previous { asks_for_address } => (asks_for_address, checks::rollback(&tables, document)?),
+        };
+        // "docker service update --force" counts a field up. Each update runs a job again.
+        let before = checks::present_form(&tables, document);
+        let replaces_tasks = spec.is_job()
+            || equality::replaces_tasks(&before, &stored::stored(&content), &|name| tables.network_id(name));
+        // Programs may rely on the addresses of the tasks, so a service from before there were others keeps them until a client asks.
+        let was_separated = tables.is_separated(document);
+        let is_wanted =
+            asks_for_address || tables.are_internal(spec.membership.networks(), false) || document.is_separated;
+        drop(tables);
+        if let Some(login) = login {
+            self.write_login(writer, &document.id, login).await?;
+        }
+        if is_wanted && !was_separated {
+            self.assign_address(writer, &document.id, &spec).await?;
+        }
+        let change = Change { replaces_tasks, is_rollback, is_separated: was_separated || is_wanted, ..self.change() };
+        self.write(writer, (&document.name, &document.id), (&content, document.index), change).await?;
+        Ok(warnings)
+    }
+
+    /// See [`Documents::write`](crate::cluster::documents::Documents::write). The spec is in the tables when this returns.
+    async fn write(
+        &self,
+        writer: &Writer<'_>,
+        (name, id): (&str, &str),
+        content: (&Value, u64),
+        change: Change,
+    ) -> Result<(), Refused> {
+        let documents = self.tables.snapshot().services.only(name);
+        documents.write(writer, (name, id), content, change).await?;
+        self.manager().await.map(drop)
+    }
+
+    fn change(&self) -> Change {
+        Change::of_service(now_unix_ms(), self.tables.snapshot().common_rules())
+    }
+
+    /// Gives a service its virtual address, unless it has one. Also if it does not use any: to agents of 0.3.0, it means that the
+    /// networks of the service are separated.
+    pub(super) async fn assign_address(
+        &self,
+        writer: &Writer<'_>,
+        id: &str,
+        spec: &ServiceSpec,
+    ) -> Result<(), Refused> {
+        let free: Vec<_> = {
+            let tables = self.tables.snapshot();
+            if spec.membership.uses_host_network() || tables.virtual_addresses.of(id).is_some() {
+                return Ok(());
+            }
+            let free = tables.virtual_addresses.free(self.vip_pool, id).filter(|address| !tables.is_of_tasks(*address));
+            free.take(ADDRESSES_TRIED_MAX).collect()
+        };
+        if free.is_empty() {
+            let pool = self.vip_pool;
+            let message = format!(
+                "all virtual addresses of {pool} are in use: remove services, or start the agents of the managers with a larger --vip-pool"
+            );
+            return Err(Cause::Unavailable.refuse(message));
+        }
+        Ok(virtual_addresses::assign(writer.daemon, id, free).await?)
+    }
+}
