@@ -25,6 +25,8 @@ use crate::model::volumes::inventory::{Found, Inventory, Questions};
 
 /// How long a container with a mount writes on after its stop signal, as a database that flushes.
 const FLUSH: Duration = Duration::from_secs(2);
+/// Its program fails soon after each start.
+pub(super) const BROKEN_IMAGE: &str = "life:broken";
 /// How long the task of a job works.
 const WORK: Duration = Duration::from_secs(2);
 /// That of the real client.
@@ -291,6 +293,7 @@ impl Engine for Socket {
             world.check_start(self.machine, &name, &spec);
             let one = world.machines[self.machine].dockerd.find(container)?;
             (one.phase, one.done_at) = (Phase::Running, one.spec.is_job().then(|| Instant::now() + WORK));
+            one.ends_at = (one.spec.image == BROKEN_IMAGE).then(|| Instant::now() + Duration::from_millis(300));
             self.happened.tasks.notify_one();
             Ok(())
         }))

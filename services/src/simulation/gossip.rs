@@ -61,6 +61,8 @@ pub(super) struct Gossipd {
     pub(super) is_running: bool,
     /// It takes no news.
     pub(super) is_slow: bool,
+    /// So many of the next writes of registers fail.
+    pub(super) failing_writes: u32,
     starts: u64,
     revision: u64,
     known: Knowledge,
@@ -92,6 +94,7 @@ impl Gossipd {
             me,
             is_running: true,
             is_slow: false,
+            failing_writes: 0,
             starts: 0,
             revision: 1,
             known,
@@ -392,6 +395,10 @@ impl Daemon for Socket {
         Box::pin(async move {
             let RegisterRequest { value, if_version, reason, wait } = request;
             let write = |daemon: &mut Gossipd| {
+                if let Some(left) = daemon.failing_writes.checked_sub(1) {
+                    daemon.failing_writes = left;
+                    return Err(ProblemKind::Busy.problem("the disk is slow").into());
+                }
                 if if_version.is_some_and(|wanted| wanted != daemon.register_version(name)) {
                     return Err(ProblemKind::Conflict.problem("another version").into());
                 }

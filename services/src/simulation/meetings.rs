@@ -7,7 +7,7 @@ use gossipd::record::Role;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::engine::{Condition, Program};
+use super::engine::{BROKEN_IMAGE, Condition, Program};
 use super::gossip::node_id;
 use super::life::Fault;
 use super::operator::{Operator, spec};
@@ -127,6 +127,23 @@ fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_serv
         BROKEN_RULE.set(mutant);
         assert!(broken_by(story).is_some_and(|broken| broken.starts_with("two writers")), "{mutant}");
     }
+}
+
+#[test]
+fn failed_update_is_rolled_back_although_the_first_write_of_the_rollback_fails() {
+    holds(async |world, _, last| {
+        let mut web = spec("web", 1, 2);
+        web["UpdateConfig"]["FailureAction"] = "rollback".into();
+        last.deploy(&web).await.unwrap();
+        world.calm().await;
+        world.lock().machines[0].gossipd.failing_writes = 1;
+        web["TaskTemplate"]["ContainerSpec"]["Image"] = BROKEN_IMAGE.into();
+        last.deploy(&web).await.unwrap();
+        sleep(Duration::from_secs(20)).await;
+        let world = world.lock();
+        let image = world.tables(1).services.find("web").unwrap().spec.image.clone();
+        assert_eq!((world.machines[0].gossipd.failing_writes, image.as_str()), (0, "life:1"));
+    });
 }
 
 #[test]

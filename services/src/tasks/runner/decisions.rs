@@ -102,6 +102,11 @@ impl Decisions {
         &self.problems
     }
 
+    /// The rollback of a service was not written, so it is due again.
+    pub(super) fn roll_back_again(&mut self, service: &str) {
+        self.rolled_back.remove(service);
+    }
+
     /// See [`Departures::ending`].
     pub(super) fn ending(&self) -> Vec<Ending> {
         self.departures.ending().cloned().collect()

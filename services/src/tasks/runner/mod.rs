@@ -400,6 +400,7 @@ impl Runner {
                 return self.containers.listed(&mut self.own, asked, containers).await;
             }
             Done::ListedVolumes { asked, volumes } => return self.volumes.listed(&self.own, asked, volumes),
+            Done::NotRolledBack { service } => return self.decisions.roll_back_again(&service),
             Done::Accepted { id } => return self.volumes.confirm(&self.own, &id),
             Done::Removed { id, result } => return self.container_removed(&id, result).await,
             Done::Started { id, container: Started { container, signal, address, now } } => {

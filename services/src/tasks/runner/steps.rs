@@ -29,6 +29,8 @@ use crate::writes::Writes;
 
 /// How long the Docker Engine may be silent until this node's tasks count as ended.
 pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
+/// Pause after a rollback that was not written.
+const ROLLBACK_RETRY: Duration = Duration::from_secs(1);
 
 /// What a step has done.
 pub(super) enum Done {
@@ -66,6 +68,10 @@ pub(super) enum Done {
     Removed {
         id: String,
         result: Result<()>,
+    },
+    /// The earlier spec of a service was not written.
+    NotRolledBack {
+        service: String,
     },
     /// The containers, as the Docker Engine has listed them.
     Listed {
@@ -273,10 +279,10 @@ impl Steps {
     pub(super) fn roll_back(&self, document: Arc<Document>) {
         let writes = Writes::new(Arc::clone(&self.access.daemon), self.access.tables.clone());
         self.spawn(async move {
-            if let Err(error) = writes.roll_back(&document).await {
-                tracing::warn!("service {}: {error}", document.name);
-            }
-            None
+            let error = writes.roll_back(&document).await.err()?;
+            tracing::warn!("service {}: {error}", document.name);
+            sleep(ROLLBACK_RETRY).await;
+            Some(Done::NotRolledBack { service: document.id.clone() })
         });
     }
 }
