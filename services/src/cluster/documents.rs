@@ -29,10 +29,10 @@ use serde_json::Value;
 use super::writer::Writer;
 use crate::model::document::{Document, Spec};
 use crate::model::ids::fnv1a;
+use crate::model::mutants::Mutant;
 use crate::model::protections::Protections;
 use crate::model::protocol::{AGENT_NUMBER, Rules};
 use crate::model::service::ServiceSpec;
-use crate::planner::plan::is_broken;
 
 /// Longest text of a document, in bytes.
 pub(crate) const BYTES_MAX: usize = 32 * 1024;
@@ -221,7 +221,7 @@ impl<T: Spec> Documents<T> {
         };
         let pieces =
             (0..head.text.pieces.min(BYTES_MAX)).filter_map(|n| self.registers.get(&format!("{}/{n}", head.text.at)));
-        pieces.into_iter().any(is_changed) && self.text(&head.text).is_none() && !is_broken("lost text")
+        pieces.into_iter().any(is_changed) && self.text(&head.text).is_none() && !Mutant::KeepsLostText.is_active()
     }
 
     /// The names whose heads have [lost](Documents::is_lost) their texts.

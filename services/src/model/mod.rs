@@ -12,6 +12,7 @@
 //! | [`task`], [`record`] | the name and the state of a task; its record, which all nodes read |
 //! | [`volumes`] | which machine has which named volume |
 //! | [`net`] | subnets and ports |
+//! | [`mutants`] | mistakes that the simulations have to find |
 //! | [`protocol`] | what agents of several versions agree on |
 //! | [`crypto`], [`ids`], [`json`], [`problem`], [`registers`], [`tar`] | small parts that several rooms need |
 
@@ -23,6 +24,7 @@ pub(crate) mod equality;
 pub(crate) mod fields;
 pub(crate) mod ids;
 pub(crate) mod json;
+pub(crate) mod mutants;
 pub(crate) mod net;
 pub(crate) mod network;
 pub(crate) mod placement;

@@ -20,7 +20,8 @@ use gossipd_core::wire::endpoint_delta::Body;
 use self::data::service_id;
 use super::arrivals::{Arrivals, Nodes};
 use super::homes::Storage;
-use super::plan::{Action, BROKEN_RULE, Node, Service, Task, View, obstacles, orphans, plan};
+use super::plan::{Action, Node, Service, Task, View, obstacles, orphans, plan};
+use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::protocol::Rules;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord};
 use crate::model::resources::Resources;
@@ -972,26 +973,26 @@ fn tasks_that_share_data_never_run_twice_during_random_events() {
 }
 
 #[test]
-fn simulation_finds_each_broken_rule() {
+fn simulation_finds_each_mutant() {
     type Scenario = fn(u64);
-    let cases: [(&str, Scenario); 12] = [
-        ("half", minority),
-        ("order", create_in_both_halves),
-        ("drain", drain_and_activate),
-        ("parallelism", update_and_crash),
-        ("exclusive", drain_exclusive),
-        ("notes", jobs::vanishing_nodes),
-        ("homes", data::task_ends_in_each_way),
-        ("slots", data::task_ends_in_each_way),
-        ("waits", data::home_boots_last),
-        ("agents", data::agents_start_late),
-        ("removed", data::service_is_created_again),
-        ("departed", data::node_is_removed),
+    let cases: [(Mutant, Scenario); 12] = [
+        (Mutant::FillsInMinority, minority),
+        (Mutant::BothGiveWay, create_in_both_halves),
+        (Mutant::DrainsAtOnce, drain_and_activate),
+        (Mutant::UpdatesAllAtOnce, update_and_crash),
+        (Mutant::StartsBesideWriter, drain_exclusive),
+        (Mutant::IgnoresCompletions, jobs::vanishing_nodes),
+        (Mutant::NoHomes, data::task_ends_in_each_way),
+        (Mutant::ForgetsSlots, data::task_ends_in_each_way),
+        (Mutant::NeverWaits, data::home_boots_last),
+        (Mutant::IgnoresAwaitedAgents, data::agents_start_late),
+        (Mutant::IgnoresRemovedWriters, data::service_is_created_again),
+        (Mutant::IgnoresDepartedWriters, data::node_is_removed),
     ];
     for (rule, scenario) in cases {
-        BROKEN_RULE.set(rule);
+        MUTANT.set(Some(rule));
         let is_found = SEEDS.clone().any(|seed| std::panic::catch_unwind(|| scenario(seed)).is_err());
-        BROKEN_RULE.set("");
-        assert!(is_found, "{rule}");
+        MUTANT.set(None);
+        assert!(is_found, "{rule:?}");
     }
 }

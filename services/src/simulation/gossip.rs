@@ -25,8 +25,8 @@ use crate::cluster::daemon::{Answer, Daemon, Held};
 use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
 use crate::model::ids::fnv1a;
+use crate::model::mutants::Mutant;
 use crate::model::protocol::AGENT_NUMBER;
-use crate::planner::plan::is_broken;
 
 /// How long a member is silent until it is down.
 const DETECTION: Duration = Duration::from_millis(300);
@@ -85,7 +85,7 @@ impl Gossipd {
         let member = |n: usize| {
             let member = json!({ "id": node_id(n), "hostname": format!("node{n}"), "address": format!("10.130.0.{}:7946", n + 1),
                 "status": "ready", "since": "", "availability": "active", "role": "manager", "manager_status": "reachable", "incarnation": 0, "self": n == me,
-                "generation": 1, "labels": {}, "degraded": [], "services_agent": if is_broken("rules 4") { 4 } else { AGENT_NUMBER } });
+                "generation": 1, "labels": {}, "degraded": [], "services_agent": if Mutant::Rules4.is_active() { 4 } else { AGENT_NUMBER } });
             serde_json::from_value(member).unwrap()
         };
         let (members, known) = ((0..MACHINES).map(member).collect(), Knowledge::default());

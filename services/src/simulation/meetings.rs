@@ -13,10 +13,10 @@ use super::life::Fault;
 use super::operator::{Operator, spec};
 use super::{MACHINES, Shared, run};
 use crate::cluster::documents::writer_name;
+use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::net::Pool;
 use crate::model::protocol::AGENT_NUMBER;
 use crate::model::task::State;
-use crate::planner::plan::BROKEN_RULE;
 
 /// Runs a story with the operators of the first machine and of the last machine. Returns the rule that it has broken, and the trace.
 fn broken_by(story: impl AsyncFnOnce(&Shared, Operator, Operator)) -> Option<String> {
@@ -93,21 +93,21 @@ async fn removal_meets_scale(world: &Shared, first: Operator, last: Operator) {
 #[test]
 fn tasks_of_an_update_that_has_lost_against_a_scale_are_replaced() {
     holds(update_meets_scale);
-    BROKEN_RULE.set("lost spec");
+    MUTANT.set(Some(Mutant::KeepsLostSpec));
     assert!(broken_by(update_meets_scale).unwrap().starts_with("wrong tasks"));
 }
 
 #[test]
 fn service_whose_removal_meets_a_scale_is_gone_and_its_name_is_free() {
     holds(removal_meets_scale);
-    BROKEN_RULE.set("lost text");
+    MUTANT.set(Some(Mutant::KeepsLostText));
     assert!(broken_by(removal_meets_scale).unwrap().starts_with("broken object"));
 }
 
 #[test]
 fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_service_with_the_same_name() {
     // The partition ends while the task waits for confirmations, or after that.
-    for (mutant, partition_ms) in [("twin", 4_500), ("confirmed", 8_000)] {
+    for (mutant, partition_ms) in [(Mutant::IgnoresTwin, 4_500), (Mutant::StartsUnconfirmed, 8_000)] {
         let story = async |world: &Shared, first: Operator, last: Operator| {
             let (one, other) = (folder_on("node0"), folder_on("node2"));
             sleep(Duration::from_secs(15)).await;
@@ -122,10 +122,10 @@ fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_serv
             };
             assert_eq!(tokio::join!(cut, first.deploy(&one), later), ((), Ok(()), Ok(())));
         };
-        BROKEN_RULE.set("");
+        MUTANT.set(None);
         holds(story);
-        BROKEN_RULE.set(mutant);
-        assert!(broken_by(story).is_some_and(|broken| broken.starts_with("two writers")), "{mutant}");
+        MUTANT.set(Some(mutant));
+        assert!(broken_by(story).is_some_and(|broken| broken.starts_with("two writers")), "{mutant:?}");
     }
 }
 
@@ -231,7 +231,7 @@ fn engine_that_dies_while_a_task_starts_does_not_pause_the_update() {
         world.clone().suffer(starting().unwrap(), Fault::Engine(Condition::IsDead), 2).await;
     };
     holds(story);
-    BROKEN_RULE.set("lost engine");
+    MUTANT.set(Some(Mutant::BlamesSpecForEngine));
     assert!(broken_by(story).unwrap().starts_with("wrong tasks"));
 }
 
@@ -465,7 +465,7 @@ fn job_with_data_whose_container_ends_with_the_engine_right_after_its_start_does
         })
     };
     assert_eq!((0..200).step_by(10).filter(|ms| broken_after(*ms).is_some()).collect::<Vec<_>>(), [0; 0]);
-    BROKEN_RULE.set("unseen");
+    MUTANT.set(Some(Mutant::TrustsUnseenEnd));
     assert!((0..200).step_by(10).find_map(broken_after).unwrap().starts_with("job is not done"));
 }
 
@@ -480,7 +480,7 @@ fn job_with_data_whose_container_was_only_created_before_a_power_cut_does_that_w
         world.clone().suffer(worker().unwrap(), Fault::PowerCut, 1).await;
     };
     holds(story);
-    BROKEN_RULE.set("created");
+    MUTANT.set(Some(Mutant::CreatedHasEnded));
     assert!(broken_by(story).unwrap().starts_with("job is not done"));
 }
 

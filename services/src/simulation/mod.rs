@@ -54,9 +54,9 @@ use self::engine::Dockerd;
 use self::gossip::{Gossipd, node_id};
 use crate::cluster::SharedTables;
 use crate::host::clock::SIMULATED;
+use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::service::{MountKind, ServiceSpec};
 use crate::model::task::TaskName;
-use crate::planner::plan::BROKEN_RULE;
 use crate::random::numbers;
 
 const MACHINES: usize = 3;
@@ -272,16 +272,16 @@ fn same_seed_gives_the_same_life() {
 fn lives_find_the_former_faults_about_data() {
     // The search begins with a seed that has found the mutant.
     for (mutant, rule, first) in [
-        ("homes", "lost data", 3),
-        ("engine", "two writers", 27),
-        ("removed", "two writers", 4),
-        ("rules 4", "lost data", 11),
-        ("marks", "lost data", 4),
-        ("readers", "unread data", 4),
+        (Mutant::NoHomes, "lost data", 3),
+        (Mutant::SilentEngineEndsWriters, "two writers", 27),
+        (Mutant::IgnoresRemovedWriters, "two writers", 4),
+        (Mutant::Rules4, "lost data", 11),
+        (Mutant::IgnoresDiskMark, "lost data", 4),
+        (Mutant::ReadsAnywhere, "unread data", 4),
     ] {
-        BROKEN_RULE.set(mutant);
+        MUTANT.set(Some(mutant));
         let found = (first..first + 60).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));
-        println!("{mutant}: seed {found:?}");
-        assert!(found.is_some(), "no life finds the mutant {mutant}");
+        println!("{mutant:?}: seed {found:?}");
+        assert!(found.is_some(), "no life finds the mutant {mutant:?}");
     }
 }

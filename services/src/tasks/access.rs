@@ -15,8 +15,8 @@ use crate::cluster::SharedTables;
 use crate::cluster::daemon::Daemon;
 use crate::engine::api::Engine;
 use crate::host::local::Local;
+use crate::model::mutants::Mutant;
 use crate::model::resources::Offer;
-use crate::planner::plan::is_broken;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -76,7 +76,7 @@ impl Access {
 
     /// Whether the engine answers at this moment.
     async fn engine_answers(&self) -> bool {
-        is_broken("lost engine")
+        Mutant::BlamesSpecForEngine.is_active()
             || timeout(ANSWER_TIMEOUT, self.engine.version()).await.is_ok_and(|version| version.is_ok())
     }
 

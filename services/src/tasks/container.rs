@@ -42,13 +42,13 @@ use crate::engine::api::{Engine, Image};
 use crate::engine::containers::{Container, Health, Phase};
 use crate::engine::request::NewContainer;
 use crate::host::addresses::Held;
+use crate::model::mutants::Mutant;
 use crate::model::net::Subnet;
 use crate::model::record::{EXIT_ERROR, TaskRecord};
 use crate::model::resources::variables;
 use crate::model::tar::archive;
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::{Expanded, Names};
-use crate::planner::plan::is_broken;
 
 /// Twice the interval in which Traefik reads the tasks of a Swarm.
 const LINGER: Duration = Duration::from_secs(30);
@@ -247,7 +247,7 @@ impl TaskContainer {
         let Ok(unconfirmed) = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await else { return false };
         let tables = self.access.tables.snapshot();
         let members = || tables.members.iter().filter(|member| member.status != Status::Left);
-        let is_told = |node| !unconfirmed.contains(&node) || is_broken("confirmed");
+        let is_told = |node| !unconfirmed.contains(&node) || Mutant::StartsUnconfirmed.is_active();
         let told = members().filter(|member| member.status == Status::Ready && is_told(member.id)).count();
         let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
         let is_gone = |service: &str| tables.services.find(service).is_none();
@@ -256,7 +256,9 @@ impl TaskContainer {
                 return task.record.slot == self.record.slot;
             }
             // Two managers may have created one service meanwhile, with two ids.
-            is_gone(&task.service_id) && self.record.data.shares_folder(&task.record.data.folders) && !is_broken("twin")
+            is_gone(&task.service_id)
+                && self.record.data.shares_folder(&task.record.data.folders)
+                && !Mutant::IgnoresTwin.is_active()
         };
         let mut others = tables.tasks().iter().filter(|task| task.node != me && is_up(task.node));
         let has_rival = others.any(|task| task.record.state.has_begun() && is_rival(task));
@@ -266,7 +268,13 @@ impl TaskContainer {
     /// The exit code of a container that has stopped. The engine gives the code 0 to a container that has never started.
     async fn exit_code(&self, container: &str) -> Option<i64> {
         let found = timeout(EXIT_TIMEOUT, self.access.engine.inspect(container)).await;
-        exit_of(&found.ok()?.ok().filter(|found| found.state.status != Phase::Created || is_broken("created"))?).code
+        exit_of(
+            &found
+                .ok()?
+                .ok()
+                .filter(|found| found.state.status != Phase::Created || Mutant::CreatedHasEnded.is_active())?,
+        )
+        .code
     }
 
     /// Stops what is left of earlier tasks of the slot: the engine or the agent may have been away when they had to stop.
@@ -435,9 +443,14 @@ impl TaskContainer {
                 found = self.inspect(container) => found?,
             };
             if !found.state.running {
-                return exit_after(&*self.access.engine, &self.name, &found, was_away && !is_broken("unseen"))
-                    .await
-                    .map(Some);
+                return exit_after(
+                    &*self.access.engine,
+                    &self.name,
+                    &found,
+                    was_away && !Mutant::TrustsUnseenEnd.is_active(),
+                )
+                .await
+                .map(Some);
             }
             match found.state.health.status {
                 // Tasks that form a cluster find each other before they are healthy.

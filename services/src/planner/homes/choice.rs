@@ -7,7 +7,7 @@ use gossipd::record::NodeId;
 use super::readers::Reading;
 use super::writers::{Ledger, Need};
 use super::{Cause, Home, Nodes, Place, Search, Unread, Wait};
-use crate::planner::plan::is_broken;
+use crate::model::mutants::Mutant;
 
 /// The needs of a slot for all volumes that it writes.
 #[derive(Debug, Default)]
@@ -140,7 +140,7 @@ impl<'a> Search<'a> {
         let best = needs.nodes.iter().copied().min_by_key(|node| obstacle(*node).is_some());
         let Some(node) = best else { return Err(Wait::Unclear(Vec::new())) };
         match obstacle(node) {
-            Some(_) if is_broken("waits") => Ok(Home::Anywhere(Nodes::default())),
+            Some(_) if Mutant::NeverWaits.is_active() => Ok(Home::Anywhere(Nodes::default())),
             Some(cause) => Err(Wait::Home { node, volumes: self.names(&needs.existing, slot, node), cause }),
             None => {
                 self.without_other_data(&needs, [node].into(), slot)?;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use gossipd::record::NodeId;
 
 use super::{Place, Search, Slots, Unread, User, Wait};
+use crate::model::mutants::Mutant;
 use crate::model::task::State;
-use crate::planner::plan::is_broken;
 
 /// Slots of a writer whose names are compared, at most. A job can have thousands.
 const SLOTS_MAX: usize = 256;
@@ -55,7 +55,7 @@ impl<'a> Search<'a> {
             let writer = all.iter().find_map(|copy| copy.writer()).or_else(|| Some(&placed()?.volumes.service.name))?;
             Some(Reading { writer: writer.to_owned(), volume, copies })
         };
-        let holds = self.view.rules.keep_copies() && !is_broken("readers");
+        let holds = self.view.rules.keep_copies() && !Mutant::ReadsAnywhere.is_active();
         self.volumes.read.iter().filter(|_| holds).filter_map(reading).collect()
     }
 

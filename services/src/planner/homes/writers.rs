@@ -7,9 +7,9 @@ use gossipd::record::NodeId;
 
 use super::copies::{Copy, Holder};
 use super::{Cause, Nodes, Place, Search, Wait};
+use crate::model::mutants::Mutant;
 use crate::model::volumes::lines::{Fate, Record};
 use crate::model::volumes::machine::Use;
-use crate::planner::plan::is_broken;
 
 /// What is known of the data that a slot has in one volume.
 #[derive(Debug, Clone)]
@@ -61,7 +61,7 @@ fn attracting(copies: &[Copy<'_>]) -> BTreeSet<NodeId> {
 
 impl<'a> Search<'a> {
     pub(super) fn past(&self, source: &str, slot: u32) -> Past<'a> {
-        let last = self.volumes.last(self.machines(), source, slot).filter(|_| !is_broken("slots"));
+        let last = self.volumes.last(self.machines(), source, slot).filter(|_| !Mutant::ForgetsSlots.is_active());
         if let Some(last) = last.as_ref().filter(|last| last.fate == Fate::Kept) {
             return Past::Own((last.node, last.name.clone()));
         }

@@ -51,15 +51,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::{Availability, NodeId};
 
-pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
-pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
 use super::homes::{Home, Storage, Volumes};
 use crate::model::data::Data;
 use crate::model::ids::fnv1a;
+use crate::model::mutants::Mutant;
 use crate::model::protocol::Rules;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure, Restart};
 use crate::model::task::State;
+
+pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
+pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
 
 /// Time from a claim to the start of its task, in milliseconds. Other nodes see the claim meanwhile. A task without data does not wait
 /// if no other node can claim its place.
@@ -88,21 +90,6 @@ const BACKOFF_MS_MIN: u64 = 1_000;
 /// The delay until a task moves again to a node where one has failed doubles up to so many times. The service lacks nothing
 /// meanwhile.
 const MOVE_DOUBLINGS_MAX: u32 = 9;
-
-#[cfg(test)]
-thread_local! {
-    /// A rule that does not hold in this thread: the simulation has to find that.
-    pub(crate) static BROKEN_RULE: std::cell::Cell<&'static str> = const { std::cell::Cell::new("") };
-}
-
-/// Whether a test has broken this rule.
-pub(crate) fn is_broken(_rule: &str) -> bool {
-    #[cfg(test)]
-    let is_broken = BROKEN_RULE.get() == _rule;
-    #[cfg(not(test))]
-    let is_broken = false;
-    is_broken
-}
 
 /// What is different for a service whose tasks end when their work is done.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -377,7 +364,7 @@ impl View<'_> {
     /// Whether this node may fill slots of others.
     fn may_fill(&self, service: &Service) -> bool {
         let is_still = self.now_ms.saturating_sub(self.membership_changed_ms) > SETTLE_MS;
-        (self.is_complete && self.sees_half(service) || is_broken("half")) && is_still
+        (self.is_complete && self.sees_half(service) || Mutant::FillsInMinority.is_active()) && is_still
     }
 
     /// Whether this node may fill them with tasks that share data. If a cluster is split in half, only one half may: that with most
@@ -509,7 +496,7 @@ impl<'a> Planner<'a> {
         let done = match (&service.job, service.mode) {
             (Some(job), Mode::Replicated(total)) => {
                 let is_new = |task: &&&Task| task.state == State::Complete && task.version == service.version;
-                let noted = job.done.iter().copied().filter(|_| !is_broken("notes"));
+                let noted = job.done.iter().copied().filter(|_| !Mutant::IgnoresCompletions.is_active());
                 let complete = ended.iter().filter(is_new).map(|task| task.slot);
                 noted.chain(complete).filter(|slot| *slot < total).collect()
             }
@@ -794,7 +781,7 @@ impl<'a> Planner<'a> {
         }
         let must_wait = service.is_exclusive && self.others(task).any(|other| other.state != State::Claimed);
         let is_free = self.earlier_writer(task).is_none() && (!service.has_data() || self.may_fill(task.slot));
-        (is_free && (!must_wait || is_broken("exclusive"))).then_some(Action::Start { task: id })
+        (is_free && (!must_wait || Mutant::StartsBesideWriter.is_active())).then_some(Action::Start { task: id })
     }
 
     /// A task that does not serve yet holds up no update, which may be what cures it.
@@ -821,13 +808,13 @@ impl<'a> Planner<'a> {
                     view.nodes.keys().any(|node| view.may_start(service, *node))
                 };
             let is_global = service.mode == Mode::Global;
-            let may_stop = is_replaced || is_global || is_excluded || makes_room || is_broken("drain");
+            let may_stop = is_replaced || is_global || is_excluded || makes_room || Mutant::DrainsAtOnce.is_active();
             return if may_stop { stop(task, Reason::Moved) } else { None };
         }
         let is_beaten = |other: &Task| {
             let is_return = task.rank > other.rank && task.version == other.version;
             let after = if is_return && other.rank == 0 { STABLE_MS } else { SERVING_MS };
-            (self.order(other) < self.order(task) || is_broken("order")) && self.has_served(other, after)
+            (self.order(other) < self.order(task) || Mutant::BothGiveWay.is_active()) && self.has_served(other, after)
         };
         // Its node was away, and another one has taken over.
         let is_replaced = |other: &Task| {
@@ -930,7 +917,7 @@ impl<'a> Planner<'a> {
         let place = Place { slot: task.slot, node: (service.mode == Mode::Global).then_some(task.node) };
         let is_due = self.is_due(self.ended.iter().filter(|task| place.has(task)));
         let has_room = service.reserved.is_none() || self.left(task.node, Some(task)).have(&service.reserved);
-        is_broken("parallelism")
+        Mutant::UpdatesAllAtOnce.is_active()
             || is_due && has_room && (service.parallelism == 0 || unfinished < service.parallelism as usize)
     }
 }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
-use super::{EXCLUSIVE_GRACE_MS, Node, Planner, Service, Task, View, is_broken};
+use super::{EXCLUSIVE_GRACE_MS, Node, Planner, Service, Task, View};
 use crate::model::data::Data;
+use crate::model::mutants::Mutant;
 use crate::model::protocol::Rules;
 use crate::model::task::State;
 use crate::model::volumes::lines::Fate;
@@ -65,7 +66,8 @@ impl View<'_> {
             let is_new = node.awaited_since_ms.is_some_and(|since| self.now_ms.saturating_sub(since) <= AGENT_WAIT_MS);
             is_new && (is_first || !node.has_announced && Rules::of(node.agent).keep_homes())
         };
-        self.now_ms.saturating_sub(since) > INFORMED_MS && (!self.nodes.values().any(is_awaited) || is_broken("agents"))
+        self.now_ms.saturating_sub(since) > INFORMED_MS
+            && (!self.nodes.values().any(is_awaited) || Mutant::IgnoresAwaitedAgents.is_active())
     }
 }
 
@@ -73,7 +75,7 @@ impl Planner<'_> {
     /// Asks about the volumes of the service. `claim`: see [`Search::new`].
     fn search<T: Default>(&self, claim: Option<&Task>, ask: impl FnOnce(&Search<'_>) -> T) -> T {
         let Self { view, service, .. } = *self;
-        if service.volumes.is_none() || is_broken("homes") {
+        if service.volumes.is_none() || Mutant::NoHomes.is_active() {
             return T::default();
         }
         let has_room = |node: NodeId, slot: u32| {
@@ -129,7 +131,7 @@ impl Planner<'_> {
         if claim.data.is_none() {
             return None;
         }
-        let is_removed = |id: &String| view.storage.removed.contains(id) && !is_broken("removed");
+        let is_removed = |id: &String| view.storage.removed.contains(id) && !Mutant::IgnoresRemovedWriters.is_active();
         let writes = |task: &&Task| {
             let may_run = task.state.has_begun() && view.was_up(task.node, view.hold_ms(task.node, &task.data));
             let is_here = task.node == claim.node;
@@ -139,7 +141,10 @@ impl Planner<'_> {
         };
         let mut ending = view.storage.ending.iter().filter(|one| {
             let is_before = one.service == service.id && one.slot == claim.slot || is_removed(&one.service);
-            service.shares_data && is_before && claim.data.shares_folder(&one.folders) && !is_broken("departed")
+            service.shares_data
+                && is_before
+                && claim.data.shares_folder(&one.folders)
+                && !Mutant::IgnoresDepartedWriters.is_active()
         });
         view.tasks.iter().find(writes).map(|task| task.node).or_else(|| ending.next().map(|one| one.node))
     }

@@ -15,10 +15,10 @@ use super::worker_lease::WorkerLease;
 use crate::cluster::ListedTask;
 use crate::engine::containers::{Listed, Phase};
 use crate::host::tools::LastError;
+use crate::model::mutants::Mutant;
 use crate::model::network::HOST_NETWORK;
 use crate::model::problem::{Kind, Problem};
 use crate::model::task::State;
-use crate::planner::plan::is_broken;
 
 /// When the Docker Engine is told again to stop or remove a container that is still there.
 const RETRY: Duration = Duration::from_secs(60);
@@ -221,7 +221,9 @@ fn address(own: &OwnTasks, container: &Listed) -> Option<IpAddr> {
 async fn end_tasks_without_engine(own: &mut OwnTasks) -> Result<()> {
     for id in own.idle(|own| own.record.state.is_live()) {
         let container = own.get(&id).and_then(|own| own.record.container.as_deref());
-        if !own.has_data(&id) || container.is_none_or(|id| own.access.engine.has_no_process(id)) || is_broken("engine")
+        if !own.has_data(&id)
+            || container.is_none_or(|id| own.access.engine.has_no_process(id))
+            || Mutant::SilentEngineEndsWriters.is_active()
         {
             own.set_state(&id, State::Shutdown, Some("the Docker Engine does not answer".to_owned()));
             own.publish(&id).await?;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use gossipd::api::{EndpointsRequest, Port, check_traffic_labels};
-
 use gossipd::record::NodeId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -19,12 +18,12 @@ use crate::host::addresses::Held;
 use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::data::Data;
 use crate::model::document::{Document, login_name};
+use crate::model::mutants::Mutant;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
 use crate::model::resources::Resources;
 use crate::model::service::Mode;
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
-use crate::planner::plan::is_broken;
 use crate::planner::service::{Version, is_pinned};
 use crate::tasks::access::Access;
 use crate::tasks::container::{Exit, Stopped, TaskContainer};
@@ -347,7 +346,7 @@ impl OwnTasks {
         let tables = self.access.tables.snapshot();
         let earlier = |own: &OwnTask| {
             let winner = tables.services.find(&own.service.id).filter(|one| one.version < own.record.version)?;
-            (own.record.state.is_live() && !is_broken("lost spec")).then(|| winner.version.saturating_sub(1))
+            (own.record.state.is_live() && !Mutant::KeepsLostSpec.is_active()).then(|| winner.version.saturating_sub(1))
         };
         for id in self.idle(|own| earlier(own).is_some()) {
             if let Some(version) = self.get(&id).and_then(earlier) {

@@ -17,6 +17,7 @@ use super::uses::{Recorder, depends_on_volumes};
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
+use crate::model::mutants::Mutant;
 use crate::model::problem::{Kind, Problem};
 use crate::model::task::State;
 use crate::model::volumes::announcement::{Announcement, Ending};
@@ -24,7 +25,6 @@ use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
 use crate::planner::advice;
-use crate::planner::plan::is_broken;
 use crate::tasks::volumes_file::Memory;
 
 /// Interval of writing the file again after an error.
@@ -154,7 +154,7 @@ impl OwnVolumes {
             may_write(task) && volumes.iter().any(|name| !inventory.volumes.contains_key(name))
         });
         let is_coming = |name: &str| self.mounted.values().flatten().any(|other| other == name);
-        if is_broken("marks") {
+        if Mutant::IgnoresDiskMark.is_active() {
             self.machine.folder = inventory.folder;
         }
         self.machine.set_listed(&inventory, is_coming, now_unix_ms());

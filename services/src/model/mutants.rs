@@ -1,0 +1,70 @@
+//! Mistakes on purpose: the simulations have to find each one. Outside of tests, no mutant is ever active.
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mutant {
+    /// A node fills slots although it sees less than half of the members.
+    FillsInMinority,
+    /// The planner ignores what managers have noted about jobs.
+    IgnoresCompletions,
+    /// A task of an exclusive service starts beside another task of its slot.
+    StartsBesideWriter,
+    /// The task of a drained node stops before its successor serves.
+    DrainsAtOnce,
+    /// Of two tasks of a slot, both give way.
+    BothGiveWay,
+    /// An update replaces all tasks at once.
+    UpdatesAllAtOnce,
+    /// A task with data starts before all agents have told their volumes.
+    IgnoresAwaitedAgents,
+    /// Tasks start on any node, wherever their volumes are.
+    NoHomes,
+    /// A task starts beside the writer of a removed service.
+    IgnoresRemovedWriters,
+    /// A task starts beside the writer of a removed node.
+    IgnoresDepartedWriters,
+    /// A task that should wait for its volume starts on any node.
+    NeverWaits,
+    /// A reader starts apart from its writer.
+    ReadsAnywhere,
+    /// The planner forgets which copy a slot has used last.
+    ForgetsSlots,
+    /// A head whose text is lost counts as a document.
+    KeepsLostText,
+    /// The tasks of a spec that has lost against another write run on.
+    KeepsLostSpec,
+    /// A start that fails because the engine is away counts as a failure of the spec.
+    BlamesSpecForEngine,
+    /// A task with data starts although a node has not confirmed its record.
+    StartsUnconfirmed,
+    /// A task starts beside the writer of another service with the same name.
+    IgnoresTwin,
+    /// A container that has never started has an exit code.
+    CreatedHasEnded,
+    /// The exit code counts although the engine has not seen the end.
+    TrustsUnseenEnd,
+    /// Tasks with data count as ended while the engine is silent.
+    SilentEngineEndsWriters,
+    /// The volumes of another disk count as those of the machine.
+    IgnoresDiskMark,
+    /// The simulated agents plan by the rules of 0.4.0.
+    #[cfg(test)]
+    Rules4,
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The mutant of this thread.
+    pub(crate) static MUTANT: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+}
+
+impl Mutant {
+    #[cfg(test)]
+    pub(crate) fn is_active(self) -> bool {
+        MUTANT.get() == Some(self)
+    }
+
+    #[cfg(not(test))]
+    pub(crate) const fn is_active(self) -> bool {
+        false
+    }
+}
