@@ -3,6 +3,7 @@
 use gossipd_client::api::FindingCode;
 use gossipd_core::node::Degraded;
 use gossipd_core::record::Role;
+use gossipd_core::reserved::Feature;
 use gossipd_core::wire::protocol::Protocol;
 
 use super::facts::{CaRotation, Facts, MemberFacts};
@@ -305,7 +306,7 @@ impl MemberFacts {
 
     /// Nodes of neighbouring versions understand each other. This is about versions that are further apart.
     fn check_versions(&self) -> Option<(String, String)> {
-        let Versions { too_old, too_new, refusal, .. } = &self.versions;
+        let Versions { too_old, too_new, behind, refusal, .. } = &self.versions;
         if !too_old.is_empty() {
             return report(
                 format!("this node exchanges nothing with {}: the versions are too far apart", list(too_old)),
@@ -316,6 +317,15 @@ impl MemberFacts {
             return report(
                 format!("this node exchanges nothing with {}: the versions are too far apart", list(too_new)),
                 "upgrade this node, one version after the other",
+            );
+        }
+        if !behind.is_empty() && refusal.is_none() {
+            return report(
+                format!("{} cannot work with this node: only neighbouring versions form a cluster", list(behind)),
+                format!(
+                    "upgrade gossipd and gossipd-services there, one version after the other, to {} or later",
+                    Feature::Neighbour.release()
+                ),
             );
         }
         report(

@@ -3,6 +3,7 @@
 use gossipd_client::api::Upgrade;
 use gossipd_core::node::{Member, Node};
 use gossipd_core::record::Status;
+use gossipd_core::reserved::{Feature, Programs};
 use gossipd_core::wire::protocol::Protocol;
 
 /// What this node knows of the other members' versions.
@@ -16,6 +17,8 @@ pub(super) struct Versions {
     pub too_old: Vec<String>,
     /// Members that speak only later protocols than this node, with their versions.
     pub too_new: Vec<String>,
+    /// Other running members with a program from before the version before this one, with their versions.
+    pub behind: Vec<String>,
     /// What a member says that refuses this node's requests because of their protocol.
     pub refusal: Option<String>,
 }
@@ -23,8 +26,14 @@ pub(super) struct Versions {
 impl Versions {
     /// All members run this version.
     #[cfg(test)]
-    pub(super) const EQUAL: Self =
-        Self { upgrade: None, protocol: Protocol::LATEST, too_old: Vec::new(), too_new: Vec::new(), refusal: None };
+    pub(super) const EQUAL: Self = Self {
+        upgrade: None,
+        protocol: Protocol::LATEST,
+        too_old: Vec::new(),
+        too_new: Vec::new(),
+        behind: Vec::new(),
+        refusal: None,
+    };
 
     /// Reads the versions of a node's `members`.
     pub(super) fn of(node: &Node, members: &[Member]) -> Self {
@@ -34,14 +43,25 @@ impl Versions {
             let foreign = metas.filter(|meta| fits(meta.protocols.oldest, meta.protocols.latest));
             foreign.map(|meta| format!("{} (gossipd {})", meta.hostname, meta.agent_version)).collect()
         };
+        let others = present().filter(|member| member.status.is_up() && member.swim.identity.id != node.identity().id);
+        let others = others.filter_map(|member| member.meta.as_ref());
         Self {
             upgrade: upgrade(present().filter_map(|member| Some(member.meta.as_ref()?.agent_version.as_str()))),
             protocol: node.lowest_protocol(),
             too_old: foreign(|_, latest| latest < Protocol::OLDEST.0),
             too_new: foreign(|oldest, _| oldest > Protocol::LATEST.0),
+            behind: others.filter_map(|meta| behind(&meta.hostname, Programs::of(meta))).collect(),
             refusal: node.refusal().map(str::to_owned),
         }
     }
+}
+
+/// A node and its program, if that is two or more versions behind.
+fn behind(name: &str, programs: Programs<'_>) -> Option<String> {
+    if (Programs { agent: None, ..programs }).lack(Feature::Neighbour) {
+        return Some(format!("{name} (gossipd {})", programs.version?));
+    }
+    Some(format!("{name} (gossipd-services 0.{})", programs.agent.filter(|_| programs.lack(Feature::Neighbour))?))
 }
 
 /// How many nodes run the latest version; `None` if all run the same one.
@@ -68,6 +88,15 @@ mod tests {
         assert_eq!(upgrade(["0.10.0", "0.9.1", "0.10.0"].into_iter()), Some(expected));
         assert_eq!(upgrade(["0.10.0"; 3].into_iter()), None);
         assert_eq!(upgrade(std::iter::empty()), None);
+    }
+
+    #[test]
+    fn node_is_behind_if_its_daemon_or_its_agent_is_from_before_the_version_before() {
+        let named =
+            [("0.4.0", Some(4)), ("0.4.0", None), ("0.3.0", Some(4)), ("0.5.0", Some(2))].map(|(version, agent)| {
+                behind("w2", Programs { protocol: Some(3), version: Some(version), agent }).unwrap_or_default()
+            });
+        assert_eq!(named, ["", "", "w2 (gossipd 0.3.0)", "w2 (gossipd-services 0.2)"]);
     }
 
     #[test]
