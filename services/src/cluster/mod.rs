@@ -250,7 +250,7 @@ impl Tables {
     pub(crate) fn common_rules(&self) -> Rules {
         let present = self.members.iter().filter(|member| member.status != Status::Left);
         let lowest = present.filter_map(|member| member.services_agent).min();
-        Rules::of(lowest.unwrap_or(AGENT_NUMBER)).max(Rules::V2)
+        Rules::of(lowest.unwrap_or(AGENT_NUMBER)).max(Rules::V3)
     }
 
     /// The host names of nodes whose tasks reach those of all networks, as their agents are from before [`Rules::V3`].
@@ -487,7 +487,7 @@ mod tests {
                 "generation": 0, "labels": {}, "degraded": [], "services_agent": agent })
         };
         let common = |others: &[Value]| {
-            let members = others.iter().cloned().chain([member(1, "ready", Some(3))]);
+            let members = others.iter().cloned().chain([member(1, "ready", Some(5))]);
             let tables = SharedTables::new();
             tables.apply(&Update::Snapshot {
                 revision: 1,
@@ -499,10 +499,11 @@ mod tests {
             });
             tables.snapshot().common_rules()
         };
-        assert_eq!(common(&[]), Rules::V3);
-        assert_eq!(common(&[member(2, "ready", None), member(3, "down", None)]), Rules::V3, "no agent runs there");
-        assert_eq!(common(&[member(2, "ready", Some(2))]), Rules::V2);
-        assert_eq!(common(&[member(2, "down", Some(2)), member(3, "ready", Some(4))]), Rules::V2);
-        assert_eq!(common(&[member(2, "left", Some(2))]), Rules::V3);
+        assert_eq!(common(&[]), Rules::V5);
+        assert_eq!(common(&[member(2, "ready", None), member(3, "down", None)]), Rules::V5, "no agent runs there");
+        assert_eq!(common(&[member(2, "ready", Some(4))]), Rules::V4);
+        assert_eq!(common(&[member(2, "down", Some(4)), member(3, "ready", Some(5))]), Rules::V4);
+        assert_eq!(common(&[member(2, "left", Some(4))]), Rules::V5);
+        assert_eq!(common(&[member(2, "ready", Some(2))]), Rules::V3, "the planner knows no earlier rules");
     }
 }

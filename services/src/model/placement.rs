@@ -19,8 +19,6 @@ const NODE_LABELS: &str = "node.labels.";
 const ENGINE_LABELS: &str = "engine.labels.";
 /// What a constraint compares, besides labels.
 const KEYS: [&str; 6] = ["node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch"];
-/// Those that the agents of gossipd 0.1.0 and 0.2.0 know, in this case only.
-const EARLIER_KEYS: [&str; 5] = ["node.id", "node.hostname", "node.role", "node.platform.os", "node.platform.arch"];
 const NANO: u64 = 1_000_000_000;
 
 /// A placement constraint: `node.labels.disk==ssd`.
@@ -147,13 +145,6 @@ impl Placement {
         self.constraints.iter().try_for_each(|text| Constraint::parse(text).map(drop))
     }
 
-    /// The first constraint that earlier agents cannot read: they would start the tasks on any node.
-    pub(crate) fn later_constraint(&self) -> Option<&str> {
-        let is_known =
-            |key: &str| EARLIER_KEYS.contains(&key) || key.starts_with(NODE_LABELS) || key.starts_with(ENGINE_LABELS);
-        self.constraints().find(|(_, one)| !is_known(one.key)).map(|(text, _)| text)
-    }
-
     /// The preferences that put all nodes into one group. Docker accepts them, too.
     pub(crate) fn idle_preferences(&self) -> impl Iterator<Item = &str> {
         self.preferences.iter().map(String::as_str).filter(|key| !is_label(key))
@@ -270,21 +261,21 @@ mod tests {
         members[0].role = Some(Role::Manager);
         members[1].role = Some(Role::Worker);
         members[1].address = "10.131.0.2:7946".parse().unwrap();
-        // constraint, nodes that meet it, whether earlier agents know it
-        for (constraint, expected, is_early) in [
-            ("node.role==manager", "swarm1", true),
-            ("Node.Role == Manager", "swarm1", false),
-            ("NODE.LABELS.Disk==ssd", "swarm1", false),
-            ("node.labels.disk==ssd", "", true),
-            ("node.ip==10.130.0.1", "swarm1", false),
-            ("node.ip!=10.130.0.1", "swarm2", false),
-            ("node.ip==10.130.0.0/16", "swarm1", false),
-            ("node.ip != 10.130.0.0/16", "swarm2", false),
-            ("node.ip==10.128.0.0/9", "swarm1 swarm2", false),
-            ("node.ip!=fd00::/8", "swarm1 swarm2", false),
-            ("node.ip!=here", "", false),
+        // constraint, nodes that meet it
+        for (constraint, expected) in [
+            ("node.role==manager", "swarm1"),
+            ("Node.Role == Manager", "swarm1"),
+            ("NODE.LABELS.Disk==ssd", "swarm1"),
+            ("node.labels.disk==ssd", ""),
+            ("node.ip==10.130.0.1", "swarm1"),
+            ("node.ip!=10.130.0.1", "swarm2"),
+            ("node.ip==10.130.0.0/16", "swarm1"),
+            ("node.ip != 10.130.0.0/16", "swarm2"),
+            ("node.ip==10.128.0.0/9", "swarm1 swarm2"),
+            ("node.ip!=fd00::/8", "swarm1 swarm2"),
+            ("node.ip!=here", ""),
             // A mistyped key.
-            ("node.label!=x", "", false),
+            ("node.label!=x", ""),
         ] {
             let placement = Placement::parse(&json!({ "Constraints": [constraint] }));
             assert_eq!(placement.check(), Ok(()), "{constraint}");
@@ -293,7 +284,6 @@ mod tests {
                 expected,
                 "{constraint}"
             );
-            assert_eq!(placement.later_constraint().is_none(), is_early, "{constraint}");
         }
         for constraint in ["node.role", "node.role=manager", "==x", "node role==x"] {
             let placement = Placement::parse(&json!({ "Constraints": [constraint] }));

@@ -15,8 +15,8 @@ use super::ids::fnv1a;
 pub(crate) enum Rules {
     /// Those of gossipd 0.1.0. Its services keep them until they are updated.
     V1 = 1,
-    /// Those of gossipd 0.2.0, the first version whose agents are served.
     V2,
+    /// Those of gossipd 0.3.0. The planner knows no earlier rules of agents.
     V3,
     V4,
     V5,
@@ -42,16 +42,6 @@ impl Rules {
     /// Whether the data of each volume is on its node, also if a file server has it.
     pub(crate) fn pin_remote_volumes(self) -> bool {
         self == Self::V1
-    }
-
-    /// Whether tasks of a slot that share a folder of their hosts never run on two nodes. The old one stops first.
-    pub(crate) fn keep_folders_apart(self) -> bool {
-        self >= Self::V3
-    }
-
-    /// Whether the task of an exclusive service stops only when another node is ready for the next one.
-    pub(crate) fn claim_before_stop(self) -> bool {
-        self >= Self::V3
     }
 
     /// Whether tasks start where their volumes are ([`homes`](crate::planner::homes)).

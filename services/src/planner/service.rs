@@ -60,8 +60,8 @@ pub(crate) fn user<'a>(
 }
 
 /// Whether tasks of a slot on two nodes would reach the same data.
-fn shares_data(spec: &ServiceSpec, Version { rules, common, .. }: Version) -> bool {
-    spec.has_remote_volume(rules) || common.keep_folders_apart() && spec.shares_files_across_nodes()
+fn shares_data(spec: &ServiceSpec, Version { rules, .. }: Version) -> bool {
+    spec.has_remote_volume(rules) || spec.shares_files_across_nodes()
 }
 
 /// Whether tasks of several nodes may not run in one slot at the same time, as they share data, or would do the same work twice.
@@ -236,11 +236,11 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_kept_apart_when_all_agents_do_so() {
+    fn folders_are_kept_apart_also_for_a_spec_of_an_earlier_version() {
         let spec = json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": "/srv" }] } } });
-        for (stored, common, expected) in [(Rules::V2, Rules::V3, true), (Rules::V3, Rules::V2, false)] {
-            let version = Version { number: 1, is_rollback: false, rules: stored.min(common), common };
-            assert_eq!(is_exclusive(&ServiceSpec::parse(&spec), version), expected, "{stored:?}, {common:?}");
+        for rules in [Rules::V2, Rules::V3] {
+            let version = Version { number: 1, is_rollback: false, rules, common: Rules::V3 };
+            assert!(is_exclusive(&ServiceSpec::parse(&spec), version), "{rules:?}");
         }
     }
 }

@@ -165,15 +165,6 @@ fn resolve_networks(tables: &Tables, content: &mut Value, before: &ServiceSpec) 
 
 /// Refuses what the agent of some node would ignore.
 fn check_agents(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refused> {
-    if let Some(constraint) = spec.placement.later_constraint()
-        && before.placement.later_constraint() != Some(constraint)
-        && tables.common_rules() < Rules::V3
-    {
-        let message = format!(
-            "constraint {constraint:?} needs gossipd-services 0.3.0 on all nodes: 'gossipctl status' shows the upgrade"
-        );
-        return Err(Cause::Unsupported.refuse(message));
-    }
     let earlier = tables.nodes_before(Rules::V4).join(", ");
     if !earlier.is_empty() && !spec.reserved.generic.is_empty() && before.reserved.generic.is_empty() {
         return Err(Cause::Unsupported

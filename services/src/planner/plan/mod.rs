@@ -345,8 +345,8 @@ impl View<'_> {
         } else {
             service.is_pinned
         };
-        let is_exclusive = service.is_exclusive && self.rules.claim_before_stop();
-        let grace_ms = if is_exclusive { self.hold_ms(task.node, &task.data) } else { self.grace_ms(DOWN_GRACE_MS) };
+        let grace_ms =
+            if service.is_exclusive { self.hold_ms(task.node, &task.data) } else { self.grace_ms(DOWN_GRACE_MS) };
         let may_write =
             task.state != State::Claimed && (service.has_data() || service.is_pinned || !task.data.is_none());
         self.was_up(task.node, if is_bound { u64::MAX } else { grace_ms })
@@ -487,9 +487,6 @@ pub(crate) fn orphans(view: View<'_>, services: &BTreeSet<String>) -> Vec<Action
 
 impl<'a> Planner<'a> {
     fn new(view: View<'a>, service: &'a Service) -> Self {
-        // Agents that do not know jobs have no part in them.
-        let rules = if service.job.is_some() { view.rules.max(Rules::V3) } else { view.rules };
-        let view = View { rules, ..view };
         let own = || view.tasks.iter().filter(|task| task.service == service.id);
         let live = own().filter(|task| task.state.is_live() && view.counts(task, service));
         let ended: Vec<_> = own().filter(|task| matches!(task.state, State::Complete | State::Failed)).collect();
@@ -612,10 +609,7 @@ impl<'a> Planner<'a> {
 
     /// The slots that get a task now. Those that have no choice of nodes come first.
     fn open_slots(&self) -> Vec<u32> {
-        let Self { view, service, .. } = self;
-        let holds = |task: &Task| {
-            service.is_exclusive && !view.rules.claim_before_stop() || !view.is_up(task.node) || self.stays(task)
-        };
+        let holds = |task: &Task| !self.view.is_up(task.node) || self.stays(task);
         let mut slots = self.slots();
         slots.retain(|slot| {
             let is_due = || self.is_due(self.ended.iter().filter(|task| task.slot == *slot));
@@ -755,7 +749,7 @@ impl<'a> Planner<'a> {
                 let is_before = other.version >= task.version && other.rank <= task.rank;
                 let stays = view.is_up(other.node) && self.stays(other);
                 // Nothing may run beside the other one.
-                stays && (is_before || service.is_exclusive && view.rules.claim_before_stop())
+                stays && (is_before || service.is_exclusive)
             }
         };
         // A task that moves here to balance the nodes leaves the other one running until it serves.
@@ -776,7 +770,7 @@ impl<'a> Planner<'a> {
             return None;
         }
         let id = task.id.clone();
-        if service.is_exclusive && view.rules.claim_before_stop() && !task.is_ready {
+        if service.is_exclusive && !task.is_ready {
             return Some(Action::Prepare { task: id });
         }
         let must_wait = service.is_exclusive && self.others(task).any(|other| other.state != State::Claimed);
@@ -801,12 +795,7 @@ impl<'a> Planner<'a> {
             let is_replaced = others().filter(serving).any(|other| self.has_served(other, SERVING_MS));
             let is_excluded = service.eligible.is_empty() && task.version == service.version;
             // Nothing else may run beside it, so it makes room for one that is ready to take its place.
-            let makes_room = service.is_exclusive
-                && if view.rules.claim_before_stop() {
-                    self.has_successor(task)
-                } else {
-                    view.nodes.keys().any(|node| view.may_start(service, *node))
-                };
+            let makes_room = service.is_exclusive && self.has_successor(task);
             let is_global = service.mode == Mode::Global;
             let may_stop = is_replaced || is_global || is_excluded || makes_room || Mutant::DrainsAtOnce.is_active();
             return if may_stop { stop(task, Reason::Moved) } else { None };
@@ -821,7 +810,7 @@ impl<'a> Planner<'a> {
             let has_begun = other.state.has_begun() && view.is_up(other.node);
             other.node != task.node && has_begun && self.stays(other) && self.order(other) < self.order(task)
         };
-        let must_end = service.is_exclusive && view.rules.claim_before_stop() && others().any(is_replaced);
+        let must_end = service.is_exclusive && others().any(is_replaced);
         if must_end || others().filter(serving).any(is_beaten) {
             return stop(task, Reason::Duplicate);
         }
