@@ -13,7 +13,7 @@ use crate::model::volumes::lines::Fate;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::homes::{Home, Nodes, Place, Search, Wait};
 
-/// [`SETTLE_MS`](crate::planner::plan::SETTLE_MS) for tasks with data. A node that was away has the tasks and volumes of the others by then.
+/// How long this node has to hear the others before it starts a task with data. A node that was away has the tasks and volumes of the others by then.
 const INFORMED_MS: u64 = 2_000;
 /// How long such tasks wait for the agent of a node that has just joined or come back, in milliseconds.
 const AGENT_WAIT_MS: u64 = 10_000;

@@ -1,0 +1,174 @@
+//! The planner's rules 1 and 5: which node claims a slot that no node has, or that should move.
+
+use std::collections::BTreeMap;
+
+use gossipd::record::NodeId;
+
+use super::{Action, Planner, STABLE_MS, Task};
+use crate::model::ids::fnv1a;
+use crate::model::resources::Resources;
+use crate::model::service::{Mode, Restart};
+use crate::model::task::State;
+use crate::planner::homes::Home;
+
+/// The delay of restarts doubles up to so many times.
+const BACKOFF_DOUBLINGS_MAX: u32 = 5;
+/// The delay that doubles, at least, in milliseconds: a service may want its first restart at once.
+const BACKOFF_MS_MIN: u64 = 1_000;
+/// The delay until a task moves again to a node where one has failed doubles up to so many times. The service lacks nothing
+/// meanwhile.
+const MOVE_DOUBLINGS_MAX: u32 = 9;
+
+impl Planner<'_> {
+    /// Whether an empty slot gets a task now. `ended`: the tasks that have ended there.
+    pub(super) fn is_due<'b>(&self, ended: impl Iterator<Item = &'b &'b Task>) -> bool {
+        let Restart { delay_ms, .. } = self.service.restart;
+        let ended = ended.filter(|task| task.version == self.service.version && !task.is_move);
+        let Some(last) = ended.max_by_key(|task| task.since_ms) else { return true };
+        let doublings = last.failures.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
+        let delay_ms = if doublings > 0 { delay_ms.max(BACKOFF_MS_MIN) } else { delay_ms };
+        self.service.restart.follows(last.state, last.failures) && self.age_ms(last) >= delay_ms << doublings
+    }
+
+    /// The slots that should have a task. Those of a job that may not be tried again make room for others, and tasks of an earlier version
+    /// take it until they have ended.
+    pub(super) fn slots(&self) -> Vec<u32> {
+        let Mode::Replicated(replicas) = self.service.mode else { return Vec::new() };
+        let Some(job) = &self.service.job else { return (1..=replicas).collect() };
+        let restart = self.service.restart;
+        let is_last =
+            |task: &&&Task| task.version == self.service.version && !restart.follows(task.state, task.failures);
+        let finished = self.ended.iter().filter(is_last).map(|task| task.slot);
+        let closed = self.done.iter().copied().chain(finished).collect();
+        let earlier = self.live.iter().filter(|task| task.version < self.service.version).count();
+        job.open_slots(replicas, &closed).take((job.concurrent_max as usize).saturating_sub(earlier)).collect()
+    }
+
+    /// Whether a task may move to a node: none of the service has failed there, or that was long ago.
+    fn may_move_to(&self, node: NodeId) -> bool {
+        let is_failure =
+            |task: &&&Task| task.node == node && task.state == State::Failed && task.version == self.service.version;
+        let Some(last) = self.ended.iter().filter(is_failure).max_by_key(|task| task.since_ms) else { return true };
+        let doublings = last.failures.saturating_sub(1).min(MOVE_DOUBLINGS_MAX);
+        self.age_ms(last) >= self.service.restart.delay_ms.max(STABLE_MS) << doublings
+    }
+
+    /// What a node has beside the reservations of its tasks. `but`: a task that ends.
+    pub(super) fn left(&self, node: NodeId, but: Option<&Task>) -> Resources {
+        let capacity = self.view.nodes.get(&node).map(|node| node.capacity.clone()).unwrap_or_default();
+        let own = self.view.tasks.iter().filter(|task| task.node == node && task.state.is_live());
+        let own = own.filter(|task| but.is_none_or(|but| but.id != task.id));
+        capacity.without(own.map(|task| &task.reserved))
+    }
+
+    /// Whether a node has what another task of the service reserves.
+    pub(super) fn has_room(&self, node: NodeId) -> bool {
+        self.service.reserved.is_none() || self.left(node, None).have(&self.service.reserved)
+    }
+
+    /// Whether this node may begin a task in a slot. A task that stays with its volume needs no more than half of the nodes.
+    pub(super) fn may_fill(&self, slot: u32) -> bool {
+        let Self { view, service, .. } = self;
+        let is_first = || service.volumes.is_some() && !matches!(self.home(slot), Home::Own(_));
+        view.may_fill(service)
+            && view.has_majority_for(service)
+            && (!service.has_data() || view.is_informed(is_first()))
+            && !(service.is_stack_growing && is_first())
+    }
+
+    /// The slots that get a task now. Those that have no choice of nodes come first.
+    pub(super) fn open_slots(&self) -> Vec<u32> {
+        let holds = |task: &Task| !self.view.is_up(task.node) || self.stays(task);
+        let mut slots = self.slots();
+        slots.retain(|slot| {
+            let is_due = || self.is_due(self.ended.iter().filter(|task| task.slot == *slot));
+            !self.in_slot(*slot).any(holds) && is_due() && self.may_fill(*slot)
+        });
+        slots.sort_by_key(|slot| self.home(*slot).node().is_none());
+        slots
+    }
+
+    /// Rule 1.
+    pub(super) fn fill(&mut self) {
+        let Self { view, service, .. } = *self;
+        let open = self.open_slots();
+        if open.is_empty() {
+            return;
+        }
+        let mut loads = BTreeMap::<NodeId, ([u32; 3], Resources)>::new();
+        for node in view.nodes.keys().filter(|node| view.may_start(service, **node)) {
+            let count = |tasks: &mut dyn Iterator<Item = &Task>| {
+                u32::try_from(tasks.filter(|task| task.node == *node).count()).unwrap_or(u32::MAX)
+            };
+            let failed = |task: &&Task| task.state == State::Failed && task.version == service.version;
+            let failures = count(&mut self.ended.iter().copied().filter(failed));
+            let all = count(&mut view.tasks.iter().filter(|task| task.state.is_live()));
+            let left = if service.reserved.is_none() { Resources::default() } else { self.left(*node, None) };
+            loads.insert(*node, ([failures, count(&mut self.live.iter().copied()), all], left));
+        }
+        let mut groups = self.groups();
+        let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some())
+            || view.tasks.iter().any(|task| task.state.is_live() && view.is_unmanaged(task.node));
+        for slot in open {
+            let home = self.home(slot);
+            let free = loads.iter_mut().filter(|(node, ([_, of_service, _], left))| {
+                service.refusal(*of_service, left).is_none() && home.allows(**node)
+            });
+            let chosen = free.min_by_key(|(node, ([failures, of_service, all], _))| {
+                let is_preferred =
+                    *of_service == 0 && matches!(home, Home::Anywhere(nodes) if nodes.preferred.contains(node));
+                let tie = tie_breaker(&service.id, slot, **node);
+                (*failures, !is_preferred, groups.loads(**node), *of_service, *all, tie)
+            });
+            let Some((node, ([_, of_service, all], left))) = chosen else { continue };
+            (*of_service, *all) = (*of_service + 1, *all + 1);
+            *left = std::mem::take(left).without(std::iter::once(&service.reserved));
+            groups.add(*node);
+            if *node == view.me {
+                self.actions.push(Action::Claim { slot, rank: i32::from(has_lost_nodes), is_move: false });
+            }
+        }
+    }
+
+    /// The task of a global service on this node.
+    pub(super) fn run_here(&mut self) {
+        let Self { view, service, .. } = *self;
+        let is_missing = !self.live.iter().any(|task| task.node == view.me);
+        let ended = self.ended.iter().filter(|task| task.node == view.me);
+        let may_start = view.may_start(service, view.me) && self.has_room(view.me);
+        if view.is_complete && is_missing && may_start && self.is_due(ended) {
+            self.actions.push(Action::Claim { slot: 0, rank: 0, is_move: false });
+        }
+    }
+
+    /// Rule 5.
+    pub(super) fn rebalance(&mut self, replicas: u32) {
+        let Self { view, service, .. } = *self;
+        let is_stable = (1..=replicas).all(|slot| {
+            let mut tasks = self.in_slot(slot);
+            let is_settled =
+                |task: &Task| self.serves(task) && task.version == service.version && self.age_ms(task) > STABLE_MS;
+            tasks.next().is_some_and(is_settled) && tasks.next().is_none()
+        });
+        if service.is_pinned || service.is_exclusive || !service.may_move || !view.may_fill(service) || !is_stable {
+            return;
+        }
+        let groups = self.groups();
+        let nodes: Vec<_> = view.nodes.keys().copied().filter(|node| view.may_start(service, *node)).collect();
+        let is_free = |node: NodeId| {
+            service.per_node_max.is_none_or(|max| groups.of_node(node) < max)
+                && self.may_move_to(node)
+                && self.has_room(node)
+        };
+        let unequal = groups.unequal(&nodes, &is_free, 0);
+        let Some((most, _)) = unequal.filter(|(_, least)| *least == view.me) else { return };
+        if let Some(task) = self.live.iter().filter(|task| task.node == most).max_by_key(|task| task.slot) {
+            self.actions.push(Action::Claim { slot: task.slot, rank: task.rank - 1, is_move: true });
+        }
+    }
+}
+
+/// Chooses between nodes with the same load. All nodes compute the same value.
+fn tie_breaker(service: &str, slot: u32, node: NodeId) -> u64 {
+    fnv1a(service.bytes().chain(slot.to_be_bytes()).chain(*node.as_bytes()))
+}

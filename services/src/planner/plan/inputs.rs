@@ -1,0 +1,171 @@
+//! What the planner reads: services, tasks and nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gossipd::record::{Availability, NodeId};
+
+use crate::model::data::Data;
+use crate::model::resources::Resources;
+use crate::model::service::{Mode, OnFailure, Restart};
+use crate::model::task::State;
+use crate::planner::homes::Volumes;
+
+/// What is different for a service whose tasks end when their work is done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Job {
+    /// Slots with a task at the same time, at most.
+    pub(crate) concurrent_max: u32,
+    /// Slots that are done, as managers have noted ([`completions`](crate::cluster::completions)). Records of tasks name later ones.
+    pub(crate) done: BTreeSet<u32>,
+}
+
+impl Job {
+    /// The slots, of so many, that should have a task. `closed`: those that get no other one.
+    pub(crate) fn open_slots(&self, total: u32, closed: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
+        (0..total).filter(|slot| !closed.contains(slot)).take(self.concurrent_max as usize)
+    }
+}
+
+/// What managers want.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Service {
+    pub(crate) id: String,
+    /// A later version is higher.
+    pub(crate) version: u64,
+    pub(crate) mode: Mode,
+    /// Nodes that meet the constraints.
+    pub(crate) eligible: BTreeSet<NodeId>,
+    /// The groups of each node among which tasks spread, the outermost first. Empty: there are none.
+    pub(crate) groups: BTreeMap<NodeId, Vec<String>>,
+    /// What each task reserves.
+    pub(crate) reserved: Resources,
+    /// Tasks on one node, at most.
+    pub(crate) per_node_max: Option<u32>,
+    /// Slots that are updated at once. 0: all.
+    pub(crate) parallelism: u32,
+    /// How long a task of a new version has to run until the next slot follows, in milliseconds.
+    pub(crate) update_pause_ms: u64,
+    /// The same after the first batch, once a task has shown that the version works.
+    pub(crate) later_pause_ms: u64,
+    pub(crate) on_failure: OnFailure,
+    /// Failed slots that an update tolerates, in percent.
+    pub(crate) failures_percent_max: u32,
+    pub(crate) restart: Restart,
+    /// Its tasks have volumes of their nodes, so running ones stay there.
+    pub(crate) is_pinned: bool,
+    /// The volumes that decide where its tasks start.
+    pub(crate) volumes: Option<Volumes>,
+    /// The nodes that reach its [shared volumes](crate::planner::sharing); none: it has no such volume.
+    pub(crate) reaching: Option<BTreeSet<NodeId>>,
+    /// Its stack has got a service a moment ago, so further services with its volumes may follow.
+    pub(crate) is_stack_growing: bool,
+    /// It is replicated, and its tasks write to what other nodes may reach.
+    pub(crate) shares_data: bool,
+    /// No two tasks of one slot may run.
+    pub(crate) is_exclusive: bool,
+    /// What its tasks run ([`Task::runs`]), if a task of this node has an earlier version.
+    pub(crate) runs: Option<u64>,
+    /// The number that the agent of a node needs to start its tasks.
+    pub(crate) agent_min: u16,
+    /// Its tasks move when nodes differ by more than one.
+    pub(crate) may_move: bool,
+    /// It is a job. Its slots begin with 0, as in a Swarm.
+    pub(crate) job: Option<Job>,
+}
+
+impl Service {
+    /// A service without data whose tasks start again at once.
+    #[cfg(test)]
+    pub(in crate::planner) fn sample(id: &str, version: u64, mode: Mode, eligible: BTreeSet<NodeId>) -> Self {
+        Self {
+            id: id.to_owned(),
+            version,
+            mode,
+            eligible,
+            groups: BTreeMap::new(),
+            reserved: Resources::default(),
+            per_node_max: None,
+            parallelism: 1,
+            update_pause_ms: 0,
+            later_pause_ms: 0,
+            on_failure: OnFailure::Pause,
+            failures_percent_max: 0,
+            restart: Restart { after_failure: true, after_success: true, delay_ms: 0, attempts_max: None },
+            is_pinned: false,
+            volumes: None,
+            reaching: None,
+            is_stack_growing: false,
+            shares_data: false,
+            is_exclusive: false,
+            runs: None,
+            agent_min: 0,
+            may_move: true,
+            job: None,
+        }
+    }
+
+    /// Whether its tasks wait for the machines with their volumes.
+    pub(crate) fn has_homes(&self) -> bool {
+        self.volumes.as_ref().is_some_and(|volumes| !volumes.written.is_empty())
+    }
+
+    pub(crate) fn reaches_volumes(&self, node: NodeId) -> bool {
+        self.reaching.as_ref().is_none_or(|nodes| nodes.contains(&node))
+    }
+
+    pub(super) const fn has_data(&self) -> bool {
+        self.volumes.is_some() || self.shares_data
+    }
+}
+
+/// A task of any node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Task {
+    pub(crate) id: String,
+    pub(crate) service: String,
+    pub(crate) node: NodeId,
+    /// 0: the service is global.
+    pub(crate) slot: u32,
+    /// The service's version that it runs.
+    pub(crate) version: u64,
+    pub(crate) state: State,
+    /// When this node learned of the state.
+    pub(crate) since_ms: u64,
+    /// When its node has created it, by that node's clock.
+    pub(crate) created_ms: u64,
+    /// 0 for an original, 1 for a substitute, less for a task that moved there to balance the nodes.
+    pub(crate) rank: i32,
+    /// Failures in a row in its slot, with its own. For a move: on its node.
+    pub(crate) failures: u32,
+    /// It was to replace a task that serves its slot on another node, and has not run.
+    pub(crate) is_move: bool,
+    /// Its node has all that the claimed task needs to start.
+    pub(crate) is_ready: bool,
+    /// The [`fingerprint`](crate::model::equality::fingerprint) of the spec that it runs.
+    pub(crate) runs: Option<u64>,
+    pub(crate) reserved: Resources,
+    pub(crate) data: Data,
+}
+
+/// A member of the cluster that has not left.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Node {
+    /// Since when it is down; none: it is up.
+    pub(crate) down_since_ms: Option<u64>,
+    /// It has [failed alone](crate::planner::failures), so it is in no other part of a partition.
+    pub(crate) has_failed_alone: bool,
+    /// It has announced that its machine shuts down. Its engine gives each task its grace period then.
+    pub(crate) is_shutting_down: bool,
+    pub(crate) availability: Availability,
+    pub(crate) is_manager: bool,
+    /// Its agent runs, and has an engine for containers. Otherwise it keeps its tasks, and gets no new ones.
+    pub(crate) is_worker: bool,
+    /// Its agent has told its volumes.
+    pub(crate) has_announced: bool,
+    /// Since when it is up, but lacks one of these two.
+    pub(crate) awaited_since_ms: Option<u64>,
+    /// What its machine has.
+    pub(crate) capacity: Resources,
+    /// The number of its agent's rules.
+    pub(crate) agent: u16,
+}

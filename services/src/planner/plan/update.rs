@@ -1,0 +1,99 @@
+//! The planner's rule 4: rolling updates.
+
+use gossipd::record::NodeId;
+
+use super::{Planner, Task};
+use crate::model::mutants::Mutant;
+use crate::model::service::{Mode, OnFailure};
+use crate::model::task::State;
+
+/// A slot, or a node of a global service.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Place {
+    slot: u32,
+    node: Option<NodeId>,
+}
+
+impl Place {
+    fn has(self, task: &Task) -> bool {
+        task.slot == self.slot && self.node.is_none_or(|node| task.node == node)
+    }
+}
+
+impl Planner<'_> {
+    /// The slots, or the nodes of a global service, in the order of the update.
+    pub(super) fn places(&self) -> Vec<Place> {
+        let Self { view, service, .. } = self;
+        match service.mode {
+            Mode::Replicated(replicas) => (1..=replicas).map(|slot| Place { slot, node: None }).collect(),
+            Mode::Global => {
+                // A node without an engine, or a paused one, may never have a task.
+                let has_task = |node| self.live.iter().any(|task| task.node == node);
+                let is_place = |node| view.may_start(service, node) || has_task(node);
+                let nodes =
+                    view.nodes.keys().copied().filter(|node| view.is_up(*node) && view.may_keep(service, *node));
+                nodes.filter(|node| is_place(*node)).map(|node| Place { slot: 0, node: Some(node) }).collect()
+            }
+        }
+    }
+
+    /// Whether a task of the present version has failed there.
+    fn has_failed(&self, place: Place) -> bool {
+        let ends_early = self.service.restart.after_success;
+        let is_failure = |state| state == State::Failed || ends_early && state == State::Complete;
+        self.has_ended(place, is_failure)
+    }
+
+    /// Whether a task of the present version has done there what the service wants.
+    fn is_complete(&self, place: Place) -> bool {
+        !self.service.restart.after_success && self.has_ended(place, |state| state == State::Complete)
+    }
+
+    fn has_ended(&self, place: Place, is_meant: impl Fn(State) -> bool) -> bool {
+        let new = self.ended.iter().filter(|task| task.version == self.service.version && !task.is_move);
+        new.filter(|task| is_meant(task.state)).any(|task| place.has(task))
+    }
+
+    /// Whether more slots have failed than an update tolerates.
+    pub(super) fn has_failed_update(&self) -> bool {
+        let places = self.places();
+        let failures = places.iter().filter(|place| self.has_failed(**place)).count();
+        failures * 100 > places.len() * self.service.failures_percent_max as usize
+    }
+
+    /// Whether the update of a slot has ended. `pause_ms`: how long its new task has to run.
+    pub(super) fn is_updated(&self, place: Place, pause_ms: u64) -> bool {
+        let service = self.service;
+        // The agent of an earlier version keeps its tasks as they are.
+        let knows_service = |node| self.view.nodes.get(&node).is_none_or(|node| node.agent >= service.agent_min);
+        // "Updated" only becomes true. So old news delays an update, and never lets two slots go where one may.
+        let is_new = |task: &&&Task| task.version == service.version && place.has(task) && self.serves(task);
+        let mut new = self.live.iter().filter(is_new);
+        new.any(|task| self.age_ms(task) >= pause_ms)
+            || self.is_complete(place)
+            || self.live.iter().any(|task| place.has(task) && !knows_service(task.node))
+            || self.has_failed(place) && (service.on_failure == OnFailure::Continue || !self.has_failed_update())
+    }
+
+    /// Rule 4.
+    pub(super) fn may_update(&self, task: &Task) -> bool {
+        let service = self.service;
+        let places = self.places();
+        if self.has_failed_update() && service.on_failure != OnFailure::Continue {
+            return false;
+        }
+        let before = places.iter().take_while(|place| !place.has(task));
+        // A first batch that has failed within the tolerated ratio has not shown that the version works.
+        let is_watched = |new: &&Task| new.version == service.version && self.age_ms(new) >= service.update_pause_ms;
+        let works = self.live.iter().filter(|new| self.serves(new)).any(is_watched);
+        let pause_ms =
+            |n| if works && n >= service.parallelism { service.later_pause_ms } else { service.update_pause_ms };
+        let unfinished = before.zip(0..).filter(|(place, n)| !self.is_updated(**place, pause_ms(*n))).count();
+        // Its own slot may wait for a restart of the new version.
+        let place = Place { slot: task.slot, node: (service.mode == Mode::Global).then_some(task.node) };
+        let is_due = self.is_due(self.ended.iter().filter(|task| place.has(task)));
+        let has_room = service.reserved.is_none() || self.left(task.node, Some(task)).have(&service.reserved);
+        Mutant::UpdatesAllAtOnce.is_active()
+            || is_due && has_room && (service.parallelism == 0 || unfinished < service.parallelism as usize)
+    }
+}
