@@ -74,6 +74,20 @@ fn api_of(args: &AgentArgs, api: Api) -> Api {
     Api { writes, pool: args.default_addr_pool, data_path_port: args.data_path_port, ..api }
 }
 
+fn shared_with_mesh(api: &Api) -> mesh::Shared {
+    let (client, tables, local) = (api.client.clone(), api.tables.clone(), api.local.clone());
+    mesh::Shared { client, tables, local, docker: Some(api.docker.clone()) }
+}
+
+/// The agent of a node without an engine.
+async fn run_mesh_only(client: Client, tables: SharedTables, args: AgentArgs) -> Result<()> {
+    let shared = mesh::Shared { client: client.clone(), tables: tables.clone(), local: Local::default(), docker: None };
+    tokio::select! {
+        ended = tables.follow(&client) => ended,
+        done = mesh::run_agent(shared, args, shutdown::wait(&client, &tables)) => done,
+    }
+}
+
 /// Runs the parts of the agent. It ends when one of them does.
 pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     logging::start(args.log_level, args.log_format);
@@ -85,12 +99,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
         args.docker.clone().or_else(|| args.docker_api.as_ref().map(|_| PathBuf::from("/var/run/docker.sock")));
     let tables = SharedTables::new();
     let Some(engine) = engine else {
-        let client = Client::connect(socket).await?;
-        let end = shutdown::wait(&client, &tables);
-        return tokio::select! {
-            ended = tables.follow(&client) => ended,
-            done = mesh::run_agent(client.clone(), (tables.clone(), Local::default()), args, None, end) => done,
-        };
+        return run_mesh_only(Client::connect(socket).await?, tables, args).await;
     };
     let tasks = TaskSocket::inherited(&engine);
     let mut docker = Docker::new(engine);
@@ -115,9 +124,9 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     let (served, readonly) = (serve(args.docker_api.clone(), false), serve(args.docker_api_readonly.clone(), true));
     let pools = [args.default_addr_pool, args.vip_pool];
     // Its commands change the kernel's configuration, and hold up their thread meanwhile.
-    let mesh = (client.clone(), (tables.clone(), api.local.clone()), docker.clone());
+    let shared = shared_with_mesh(&api);
     let (end, ended) = oneshot::channel();
-    let mesh = on_own_thread("mesh", || mesh::run_agent(mesh.0, mesh.1, args, Some(mesh.2), async { ended.await? }));
+    let mesh = on_own_thread("mesh", || mesh::run_agent(shared, args, async { ended.await? }));
     // All parts go on meanwhile. The mesh ends first, after its present pass.
     let until_end = async {
         let _ = end.send(shutdown::wait(&client, &tables).await);

@@ -20,7 +20,7 @@ pub(crate) const SECURE: &str = "gossipdwg0";
 pub(crate) const CLIENTS: &str = "gossipdvx0";
 /// The devices of this agent, as a list of nftables.
 pub(super) const OWN_LINKS: &str = "{ \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" }";
-/// Those through which packets go to containers of other nodes.
+/// The devices through which packets go to containers of other nodes.
 pub(super) const TUNNELS: &str = "{ \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" }";
 
 /// The tasks behind a published port, or behind a virtual address: then the port is 0, and stands for each one.
@@ -28,9 +28,9 @@ pub(super) const TUNNELS: &str = "{ \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg
 pub(crate) struct Backends {
     /// Tasks that take traffic.
     pub(crate) all: BTreeSet<SocketAddr>,
-    /// Those of them that get new connections to this node, each with its share: the nearest ones, if the service prefers them.
+    /// The tasks that get new connections to this node, each with its share: the nearest ones, if the service prefers them.
     pub(crate) near: BTreeMap<SocketAddr, u16>,
-    /// Those of them that run on this node.
+    /// The tasks that take traffic and run on this node.
     pub(crate) local: BTreeSet<SocketAddr>,
     pub(crate) is_sticky: bool,
     /// An address of this node has the published port only if it is in a subnet of each of these lists.
@@ -53,13 +53,21 @@ pub(crate) enum Unpublished {
     InUse,
 }
 
+/// The place of a node in the mesh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) subnet: Subnet,
+    /// The address of its end of the tunnels.
+    pub(crate) address: IpAddr,
+}
+
 /// The other end of a tunnel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Remote {
     pub(crate) address: IpAddr,
     /// The public key of its WireGuard device; none: the tunnel is not encrypted.
     pub(crate) key: Option<String>,
-    /// The same for [`SECURE`].
+    /// The public key of its device [`SECURE`].
     pub(crate) inner_key: Option<String>,
     /// Its agent sends replies to a client's address back through the node that the client has asked ([`return_path`](crate::mesh::return_path)).
     pub(crate) keeps_clients: bool,
@@ -80,11 +88,11 @@ pub(crate) struct Group {
 /// The containers of the cluster, as far as this node has to know them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Separation {
-    /// Those of this node.
+    /// The containers of this node.
     pub(super) own: BTreeMap<Ipv4Addr, Group>,
-    /// Those of all nodes, in each network that a container of this node is in.
+    /// The containers of all nodes, in each network that a container of this node is in.
     pub(super) networks: BTreeMap<String, BTreeSet<Ipv4Addr>>,
-    /// Those of all nodes that only containers of their networks reach.
+    /// The containers of all nodes that only containers of their networks reach.
     pub(super) separated: BTreeSet<Ipv4Addr>,
 }
 
@@ -98,8 +106,8 @@ impl Separation {
 /// The network configuration of this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NetworkConfig {
-    /// This node's subnet, and the address of its tunnel endpoint.
-    pub(crate) own: Option<(Subnet, IpAddr)>,
+    /// None: this node has no subnet yet.
+    pub(crate) own: Option<Place>,
     pub(crate) is_encrypted: bool,
     /// Whether an overlay network wants encryption, and the tunnel has none.
     pub(crate) has_secure_link: bool,
@@ -196,6 +204,11 @@ impl NetworkConfig {
 
     /// The subnets of all nodes.
     pub(super) fn subnets(&self) -> impl Iterator<Item = Subnet> {
-        self.remotes.keys().copied().chain(self.own.map(|(subnet, _)| subnet))
+        self.remotes.keys().copied().chain(self.subnet())
+    }
+
+    /// The subnet of this node.
+    pub(super) fn subnet(&self) -> Option<Subnet> {
+        self.own.map(|own| own.subnet)
     }
 }

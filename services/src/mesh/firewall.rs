@@ -99,7 +99,7 @@ fn add_tasks(config: &NetworkConfig, table: &mut Table) {
 
 /// Adds the rules for the source address of a connection: the kernel reads them once, for its first packet.
 fn add_sources(config: &NetworkConfig, table: &mut Table) {
-    let Some((own, _)) = config.own else { return };
+    let Some(own) = config.subnet() else { return };
     // `masquerade` would end the connection when the route to its task moves to another tunnel. Replies to the address of the tunnel
     // never pass the device inside the tunnel, so with such a device this node uses the address of its bridge.
     let (tunnel, gateway) = (own.tunnel(), own.gateway());
@@ -221,6 +221,7 @@ mod tests {
     use gossipd::api::publish_subnets;
 
     use super::*;
+    use crate::mesh::config::Place;
     use crate::model::net::Pool;
 
     const RULES: &str = "\
@@ -383,7 +384,7 @@ table inet gossipd_services {
         ];
         let config = NetworkConfig {
             services: services.into(),
-            own: Some((subnet, [10, 130, 0, 1].into())),
+            own: Some(Place { subnet, address: [10, 130, 0, 1].into() }),
             nodes: [[10, 130, 0, 1].into(), [10, 130, 0, 2].into()].into(),
             published: [((Protocol::Tcp, 8080), web), ((Protocol::Udp, 53), dns)].into(),
             kept: [([127, 0, 0, 53].into(), (Protocol::Udp, 53))].into(),

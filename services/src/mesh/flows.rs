@@ -8,6 +8,7 @@ use gossipd::record::network::Protocol;
 use super::config::{Backends, NetworkConfig};
 use super::firewall::is_to_virtual_address;
 use super::flow::Flow;
+use crate::host::names_link;
 use crate::host::tools::run_line;
 use crate::model::net::{PublishedPort, only_v4};
 
@@ -20,7 +21,7 @@ pub(super) fn forget_stale(before: Option<&NetworkConfig>, after: &NetworkConfig
             forget_flows(*port, backends, &after.kept);
         }
     }
-    if let Some((subnet, _)) = after.own
+    if let Some(subnet) = after.subnet()
         && before.is_none_or(|before| may_have_stale_flows(before, after))
     {
         let listed = run_line(&format!("conntrack -L -p udp --orig-src {subnet}")).unwrap_or_default();
@@ -56,7 +57,7 @@ fn forget_flows(port: u16, backends: &Backends, kept: &BTreeSet<(Ipv4Addr, Publi
     let is_kept = |address: IpAddr| kept.iter().any(|(own, key)| *own == address && *key == (Protocol::Udp, port));
     let is_published = |address: IpAddr| is_here(address).then(|| !is_kept(address) && backends.answer_at(address));
     for (address, _) in stale_flows(&flows, &backends.all, is_published) {
-        if address == super::names_link::ADDRESS {
+        if address == names_link::ADDRESS {
             continue;
         }
         // Flows from other nodes to a task here keep their way back: they are not translated on this node.

@@ -7,7 +7,7 @@ use crate::host::names_link::{ADDRESS, LINK};
 /// Adds the rules for queries, and the chain `names` for forwarded packets to [`ADDRESS`].
 pub(super) fn add_rules(config: &NetworkConfig, table: &mut Table) {
     table.chain("names", &format!("iifname \"{BRIDGE}\" oifname \"{LINK}\" accept\nreject"));
-    let Some((own, _)) = config.own.filter(|_| config.has_containers) else { return };
+    let Some(own) = config.subnet().filter(|_| config.has_containers) else { return };
     let query = format!("iifname \"{BRIDGE}\" ip daddr {} meta l4proto {{ tcp, udp }} th dport 53", own.gateway());
     table.hook("names_query", "nat hook prerouting priority -111", &format!("{query} dnat ip to {ADDRESS}"));
     // The answer depends on the container that asks, so no later rule may replace its address.

@@ -41,7 +41,7 @@ pub(super) fn log(before: Option<&NetworkConfig>, after: &NetworkConfig) {
     }
     // This machine's own name server does not bother those who publish another one.
     let is_told = |(address, _): &&(Ipv4Addr, PublishedPort)| {
-        !address.is_loopback() && after.own.is_none_or(|(subnet, _)| subnet.gateway() != *address)
+        !address.is_loopback() && after.subnet().is_none_or(|subnet| subnet.gateway() != *address)
     };
     for (address, (protocol, port)) in after.kept.iter().filter(is_told) {
         if before.is_none_or(|config| !config.kept.contains(&(*address, (*protocol, *port)))) {

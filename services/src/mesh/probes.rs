@@ -102,7 +102,7 @@ impl Probes {
         let targets = config.map(|config| targets(config, tables)).unwrap_or_default();
         let results = std::mem::take(&mut self.sent).into_iter().map(|(node, probe)| (node, probe.loss()));
         let nodes = self.choose(results, &targets.keys().copied().collect());
-        let Some((port, (own, _))) = config.and_then(|config| Some((config.probe_port(), config.own?))) else { return };
+        let Some((port, own)) = config.and_then(|config| Some((config.probe_port(), config.subnet()?))) else { return };
         for (node, bridge) in targets.into_iter().filter(|(node, _)| nodes.contains(node)) {
             match Probe::send(own.gateway(), SocketAddrV4::new(bridge, port)) {
                 Ok(probe) => _ = self.sent.insert(node, probe),

@@ -124,7 +124,7 @@ pub(super) struct ReturnPaths {
 
 impl ReturnPaths {
     fn wanted(config: &NetworkConfig) -> Self {
-        let Some((subnet, _)) = config.own else { return Self::default() };
+        let Some(subnet) = config.subnet() else { return Self::default() };
         let of_nodes = config.remotes.keys().map(|subnet| marked(&mark(*subnet), &routing_table(*subnet)));
         let rules = [unmarked(), own(&subnet.to_string()), end()].into_iter().chain(of_nodes);
         let routes = config.remotes.keys().map(|subnet| (routing_table(*subnet), subnet.tunnel().to_string()));
@@ -177,13 +177,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::mesh::config::Place;
     use crate::mesh::config::Remote;
     use crate::model::net::Pool;
 
     #[test]
     fn half_deleted_rules_are_completed_and_those_of_the_operator_stay() {
         let subnet = "10.210.0.0/16".parse::<Pool>().unwrap().subnet_of([10, 210, 1, 0].into()).unwrap();
-        let config = NetworkConfig { own: Some((subnet, [10, 130, 0, 1].into())), ..NetworkConfig::default() };
+        let config =
+            NetworkConfig { own: Some(Place { subnet, address: [10, 130, 0, 1].into() }), ..NetworkConfig::default() };
         let listed = [
             json!({ "priority": 4200, "fwmark": "0", "fwmask": "0x20000000", "goto": 4999, "unresolved": null, "protocol": "kernel" }),
             // Of gossipd 0.3.0.
@@ -208,7 +210,7 @@ mod tests {
             (subnet(n), Remote { address: [10, 130, 0, n].into(), key: None, inner_key: None, keeps_clients: true })
         };
         let config = |remotes: &[u8]| NetworkConfig {
-            own: Some((subnet(1), [10, 130, 0, 1].into())),
+            own: Some(Place { subnet: subnet(1), address: [10, 130, 0, 1].into() }),
             remotes: remotes.iter().copied().map(remote).collect(),
             ..NetworkConfig::default()
         };

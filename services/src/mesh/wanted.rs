@@ -30,7 +30,7 @@ use gossipd_core::reserved::{
 };
 use gossipd_core::traffic::{Machine, Observed, Traffic};
 
-use super::config::{Backends, NetworkConfig, Remote, Unpublished};
+use super::config::{Backends, NetworkConfig, Place, Remote, Separation, Unpublished};
 use super::wireguard;
 use crate::host::listeners::Listening;
 use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
@@ -73,6 +73,16 @@ fn backends(candidates: &[Candidate<'_>], me: NodeId, nearness: &Nearness) -> Ba
 
 /// Tasks by their class. The first class counts.
 type Tiers<'a> = BTreeMap<Traffic, Vec<Candidate<'a>>>;
+
+/// The parts of the [`NetworkConfig`] that do not follow from endpoints and members. The fields are described there.
+#[derive(Debug, Default)]
+pub(crate) struct Settings {
+    pub(crate) data_path_port: u16,
+    pub(crate) has_containers: bool,
+    pub(crate) mtu_max: Option<u64>,
+    pub(crate) secured: BTreeSet<Subnet>,
+    pub(crate) separation: Separation,
+}
 
 /// What gossipd tells.
 #[derive(Debug, Clone, Copy)]
@@ -236,7 +246,7 @@ impl Inputs<'_> {
             }
         }
         // Tasks ask the agent for names, also while it starts.
-        let gateway = config.own.map(|(subnet, _)| subnet.gateway());
+        let gateway = config.subnet().map(Subnet::gateway);
         let name_servers = gateway.into_iter().flat_map(|own| NAME_SERVER.map(|port| (own, port)));
         let listening: BTreeSet<_> = self.listening.addresses.iter().copied().chain(name_servers).collect();
         for (port, backends) in published {
@@ -260,36 +270,58 @@ impl Inputs<'_> {
         })
     }
 
-    /// The network configuration of this machine.
-    pub(crate) fn config(&self) -> NetworkConfig {
-        let subnets = self.subnets();
+    /// The place of this node, and the subnets and addresses of the other nodes that a tunnel can reach.
+    fn places(&self, subnets: &BTreeMap<NodeId, Subnet>) -> (Option<Place>, BTreeMap<NodeId, Place>) {
         let ingress = self.ingress();
-        let tunnel = |node: NodeId| Some(self.table.attachment(ingress?, node)?.data_path_addr);
-        let tunnels = || subnets.iter().filter_map(|(node, subnet)| Some((*node, *subnet, tunnel(*node)?)));
-        let own = tunnels().find(|(node, ..)| *node == self.me).map(|(_, subnet, tunnel)| (subnet, tunnel));
+        let place = |(node, subnet): (&NodeId, &Subnet)| {
+            Some((*node, Place { subnet: *subnet, address: self.table.attachment(ingress?, *node)?.data_path_addr }))
+        };
+        let mut others: BTreeMap<_, _> = subnets.iter().filter_map(place).collect();
+        let own = others.remove(&self.me);
         // Both ends of a tunnel need the same address family.
-        let fits = |addr: &IpAddr| own.is_some_and(|(_, own)| own.is_ipv4() == addr.is_ipv4());
-        let others = || tunnels().filter(|(node, _, tunnel)| *node != self.me && fits(tunnel));
-        let is_matched = |node: NodeId| self.key(node).is_some() == self.is_encrypted;
+        others.retain(|_, other| own.is_some_and(|own| own.address.is_ipv4() == other.address.is_ipv4()));
+        (own, others)
+    }
+
+    /// Whether a node encrypts its tunnels if this node does.
+    fn is_matched(&self, node: NodeId) -> bool {
+        self.key(node).is_some() == self.is_encrypted
+    }
+
+    /// The other ends of this node's tunnels.
+    pub(crate) fn remotes(&self, subnets: &BTreeMap<NodeId, Subnet>) -> BTreeMap<Subnet, Remote> {
         let keeps_clients =
             |node| self.members.get(node).is_some_and(|one| programs(one).have_agent_with(Feature::ReturnPath));
         let inner_key = |node| self.gateway(node)?.labels.get(INNER_KEY_LABEL).filter(|key| wireguard::is_key(key));
-        let remote = |(node, subnet, address)| {
+        let remote = |(node, Place { subnet, address })| {
             let keeps_clients = keeps_clients(node);
             // An earlier agent does not know what the label of a later one means.
             let inner_key = inner_key(node).filter(|_| keeps_clients && self.has_secure_link).cloned();
             (subnet, Remote { address, key: self.key(node).cloned(), inner_key, keeps_clients })
         };
+        self.places(subnets).1.into_iter().filter(|(node, _)| self.is_matched(*node)).map(remote).collect()
+    }
+
+    /// The network configuration of this machine.
+    pub(crate) fn config(&self, settings: Settings) -> NetworkConfig {
+        let Settings { data_path_port, has_containers, mtu_max, secured, separation } = settings;
+        let subnets = self.subnets();
+        let (own, others) = self.places(&subnets);
         let can_encrypt = |node| self.gateway(node).is_some_and(|one| one.labels.contains_key(CAN_ENCRYPT_LABEL));
         let runs = |node| self.observed(node).traffic() != Traffic::None;
-        let securable = others().filter(|(node, ..)| self.has_secure_link && runs(*node) && can_encrypt(*node));
+        let securable = others.iter().filter(|(node, _)| self.has_secure_link && runs(**node) && can_encrypt(**node));
         let mut config = NetworkConfig {
             own,
-            securable: securable.map(|(_, subnet, _)| subnet).collect(),
+            data_path_port,
+            has_containers,
+            mtu_max,
+            secured,
+            separation,
+            securable: securable.map(|(_, place)| place.subnet).collect(),
             is_encrypted: self.is_encrypted,
             has_secure_link: self.has_secure_link,
-            remotes: others().filter(|(node, ..)| is_matched(*node)).map(remote).collect(),
-            mismatched: others().map(|(node, ..)| node).filter(|node| !is_matched(*node)).collect(),
+            remotes: self.remotes(&subnets),
+            mismatched: others.keys().copied().filter(|node| !self.is_matched(*node)).collect(),
             hosts: self.hosts(),
             nodes: self.table.attachments().map(|one| one.data_path_addr).collect(),
             ..NetworkConfig::default()
@@ -410,7 +442,7 @@ mod tests {
                 workers: &self.workers,
                 lost_ports: &self.lost_ports,
             }
-            .config()
+            .config(Settings::default())
         }
 
         /// The tasks behind port 8080 in the configuration of node 1.
@@ -486,7 +518,7 @@ mod tests {
     fn node_gets_a_tunnel_to_each_other_node() {
         let config = Cluster::new().config();
         let remotes: Vec<_> = config.remotes.iter().map(|(subnet, to)| format!("{subnet} {}", to.address)).collect();
-        assert_eq!(config.own.map(|(subnet, _)| subnet.to_string()).as_deref(), Some("10.210.1.0/24"));
+        assert_eq!(config.subnet().map(|subnet| subnet.to_string()).as_deref(), Some("10.210.1.0/24"));
         assert_eq!(remotes, ["10.210.2.0/24 10.130.0.2", "10.210.3.0/24 10.130.0.3"]);
     }
 

@@ -19,6 +19,18 @@ const BACKOFF_MS_MIN: u64 = 1_000;
 /// meanwhile.
 const MOVE_DOUBLINGS_MAX: u32 = 9;
 
+/// What a node has when a service looks for a place.
+struct Load {
+    /// Failed tasks of the service's present version.
+    failures: u32,
+    /// Live tasks of the service.
+    of_service: u32,
+    /// Live tasks of all services.
+    all: u32,
+    /// Resources that no task has reserved.
+    left: Resources,
+}
+
 impl Planner<'_> {
     /// Whether an empty slot gets a task now. `ended`: the tasks that have ended there.
     pub(super) fn is_due<'b>(&self, ended: impl Iterator<Item = &'b &'b Task>) -> bool {
@@ -95,7 +107,7 @@ impl Planner<'_> {
         if open.is_empty() {
             return;
         }
-        let mut loads = BTreeMap::<NodeId, ([u32; 3], Resources)>::new();
+        let mut loads = BTreeMap::new();
         for node in view.nodes.keys().filter(|node| view.may_start(service, **node)) {
             let count = |tasks: &mut dyn Iterator<Item = &Task>| {
                 u32::try_from(tasks.filter(|task| task.node == *node).count()).unwrap_or(u32::MAX)
@@ -104,25 +116,26 @@ impl Planner<'_> {
             let failures = count(&mut self.ended.iter().copied().filter(failed));
             let all = count(&mut view.tasks.iter().filter(|task| task.state.is_live()));
             let left = if service.reserved.is_none() { Resources::default() } else { self.left(*node, None) };
-            loads.insert(*node, ([failures, count(&mut self.live.iter().copied()), all], left));
+            loads.insert(*node, Load { failures, of_service: count(&mut self.live.iter().copied()), all, left });
         }
         let mut groups = self.groups();
         let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some())
             || view.tasks.iter().any(|task| task.state.is_live() && view.is_unmanaged(task.node));
         for slot in open {
             let home = self.home(slot);
-            let free = loads.iter_mut().filter(|(node, ([_, of_service, _], left))| {
-                service.refusal(*of_service, left).is_none() && home.allows(**node)
-            });
-            let chosen = free.min_by_key(|(node, ([failures, of_service, all], _))| {
+            let free = loads
+                .iter_mut()
+                .filter(|(node, load)| service.refusal(load.of_service, &load.left).is_none() && home.allows(**node));
+            let chosen = free.min_by_key(|(node, load)| {
                 let is_preferred =
-                    *of_service == 0 && matches!(home, Home::Anywhere(nodes) if nodes.preferred.contains(node));
+                    load.of_service == 0 && matches!(home, Home::Anywhere(nodes) if nodes.preferred.contains(node));
                 let tie = tie_breaker(&service.id, slot, **node);
-                (*failures, !is_preferred, groups.loads(**node), *of_service, *all, tie)
+                (load.failures, !is_preferred, groups.loads(**node), load.of_service, load.all, tie)
             });
-            let Some((node, ([_, of_service, all], left))) = chosen else { continue };
-            (*of_service, *all) = (*of_service + 1, *all + 1);
-            *left = std::mem::take(left).without(std::iter::once(&service.reserved));
+            let Some((node, load)) = chosen else { continue };
+            load.of_service += 1;
+            load.all += 1;
+            load.left = std::mem::take(&mut load.left).without(std::iter::once(&service.reserved));
             groups.add(*node);
             if *node == view.me {
                 self.actions.push(Action::Claim { slot, rank: i32::from(has_lost_nodes), is_move: false });

@@ -1,0 +1,50 @@
+//! What this machine has beside the mesh: its addresses, its routes, and the sockets of its processes.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::links;
+use super::pool::Overlaps;
+use crate::host::listeners::{self, Listening};
+use crate::model::net::Pool;
+
+/// Interval of looking for processes that listen on a published port.
+const LISTENING_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Surroundings {
+    /// See [`links::host_addresses`].
+    pub(super) addresses: String,
+    pub(super) overlaps: Overlaps,
+    /// Where processes of this machine listen.
+    pub(super) listening: Listening,
+    /// When [`Self::has_other_listeners`] has last looked.
+    looked: Option<Instant>,
+}
+
+impl Surroundings {
+    /// If `ip` fails, the comparison of the links reports it.
+    pub(super) fn read_routes(&mut self, pool: Pool) {
+        if let (Ok(addresses), Ok(routes)) = (links::host_addresses(), links::foreign_routes()) {
+            (self.addresses, self.overlaps) = (addresses, Overlaps::find(pool, routes));
+        }
+    }
+
+    /// Without a list, the ports of other processes stay theirs.
+    pub(super) fn read_listeners(&mut self) {
+        if let Some(listening) = listeners::read() {
+            self.listening = listening;
+        }
+    }
+
+    /// Whether the sockets have changed. Looks every [`LISTENING_INTERVAL`] at most, as the list takes milliseconds, and only if the sockets
+    /// `matter`.
+    pub(super) fn has_other_listeners(&mut self, matter: impl FnOnce() -> bool) -> bool {
+        if self.looked.is_some_and(|at| at.elapsed() < LISTENING_INTERVAL) {
+            return false;
+        }
+        self.looked = Some(Instant::now());
+        matter() && listeners::read().is_some_and(|found| found != self.listening)
+    }
+}
