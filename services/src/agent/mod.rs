@@ -22,7 +22,7 @@ use crate::docker_api::sockets::{self, TaskSocket};
 use crate::docker_api::{self, events};
 use crate::engine::{Docker, watcher};
 use crate::host::local::Local;
-use crate::host::{logging, metrics};
+use crate::host::{logging, metrics, names_link};
 use crate::status::conflicts;
 use crate::tasks::access::Access;
 use crate::tasks::{hidden_names, runner, volumes_file};
@@ -101,6 +101,8 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     let Some(engine) = engine else {
         return run_mesh_only(Client::connect(socket).await?, tables, args).await;
     };
+    // Before the mesh leads queries to the new address.
+    names_link::upgrade();
     let tasks = TaskSocket::inherited(&engine);
     let mut docker = Docker::new(engine);
     docker.task_socket = tasks.as_ref().map(|socket| socket.path.clone());

@@ -98,7 +98,7 @@ impl Sockets {
 
     /// Opens those for the containers on the bridge, or takes those of the last process. Sets up the way to them, unless it is whole.
     fn for_bridge() -> Result<Self> {
-        let bind = || netns::inside(&names_link::namespace(), || Self::bind(names_link::ADDRESS, 53));
+        let bind = || netns::inside(&names_link::namespace(), || Self::bind(names_link::SOCKETS, 53));
         let kept = socket_keeper::take_over(names_link::keeper()).map(|[udp, tcp]| Self(udp.into(), tcp.into()));
         if names_link::exists()
             && let Some(sockets) = kept.or_else(|| bind().ok())

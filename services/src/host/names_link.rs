@@ -3,6 +3,10 @@
 //! Containers ask port 53 of the bridge's address. The server has a network namespace of its own, and a rule leads the queries there. So another
 //! program may have port 53 of this machine, and no chain for incoming packets sees the queries.
 //!
+//! The rule leads to [`ADDRESS`], which is not link-local: operators drop forwarded packets for 169.254.0.0/16, to guard the metadata service. A
+//! second rule inside the namespace leads on to [`SOCKETS`]. The agent of gossipd 0.4.0 knows only that address, so both versions use the same
+//! namespace and sockets.
+//!
 //! The namespace stays when the agent ends. The sockets [stay for a moment](super::socket_keeper), so queries wait for the next agent.
 //! Then the kernel refuses queries at once, and Docker asks the next server of the container. The rule is
 //! in the table that the agent of gossipd 0.3.0 replaces, as that agent listens on the bridge itself.
@@ -16,8 +20,10 @@ use anyhow::Result;
 use super::socket_keeper;
 use super::tools::{batch, run, run_line};
 
-/// The address of the name server. No container sees it.
-pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 210, 53);
+/// The address of the name server in forwarded packets, from the block that RFC 6890 keeps for protocols. No container sees it.
+pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 53);
+/// The address of the server's sockets.
+pub(crate) const SOCKETS: Ipv4Addr = Ipv4Addr::new(169, 254, 210, 53);
 /// This machine's end of the link to the namespace.
 pub(crate) const LINK: &str = "gossipddns0";
 const NAMESPACE: &str = "gossipd-names";
@@ -34,9 +40,13 @@ pub(crate) fn keeper() -> &'static Path {
     Path::new("/run/gossipd-names.pid")
 }
 
-/// Whether this machine has its route to the namespace. The route is the last step of [`create`], and goes with the link.
+/// Whether the way to the namespace is whole. The route is the last step of [`create`], and goes with the link.
 pub(crate) fn exists() -> bool {
-    let route = format!("\n{LINK}\t{:08X}\t", u32::from_ne_bytes(ADDRESS.octets()));
+    has_route(ADDRESS)
+}
+
+fn has_route(address: Ipv4Addr) -> bool {
+    let route = format!("\n{LINK}\t{:08X}\t", u32::from_ne_bytes(address.octets()));
     fs::read_to_string("/proc/net/route").is_ok_and(|routes| routes.contains(&route))
 }
 
@@ -49,9 +59,29 @@ pub(crate) fn create() -> Result<()> {
     run_line(&format!("ip netns add {NAMESPACE}"))?;
     let peer = format!("peer name eth0 address {HARDWARE} netns {NAMESPACE}");
     run_line(&format!("ip link add {LINK} address {HARDWARE} type veth {peer}"))?;
-    let inner = format!("link set eth0 arp off up\naddress add {ADDRESS}/32 dev eth0\nroute add default dev eth0\n");
-    run("nsenter", &[&format!("--net={}", namespace().display()), "ip", "-batch", "-"], &inner)?;
-    batch("ip", &[format!("link set {LINK} arp off up"), format!("route replace {ADDRESS} dev {LINK}")])
+    let inner = format!("link set eth0 arp off up\naddress add {SOCKETS}/32 dev eth0\nroute add default dev eth0\n");
+    run_inside(["ip", "-batch", "-"], &inner)?;
+    batch("ip", &[format!("link set {LINK} arp off up"), format!("route replace {SOCKETS} dev {LINK}")])?;
+    add_address()
+}
+
+fn run_inside([program, option, file]: [&str; 3], input: &str) -> Result<()> {
+    run("nsenter", &[&format!("--net={}", namespace().display()), program, option, file], input).map(drop)
+}
+
+/// Makes [`ADDRESS`] lead to the sockets.
+fn add_address() -> Result<()> {
+    let chain =
+        format!("chain query {{ type nat hook prerouting priority -100; ip daddr {ADDRESS} dnat to {SOCKETS}; }}");
+    run_inside(["nft", "-f", "-"], &format!("flush ruleset\ntable ip names {{ {chain}; }}\n"))?;
+    batch("ip", &[format!("route replace {ADDRESS} dev {LINK}")])
+}
+
+/// Completes a namespace of gossipd 0.4.0, without an interruption. If that fails, [`exists`] stays false.
+pub(crate) fn upgrade() {
+    if has_route(SOCKETS) && !exists() {
+        let _ = add_address();
+    }
 }
 
 /// Removes the link and the namespace. Returns what was there.

@@ -234,6 +234,8 @@ table inet gossipd_services {
  counter admitted {}
  counter wrapped {}
  counter unwrapped {}
+ counter asked {}
+ counter delivered {}
  map groups { type ipv4_addr : verdict; }
  set guarded { type ipv4_addr; }
  set hosts { type ipv4_addr; }
@@ -252,6 +254,7 @@ table inet gossipd_services {
   type filter hook forward priority -149;
   oifname { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"entered\"
   ct state new iifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"arrived\"
+  oifname \"gossipddns0\" counter name \"asked\"
  }
  chain forward {
   type filter hook forward priority -150;
@@ -263,7 +266,7 @@ table inet gossipd_services {
   oifname \"gossipdtun0\" ip saddr @secret ip daddr @subnets drop
   iifname \"gossipd0\" ip daddr @subnets oifname != { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } drop
   ct state established,related accept
-  ip daddr 169.254.210.53 goto names
+  ip daddr 192.0.0.53 goto names
   ct mark and 0x04000000 != 0 ip saddr != @internal accept
   iifname \"gossipd0\" goto from_container
  }
@@ -271,6 +274,7 @@ table inet gossipd_services {
   type filter hook forward priority 300;
   oifname { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"passed\"
   ct state new iifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"admitted\"
+  oifname \"gossipddns0\" counter name \"delivered\"
  }
  chain from_container {
   ip saddr vmap @groups
@@ -293,7 +297,7 @@ table inet gossipd_services {
  }
  chain names_query {
   type nat hook prerouting priority -111;
-  iifname \"gossipd0\" ip daddr 10.210.1.1 meta l4proto { tcp, udp } th dport 53 dnat ip to 169.254.210.53
+  iifname \"gossipd0\" ip daddr 10.210.1.1 meta l4proto { tcp, udp } th dport 53 dnat ip to 192.0.0.53
  }
  chain names_source {
   type nat hook postrouting priority 89;

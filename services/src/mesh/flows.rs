@@ -57,7 +57,7 @@ fn forget_flows(port: u16, backends: &Backends, kept: &BTreeSet<(Ipv4Addr, Publi
     let is_kept = |address: IpAddr| kept.iter().any(|(own, key)| *own == address && *key == (Protocol::Udp, port));
     let is_published = |address: IpAddr| is_here(address).then(|| !is_kept(address) && backends.answer_at(address));
     for (address, _) in stale_flows(&flows, &backends.all, is_published) {
-        if address == names_link::ADDRESS {
+        if address == names_link::ADDRESS || address == names_link::SOCKETS {
             continue;
         }
         // Flows from other nodes to a task here keep their way back: they are not translated on this node.

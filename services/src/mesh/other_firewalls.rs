@@ -12,11 +12,13 @@ use tokio::time::Instant;
 
 use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNEL, TUNNELS};
 use super::table::Table;
+use crate::host::names_link::{ADDRESS, LINK};
 use crate::host::tools::{field, run_line};
 use crate::model::problem::{Kind, Problem};
 
 /// The counters of all ways.
-pub(super) const COUNTERS: [&str; 6] = ["entered", "passed", "arrived", "admitted", "wrapped", "unwrapped"];
+pub(super) const COUNTERS: [&str; 8] =
+    ["entered", "passed", "arrived", "admitted", "wrapped", "unwrapped", "asked", "delivered"];
 /// Packets that have to be dropped, and none of them passed.
 const DROPPED_MIN: u64 = 3;
 /// How long packets are counted after a change of the firewall.
@@ -38,8 +40,10 @@ enum Way {
     ToTasks,
     /// The first packets of connections from other nodes. firewalld admits other packets to tasks.
     FromNodes,
-    /// Those for the device inside the tunnel.
+    /// The packets for the device inside the tunnel.
     Inside,
+    /// The queries of containers. Nobody drops them on purpose, so a single rule counts as a firewall here.
+    ToNames,
 }
 
 /// What drops the packets of a way.
@@ -48,18 +52,21 @@ enum Firewall {
     /// Its family, table and name.
     Chain(String),
     Firewalld,
+    /// A rule of `iptables`, or of these chains.
+    Rule(Vec<String>),
 }
 
 impl Way {
-    const ALL: [Self; 3] = [Self::ToTasks, Self::FromNodes, Self::Inside];
+    const ALL: [Self; 4] = [Self::ToTasks, Self::FromNodes, Self::Inside, Self::ToNames];
 
     /// Before the chains of other programs, and after them.
     const fn counters(self) -> [&'static str; 2] {
-        let [entered, passed, arrived, admitted, wrapped, unwrapped] = COUNTERS;
+        let [entered, passed, arrived, admitted, wrapped, unwrapped, asked, delivered] = COUNTERS;
         match self {
             Self::ToTasks => [entered, passed],
             Self::FromNodes => [arrived, admitted],
             Self::Inside => [wrapped, unwrapped],
+            Self::ToNames => [asked, delivered],
         }
     }
 
@@ -69,8 +76,14 @@ impl Way {
         let hook = if self == Self::Inside { "input" } else { "forward" };
         let is_passed = |chain| text(chain, "hook") == hook && ["ip", "inet"].contains(&text(chain, "family"));
         let mut chains = objects(listed, "chain").filter(|chain| is_passed(*chain) && text(chain, "table") != TABLE);
+        let name = |chain| ["family", "table", "name"].map(|key| text(chain, key)).join(" ");
+        if self == Self::ToNames {
+            // Only their own programs may change these tables.
+            let free = chains.filter(|chain| text(*chain, "table") != "firewalld" && text(*chain, "name") != "FORWARD");
+            return Some(Firewall::Rule(free.map(name).collect()));
+        }
         chains.find_map(|chain| {
-            let name = ["family", "table", "name"].map(|key| text(chain, key)).join(" ");
+            let name = name(chain);
             if text(chain, "table") == "firewalld" {
                 // The operator may drop the packets of clients on purpose.
                 return (self != Self::ToTasks).then_some(Firewall::Firewalld);
@@ -83,13 +96,14 @@ impl Way {
 
 /// Adds the chains that count.
 pub(super) fn add_counters(config: &NetworkConfig, table: &mut Table) {
-    let [to_tasks, from_nodes, inside] = Way::ALL.map(Way::counters);
+    let [to_tasks, from_nodes, inside, to_names] = Way::ALL.map(Way::counters);
     let places = [("entering", "receiving", -149), ("forwarded", "received", 300)];
-    let counters = to_tasks.into_iter().zip(from_nodes).zip(inside);
-    for ((forward, input, priority), ((to_tasks, from_nodes), inside)) in places.into_iter().zip(counters) {
+    let counters = to_tasks.into_iter().zip(from_nodes).zip(inside).zip(to_names);
+    for ((forward, input, priority), (((to_tasks, from_nodes), inside), to_names)) in places.into_iter().zip(counters) {
         let rules = format!(
             "oifname {OWN_LINKS} counter name \"{to_tasks}\"
-            ct state new iifname {TUNNELS} counter name \"{from_nodes}\""
+            ct state new iifname {TUNNELS} counter name \"{from_nodes}\"
+            oifname \"{LINK}\" counter name \"{to_names}\""
         );
         table.hook(forward, &format!("filter hook forward priority {priority}"), &rules);
         if let Some(port) = config.inner_port() {
@@ -138,13 +152,17 @@ impl OtherFirewalls {
         }
     }
 
-    /// What is wrong, and how to fix it.
+    /// What is wrong, and how to fix it. A firewall that drops more comes first.
     pub(super) fn finding(&self, config: &NetworkConfig) -> Option<Problem> {
-        let (way, Firewall::Chain(chain)) = self.found.first_key_value()? else {
-            let what = "firewalld refuses the packets of other nodes for the tasks of this node";
-            let remedy =
-                "run firewall-cmd --permanent --zone=trusted --add-interface=gossipd+ && firewall-cmd --reload";
-            return Some(Problem::new(Kind::Mesh, what, remedy));
+        let (way, chain) = match self.found.first_key_value()? {
+            (way, Firewall::Chain(chain)) => (way, chain),
+            (_, Firewall::Rule(chains)) => return Some(dropped_queries(chains)),
+            (_, Firewall::Firewalld) => {
+                let what = "firewalld refuses the packets of other nodes for the tasks of this node";
+                let remedy =
+                    "run firewall-cmd --permanent --zone=trusted --add-interface=gossipd+ && firewall-cmd --reload";
+                return Some(Problem::new(Kind::Mesh, what, remedy));
+            }
         };
         let rule = |condition: &str| format!("insert rule {chain} {condition} accept");
         let (packets, rules, they) = if *way == Way::Inside {
@@ -163,6 +181,21 @@ impl OtherFirewalls {
             format!("run nft '{rules}', and add {they} to the file from which the firewall is loaded"),
         ))
     }
+}
+
+/// The finding about queries that a rule of `iptables`, or of these chains, drops.
+fn dropped_queries(chains: &[String]) -> Problem {
+    let inserts: Vec<_> = chains.iter().map(|chain| format!("insert rule {chain} oifname {LINK} accept")).collect();
+    let nft = if inserts.is_empty() { String::new() } else { format!("nft '{}'; ", inserts.join("; ")) };
+    Problem::new(
+        Kind::Mesh,
+        format!(
+            "the containers of this node find no service by its name: its firewall drops their queries to {ADDRESS}"
+        ),
+        format!(
+            "run {nft}iptables -I FORWARD -o {LINK} -j ACCEPT, and add the rules to the file from which the firewall is loaded"
+        ),
+    )
 }
 
 #[cfg(test)]
@@ -206,7 +239,7 @@ mod tests {
 
     #[test]
     fn only_a_firewall_on_the_way_of_the_packets_is_named() {
-        let named = |chains: Value| Way::ALL.map(|way| way.firewall(&chains));
+        let named = |chains: Value| [Way::ToTasks, Way::FromNodes, Way::Inside].map(|way| way.firewall(&chains));
         let input = Firewall::Chain("inet filter input".to_owned());
         assert_eq!(named(chains("filter", "input", "drop")), [None, None, Some(input)]);
         assert_eq!(named(chains("firewalld", "forward", "accept")), [None, Some(Firewall::Firewalld), None]);

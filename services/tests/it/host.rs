@@ -9,6 +9,7 @@ use testkit::services::names::OUTSIDE;
 use crate::cluster::{Cluster, Host, Running, present_programs, unmet_requirement, wait_for};
 use crate::hosts::Namespace;
 use crate::machines::Machine;
+use crate::real_hosts::{remedy, wait_for_end_of_finding};
 use crate::released_programs::released_programs;
 use crate::skip::skip;
 use crate::three_hosts::{TOOLS, import_small, wait_for_replicas};
@@ -100,6 +101,31 @@ fn containers_find_names_though_the_host_has_port_53_and_drops_incoming_packets(
         machine.sh("gossipctl-service agent --cleanup");
         let left = machine.sh("ip netns list; ip link show");
         assert!(!left.contains("gossipd-names") && !left.contains("gossipddns0"), "{left}");
+    });
+}
+
+#[test]
+fn names_work_if_link_local_addresses_are_dropped_and_dropped_queries_are_a_finding() {
+    const FINDING: &str = "its firewall drops their queries";
+    let prepare = |cluster: &Cluster| {
+        let chain = "chain out { type filter hook forward priority -1; ip daddr 169.254.0.0/16 drop; }";
+        cluster.hosts[0].namespace.sh(&format!("nft 'table inet own {{ {chain}; }}'")).unwrap();
+    };
+    on_machines((1, present_programs()), prepare, |machines| {
+        let machine = &machines[0];
+        machine.swarm.docker("network create --driver overlay office");
+        let web = create(machine, machine, "web", "");
+        finds(machine, &web, "web", VIRTUAL);
+
+        machine.host.namespace.sh("nft add rule inet own out udp dport 53 drop").unwrap();
+        let remedy = wait_for("the finding", || {
+            let ask = format!("exec {web} /bin/busybox timeout 1 /bin/busybox nslookup web");
+            machine.engine.try_run(&ask).unwrap_err();
+            remedy(machine.host, FINDING)
+        });
+        machine.host.namespace.sh(remedy.strip_prefix("run ").unwrap().split(", and add").next().unwrap()).unwrap();
+        finds(machine, &web, "web", VIRTUAL);
+        wait_for_end_of_finding(machine.host, FINDING);
     });
 }
 
