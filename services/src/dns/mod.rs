@@ -35,7 +35,7 @@ use self::answer::answer;
 use self::forward::{Forwarder, read_message, write_message};
 use self::names::{Found, Known};
 use crate::cluster::report::Reporter;
-use crate::cluster::{ListedTask, SharedTables};
+use crate::cluster::{ListedTask, SharedTables, Tables};
 use crate::engine::process;
 use crate::host::local::Local;
 use crate::host::metrics::DNS_QUERIES;
@@ -114,7 +114,7 @@ impl Sockets {
 pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) -> Infallible {
     let mut changes = tables.changes();
     // Until then, the names are not known. Queries wait in the sockets of the last process, or the other servers of the containers answer.
-    while !has_subnet(&tables) && changes.changed().await.is_ok() {}
+    while gateway(&tables.snapshot()).is_none() && changes.changed().await.is_ok() {}
     let server = Server::new(tables, local, None);
     let (mut report, mut last_error) = (Reporter::new(&[Kind::Names]), LastError::default());
     loop {
@@ -147,9 +147,9 @@ fn take_slot() -> Option<OwnedSemaphorePermit> {
     Arc::clone(&SLOTS).try_acquire_owned().inspect_err(|_| DNS_QUERIES.count("dropped")).ok()
 }
 
-fn has_subnet(tables: &SharedTables) -> bool {
-    let tables = tables.snapshot();
-    tables.own().is_some_and(|own| tables.subnet(own.id).is_some())
+/// The address of the bridge.
+fn gateway(tables: &Tables) -> Option<Ipv4Addr> {
+    Some(tables.subnet(tables.own()?.id)?.gateway())
 }
 
 impl Server {
@@ -272,7 +272,12 @@ fn reply(known: Known<'_>, message: &[u8], client: IpAddr, is_datagram: bool) ->
         .flat_map(|asking| &asking.name_servers)
         .map(|server| SocketAddr::new(*server, 53))
         .collect();
-    Reply::Forward(if wanted.is_empty() { servers_of_host(message) } else { wanted })
+    let mut servers = if wanted.is_empty() { servers_of_host(message) } else { wanted };
+    // The machine may name this server, and would get its own query again.
+    if gateway(known.tables).is_some_and(|own| client == own) {
+        servers.retain(|server| server.ip() != client);
+    }
+    Reply::Forward(servers)
 }
 
 /// The answer of the agent itself. None: another server has to give it. `has_way_out`: the client is in a local network, too.
@@ -342,7 +347,7 @@ mod tests {
     }
 
     /// The answer to a service. None: it is passed on.
-    fn ask(tables: &crate::cluster::Tables, client: [u8; 4], query: &[u8]) -> Option<Vec<u8>> {
+    fn ask(tables: &Tables, client: [u8; 4], query: &[u8]) -> Option<Vec<u8>> {
         match reply(Known { tables, local: &Local::default() }, query, client.into(), true) {
             Reply::Answer(answer) => Some(answer),
             Reply::AskEngine => panic!("no container on the bridge has a server inside"),

@@ -1,7 +1,8 @@
 //! The way from containers to the agent's [name server](crate::dns).
 //!
 //! Containers ask port 53 of the bridge's address. The server has a network namespace of its own, and a rule leads the queries there. So another
-//! program may have port 53 of this machine, and no chain for incoming packets sees the queries.
+//! program may have port 53 of this machine, and no chain for incoming packets sees the queries. The machine itself may ask that address, too, unless such
+//! a program listens there.
 //!
 //! The rule leads to [`ADDRESS`], which is not link-local: operators drop forwarded packets for 169.254.0.0/16, to guard the metadata service. A
 //! second rule inside the namespace leads on to [`SOCKETS`]. The agent of gossipd 0.4.0 knows only that address, so both versions use the same

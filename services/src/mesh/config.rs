@@ -104,6 +104,7 @@ impl Separation {
 }
 
 /// The network configuration of this machine.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NetworkConfig {
     /// None: this node has no subnet yet.
@@ -135,6 +136,8 @@ pub(crate) struct NetworkConfig {
     pub(crate) separation: Separation,
     /// Whether a Docker Engine has tasks of this node.
     pub(crate) has_containers: bool,
+    /// This machine, and the containers of its other bridges, get names at the address of the bridge: no other name server listens there.
+    pub(crate) has_names_for_host: bool,
     /// Tasks on nodes that are down.
     pub(crate) lost: BTreeSet<SocketAddr>,
     /// Published ports that do not lead to their tasks on this node.

@@ -292,8 +292,11 @@ table inet gossipd_services {
   oifname \"gossipd0\" icmp type redirect drop
  }
  chain names {
-  iifname \"gossipd0\" oifname \"gossipddns0\" accept
+  oifname \"gossipddns0\" ct status dnat accept
   reject
+ }
+ chain names_local {
+  type nat hook output priority -111;
  }
  chain names_query {
   type nat hook prerouting priority -111;
@@ -301,7 +304,8 @@ table inet gossipd_services {
  }
  chain names_source {
   type nat hook postrouting priority 89;
-  oifname \"gossipddns0\" snat ip to ip saddr
+  oifname \"gossipddns0\" ip saddr 10.210.1.0/24 snat ip to ip saddr
+  oifname \"gossipddns0\" snat ip to 10.210.1.1
  }
  chain output {
   type nat hook output priority -110;

@@ -205,9 +205,9 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
 }
 
 impl Shared {
-    /// Whether it matters where processes of this machine listen: an endpoint publishes a port.
+    /// Whether it matters where processes of this machine listen: one may be a name server, or have a published port.
     fn listeners_matter(&self) -> bool {
-        self.tables.snapshot().network.endpoints().any(|endpoint| !endpoint.ports.is_empty())
+        self.docker.is_some() || self.tables.snapshot().network.endpoints().any(|endpoint| !endpoint.ports.is_empty())
     }
 }
 

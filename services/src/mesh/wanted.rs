@@ -283,6 +283,12 @@ impl Inputs<'_> {
         (own, others)
     }
 
+    /// Whether a process of this machine answers queries at an address.
+    fn has_name_server_at(&self, address: Ipv4Addr) -> bool {
+        let Listening { ports, addresses } = self.listening;
+        NAME_SERVER.into_iter().any(|port| ports.contains(&port) || addresses.contains(&(address, port)))
+    }
+
     /// Whether a node encrypts its tunnels if this node does.
     fn is_matched(&self, node: NodeId) -> bool {
         self.key(node).is_some() == self.is_encrypted
@@ -314,6 +320,7 @@ impl Inputs<'_> {
             own,
             data_path_port,
             has_containers,
+            has_names_for_host: own.is_some_and(|own| !self.has_name_server_at(own.subnet.gateway())),
             mtu_max,
             secured,
             separation,

@@ -129,6 +129,36 @@ fn names_work_if_link_local_addresses_are_dropped_and_dropped_queries_are_a_find
     });
 }
 
+#[test]
+fn host_and_default_bridge_get_names_at_the_bridge_until_the_host_has_a_name_server_there() {
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &machines[0];
+            machine.swarm.docker(&format!("service create --detach --name web {SERVER}"));
+            wait_for_replicas(&machine.swarm, "web", "1/1");
+            let bridge = machine.sh("ip -o -4 address show gossipd0 | awk -F'[ /]+' '{print $4}'");
+            let askers = ["--network host", "--network bridge"];
+            let answers = |name: &str, text: &str| {
+                for asker in askers {
+                    wait_for(&format!("{text:?} with {asker}"), || {
+                        let ask = format!("run --rm {asker} --dns {} small nslookup -type=a {name}", bridge.trim());
+                        let answer = machine.engine.run(&format!("{ask} 2>&1 || true"));
+                        if answer.contains(text) { Ok(()) } else { Err(answer) }
+                    });
+                }
+            };
+            answers("tasks.web", "Address: 10.210.");
+
+            // The agent would send this name to 127.0.0.1, where nothing listens.
+            let address = format!("{}:53", bridge.trim());
+            let _own = name_server(&machine.host.namespace, &machine.host.log("names.log"), &address);
+            answers(OUTSIDE.0, FAR);
+        },
+    );
+}
+
 /// The agent sets up what another program has deleted, or says why it cannot.
 fn check_repair(machine: &Machine<'_>, container: &str) {
     let damage = "ip netns del gossipd-names; mount -t tmpfs -o ro none /run/netns; ip link del gossipddns0";
