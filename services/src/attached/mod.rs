@@ -180,6 +180,23 @@ impl OwnAttached {
 
     // ---- all containers ----------------------------------------------------------------------------------------------
 
+    /// The overlay networks of the containers of this node, also of the stopped containers. These have no endpoints.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub(crate) async fn needed_networks(&self) -> Result<BTreeSet<String>> {
+        let (listed, mut needed) = (self.docker.containers("network", DOCKER_NETWORK, true).await?, BTreeSet::new());
+        for one in listed.iter().filter(|one| !one.labels.contains_key(TASK_LABEL)) {
+            let overlays = match self.docker.container(&one.id).await {
+                Ok(container) => container.overlays(),
+                Err(_) if self.docker.is_gone(&one.id).await => None,
+                Err(error) => return Err(error),
+            };
+            needed.extend(overlays.iter().flat_map(|overlays| overlays.membership.networks()).map(str::to_owned));
+        }
+        Ok(needed)
+    }
+
     /// Keeps the endpoints of all containers until the program ends. `pools`: the addresses of tasks and of services.
     pub(crate) async fn keep_endpoints(&self, pools: [Pool; 2]) -> Infallible {
         let (mut last, mut last_error) = (Pass::default(), LastError::default());

@@ -12,7 +12,7 @@
 //! | [`logs`] | `service logs`, from all nodes |
 //! | [`agents`] | what agents ask each other |
 //! | [`attach`], [`containers`] | containers in overlay networks: requests for them, and how clients see them |
-//! | [`networks`], [`files`] | overlay networks; configs and secrets |
+//! | [`networks`], [`prune`], [`files`] | overlay networks; configs and secrets |
 //! | [`volumes`] | the removal of a volume that ended tasks still have |
 //! | [`events`] | `docker events`, with those of the cluster |
 //!
@@ -33,6 +33,7 @@ pub(crate) mod http;
 mod logs;
 mod networks;
 pub(crate) mod nodes;
+mod prune;
 mod refusal;
 mod routes;
 mod services;

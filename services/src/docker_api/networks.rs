@@ -2,9 +2,8 @@
 //! through the one network of the agents, which spans the cluster as well.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use gossipd::api::parse_time;
 use gossipd_core::reserved::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL, OPEN_OPTION, WITHOUT_EFFECT_OPTION};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
@@ -107,39 +106,7 @@ fn check_driver(body: &Value) -> Result<(), Refusal> {
     }
 }
 
-/// The time of the filter `until`, in milliseconds since the Unix epoch: a duration before now, a date, or seconds since the epoch.
-fn parse_until(text: &str) -> Option<u64> {
-    let seconds = || Some(Duration::from_secs(text.split('.').next()?.parse().ok()?));
-    let ago = || Duration::from_millis(now_unix_ms()).checked_sub(humantime::parse_duration(text).ok()?);
-    u64::try_from(ago().or_else(|| parse_time(text)?.duration_since(UNIX_EPOCH).ok()).or_else(seconds)?.as_millis())
-        .ok()
-}
-
 impl Api {
-    /// Removes the unused networks of the local engine, and on a manager the unused overlay networks.
-    pub(super) async fn prune_networks(&self, request: &Request) -> Reply {
-        let filters = request.filters();
-        let until = filters.resolve("until", |text| Some(parse_until(text)?.to_string()));
-        // The engine knows more forms. No overlay network is older than a time that this agent cannot read.
-        let until_ms = until
-            .map_or(0, |times| times.into_iter().flatten().filter_map(|ms| ms.parse().ok()).min().unwrap_or(u64::MAX));
-        let pruned = self.docker.post(&format!("/networks/prune?{}", request.raw_query), &Value::Null).await?;
-        let mut deleted = list(field(&pruned, "NetworksDeleted")).to_vec();
-        let overlays = if self.writes.manager().await.is_ok() { self.overlays().await } else { Documents::new("") };
-        for network in overlays.all().filter(|one| one.created_ms <= until_ms) {
-            let labels = labels(&network.content);
-            let is_spared = filters.is_set("label!") && filters.match_labels("label!", &labels);
-            // A network that is in use is refused.
-            if filters.match_labels("label", &labels)
-                && !is_spared
-                && matches!(self.remove_network(&network.id).await, Some(Ok(_)))
-            {
-                deleted.push(network.name.as_str().into());
-            }
-        }
-        Ok(json!({ "NetworksDeleted": deleted }))
-    }
-
     /// A field of a network of the local engine, by its name or id.
     async fn local_network_field(&self, reference: &str, name: &str) -> Option<String> {
         let found = timeout(ENGINE_TIMEOUT, self.docker.get(&format!("/networks/{}", escape(reference)))).await;
@@ -359,17 +326,5 @@ impl Api {
             Ok(Value::Null)
         };
         Some(removed.await)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filter_until_keeps_the_offset_of_a_time() {
-        for text in ["1970-01-02T01:00:00.000+01:00", "1970-01-01T19:00:00-05:00", "1970-01-02", "86400.5"] {
-            assert_eq!(parse_until(text), Some(86_400_000), "{text}");
-        }
     }
 }

@@ -134,6 +134,8 @@ mod tests {
             ["answer kept", "answer kept, locked"].map(released::<Kept>),
             [Kept::Hashes(vec!["ab".to_owned()]), Kept::Locked]
         );
+        assert_eq!(released::<AgentRequest>("request networks"), AgentRequest::Networks(()));
+        assert_eq!(released::<Vec<String>>("answer networks").len(), 1);
         assert_eq!(Piece::TAKEN, format!("{}\n", testkit::contract::line("answer piece")));
     }
 }

@@ -107,6 +107,32 @@ fn containers_of_users_are_found_on_all_nodes_until_they_end() {
 }
 
 #[test]
+fn prune_keeps_the_network_of_a_stopped_container_and_all_attachable_networks_while_an_agent_is_silent() {
+    on_three_hosts(|_, _, swarm| {
+        for options in ["--attachable needed", "--attachable idle", "plain"] {
+            swarm[0].docker(&format!("network create --driver overlay {options}"));
+        }
+        swarm[1].docker("create --name later --network needed small true");
+        let left = |manager: &Swarm<'_>| {
+            manager.docker("network prune --force");
+            manager.docker("network ls --filter driver=overlay --format {{.Name}} | sort | xargs").trim().to_owned()
+        };
+        swarm[2].agent = None;
+        assert_eq!(left(&swarm[0]), "idle needed");
+
+        swarm[2].restart();
+        let wait_until_left = |wanted: &str| {
+            wait_for(wanted, || Some(left(&swarm[0])).filter(|left| left != wanted).map_or(Ok(()), Err));
+        };
+        wait_until_left("needed");
+        swarm[1].docker("start --attach later");
+        assert_eq!(left(&swarm[0]), "needed");
+        swarm[1].docker("rm later");
+        wait_until_left("");
+    });
+}
+
+#[test]
 fn container_gets_its_network_right_after_the_first_start_of_the_agent() {
     if let Some(reason) = unmet_requirement(&TOOLS) {
         return skip(&reason);

@@ -25,6 +25,8 @@ pub enum AgentRequest {
     Leave(bool),
     /// Close the connection, to show that the agent does not hang. The value is `true`.
     Ping(bool),
+    /// Which overlay networks do the containers of users need, also stopped containers? Answer: a list of their ids.
+    Networks(()),
 }
 
 /// What an agent has for a backup.
