@@ -32,6 +32,7 @@ mod dev;
 mod discovery;
 mod dns;
 mod doctor;
+mod external_commands;
 mod far_apart;
 mod fleet;
 mod goodbyes;

@@ -2,9 +2,7 @@
 //!
 //! Commands and options are named as in `docker swarm` and `docker node`, where those have them.
 
-use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -19,6 +17,7 @@ use crate::commands::{
     answer, ask, backup, ca, completions, consul, doctor, endpoint, history, init, join, join_token, leave, members,
     metadata, network, node, register, render, status, ui, unlock, update, version, watch,
 };
+use crate::external;
 use crate::output::{Exit, Failure, Outcome};
 
 /// Manage the gossipd daemon on this machine and its cluster
@@ -152,38 +151,16 @@ pub(crate) fn gossipctl() -> ExitCode {
     // Answers a Tab key, and ends, if the script of `completions` has started this process.
     CompleteEnv::with_factory(|| without_empty_variables(Cli::command())).complete();
     let command = without_empty_variables(Cli::command());
+    if let Some(failure) = external::run(&command) {
+        return Outcome::from(failure).finish();
+    }
     match command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
             Ok(runtime) => runtime.block_on(run(cli)).finish(),
             Err(error) => Outcome::from(Failure::new(Exit::Failed, format!("cannot start: {error}"))).finish(),
         },
-        Err(error) => run_external(&error).unwrap_or_else(|| print_clap_error(&error)),
+        Err(error) => print_clap_error(&error),
     }
-}
-
-/// Runs `gossipctl-NAME` from `PATH` for an unknown command `NAME`, as git and cargo do. Returns `None` if there is no
-/// such program.
-fn run_external(error: &clap::Error) -> Option<ExitCode> {
-    if error.kind() != ErrorKind::InvalidSubcommand {
-        return None;
-    }
-    let (program, arguments, socket) = external(std::env::args_os())?;
-    let error = std::process::Command::new(&program).args(arguments).env("GOSSIPD_SOCKET", socket).exec();
-    if error.kind() == io::ErrorKind::NotFound {
-        return None;
-    }
-    Some(Outcome::from(Failure::new(Exit::Failed, format!("cannot run {program}: {error}"))).finish())
-}
-
-/// The program of an external command, its arguments, and the path of the daemon's socket. `None` if the unknown command
-/// is not at the top level, or not a plain file name.
-fn external(arguments: impl Iterator<Item = OsString>) -> Option<(String, Vec<OsString>, PathBuf)> {
-    let command = without_empty_variables(Cli::command()).allow_external_subcommands(true);
-    let mut matches = command.try_get_matches_from(arguments).ok()?;
-    let socket = matches.remove_one("socket")?;
-    let (name, mut arguments) = matches.remove_subcommand().filter(|(name, _)| !name.contains('/'))?;
-    let arguments = arguments.remove_many("").into_iter().flatten().collect();
-    Some((format!("gossipctl-{name}"), arguments, socket))
 }
 
 /// Prints help, the version, or a usage error.
@@ -256,17 +233,5 @@ mod tests {
             commands += 1;
         }
         assert!(commands > 30);
-    }
-
-    #[test]
-    fn external_command_gets_its_arguments_and_the_socket() {
-        let words = |line: &str| line.split_whitespace().map(OsString::from).collect::<Vec<_>>();
-        let run = |line: &str| external(words(line).into_iter());
-        let expected = |socket: &str| Some(("gossipctl-top".to_owned(), words("-n 3"), socket.into()));
-        assert_eq!(run("gossipctl --socket /s top -n 3"), expected("/s"));
-        assert_eq!(run("gossipctl --socket=/s top -n 3"), expected("/s"));
-        assert_eq!(run("gossipctl top -n 3").map(|(program, ..)| program), Some("gossipctl-top".to_owned()));
-        assert_eq!(run("gossipctl node frob"), None);
-        assert_eq!(run("gossipctl ../x"), None);
     }
 }

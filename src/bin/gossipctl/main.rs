@@ -8,6 +8,7 @@
 //! | `output` | output and exit codes |
 //! | `options` | options and values that several commands have |
 //! | `filter`, `complete` | `--filter`; names for the Tab key |
+//! | `external` | programs `gossipctl-NAME` of users |
 //! | `files` | files that commands write |
 //! | `names`, `findings` | nodes and networks in messages; findings of `status` and `doctor` |
 //! | `follow` | the event stream, for commands that go on |
@@ -26,6 +27,7 @@ use testkit::fake;
 mod cli;
 mod commands;
 mod complete;
+mod external;
 mod files;
 mod filter;
 mod findings;

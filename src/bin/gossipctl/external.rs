@@ -1,0 +1,89 @@
+//! `gossipctl NAME` runs the program `gossipctl-NAME` from `PATH`, as git and cargo do.
+//!
+//! A new built-in command must not take the name of a user's program. So the program comes first, except for [`FIXED`].
+
+use std::env;
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+
+use clap::Command;
+
+use crate::output::{Exit, Failure};
+
+/// The commands of gossipd 0.3.0. No program replaces them, and the list never grows.
+const FIXED: &str = "backup ca completions doctor endpoint generate help init join join-token leave members metadata \
+    network node render status ui version watch";
+/// The variable with names, separated by commas, for which the built-in command runs.
+const BUILT_IN: &str = "GOSSIPCTL_BUILTIN";
+
+/// A command line that may be meant for a program.
+#[derive(Debug, PartialEq, Eq)]
+struct Call {
+    name: String,
+    arguments: Vec<OsString>,
+    socket: PathBuf,
+}
+
+impl Call {
+    /// `None`: the line has no command, a fixed command, or a name that is not a plain file name.
+    fn parse(cli: &Command, line: impl Iterator<Item = OsString>) -> Option<Self> {
+        let options = Command::new("gossipctl").args(cli.get_arguments().cloned()).allow_external_subcommands(true);
+        let mut matches = options.try_get_matches_from(line).ok()?;
+        let socket = matches.remove_one("socket")?;
+        let (name, mut arguments) = matches.remove_subcommand()?;
+        let arguments = arguments.remove_many("").into_iter().flatten().collect();
+        let is_free = !name.contains('/') && !FIXED.split(' ').any(|fixed| fixed == name);
+        is_free.then_some(Self { name, arguments, socket })
+    }
+}
+
+/// Whether a folder of `PATH` has an executable file with this name.
+fn is_installed(program: &str) -> bool {
+    let is_program = |folder: PathBuf| {
+        folder.join(program).metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+    };
+    env::var_os("PATH").is_some_and(|path| env::split_paths(&path).any(is_program))
+}
+
+/// Replaces this process by the program that its arguments name. Returns `None` if there is no such program.
+pub(crate) fn run(cli: &Command) -> Option<Failure> {
+    let Call { name, arguments, socket } = Call::parse(cli, env::args_os())?;
+    let program = format!("gossipctl-{name}");
+    let mut process = std::process::Command::new(&program);
+    if cli.find_subcommand(&name).is_some() {
+        let built_in = env::var(BUILT_IN).unwrap_or_default();
+        if built_in.split(',').any(|listed| listed == name) || !is_installed(&program) {
+            return None;
+        }
+        // The program may wrap the command whose name it has.
+        process.env(BUILT_IN, if built_in.is_empty() { name } else { format!("{built_in},{name}") });
+    }
+    let error = process.args(arguments).env("GOSSIPD_SOCKET", socket).exec();
+    (error.kind() != io::ErrorKind::NotFound)
+        .then(|| Failure::new(Exit::Failed, format!("cannot run {program}: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn program_gets_its_arguments_and_the_socket() {
+        let words = |line: &str| line.split_whitespace().map(OsString::from).collect::<Vec<_>>();
+        let parse = |line: &str| Call::parse(&Cli::command(), words(line).into_iter());
+        let call = |name: &str| Some(Call { name: name.to_owned(), arguments: words("-n 3"), socket: "/s".into() });
+        assert_eq!(parse("gossipctl --socket /s top -n 3"), call("top"));
+        assert_eq!(parse("gossipctl --socket=/s history -n 3"), call("history"));
+        assert_eq!(parse("gossipctl top -n 3").map(|call| call.name), Some("top".to_owned()));
+        for line in ["gossipctl node frob", "gossipctl ../x", "gossipctl --version", "gossipctl help top", "gossipctl"]
+        {
+            assert_eq!(parse(line), None, "{line}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Programs `gossipctl-NAME` of users, beside the built-in commands.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use crate::harness::{Output, command};
+
+const GOSSIPCTL: &str = env!("CARGO_BIN_EXE_gossipctl");
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// The commands that the output of `gossipctl --help` lists.
+fn commands(help: &str) -> Vec<&str> {
+    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).filter(|name| !name.is_empty()).collect()
+}
+
+/// What `gossipctl NAME --help` prints beside a program of this name, which calls the same command.
+fn beside_program(name: &str, mode: u32, variables: &[(&str, &str)]) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    let program = dir.path().join(format!("gossipctl-{name}"));
+    // A process of its own writes the file: a child of another test could inherit it while it is open, which prevents its start.
+    let script = format!("#!/bin/sh\necho mine\n{GOSSIPCTL} {name} \"$@\"\n");
+    Output::of(command("sh").args(["-c", "printf %s \"$0\" >\"$1\"", &script]).arg(&program)).ok();
+    fs::set_permissions(&program, fs::Permissions::from_mode(mode)).unwrap();
+    let arguments = [name, if name == "help" { "init" } else { "--help" }];
+    Output::of(command(GOSSIPCTL).args(arguments).env("PATH", dir.path()).envs(variables.iter().copied())).ok()
+}
+
+#[test]
+fn program_of_a_user_comes_before_each_command_that_is_newer_than_0_3_0() {
+    let help = Output::of(command(GOSSIPCTL).arg("--help")).ok();
+    let recorded = fs::read_to_string(Path::new(ROOT).join("tests/released/0.3.0/help.txt")).unwrap();
+    let (_, recorded) = recorded.split_once("$ gossipctl --help\n").unwrap();
+    let (old, new): (Vec<_>, Vec<_>) = commands(&help).into_iter().partition(|name| commands(recorded).contains(name));
+    assert!(old.contains(&"members") && new.contains(&"history"), "{old:?} {new:?}");
+    for name in old {
+        assert!(!beside_program(name, 0o755, &[]).contains("mine\n"), "{name}");
+    }
+    for name in new {
+        let built_in = beside_program(name, 0o644, &[]);
+        assert!(built_in.contains(&format!("Usage: gossipctl {name}")), "{built_in}");
+        assert_eq!(beside_program(name, 0o755, &[]), format!("mine\n{built_in}"));
+    }
+}
+
+#[test]
+fn packaged_units_run_the_built_in_commands() {
+    let mut checked = 0;
+    for unit in fs::read_dir(Path::new(ROOT).join("deploy/systemd")).unwrap() {
+        let text = fs::read_to_string(unit.unwrap().path()).unwrap_or_default();
+        let settings = text.lines().filter_map(|line| line.strip_prefix("Environment=")?.split_once('='));
+        let variables: Vec<_> = settings.collect();
+        for name in text.lines().filter_map(|line| line.split_once("=/usr/bin/gossipctl ")?.1.split(' ').next()) {
+            assert!(!beside_program(name, 0o755, &variables).contains("mine\n"), "{name}");
+            checked += 1;
+        }
+    }
+    assert!(checked >= 3, "{checked}");
+}
