@@ -4,19 +4,17 @@
 //! text back, so that the program still starts with it, and both are tried again. A hidden file beside it ([`UNFINISHED`]) exists
 //! until the command has succeeded, so that a later run of render tries again, too.
 
+use std::convert::Infallible;
 use std::fs;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
 use gossipd::cli::table::printable;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
-use tokio::process::Command;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::command::{Limit, USUAL, execute};
 use crate::api::ProgramReport;
 use crate::client::Client;
 use crate::files::{NewFile, beside, is_special};
@@ -34,8 +32,7 @@ const REPORT_S: u32 = 180;
 pub(super) struct Job {
     output: PathBuf,
     exec: Option<String>,
-    /// Time limit of the command. Zero: none.
-    limit: Duration,
+    limit: Limit,
     /// The last text for a device or pipe, which cannot be read again.
     sent: Option<String>,
     /// When the failed command runs again.
@@ -50,7 +47,7 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn new(output: PathBuf, exec: Option<String>, limit: Duration) -> Self {
+    pub(super) fn new(output: PathBuf, exec: Option<String>, limit: Limit) -> Self {
         let (failed, reason) = (String::new(), String::new());
         Self { output, exec, limit, sent: None, retry: None, pause: RETRY_MIN, failed, reason, is_reported: false }
     }
@@ -76,7 +73,7 @@ impl Job {
 
     /// Writes the text if it differs, and runs the command if it does or has not succeeded yet. If it fails, the file gets its
     /// former text back.
-    pub(super) async fn apply(&mut self, text: &str) -> Result<(), Failure> {
+    pub(super) async fn apply(&mut self, text: &str, client: &Client) -> Result<(), Failure> {
         if self.retry.is_some() && !self.is_due() && text == self.failed {
             return Ok(());
         }
@@ -99,8 +96,14 @@ impl Job {
             done(self);
             return Ok(());
         };
-        let Err(reason) = execute(command, self.limit).await else {
+        let ended = tokio::select! {
+            biased;
+            ended = execute(command, &mut self.limit) => ended,
+            never = report_slowness(client, &path, &mut self.is_reported) => match never {},
+        };
+        let Err(reason) = ended else {
             (self.retry, self.pause) = (None, RETRY_MIN);
+            self.report(client).await;
             let _ = fs::remove_file(&unfinished);
             done(self);
             return Ok(());
@@ -141,35 +144,33 @@ impl Job {
             for_s: REPORT_S,
         };
         // A daemon of 0.1.0 has no such list.
-        if client.report_problem(&format!("render {path}"), &report).await.is_ok() {
+        if client.report_problem(&report_name(&path), &report).await.is_ok() {
             self.is_reported = has_failed;
         }
     }
 }
 
-/// Runs a shell command, and kills it with its children after `limit`.
-///
-/// # Errors
-/// Why it has failed.
-async fn execute(command: &str, limit: Duration) -> Result<(), String> {
-    let mut process = Command::new("sh");
-    process.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true);
-    // At a terminal, the command stays in the foreground: it may ask for a password, and Ctrl-C reaches it.
-    let has_group = !io::stdin().is_terminal();
-    if has_group {
-        process.process_group(0);
-    }
-    let mut child = process.spawn().map_err(|error| error.to_string())?;
-    match timeout(if limit.is_zero() { Duration::MAX } else { limit }, child.wait()).await {
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(status.to_string()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => {
-            if let Some(group) = child.id().filter(|_| has_group).and_then(|id| i32::try_from(id).ok()) {
-                let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-            }
-            Err(format!("killed after {}, see --exec-timeout", humantime::format_duration(limit)))
-        }
+fn report_name(path: &str) -> String {
+    format!("render {path}")
+}
+
+/// Warns each minute that the command of a file still runs.
+async fn report_slowness(client: &Client, path: &str, is_reported: &mut bool) -> Infallible {
+    let mut time = Duration::ZERO;
+    loop {
+        sleep(USUAL).await;
+        time += USUAL;
+        let time = humantime::format_duration(time);
+        let what =
+            format!("the command of 'gossipctl render --output {path}' has run for {time}, and the file waits for it");
+        warn(&what);
+        let remedy =
+            "run the command of --exec by hand to see why it is slow; --exec-timeout sets its limit".to_owned();
+        *is_reported = true;
+        // Without a daemon, the warning is in the log only.
+        let _ = client
+            .report_problem(&report_name(path), &ProgramReport { what: Some(what), remedy, for_s: REPORT_S })
+            .await;
     }
 }
 

@@ -9,6 +9,7 @@
 //! A daemon that has not synced does not know the endpoints of other nodes. Until it has, no service of an existing file is emptied
 //! for that reason: see [`Cluster::writable`].
 
+mod command;
 mod job;
 
 use std::io;
@@ -19,6 +20,7 @@ use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use self::command::Limit;
 use self::job::Job;
 use crate::api::watch::Topic;
 use crate::client::{
@@ -33,8 +35,6 @@ use crate::template::{Context, Template};
 const GATHER_TIME: Duration = Duration::from_millis(20);
 /// Default of `--exec-interval`.
 const EXEC_INTERVAL: &str = "5s";
-/// Default of `--exec-timeout`.
-const EXEC_TIMEOUT: &str = "60s";
 /// The domain of daemons that do not tell it.
 const DNS_DOMAIN_DEFAULT: &str = "gossip.internal";
 
@@ -68,9 +68,10 @@ pub(crate) struct RenderArgs {
     /// traffic leaves the file at once
     #[arg(long, value_name = "DURATION", default_value = EXEC_INTERVAL, value_parser = pause)]
     exec_interval: Duration,
-    /// Time limit of the command: after it, the command is killed and has failed. 0s: no limit
-    #[arg(long, value_name = "DURATION", default_value = EXEC_TIMEOUT, value_parser = pause)]
-    exec_timeout: Duration,
+    /// Time limit of the command: after it, the command is killed and has failed. 0s: no limit. The default doubles with each
+    /// kill up to 1h, and is 1h with --once [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = pause)]
+    exec_timeout: Option<Duration>,
     /// Only these services, also while they have no endpoint; can be repeated [default: all services]
     #[arg(long, value_name = "SERVICE")]
     service: Vec<String>,
@@ -166,10 +167,10 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
     if output == Path::new("-") {
         return Err(Failure::new(Exit::Usage, "--output - needs --once"));
     }
-    let mut job = Job::new(output, exec, exec_timeout);
+    let mut job = Job::new(output, exec, Limit::new(exec_timeout, once));
     let written = cluster.writable(context, &job, None, &service);
     match written {
-        Some(_) => job.apply(&text).await?,
+        Some(_) => job.apply(&text, &client).await?,
         None => warn(&format!(
             "{}; the file stays as it is until a sync. If the other nodes are gone, delete the file and run this again",
             Standing::NotSynced
@@ -240,7 +241,7 @@ async fn follow(
         if is_waiting {
             continue;
         }
-        job.apply(&text).await?;
+        job.apply(&text, client).await?;
         if has_additions {
             shown.next_addition = Instant::now() + shown.interval;
         }
