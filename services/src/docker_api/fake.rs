@@ -1,17 +1,17 @@
 //! Stand-ins for tests: a gossipd of one node that keeps registers, and an engine that has the network `host`.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
-use std::thread;
 
 use gossipd::client::Client;
 use gossipd::record::{NodeId, Role};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use testkit::fake::{self, FakeDaemon};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::api::Api;
@@ -137,65 +137,35 @@ fn register(name: &str, method: &str, body: &Value, state: &mut State) -> (u16, 
     (200, json!({ "register": new, "unconfirmed": [] }))
 }
 
-/// Reads a request: method, path and body.
-fn read(stream: &UnixStream) -> Option<(String, String, Value)> {
-    let mut reader = BufReader::new(stream);
-    let (mut first, mut line, mut length) = (String::new(), String::new(), 0);
-    reader.read_line(&mut first).ok()?;
-    while reader.read_line(&mut line).ok()? > 2 {
-        let header = line.to_ascii_lowercase();
-        if let Some(value) = header.strip_prefix("content-length:") {
-            length = value.trim().parse().unwrap();
-        }
-        line.clear();
-    }
-    let mut body = vec![0; length];
-    reader.read_exact(&mut body).ok()?;
-    let mut words = first.split(' ').map(str::to_owned);
-    Some((words.next()?, words.next()?, serde_json::from_slice(&body).unwrap_or_default()))
+fn send(stream: &UnixStream, status: u16, body: &Value) {
+    fake::send(stream, &fake::json(status, body));
 }
 
-fn send(mut stream: &UnixStream, status: u16, body: &Value) {
-    let head = format!("HTTP/1.1 {status} -\r\ncontent-type: application/json\r\nconnection: close\r\n\r\n");
-    let _ = stream.write_all((head + &body.to_string()).as_bytes());
-}
-
-fn serve(socket: &Path, handle: impl Fn(&UnixStream) + Clone + Send + 'static) {
-    let listener = UnixListener::bind(socket).unwrap();
-    thread::spawn(move || {
-        for stream in listener.incoming() {
-            let handle = handle.clone();
-            thread::spawn(move || handle(&stream.unwrap()));
-        }
-    });
-}
-
-fn serve_gossipd(socket: &Path) {
+fn gossipd() -> FakeDaemon {
     let shared = Shared::default();
-    serve(socket, move |mut stream| {
-        // A connection without a request is a test of the socket.
-        let Some((method, path, body)) = read(stream) else { return };
+    FakeDaemon::handle(move |request, stream| {
+        let (path, body) = (request.target(), serde_json::from_str(&request.body).unwrap_or_default());
         let (state, changed) = &*shared;
         if path.contains("since=") && state.lock().unwrap().is_member {
             let (status, body) = problem("gone", 410, "it is from an earlier run of this daemon");
             return send(stream, status, &body);
         }
         if path.starts_with("/v1/watch") && state.lock().unwrap().is_member {
-            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-type: application/x-ndjson\r\n\r\n");
+            fake::send(stream, &fake::stream(""));
             return watch(stream, &shared);
         }
         let path = path.split('?').next().unwrap();
-        let (status, body) = answer(path, &method, &body, &mut state.lock().unwrap());
+        let (status, body) = answer(path, request.method(), &body, &mut state.lock().unwrap());
         changed.notify_all();
         send(stream, status, &body);
-    });
+    })
 }
 
-fn serve_engine(socket: &Path) {
-    serve(socket, |stream| {
-        let Some((_, path, body)) = read(stream) else { return };
+fn engine() -> FakeDaemon {
+    FakeDaemon::handle(|request, stream| {
+        let body = serde_json::from_str(&request.body).unwrap_or_default();
         let host = json!({ "Name": "host", "Id": HOST_ID, "Scope": "local", "Driver": "host" });
-        match path.as_str() {
+        match request.target() {
             // It tells what it was asked for.
             "/containers/create?name=shell" => send(stream, 201, &body),
             "/info" => send(stream, 200, &json!({ "Swarm": { "LocalNodeState": "inactive" } })),
@@ -204,7 +174,7 @@ fn serve_engine(socket: &Path) {
             path if path.ends_with("/networks/host") || path.ends_with(HOST_ID) => send(stream, 200, &host),
             _ => send(stream, 404, &json!({ "message": "not found by the engine" })),
         }
-    });
+    })
 }
 
 /// An agent with these stand-ins, in no cluster yet.
@@ -212,16 +182,16 @@ pub(super) struct Agent {
     socket: PathBuf,
     pub(super) api: Api,
     _dir: TempDir,
+    _daemons: [FakeDaemon; 2],
 }
 
 impl Agent {
     pub(super) async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
-        serve_gossipd(&path("gossipd"));
-        serve_engine(&path("engine"));
-        let client = Client::connect(&path("gossipd")).await.unwrap();
-        let docker = Docker::new(path("engine"));
+        let (gossipd, engine) = (gossipd(), engine());
+        let client = Client::connect(&gossipd.path()).await.unwrap();
+        let docker = Docker::new(engine.path());
         let api = Api::new(client.clone(), docker, SharedTables::new(), Blobs::new(&path("blobs")));
         let (tables, group) = (api.tables.clone(), dir.path().metadata().unwrap().gid().to_string());
         tokio::spawn(async move { tables.follow(&client).await });
@@ -232,7 +202,7 @@ impl Agent {
         while !socket.exists() {
             tokio::task::yield_now().await;
         }
-        Self { socket, api, _dir: dir }
+        Self { socket, api, _dir: dir, _daemons: [gossipd, engine] }
     }
 
     /// An agent whose node is the manager of a cluster.

@@ -1,7 +1,7 @@
 //! The second cluster of a released version: volumes on two machines, of which swarm6 is down, and a manager with autolock.
 
 use serde_json::Value;
-use testkit::released::fake::FakeDaemon;
+use testkit::released::fake;
 use testkit::released::recorded::{copy_folder, groups, lost, read};
 
 use super::tables;
@@ -34,7 +34,7 @@ fn volumes(machines: &Machines) -> Vec<String> {
 #[tokio::test]
 async fn announcements_of_released_agents_keep_their_fields_homes_and_given_up_volumes() {
     for group in groups() {
-        let daemon = FakeDaemon::start(&group);
+        let daemon = fake::daemon(&group);
         let tables = tables(&daemon).await.1.snapshot();
         assert_eq!(volumes(&tables.volumes.machines), VOLUMES);
         let mut texts = String::new();
@@ -65,7 +65,7 @@ fn file_of_volumes_of_released_agents_keeps_its_fields_and_homes() {
 #[tokio::test]
 async fn sealed_secrets_of_released_agents_open_with_the_key_of_gossipd() {
     for group in groups() {
-        let (daemon, copy) = (FakeDaemon::start(&group), tempfile::tempdir().unwrap());
+        let (daemon, copy) = (fake::daemon(&group), tempfile::tempdir().unwrap());
         // The agent may write its key again.
         copy_folder(&group.join("agent"), copy.path());
         let ((client, tables), blobs) = (tables(&daemon).await, Blobs::new(copy.path()));

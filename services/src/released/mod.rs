@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use gossipd::client::{Client, Update, WatchOptions};
 use gossipd_core::reserved::TASK_LABEL;
 use serde_json::{Value, json};
-use testkit::released::fake::FakeDaemon;
+use testkit::fake::FakeDaemon;
+use testkit::released::fake;
 use testkit::released::recorded::{is_before, lines, lost, versions};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -30,7 +31,7 @@ use crate::model::record::TaskRecord;
 
 /// The tables of an agent whose gossipd says what the released one said.
 async fn tables(daemon: &FakeDaemon) -> (Client, SharedTables) {
-    let client = Client::connect(&daemon.socket).await.unwrap();
+    let client = Client::connect(&daemon.path()).await.unwrap();
     let tables = SharedTables::new();
     let snapshot = client.watch(WatchOptions::default()).next().await.unwrap().unwrap();
     assert!(matches!(snapshot, Update::Snapshot { .. }));
@@ -66,7 +67,7 @@ fn made_with(version: &Path) -> [&'static str; 4] {
 #[tokio::test]
 async fn services_configs_secrets_and_tasks_of_released_versions_are_read() {
     for version in versions() {
-        let daemon = FakeDaemon::start(&version);
+        let daemon = fake::daemon(&version);
         let (_, tables) = tables(&daemon).await;
         let tables = tables.snapshot();
         assert_eq!(
@@ -88,7 +89,7 @@ async fn services_configs_secrets_and_tasks_of_released_versions_are_read() {
 #[tokio::test]
 async fn jobs_virtual_addresses_and_protected_networks_of_released_versions_are_read() {
     for version in versions().iter().filter(|version| !is_before(version, "0.3.0")) {
-        let daemon = FakeDaemon::start(version);
+        let daemon = fake::daemon(version);
         let (_, tables) = tables(&daemon).await;
         let tables = tables.snapshot();
         let batch = tables.services.find("batch").unwrap();
@@ -111,7 +112,7 @@ async fn jobs_virtual_addresses_and_protected_networks_of_released_versions_are_
 #[tokio::test]
 async fn blobs_of_released_versions_are_read() {
     for version in versions().iter().filter(|version| !version.ends_with("0.1.0")) {
-        let daemon = FakeDaemon::start(version);
+        let daemon = fake::daemon(version);
         let (_, tables) = tables(&daemon).await;
         let (tables, blobs) = (tables.snapshot(), Blobs::new(&version.join("agent")));
         let text = |document: &std::sync::Arc<Document<FileSpec>>| {
@@ -234,11 +235,11 @@ fn with_network_ids(mut recorded: Value, networks: &Documents<NetworkSpec>) -> V
 #[tokio::test]
 async fn docker_api_answers_as_released_versions_do() {
     for version in versions() {
-        let daemon = FakeDaemon::start(&version);
+        let daemon = fake::daemon(&version);
         let (client, tables) = tables(&daemon).await;
-        let (socket, networks) = (daemon.socket.with_file_name("docker"), tables.snapshot().overlays.clone());
+        let (socket, networks) = (daemon.path().with_file_name("docker"), tables.snapshot().overlays.clone());
         let api = Api::new(client, Docker::new(PathBuf::from("/nowhere")), tables, Blobs::new(Path::new("")));
-        let (path, group) = (socket.clone(), fs::metadata(&daemon.socket).unwrap().gid().to_string());
+        let (path, group) = (socket.clone(), fs::metadata(&daemon.path()).unwrap().gid().to_string());
         let server = tokio::spawn(async move { sockets::serve(&path, Some(&group), api).await });
         while !socket.exists() && !server.is_finished() {
             tokio::task::yield_now().await;

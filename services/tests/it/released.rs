@@ -32,12 +32,12 @@ fn commands_and_options_of_released_versions_are_still_there() {
 #[test]
 fn tables_of_released_versions_are_the_same() {
     for version in versions() {
-        let daemon = fake::FakeDaemon::start(&version);
+        let daemon = fake::daemon(&version);
         let text = read(&version, "output.txt");
         let mut count = 0;
         for part in text.split("$ gossipctl-service ").skip(1) {
             let (command, old) = part.split_once('\n').unwrap();
-            let new = run(Command::new(AGENT).arg("--socket").arg(&daemon.socket).args(command.split(' ')));
+            let new = run(Command::new(AGENT).arg("--socket").arg(daemon.path()).args(command.split(' ')));
             // Before 0.3.0, names led to the tasks, whatever mode was shown. And the index of a version had another value, which
             // JavaScript did not read exactly.
             let (old, changing) = if is_before(&version, "0.3.0") {
@@ -63,8 +63,8 @@ fn table_of_volumes_begins_with_the_released_columns() {
         row.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).map(str::to_owned).collect()
     };
     for group in groups() {
-        let daemon = fake::FakeDaemon::start(&group);
-        let new = run(Command::new(AGENT).arg("--socket").arg(&daemon.socket).args(["volume", "ls"]));
+        let daemon = fake::daemon(&group);
+        let new = run(Command::new(AGENT).arg("--socket").arg(daemon.path()).args(["volume", "ls"]));
         let text = read(&group, "output.txt");
         let old = text.strip_prefix("$ gossipctl-service volume ls\n").unwrap();
         assert_eq!((old.lines().count(), new.lines().count()), (5, 5), "{new}");

@@ -1,14 +1,15 @@
-//! A fake daemon that answers requests with given bytes, and a sample member.
+//! The HTTP server of all fake daemons and engines, and a sample member.
 
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::thread;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixListener;
 
 /// A request that a [`FakeDaemon`] has received.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,38 +20,47 @@ pub struct ReceivedRequest {
     pub body: String,
 }
 
-/// A listening fake daemon. It ends with the runtime of the test.
+impl ReceivedRequest {
+    pub fn method(&self) -> &str {
+        self.line.split_once(' ').unwrap().0
+    }
+
+    /// Path and query.
+    pub fn target(&self) -> &str {
+        self.line.split_once(' ').unwrap().1
+    }
+}
+
+/// A listening fake daemon. Each connection has a thread, and one request.
 pub struct FakeDaemon {
     dir: TempDir,
 }
 
 impl FakeDaemon {
-    /// Answers each request with the bytes that `respond` returns, and closes the connection.
-    pub fn serve(respond: impl Fn(&ReceivedRequest) -> Vec<u8> + Send + 'static) -> Self {
-        Self::start(respond, false)
-    }
-
-    /// Answers each request with the bytes that `respond` returns, and keeps the connection open.
-    pub fn serve_and_keep_open(respond: impl Fn(&ReceivedRequest) -> Vec<u8> + Send + 'static) -> Self {
-        Self::start(respond, true)
-    }
-
-    fn start(respond: impl Fn(&ReceivedRequest) -> Vec<u8> + Send + 'static, keeps_open: bool) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let fake = Self { dir };
-        let listener = UnixListener::bind(fake.path()).unwrap();
-        tokio::spawn(async move {
-            let mut held = Vec::new();
-            loop {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                // A connection without a request comes from `Client::connect`.
-                let Some(request) = read_request(&mut stream).await else { continue };
-                // The client may have closed the connection, for example at a size limit.
-                let _ = stream.write_all(&respond(&request)).await;
-                held.extend(keeps_open.then_some(stream));
+    /// Gives each request to `handle`, which writes the answer. The connection is closed when `handle` returns.
+    pub fn handle(handle: impl Fn(&ReceivedRequest, &UnixStream) + Send + Sync + 'static) -> Self {
+        let fake = Self { dir: tempfile::tempdir().unwrap() };
+        let (listener, handle) = (UnixListener::bind(fake.path()).unwrap(), Arc::new(handle));
+        thread::spawn(move || {
+            for stream in listener.incoming().map_while(Result::ok) {
+                let handle = Arc::clone(&handle);
+                thread::spawn(move || read_request(&stream).map(|request| handle(&request, &stream)));
             }
         });
         fake
+    }
+
+    /// Answers each request with the bytes that `respond` returns, and closes the connection.
+    pub fn serve(respond: impl Fn(&ReceivedRequest) -> Vec<u8> + Send + Sync + 'static) -> Self {
+        Self::handle(move |request, stream| send(stream, &respond(request)))
+    }
+
+    /// Answers each request with the bytes that `respond` returns, and keeps the connection open.
+    pub fn serve_and_keep_open(respond: impl Fn(&ReceivedRequest) -> Vec<u8> + Send + Sync + 'static) -> Self {
+        Self::handle(move |request, stream| {
+            send(stream, &respond(request));
+            wait_for_close(stream);
+        })
     }
 
     /// Answers all requests with one JSON document.
@@ -63,6 +73,21 @@ impl FakeDaemon {
     pub fn path(&self) -> PathBuf {
         self.dir.path().join("d.sock")
     }
+}
+
+/// Writes an answer. The client may have closed the connection, for example at a size limit.
+pub fn send(mut stream: &UnixStream, bytes: &[u8]) {
+    let _ = stream.write_all(bytes);
+}
+
+/// Returns when the client has closed the connection.
+pub fn wait_for_close(mut stream: &UnixStream) {
+    let _ = io::copy(&mut stream, &mut io::sink());
+}
+
+/// A complete HTTP response with JSON.
+pub fn json(status: u16, body: &Value) -> Vec<u8> {
+    http(&format!("{status} -"), "application/json", &body.to_string())
 }
 
 /// A complete HTTP response.
@@ -95,23 +120,21 @@ pub fn stream(lines: &str) -> Vec<u8> {
     format!("HTTP/1.1 200 OK\r\ncontent-type: application/x-ndjson\r\n\r\n{lines}").into_bytes()
 }
 
-async fn read_request(stream: &mut tokio::net::UnixStream) -> Option<ReceivedRequest> {
-    let mut bytes = Vec::new();
-    loop {
-        if stream.read_buf(&mut bytes).await.ok()? == 0 {
-            return None;
+/// `None`: a connection without a request, such as that of `Client::connect`.
+fn read_request(stream: &UnixStream) -> Option<ReceivedRequest> {
+    let mut reader = BufReader::new(stream);
+    let (mut first, mut line, mut length) = (String::new(), String::new(), 0);
+    reader.read_line(&mut first).ok()?;
+    while reader.read_line(&mut line).ok()? > 2 {
+        if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
+            length = value.trim().parse().unwrap();
         }
-        let text = String::from_utf8_lossy(&bytes);
-        let Some((head, body)) = text.split_once("\r\n\r\n") else { continue };
-        let length = head
-            .lines()
-            .find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length:")?.trim().parse::<usize>().ok())
-            .unwrap_or(0);
-        if body.len() >= length {
-            let line = head.lines().next()?.trim_end_matches(" HTTP/1.1").to_owned();
-            return Some(ReceivedRequest { line, body: body.to_owned() });
-        }
+        line.clear();
     }
+    let mut body = vec![0; length];
+    reader.read_exact(&mut body).ok()?;
+    let line = first.rsplit_once(" HTTP/")?.0.to_owned();
+    Some(ReceivedRequest { line, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
 /// An endpoint of [`member`] without address: the `Endpoint` of gossipd's API.

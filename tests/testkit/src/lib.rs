@@ -5,7 +5,7 @@
 //! | `hosts`, `http` | hosts in network namespaces; requests to an API socket. The simulator's `--real` uses both |
 //! | `skip`, `released_programs` | skips tests that cannot run on this machine; programs of the released version |
 //! | `daemons`, `web` | gossipd as a child process, and clusters of it; web servers and proxies |
-//! | `fake` | a daemon that answers with given bytes |
+//! | `fake` | the HTTP server of all fake daemons |
 //! | `contract` | the bytes between the daemon and the services agent |
 //! | `released` | what released versions stored, answered and printed |
 //! | `turn` | which tests run at the same time |

@@ -9,8 +9,7 @@ use gossipd_core::reserved::TASK_LABEL;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{UnixListener, UnixStream};
+use testkit::fake::{self, FakeDaemon};
 use tokio::time::{sleep, timeout};
 
 use super::*;
@@ -33,24 +32,6 @@ fn parse<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
 }
 
-/// Reads a request: its first line without the version, and its body.
-async fn read_request(stream: &mut BufReader<UnixStream>) -> Option<String> {
-    let (mut first, mut line, mut length) = (String::new(), String::new(), 0);
-    stream.read_line(&mut first).await.ok()?;
-    while line != "\r\n" {
-        line.clear();
-        if stream.read_line(&mut line).await.ok()? == 0 {
-            return None;
-        }
-        let header = line.to_ascii_lowercase();
-        length = header.strip_prefix("content-length:").map_or(length, |value| value.trim().parse().unwrap());
-    }
-    let mut body = vec![0; length];
-    stream.read_exact(&mut body).await.ok()?;
-    let request = first.rsplit_once(" HTTP/")?.0;
-    Some(format!("{request} {}", String::from_utf8(body).unwrap()))
-}
-
 /// A node with one container, and both of its daemons.
 struct Machine {
     runner: Runner,
@@ -62,39 +43,34 @@ struct Machine {
     stuck: Arc<Mutex<&'static str>>,
     done: mpsc::Receiver<Done>,
     _dir: TempDir,
+    _daemons: FakeDaemon,
 }
 
 impl Machine {
     async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("sock");
         let (changes, container) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Mutex::new(Some("running"))));
-        let (listener, log, state) = (UnixListener::bind(&path).unwrap(), Arc::clone(&changes), Arc::clone(&container));
+        let (log, state) = (Arc::clone(&changes), Arc::clone(&container));
         let stuck = Arc::new(Mutex::new("nothing"));
         let is_stuck = Arc::clone(&stuck);
-        tokio::spawn(async move {
-            let mut open = Vec::new();
-            loop {
-                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-                let Some(request) = read_request(&mut stream).await else { continue };
-                if request.contains(*is_stuck.lock().unwrap()) {
-                    open.push(stream);
-                    continue;
-                }
-                let body = answer(&request, *state.lock().unwrap()).to_string();
-                let head = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
-                let _ = stream.write_all((head + &body).as_bytes()).await;
-                if !request.starts_with("GET") && !request.contains("/v1/self/reports/") {
-                    log.lock().unwrap().push(request);
-                }
+        let daemons = FakeDaemon::handle(move |request, stream| {
+            let request = format!("{} {}", request.line, request.body);
+            if request.contains(*is_stuck.lock().unwrap()) {
+                return fake::wait_for_close(stream);
             }
+            let body = answer(&request, *state.lock().unwrap());
+            if !request.starts_with("GET") && !request.contains("/v1/self/reports/") {
+                log.lock().unwrap().push(request);
+            }
+            fake::send(stream, &fake::json(200, &body));
         });
+        let path = daemons.path();
         let client = Client::connect(&path).await.unwrap();
         let (steps, done) = mpsc::channel(RESULTS_MAX);
         let (engine, blobs) = (Arc::new(Docker::new(path)), Blobs::new(dir.path()));
         let access = Access::new(Arc::new(client), engine, SharedTables::new(), Local::default(), blobs);
         let runner = Runner::new(access, dir.path().join("volumes.json"), steps);
-        Self { runner, changes, container, stuck, done, _dir: dir }
+        Self { runner, changes, container, stuck, done, _dir: dir, _daemons: daemons }
     }
 
     /// gossipd tells the present state: the registers of services, and the endpoints of this node.

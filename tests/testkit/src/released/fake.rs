@@ -1,21 +1,12 @@
 //! A daemon that says what a released one said: recorded answers, and the event stream that they make.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::thread;
+use std::path::Path;
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use super::recorded::lines;
-
-pub struct FakeDaemon {
-    pub socket: PathBuf,
-    _dir: TempDir,
-}
+use crate::fake::{self, FakeDaemon};
 
 /// The last answer to each request.
 type Answers = BTreeMap<String, Value>;
@@ -43,43 +34,23 @@ fn snapshot(answers: &Answers) -> String {
     all.map(|line| format!("{line}\n")).collect()
 }
 
-fn answer(stream: &UnixStream, answers: &Answers) {
-    let mut reader = BufReader::new(stream);
-    let mut line = String::new();
-    // A connection without a request is a test of the socket.
-    while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {}
-    let Some(path) = line.split(' ').nth(1) else { return };
+fn answer(path: &str, answers: &Answers) -> Vec<u8> {
     let members = answers["/v1/members"]["members"].as_array().unwrap();
     let member = members.iter().find(|member| path.strip_prefix("/v1/members/") == member["id"].as_str());
-    let body = match answers.get(path).or(member) {
-        Some(answer) => answer.to_string(),
-        None if path.starts_with("/v1/watch") => snapshot(answers),
+    match answers.get(path).or(member) {
+        Some(answer) => fake::json(200, answer),
+        None if path.starts_with("/v1/watch") => fake::stream(&snapshot(answers)),
         // A route and the registers of a later version.
-        None if path == "/v1/cluster/settings" || path.starts_with("/v1/registers/gossipd.cluster") => {
-            let problem =
-                json!({ "type": "urn:gossipd:problem:not-found", "title": "Not found", "status": 404, "detail": path });
-            let _ = (&*stream).write_all(format!("HTTP/1.1 404 Not Found\r\n\r\n{problem}").as_bytes());
-            return;
-        }
+        None if path == "/v1/cluster/settings" || path.starts_with("/v1/registers/gossipd.cluster") => fake::refusal(
+            &json!({ "type": "urn:gossipd:problem:not-found", "title": "Not found", "status": 404, "detail": path }),
+        ),
         None => panic!("no answer to {path} is recorded"),
-    };
-    let _ = (&*stream).write_all(format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\n\r\n{body}").as_bytes());
+    }
 }
 
-impl FakeDaemon {
-    pub fn start(version: &Path) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let socket = dir.path().join("gossipd");
-        let listener = UnixListener::bind(&socket).unwrap();
-        let line =
-            |line: Value| Some((line["request"].as_str()?.strip_prefix("GET ")?.to_owned(), line["answer"].clone()));
-        let answers: Arc<Answers> = Arc::new(lines(version, "api.ndjson").into_iter().filter_map(line).collect());
-        thread::spawn(move || {
-            for stream in listener.incoming() {
-                let answers = Arc::clone(&answers);
-                thread::spawn(move || answer(&stream.unwrap(), &answers));
-            }
-        });
-        Self { socket, _dir: dir }
-    }
+/// The daemon of a recorded version.
+pub fn daemon(version: &Path) -> FakeDaemon {
+    let line = |line: Value| Some((line["request"].as_str()?.strip_prefix("GET ")?.to_owned(), line["answer"].clone()));
+    let answers: Answers = lines(version, "api.ndjson").into_iter().filter_map(line).collect();
+    FakeDaemon::serve(move |request| answer(request.target(), &answers))
 }
