@@ -25,7 +25,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
@@ -34,6 +34,7 @@ use gossipd::api::watch::{Topic, Values};
 use gossipd::api::{AttachRequest, EndpointSpec, EndpointsRequest, InitRequest, JoinRequest, NodeOptions};
 use gossipd::client::{Client, Update, WatchOptions};
 use gossipd::record::Role;
+use testkit::launch::{Launch, wait_for_api};
 
 const NETWORK: &str = "bench";
 const PORT: u16 = 7946;
@@ -60,17 +61,18 @@ impl Daemon {
         let socket = dir.join(format!("{name}.sock"));
         let config = dir.join(format!("{name}.toml"));
         std::fs::write(&config, format!("history.size = '{}MiB'", option("--history-mib", 16))).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_gossipd"));
-        command.args(["run", "--stop-at-end-of-stdin", "--hostname", &name, "--listen-addr", &ip]);
-        command.args(["--port", &PORT.to_string()]).arg("--config").arg(config);
-        command.arg("--state-dir").arg(dir.join(&name)).arg("--socket").arg(&socket);
-        // The daemon stops when this process ends and the pipe closes.
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let end = Instant::now() + Duration::from_secs(20);
-        while std::os::unix::net::UnixStream::connect(&socket).is_err() {
-            assert!(Instant::now() < end, "gossipd does not start");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let state_dir = &dir.join(&name);
+        let launch = Launch {
+            hostname: &name,
+            profile: "lan",
+            config: &config,
+            state_dir,
+            socket: &socket,
+            listen_addr: &ip,
+            port: PORT,
+        };
+        let mut child = launch.command(Command::new(env!("CARGO_BIN_EXE_gossipd"))).spawn().unwrap();
+        wait_for_api(&mut child, &socket).unwrap();
         Self { child, socket, ip }
     }
 

@@ -191,7 +191,7 @@ impl Cluster {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let out = child.stdout.take().unwrap();
         match self.system {
-            System::Gossipd => gossipd::ready(&place),
+            System::Gossipd => gossipd::ready(&mut child, &place),
             System::Serf => {
                 follow(out, follows.unwrap_or(usize::MAX), self.sender.clone(), serf::parse_event);
                 serf::ready(&place);

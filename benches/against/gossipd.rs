@@ -4,13 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use testkit::launch::{Launch, wait_for_api};
 use testkit::web::Program;
 
 use crate::cluster::{Event, Place};
@@ -44,20 +44,14 @@ fn socket(place: &Place) -> PathBuf {
 pub(crate) fn daemon(name: &str, place: &Place) -> Command {
     let config = place.dir.join("gossipd.toml");
     std::fs::write(&config, "").unwrap();
-    let mut command = program(0);
-    command.args(["run", "--stop-at-end-of-stdin", "--profile", "lan", "--hostname", name]);
-    command.arg("--config").arg(config).arg("--state-dir").arg(place.dir.join("state"));
-    command.arg("--socket").arg(socket(place)).args(["--listen-addr", &place.ip, "--port", &PORT.to_string()]);
-    command
+    let (state_dir, socket) = (&place.dir.join("state"), &socket(place));
+    Launch { hostname: name, profile: "lan", config: &config, state_dir, socket, listen_addr: &place.ip, port: PORT }
+        .command(program(0))
 }
 
-/// Waits until the daemon accepts connections.
-pub(crate) fn ready(place: &Place) {
-    let end = Instant::now() + Duration::from_secs(20);
-    while UnixStream::connect(socket(place)).is_err() {
-        assert!(Instant::now() < end, "gossipd does not start");
-        thread::sleep(Duration::from_millis(5));
-    }
+/// Waits until the daemon answers.
+pub(crate) fn ready(daemon: &mut Child, place: &Place) {
+    wait_for_api(daemon, &socket(place)).unwrap();
 }
 
 /// Sends a request, which must succeed.

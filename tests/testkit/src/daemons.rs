@@ -21,6 +21,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::http::{Response, http};
+use crate::launch::{Launch, wait_for_api};
 
 /// The gossipd under test. Only its own package knows where cargo has built it, and the types of its API.
 pub trait Build: 'static {
@@ -321,12 +322,10 @@ impl<B: Build> Node<B> {
     pub fn start(&mut self) {
         self.spawn();
         let socket = self.socket();
-        wait_for(&format!("the API of {}", self.name), || {
-            let (child, _) = self.running.as_mut().unwrap();
-            let exit = child.try_wait().unwrap();
-            assert!(exit.is_none(), "{} exited at its start: {exit:?}\n{}", self.name, self.log());
-            http(&socket, "GET", "/v1/self", "")
-        });
+        let (child, _) = self.running.as_mut().unwrap();
+        if let Err(error) = wait_for_api(child, &socket) {
+            panic!("{}: {error}\n{}", self.name, self.log());
+        }
     }
 
     /// Starts the daemon and waits until it exits, for starts that must fail. Stderr is the log of this run.
@@ -344,25 +343,18 @@ impl<B: Build> Node<B> {
         let program = self.programs.join("gossipd").display().to_string();
         let words: Vec<_> = self.wrapper.iter().chain([&program]).collect();
         let listen = self.listen.clone().unwrap_or_else(|| self.ip.to_string());
-        let at = ["--listen-addr", &listen];
         let mut command = command(words[0]);
-        command
-            .args(&words[1..])
-            .args(["run", "--stop-at-end-of-stdin", "--profile", self.profile, "--hostname", &self.name])
-            .arg("--config")
-            .arg(self.config_path())
-            .arg("--state-dir")
-            .arg(self.state_dir())
-            .arg("--socket")
-            .arg(self.socket())
-            .args(if listen.is_empty() { &[][..] } else { &at })
-            .args(["--port", &self.port.to_string()])
-            .args(&self.flags)
-            // With `--stop-at-end-of-stdin`, the daemon stops when this process ends.
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        command.args(&words[1..]);
+        let launch = Launch {
+            hostname: &self.name,
+            profile: self.profile,
+            config: &self.config_path(),
+            state_dir: &self.state_dir(),
+            socket: &self.socket(),
+            listen_addr: &listen,
+            port: self.port,
+        };
+        let mut child = launch.command(command).args(&self.flags).stderr(Stdio::piped()).spawn().unwrap();
         let stderr = BufReader::new(child.stderr.take().unwrap());
         let log = Arc::clone(&self.log);
         let reader = thread::spawn(move || {

@@ -2,7 +2,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `hosts`, `http` | hosts in network namespaces; requests to an API socket. The simulator's `--real` uses both |
+//! | `hosts`, `http`, `launch` | hosts in network namespaces; requests to an API socket; the start of a daemon. The simulator's `--real` uses them |
 //! | `skip`, `released_programs` | skips tests that cannot run on this machine; programs of the released version |
 //! | `daemons`, `web` | gossipd as a child process, and clusters of it; web servers and proxies |
 //! | `fake` | the HTTP server of all fake daemons |
@@ -31,6 +31,7 @@ pub mod daemons;
 pub mod fake;
 pub mod hosts;
 pub mod http;
+pub mod launch;
 #[cfg(feature = "tests")]
 pub mod released;
 pub mod released_programs;

@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use testkit::hosts::{self, Namespace};
 use testkit::http::http;
+use testkit::launch::{Launch, wait_for_api};
 
 const PORT: u16 = 7946;
 /// Longest wait for an expected state.
@@ -63,17 +64,17 @@ impl Daemon {
         let [program, arguments @ ..] = self.namespace.entry();
         let mut command = Command::new(program);
         command.args(arguments).arg(&self.program);
-        command.args(["run", "--stop-at-end-of-stdin", "--config", "/dev/null", "--state-dir", "/run/state"]);
-        command.args(["--socket", "/run/gossipd.sock", "--hostname", &self.name, "--profile", self.profile]);
-        command.args(["--listen-addr", &self.ip(), "--port", &PORT.to_string()]);
-        let command = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        self.process = Some(command.spawn().context("cannot run nsenter")?);
-        wait_for(&format!("the daemon of {}", self.name), || {
-            if let Some(Ok(Some(status))) = self.process.as_mut().map(Child::try_wait) {
-                bail!("the daemon of {} has ended: {status}", self.name);
-            }
-            Ok(http(&self.socket(), "GET", "/v1/self", "").is_ok())
-        })
+        let launch = Launch {
+            hostname: &self.name,
+            profile: self.profile,
+            config: "/dev/null".as_ref(),
+            state_dir: "/run/state".as_ref(),
+            socket: "/run/gossipd.sock".as_ref(),
+            listen_addr: &self.ip(),
+            port: PORT,
+        };
+        let (process, socket) = (launch.command(command).spawn().context("cannot run nsenter")?, self.socket());
+        wait_for_api(self.process.insert(process), &socket).with_context(|| format!("node {}", self.name))
     }
 
     /// Starts the daemon again. It returns to its cluster.
