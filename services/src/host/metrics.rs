@@ -1,14 +1,11 @@
-//! The Prometheus metrics of the agent. A new one needs a constant, its place in [`ALL`], and a row in `docs/monitoring.md`.
+//! The Prometheus metrics of the agent. A new one needs a static, its place in [`ALL`], and a row in `docs/monitoring.md`.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -23,6 +20,9 @@ const SCRAPES_MAX: usize = 16;
 /// Pause after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
+/// Values of a label, at most.
+const VALUES_MAX: usize = 6;
+
 /// A metric with one label. The names of counters end with `_total`; all others are gauges.
 #[derive(Debug)]
 pub(crate) struct Metric {
@@ -31,113 +31,88 @@ pub(crate) struct Metric {
     /// All values of the label. Their series exist from the start, so that the first increase is visible.
     values: &'static [&'static str],
     meaning: &'static str,
+    /// By the place of the value.
+    numbers: [AtomicU64; VALUES_MAX],
 }
 
-pub(crate) const TASKS: Metric = Metric {
+const fn zeros() -> [AtomicU64; VALUES_MAX] {
+    [const { AtomicU64::new(0) }; VALUES_MAX]
+}
+
+pub(crate) static TASKS: Metric = Metric {
     name: "gossipd_services_tasks",
     label: "state",
     values: &["claimed", "starting", "running", "shutdown", "complete", "failed"],
     meaning: "tasks of this node, with the ended ones that it keeps",
+    numbers: zeros(),
 };
-pub(crate) const STARTS: Metric = Metric {
+pub(crate) static STARTS: Metric = Metric {
     name: "gossipd_services_task_starts_total",
     label: "result",
     values: &["started", "failed"],
     meaning: "tasks that this node has started, or that have failed before they could serve",
+    numbers: zeros(),
 };
-pub(crate) const MESH_PASSES: Metric = Metric {
+pub(crate) static MESH_PASSES: Metric = Metric {
     name: "gossipd_services_mesh_passes_total",
     label: "result",
     values: &["done", "failed"],
     meaning: "passes that compare the network of this machine with the cluster",
+    numbers: zeros(),
 };
-pub(crate) const DNS_QUERIES: Metric = Metric {
+pub(crate) static DNS_QUERIES: Metric = Metric {
     name: "gossipd_services_dns_queries_total",
     label: "result",
     values: &["answered", "forwarded", "failed", "dropped"],
     meaning: "queries of containers: answered by the agent, by another server, by none, or dropped as too many",
+    numbers: zeros(),
 };
 
-const ALL: [&Metric; 4] = [&TASKS, &STARTS, &MESH_PASSES, &DNS_QUERIES];
+static ALL: [&Metric; 4] = [&TASKS, &STARTS, &MESH_PASSES, &DNS_QUERIES];
 
 impl Metric {
-    fn is_counter(&self) -> bool {
-        self.name.ends_with("_total")
+    fn series(&self) -> impl Iterator<Item = (&'static str, &AtomicU64)> {
+        self.values.iter().copied().zip(&self.numbers)
     }
 
     /// Adds one to a counter.
-    pub(crate) fn count(&self, value: &'static str) {
-        metrics::counter!(self.name, self.label => value).increment(1);
+    pub(crate) fn count(&self, value: &str) {
+        self.series()
+            .filter(|(known, _)| *known == value)
+            .for_each(|(_, number)| _ = number.fetch_add(1, Ordering::Relaxed));
     }
 
     /// Sets a gauge.
-    pub(crate) fn set(&self, value: &'static str, count: usize) {
-        metrics::gauge!(self.name, self.label => value).set(u32::try_from(count).unwrap_or(u32::MAX));
-    }
-}
-
-/// The series by name and value of the label.
-#[derive(Debug, Clone)]
-struct Recorder(Arc<BTreeMap<(&'static str, &'static str), Arc<AtomicU64>>>);
-
-impl Recorder {
-    fn new() -> Self {
-        let series = ALL.iter().flat_map(|metric| metric.values.iter().map(|value| (metric.name, *value)));
-        Self(Arc::new(series.map(|key| (key, Arc::default())).collect()))
+    pub(crate) fn set(&self, value: &str, count: usize) {
+        self.series()
+            .filter(|(known, _)| *known == value)
+            .for_each(|(_, number)| number.store(count as u64, Ordering::Relaxed));
     }
 
-    fn series(&self, key: &Key) -> Option<Arc<AtomicU64>> {
-        let wanted = (key.name(), key.labels().next()?.value());
-        self.0.iter().find(|(known, _)| **known == wanted).map(|(_, series)| Arc::clone(series))
-    }
-
-    /// All metrics in the text format of Prometheus.
+    /// The metric in the text format of Prometheus.
     fn render(&self) -> String {
-        let mut text = String::new();
-        for metric @ Metric { name, label, meaning, .. } in ALL {
-            let kind = if metric.is_counter() { "counter" } else { "gauge" };
-            let _ = writeln!(text, "# HELP {name} {meaning}\n# TYPE {name} {kind}");
-            for ((_, value), series) in self.0.iter().filter(|((of, _), _)| of == name) {
-                let bits = series.load(Ordering::Acquire);
-                let number = if metric.is_counter() { bits.to_string() } else { f64::from_bits(bits).to_string() };
-                let _ = writeln!(text, "{name}{{{label}=\"{value}\"}} {number}");
-            }
+        let Self { name, label, meaning, .. } = self;
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let mut text = format!("# HELP {name} {meaning}\n# TYPE {name} {kind}\n");
+        for (value, number) in self.series() {
+            let _ = writeln!(text, "{name}{{{label}=\"{value}\"}} {}", number.load(Ordering::Relaxed));
         }
         text
     }
 }
 
-impl metrics::Recorder for Recorder {
-    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        self.series(key).map_or_else(Counter::noop, Counter::from_arc)
-    }
-
-    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        self.series(key).map_or_else(Gauge::noop, Gauge::from_arc)
-    }
-
-    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::noop()
-    }
-}
-
-/// Records metrics from now on, and answers `GET /metrics` on this address until the program ends.
+/// Answers `GET /metrics` on this address until the program ends.
 ///
 /// # Errors
 /// The address is in use, or not one of this machine.
 pub(crate) async fn start(address: SocketAddr) -> Result<()> {
     let refused = || format!("cannot serve metrics on {address}: choose another address with --metrics-listen");
-    let (listener, recorder) = (TcpListener::bind(address).await.with_context(refused)?, Recorder::new());
-    metrics::set_global_recorder(recorder.clone())?;
+    let listener = TcpListener::bind(address).await.with_context(refused)?;
     tokio::spawn(async move {
         let mut scrapes = JoinSet::new();
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => _ = scrapes.spawn(timeout(TIMEOUT, answer(stream, recorder.clone()))),
+                Ok((stream, _)) => _ = scrapes.spawn(timeout(TIMEOUT, answer(stream))),
                 Err(_) => sleep(ACCEPT_RETRY).await,
             }
             while scrapes.try_join_next().is_some() {}
@@ -149,11 +124,11 @@ pub(crate) async fn start(address: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-async fn answer(stream: TcpStream, recorder: Recorder) -> Result<()> {
+async fn answer(stream: TcpStream) -> Result<()> {
     let mut stream = BufReader::new(stream);
     let head = Head::read(&mut stream).await?;
     let (status, body) = match (head.method.as_str(), head.target.split('?').next()) {
-        ("GET", Some("/metrics")) => ("200 OK", recorder.render()),
+        ("GET", Some("/metrics")) => ("200 OK", ALL.map(Metric::render).concat()),
         _ => ("404 Not Found", "only GET /metrics is answered here\n".to_owned()),
     };
     let kind = "Content-Type: text/plain; version=0.0.4\r\nConnection: close";
@@ -167,13 +142,13 @@ mod tests {
 
     #[test]
     fn each_series_exists_from_the_start_and_follows_its_calls() {
-        let recorder = Recorder::new();
-        metrics::with_local_recorder(&recorder, || {
-            STARTS.count("failed");
-            STARTS.count("failed");
-            TASKS.set("running", 3);
-        });
-        let text = recorder.render();
+        // Other tests change the statics.
+        let [starts, tasks] = [&STARTS, &TASKS].map(|metric| Metric { numbers: zeros(), ..*metric });
+        starts.count("failed");
+        starts.count("failed");
+        tasks.set("running", 3);
+        assert!(ALL.iter().all(|metric| metric.values.len() <= VALUES_MAX));
+        let text = starts.render() + &tasks.render();
         for line in [
             "gossipd_services_task_starts_total{result=\"failed\"} 2",
             "gossipd_services_task_starts_total{result=\"started\"} 0",
