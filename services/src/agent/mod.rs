@@ -57,7 +57,7 @@ async fn connect(socket: &Path, docker: &Docker, tasks: Option<&TaskSocket>) -> 
 /// Runs a part of the agent on a thread of its own, beside the one on which all others run. It ends when the part does.
 ///
 /// # Errors
-/// Those of the part. There is no thread.
+/// The part fails. There is no thread.
 async fn on_own_thread<F: Future<Output = Result<()>>>(
     name: &str,
     part: impl FnOnce() -> F + Send + 'static,

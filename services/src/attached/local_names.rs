@@ -51,7 +51,7 @@ impl LocalNames {
                 let connection = &one.connection;
                 let mut known = self.unused.remove(connection).or_else(|| self.used.remove(connection));
                 if known.is_none() {
-                    // It may have ended meanwhile.
+                    // The container may have ended meanwhile.
                     let inspected = docker.container(id).await;
                     known = inspected.ok().map(|inspected| aliases(&inspected, network));
                 }

@@ -151,7 +151,7 @@ impl OwnAttached {
         }
         let present = container.network_settings.own().and_then(Connection::address);
         let (id, name) = (container.id.clone(), container.name().to_owned());
-        // It has another text from now on.
+        // The container has another text from now on.
         self.lock().remove(&id);
         let (addresses, membership) = (&self.local.addresses, &overlays.membership);
         let same = address_to_keep(container, overlays, subnet).filter(|_| !runs);
@@ -169,7 +169,7 @@ impl OwnAttached {
         let set = vec![Attached { node, id, name, hostname, address, overlays: overlays.clone() }.endpoint()];
         let request = EndpointsRequest { set, ..EndpointsRequest::default() };
         if let Err(error) = self.client.set_endpoints(NETWORK, &request, Some(MESH_WAIT)).await {
-            // It is published again later.
+            // The endpoint is published again later.
             tracing::warn!("container {}: {error:#}", container.name());
         }
         if !is_connected {
@@ -298,7 +298,7 @@ impl OwnAttached {
                 running.push(known.clone());
                 continue;
             }
-            // It may have ended meanwhile.
+            // The container may have ended meanwhile.
             let found = self.docker.container(&one.id).await;
             running.extend(found.ok().and_then(|container| Running::read(me, container)));
         }

@@ -1,7 +1,7 @@
 //! Managers keep the blobs of the cluster. This module finds those that do not: before a manager goes ([`check_handover`]), and for
 //! the findings of `gossipctl status` ([`watch`]).
 //!
-//! It asks the agents what they have, because the endpoint with a node's needs comes too late for a manager that was promoted a moment ago.
+//! The module asks the agents what they have, because the endpoint with a node's needs comes too late for a manager that was promoted a moment ago.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -39,13 +39,13 @@ const NAMES_CHARS_MAX: usize = 300;
 const LOST_REMEDY: &str = "take the data from a backup (see the manual, operations.md), or promote a node that still runs a task with it; else give the services new secrets or configs ('docker service update', for a login with --with-registry-auth), and remove the old ones ('docker secret rm', 'docker config rm')";
 const LACKING_REMEDY: &str = "every manager needs a running services agent and Docker Engine, and room on the disk of the agent's state directory: the data then arrives by itself";
 
-/// Those of the asked blobs that this node keeps. Only its disk counts: an agent that has just started knows no documents yet.
+/// The asked blobs that this node keeps. Only its disk counts: an agent that has just started knows no documents yet.
 pub(crate) fn kept(blobs: &Blobs, mut asked: Vec<String>) -> Vec<String> {
     asked.retain(|hash| is_hash(hash) && (blobs.keeps(Kind::Secret, hash) || blobs.keeps(Kind::Config, hash)));
     asked
 }
 
-/// Those of some blobs that the agent of a node keeps; none: it is of gossipd 0.3.0 or earlier, and cannot tell.
+/// The blobs among these that the agent of a node keeps; none: it is of gossipd 0.3.0 or earlier, and cannot tell.
 async fn ask(client: &Client, node: NodeId, blobs: &Inventory) -> Result<Option<BTreeSet<String>>> {
     let (hashes, mut kept) = (blobs.keys().cloned().collect::<Vec<_>>(), BTreeSet::new());
     for asked in hashes.chunks(ASKED_MAX) {
@@ -138,7 +138,7 @@ fn others_lacking(tables: &Tables, all: &Inventory, lacking: &Inventory) -> BTre
     others.filter(lacks).map(|member| member.id).collect()
 }
 
-/// Those of the blobs that this node lacks of which all other managers say the same.
+/// The blobs that this node lacks, and all other managers too.
 async fn lost(client: &Client, managers: &[Member], mut lacking: Inventory) -> Inventory {
     for manager in managers.iter().filter(|member| !member.is_self && member.services_agent.is_some()) {
         match ask(client, manager.id, &lacking).await {

@@ -232,7 +232,7 @@ impl Blobs {
     /// Stores a blob. `is_manager`: this node keeps secrets for the cluster.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The blob cannot be written.
     pub(crate) fn write(&self, kind: Kind, is_manager: bool, blob: &[u8]) -> Result<()> {
         // A restore runs on another thread, and may write the same file.
         static WRITING: Mutex<()> = Mutex::new(());
@@ -255,7 +255,7 @@ impl Blobs {
     /// A blob that this node has.
     ///
     /// # Errors
-    /// It cannot be read, or decrypted.
+    /// The blob cannot be read, or decrypted.
     pub(crate) fn read(&self, hash: &str) -> Result<Option<Zeroizing<Vec<u8>>>> {
         for path in [self.config(hash), self.memory.join(hash)] {
             if let Some(blob) = read_file(&path)? {
@@ -295,7 +295,7 @@ impl Blobs {
     /// The data of a document, when it has arrived.
     ///
     /// # Errors
-    /// It has not within the time limit.
+    /// The blob has not arrived within the time limit.
     pub(crate) async fn wait_for(
         &self,
         what: &str,

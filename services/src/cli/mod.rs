@@ -273,7 +273,7 @@ mod tests {
         let mut tasks = vec![
             task(1, 20, State::Failed, None),
             task(1, 10, State::Shutdown, Some("c1")),
-            // It has run, so the node can run it.
+            // The task has run, so the node can run it.
             task(2, 10, State::Failed, Some("c2")),
         ];
         assert_eq!(failed_starts(tasks.iter()).map(|task| task.record.at_ms).collect::<Vec<_>>(), [20]);

@@ -29,7 +29,7 @@ impl Tables {
             || self.virtual_addresses.of(&service.id).is_some()
     }
 
-    /// The same for any container.
+    /// Whether only the containers of its networks reach a container.
     pub(crate) fn is_separated_container(&self, membership: &Membership) -> bool {
         let service = membership.service.as_ref().and_then(|name| self.services.find(name));
         service.is_none_or(|service| self.is_separated(service))

@@ -85,7 +85,7 @@ pub(crate) struct Change {
     pub(crate) now_ms: u64,
     /// Tasks of the earlier content have to be replaced.
     pub(crate) replaces_tasks: bool,
-    /// It brings the earlier content back.
+    /// The change brings the earlier content back.
     pub(crate) is_rollback: bool,
     /// See [`Document::is_separated`].
     pub(crate) is_separated: bool,
@@ -113,7 +113,7 @@ pub(crate) struct Documents<T = ServiceSpec> {
     /// The values are shared between the snapshots of the tables.
     registers: BTreeMap<String, Arc<SpecEntry>>,
     documents: BTreeMap<String, Arc<Document<T>>>,
-    /// The same documents, by id.
+    /// The documents by id.
     by_id: BTreeMap<String, Arc<Document<T>>>,
     /// The names with a head whose text has not been read: it is on its way, lost, or of a later version.
     unread: BTreeSet<String>,

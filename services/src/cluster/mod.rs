@@ -376,7 +376,7 @@ impl Tables {
     }
 }
 
-/// The same tables for all parts of the program.
+/// The tables that all parts of the program share.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedTables {
     tables: watch::Sender<Arc<Tables>>,

@@ -31,7 +31,7 @@ pub(crate) struct VirtualAddresses {
     services: BTreeMap<Ipv4Addr, String>,
     /// The same, by service.
     addresses: BTreeMap<String, BTreeSet<Ipv4Addr>>,
-    /// Those whose registers lack [`REASON`].
+    /// The addresses whose registers lack [`REASON`].
     unmarked: BTreeSet<Ipv4Addr>,
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Forwarder(Arc<Mutex<BTreeMap<SocketAddr, Instant>>>);
 struct Task {
     query: Vec<u8>,
     is_tcp: bool,
-    /// It counts among those that wait, until the last server has answered or had its time.
+    /// The query counts as waiting, until the last server has answered or had its time.
     _slot: Arc<OwnedSemaphorePermit>,
 }
 

@@ -299,7 +299,7 @@ fn own_answer(
             answer(Code::Ok, records)
         }
         Found::NoName => answer(Code::NoName, Vec::new()),
-        // It reaches no other name server, and could send data out by names.
+        // An internal container reaches no other name server, and could send data out by names.
         Found::Nothing if !has_way_out && asking.as_deref().is_some_and(is_internal) => {
             answer(Code::ServerFailure, Vec::new())
         }

@@ -123,7 +123,7 @@ impl Api {
         let known = find(&self.tables.snapshot().overlays);
         match self.local_network(reference).await {
             Some(local) if known.is_none() || local == reference => None,
-            // It may have been created a moment ago.
+            // The network may have been created a moment ago.
             None if known.is_none() => find(&self.overlays().await),
             _ => known,
         }
@@ -165,7 +165,7 @@ impl Api {
         Err(refuse(409, message))
     }
 
-    /// The same for a container that gets another name.
+    /// Refuses a new name of a container if a service has that name.
     pub(super) async fn check_new_name(&self, reference: &str, name: &str) -> Result<(), Refusal> {
         let container = self.container(reference).await.ok();
         if container.and_then(|container| container.overlays()).is_some() { self.check_name(name) } else { Ok(()) }

@@ -36,7 +36,7 @@ fn show_networks(container: &mut Value, attached: &Overlays, overlays: &Document
     if let (true, Some(first)) = (mode, attached.membership.networks().next()) {
         config.insert("NetworkMode".to_owned(), name(first).into());
     }
-    // Those that the user has chosen, without the agent.
+    // The name servers that the user has chosen, without the agent.
     let servers = path(spec, "TaskTemplate.ContainerSpec.DNSConfig.Nameservers");
     if config.contains_key("Dns") {
         config.insert("Dns".to_owned(), list(servers).into());

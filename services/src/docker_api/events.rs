@@ -290,7 +290,7 @@ pub(super) async fn serve(mut client: BufReader<UnixStream>, request: &Request, 
                 read?;
                 // The last line may have no end, and was perhaps read before.
                 let is_over = line.is_empty();
-                // Those of the engine and of the cluster, in the order of their times.
+                // The events of the engine and of the cluster, in the order of their times.
                 let event: Value = serde_json::from_slice(&line).unwrap_or_default();
                 let at = field(&event, "timeNano").as_u64().filter(|_| !is_over).unwrap_or(u64::MAX);
                 let earlier = past.iter().take_while(|told| told.at <= at).count();

@@ -166,7 +166,7 @@ fn engine() -> FakeDaemon {
         let body = serde_json::from_str(&request.body).unwrap_or_default();
         let host = json!({ "Name": "host", "Id": HOST_ID, "Scope": "local", "Driver": "host" });
         match request.target() {
-            // It tells what it was asked for.
+            // The engine tells what it was asked for.
             "/containers/create?name=shell" => send(stream, 201, &body),
             "/info" => send(stream, 200, &json!({ "Swarm": { "LocalNodeState": "inactive" } })),
             path if path.starts_with("/events?") => send(stream, 200, &json!({ "Type": "container", "timeNano": 1 })),

@@ -245,10 +245,10 @@ impl TaskLog {
         let opened = timeout(TIMEOUT, open).await.context("the Docker Engine does not answer")?;
         let (container, status, mut log) = opened?;
         match status {
-            // It was created a moment ago.
+            // The task was created a moment ago.
             200 if container.status == 404 => return Ok(()),
             200 => {}
-            // It has no container, or none any more.
+            // The task has no container, or none any more.
             404 => return Ok(()),
             _ => {
                 let mut text = String::new();

@@ -87,7 +87,7 @@ impl Docker {
     /// Connects to the engine.
     ///
     /// # Errors
-    /// It does not run.
+    /// The engine does not run.
     pub(crate) async fn connect(&self) -> io::Result<UnixStream> {
         if self.activation.lock().unwrap_or_else(PoisonError::into_inner).is_stopped(&self.socket) {
             return Err(io::Error::new(io::ErrorKind::ConnectionRefused, "it was stopped"));

@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Process {
     pid: Pid,
-    /// It is the program of the container, which gets the stop signal.
+    /// The process is the program of the container, which gets the stop signal.
     is_first: bool,
 }
 

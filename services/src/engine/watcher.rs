@@ -43,7 +43,7 @@ pub(crate) struct Happened {
 struct Actor {
     #[serde(rename = "ID")]
     id: String,
-    /// Those of a container include its labels.
+    /// The attributes of a container include its labels.
     attributes: Option<BTreeMap<String, String>>,
 }
 

@@ -39,7 +39,7 @@ impl Keeper {
 
     /// Closes the copies of the sockets.
     pub(crate) fn release(mut self) {
-        // It may have ended.
+        // The keeper may have ended.
         let _ = (self.child.kill(), self.child.wait(), fs::remove_file(&self.file));
     }
 }
@@ -53,7 +53,7 @@ pub(crate) fn take_over(file: &Path) -> Option<[OwnedFd; 2]> {
         return None;
     }
     let [first, second] = [1, 2].map(|number| pidfd_getfd(&child, number, PidfdGetfdFlags::empty()).ok());
-    // It may have ended.
+    // The keeper may have ended.
     let _ = pidfd_send_signal(&child, Signal::KILL);
     Some([first?, second?])
 }

@@ -79,7 +79,7 @@ pub(crate) struct Group {
     pub(super) networks: BTreeSet<String>,
     /// Only containers that share one with it reach it.
     pub(super) is_separated: bool,
-    /// It reaches nothing outside of its networks.
+    /// The container reaches nothing outside of its networks.
     pub(super) is_internal: bool,
     /// One of its networks wants encryption.
     pub(super) is_encrypted: bool,

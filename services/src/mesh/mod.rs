@@ -1,6 +1,6 @@
 //! The network agent: a port that a task publishes is reachable on every node, wherever the task runs.
 //!
-//! It is a reconciliation loop. Each pass computes what this machine needs from gossipd's event stream ([`wanted`]), reads what
+//! The agent is a reconciliation loop. Each pass computes what this machine needs from gossipd's event stream ([`wanted`]), reads what
 //! the kernel has, and changes the difference. So it also repairs what it missed while it was not running, and changes by
 //! hand. Nothing is removed when it ends: connections go on. `--cleanup` removes everything.
 //!

@@ -77,7 +77,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
 struct Rule {
     /// As `ip rule` takes it.
     text: String,
-    /// It has `protocol kernel`. systemd-networkd deletes all other rules of other programs when it configures a link.
+    /// The rule has `protocol kernel`. systemd-networkd deletes all other rules of other programs when it configures a link.
     is_lasting: bool,
 }
 

@@ -55,7 +55,7 @@ impl Ruleset {
         }
         let is_comparable = !is_whole && tables.len() == self.tables.len();
         let change = || tables.iter().zip(&self.tables).map(|(new, old)| new.change(old)).collect::<Option<String>>();
-        // It is refused if another program has deleted a part.
+        // A change is refused if another program has deleted a part.
         if !is_comparable || change().is_none_or(|change| run("nft", &["-f", "-"], &change).is_err()) {
             run("nft", &["-f", "-"], &tables.iter().map(Table::whole).collect::<String>())?;
             self.needs_check = false;

@@ -52,7 +52,7 @@ async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
             continue;
         };
         let pid @ 1.. = docker.container(id).await?.state.pid else { continue };
-        // It may have ended.
+        // The container may have ended.
         let inside = rows(&format!("nsenter --target {pid} --net ip -j link show")).unwrap_or_default();
         let is_inside = |[outer, inner]: [u64; 2]| {
             inside

@@ -86,7 +86,7 @@ fn configuration(config: &NetworkConfig, link: &str, private_key: &str) -> Strin
         let Some(key) = key.as_ref().filter(|key| keys.insert(*key)) else { continue };
         let endpoint = SocketAddr::new(address, port);
         let _ = write!(text, "[Peer]\nPublicKey = {key}\nAllowedIPs = {subnet}\nEndpoint = {endpoint}\n");
-        // It begins at once. Later, the packets of containers are enough.
+        // The handshake begins at once. Later, the packets of containers are enough.
         if link == SECURE && !config.secured.contains(subnet) {
             let _ = writeln!(text, "PersistentKeepalive = 1");
         }

@@ -172,7 +172,7 @@ pub(crate) fn unknown_labels(spec: &Value, before: &Value) -> impl Iterator<Item
         .filter(move |key| key.starts_with(LABEL_PREFIX) && !LABELS.contains(&key.as_str()) && !known.contains_key(key))
 }
 
-/// Those labels of a service that say how traffic reaches its tasks.
+/// The labels of a service that say how traffic reaches its tasks.
 pub(super) fn traffic_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let of_traffic = [PREFER_LABEL, PREFER_MIN_LABEL, WEIGHT_LABEL, TAGS_LABEL];
     let found =

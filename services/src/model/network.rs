@@ -79,7 +79,7 @@ pub(crate) struct Membership {
     pub(crate) stack: Option<String>,
     /// By name or id, each with the aliases there.
     networks: Vec<(String, Vec<String>)>,
-    /// Those that it wants instead of the servers of the host (`--dns`).
+    /// The name servers that the container wants instead of the servers of the host (`--dns`).
     pub(crate) name_servers: Vec<IpAddr>,
 }
 

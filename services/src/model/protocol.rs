@@ -13,10 +13,10 @@ use super::ids::fnv1a;
 /// the agents of all nodes know it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rules {
-    /// Those of gossipd 0.1.0. Its services keep them until they are updated.
+    /// The rules of gossipd 0.1.0. Its services keep them until they are updated.
     V1 = 1,
     V2,
-    /// Those of gossipd 0.3.0. The planner knows no earlier rules of agents.
+    /// The rules of gossipd 0.3.0. The planner knows no earlier rules of agents.
     V3,
     V4,
     V5,

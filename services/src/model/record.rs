@@ -120,7 +120,7 @@ impl TaskRecord {
         }
     }
 
-    /// The same task in another state, at this time. `stable_run_ms`: how long it has to run until its earlier failures are forgotten.
+    /// This task in another state, at this time. `stable_run_ms`: how long it has to run until its earlier failures are forgotten.
     pub(crate) fn with_state(self, state: State, error: Option<String>, at_ms: u64, stable_run_ms: u64) -> Self {
         let has_run = self.state == State::Running && at_ms.saturating_sub(self.at_ms) > stable_run_ms;
         let failures = if has_run { 0 } else { self.failures } + u32::from(state == State::Failed);

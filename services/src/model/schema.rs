@@ -42,7 +42,7 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// Those of an object.
+    /// The fields of an object.
     pub(super) const fn fields(&self) -> &'static [Field] {
         if let Object(fields) = self { fields } else { &[] }
     }
@@ -113,13 +113,13 @@ pub(crate) struct Field {
     pub(super) shape: Shape,
     /// That of its value, or of each value in its list or map.
     pub(super) form: Form,
-    /// It has an effect, with all below it. A request that sets any other value is refused.
+    /// The field has an effect, with all below it. A request that sets any other value is refused.
     pub(super) is_used: bool,
     /// What to do instead, if it is refused, or something below it.
     pub(super) way_out: Option<&'static str>,
     /// Why not even a stored spec with this field runs.
     pub(super) unsupported: Option<&'static str>,
-    /// It means the same as no value.
+    /// The value that means the same as no value.
     pub(super) default: Option<(Literal, Fill)>,
     pub(super) sorting: Sorting,
     /// The number of the first agent that knows it. Earlier agents leave the tasks of such a service as they are.

@@ -40,9 +40,9 @@ pub(crate) enum Mode {
 pub(crate) enum OnFailure {
     /// The update stops.
     Pause,
-    /// It goes on.
+    /// The update goes on.
     Continue,
-    /// It stops, and a manager brings the earlier spec back.
+    /// The update stops, and a manager brings the earlier spec back.
     Rollback,
 }
 
@@ -105,7 +105,7 @@ pub(crate) struct Mount {
     /// With templates.
     pub(crate) source: String,
     pub(crate) is_written: bool,
-    /// It has options for the driver, with which an engine that lacks the volume creates it.
+    /// The mount has options for the driver, with which an engine that lacks the volume creates it.
     pub(crate) has_options: bool,
     /// The path of the host that these options bind.
     pub(crate) device: Option<String>,

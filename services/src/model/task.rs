@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The name of a task, and of its container: `SERVICE.SLOT.ID`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TaskName<'a> {
-    /// It may have dots.
+    /// The name of a service may have dots.
     pub(crate) service: &'a str,
     /// A number, or the id of the node for slot 0.
     pub(crate) slot: &'a str,
@@ -53,9 +53,9 @@ pub(crate) enum State {
     Running,
     /// The scheduler has stopped it.
     Shutdown,
-    /// It has ended by itself.
+    /// The task has ended by itself.
     Complete,
-    /// It has ended with an error, or could not start.
+    /// The task has ended with an error, or could not start.
     Failed,
 }
 

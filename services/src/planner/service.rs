@@ -84,9 +84,9 @@ pub(crate) struct Version {
     pub(crate) number: u64,
     /// The spec is an earlier one that has come back.
     pub(crate) is_rollback: bool,
-    /// Those of the agent that has written the spec, if the agents of all nodes know them.
+    /// The rules of the agent that has written the spec, if the agents of all nodes know them.
     pub(crate) rules: Rules,
-    /// Those that the agents of all nodes know.
+    /// The rules that the agents of all nodes know.
     pub(crate) common: Rules,
 }
 
@@ -172,7 +172,7 @@ mod tests {
             (json!({ "Placement": { "MaxReplicas": 1 } }), &replicated, [false, true], [true, true]),
             (json!({}), &global, [false, true], [true, true]),
             (bind("/srv/data"), &global, [false, true], [true, true]),
-            // Those of the node never leave it.
+            // The volumes of the node never leave it.
             (volume(json!({})), &replicated, [false, true], [false, true]),
             (volume(json!({ "Options": { "type": "nfs" } })), &replicated, [false, false], [false, false]),
         ] {

@@ -472,7 +472,7 @@ impl Cluster {
         self.agents.insert(host, Agent::default());
     }
 
-    /// It starts again. The agent deletes the records of the containers that are gone.
+    /// A machine starts again. The agent deletes the records of the containers that are gone.
     fn boot(&mut self, host: usize) {
         let host = self.hosts[host];
         self.world.restart(host);

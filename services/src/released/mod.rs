@@ -221,7 +221,7 @@ fn without_pool(mut answer: Value) -> Value {
 /// 0.1.0 and 0.2.0 said the name of a network where a stack has it. The client looks for its id, so it could not take a service out of one.
 fn with_network_ids(mut recorded: Value, networks: &Documents<NetworkSpec>) -> Value {
     for one in recorded.as_array_mut().into_iter().flatten() {
-        // Those of a service, or of a task.
+        // The networks of a service, or of a task.
         for place in ["/Spec/TaskTemplate/Networks", "/Spec/Networks"] {
             let attached = one.pointer_mut(place).and_then(Value::as_array_mut).into_iter().flatten();
             for target in attached.filter_map(|network| network.get_mut("Target")) {

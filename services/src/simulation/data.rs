@@ -15,7 +15,7 @@ pub(super) struct Files {
     /// The names of the tasks that have written, or other words.
     pub(super) rows: BTreeSet<String>,
     changed: u64,
-    /// It is a volume of a plugin that all machines reach. Its rows are not compared.
+    /// The data is on a volume of a plugin that all machines reach. Its rows are not compared.
     pub(super) is_global: bool,
 }
 

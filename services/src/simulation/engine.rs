@@ -52,9 +52,9 @@ pub(super) struct Program {
     pub(super) phase: Phase,
     pub(super) is_unhealthy: bool,
     exit_code: i64,
-    /// It has got its stop signal.
+    /// The container has got its stop signal.
     ends_at: Option<Instant>,
-    /// It is the task of a job, and has started.
+    /// The container is the task of a job, and has started.
     done_at: Option<Instant>,
     /// The present process of the engine has seen its end.
     is_end_seen: bool,
@@ -76,7 +76,7 @@ pub(super) struct Dockerd {
     pub(super) condition: Condition,
     pub(super) programs: Vec<Program>,
     pub(super) disk: Disk,
-    /// It lists no volumes.
+    /// The engine lists no volumes.
     pub(super) has_broken_plugin: bool,
     /// The image and the slot of each task of a job that has done its work.
     pub(super) done: BTreeSet<(String, u32)>,

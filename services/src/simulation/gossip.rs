@@ -59,7 +59,7 @@ struct Knowledge {
 pub(super) struct Gossipd {
     me: usize,
     pub(super) is_running: bool,
-    /// It takes no news.
+    /// The daemon takes no news.
     pub(super) is_slow: bool,
     /// So many of the next writes of registers fail.
     pub(super) failing_writes: u32,
@@ -147,7 +147,7 @@ impl Gossipd {
         self.reader.iter().for_each(SharedTables::interrupt);
     }
 
-    /// It has stored its own table only. `has_booted`: with its machine.
+    /// The daemon has stored its own table only. `has_booted`: with its machine.
     pub(super) fn start(&mut self, has_booted: bool) {
         let (reader, me) = (self.reader.take(), self.me);
         (self.is_running, self.starts, self.heard) = (true, self.starts + 1, [None; MACHINES]);

@@ -20,7 +20,7 @@ use crate::tasks::access::Access;
 use crate::tasks::runner;
 
 const OBJECTS: [&str; 9] = ["web", "web2", "inner", "global", "volume", "folder", "folder2", "job", NETWORK];
-/// Those of a life with volumes only. Its faults meet a writer more often.
+/// The kinds of services in a life with volumes only. Its faults meet a writer more often.
 const WITH_VOLUMES: [&str; 5] = ["volume", "volume", "volume", "sharer", "reader"];
 /// How long faults last, in seconds.
 const FAULTS_S: [u64; 7] = [0, 1, 3, 7, 13, 20, 40];

@@ -71,7 +71,7 @@ struct Machine {
     /// While it runs: its runner and its tables.
     agent: Option<(AbortHandle, SharedTables)>,
     is_cut_off: bool,
-    /// It has a fault.
+    /// The machine has a fault.
     is_busy: bool,
     /// Until when it may write without the others knowing.
     hidden_until: Option<Instant>,
@@ -208,7 +208,7 @@ fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
     run(seed, async |world| world.live(steps).await)
 }
 
-/// The same for any story.
+/// Runs a story. Returns its trace, and the rule that it has broken.
 fn run(seed: u64, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<String>) {
     // The agents sync their files, which takes no time in memory.
     let disk = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();

@@ -241,7 +241,7 @@ impl Listing {
         let record = &task.record;
         let is_orphaned = record.state.is_live() && !self.is_up(task.node);
         let remark = record.state.is_live().then(|| self.remark(task, document)).flatten();
-        // It has left the mesh, and its container has not ended yet.
+        // The task has left the mesh, and its container has not ended yet.
         let is_stopping = record.state == State::Running && task.addresses.is_empty();
         let is_done = document.spec.is_job() && record.state == State::Complete;
         TaskStatus {

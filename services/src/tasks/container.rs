@@ -84,7 +84,7 @@ pub(crate) struct Started {
 /// What has become of a container that has been started.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// It takes traffic there.
+    /// The task takes traffic at this address.
     Serves(IpAddr),
     Ended(Exit),
 }
@@ -103,7 +103,7 @@ pub(crate) struct Exit {
 pub(crate) struct Stopped {
     /// Its exit code, if it is known.
     pub(crate) code: Option<i64>,
-    /// It had ended by itself before.
+    /// The container had ended by itself before.
     pub(crate) had_ended: bool,
 }
 
@@ -127,15 +127,15 @@ pub(crate) struct TaskContainer {
     pub(crate) record: TaskRecord,
     /// That of its container in the subnet of this node, until the container has ended.
     pub(crate) address: Option<IpAddr>,
-    /// It keeps data on this node.
+    /// The task keeps data on this node.
     pub(crate) is_pinned: bool,
-    /// It writes data that a second task could harm.
+    /// The task writes data that a second task could harm.
     pub(crate) has_data: bool,
     /// No second task of its slot may run on this node.
     pub(crate) is_alone: bool,
     /// The login at the registry that came with the service.
     pub(crate) login: Option<Reference>,
-    /// Those of its service that say how traffic reaches it.
+    /// The labels of the task's service that say how traffic reaches it.
     pub(crate) traffic_labels: BTreeMap<String, String>,
     /// Tells that the task is no longer wanted, while it starts.
     pub(crate) cancelled: Arc<Notify>,

@@ -6,13 +6,13 @@ use gossipd::client::ClientError;
 pub(crate) enum Cause {
     /// The request is wrong.
     Invalid,
-    /// It names an object that does not exist.
+    /// The request names an object that does not exist.
     Missing,
     /// Its name is taken.
     Exists,
     /// This version, or an agent of the cluster, cannot do that.
     Unsupported,
-    /// The same request can succeed later, or on another node.
+    /// The request can succeed later, or on another node.
     Unavailable,
     Failed,
     /// gossipd has refused it, with this status.

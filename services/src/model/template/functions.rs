@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// Where the names have the values of functions with one name as argument, such as `env "HOME"`.
 pub(super) const OF_FILES: &str = "functions";
-/// Those that gossipd 0.3.0 knows.
+/// The functions that gossipd 0.3.0 knows.
 const BASIC: [&str; 6] = ["index", "join", "printf", "env", "secret", "config"];
 const OTHERS: [&str; 12] = ["and", "or", "not", "eq", "ne", "lt", "le", "gt", "ge", "len", "print", "println"];
 

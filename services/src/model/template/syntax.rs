@@ -85,7 +85,7 @@ pub(super) fn invalid(source: &str, reason: &str) -> String {
 #[derive(Debug)]
 pub(super) struct Template<'a> {
     pub(super) nodes: Vec<Node<'a>>,
-    /// It has only what gossipd 0.3.0 knows: fields, texts, `index`, `join` and `printf`.
+    /// The template has only what gossipd 0.3.0 knows: fields, texts, `index`, `join` and `printf`.
     pub(super) is_basic: bool,
 }
 
@@ -107,7 +107,7 @@ struct Parser<'a> {
     depth: u32,
     /// Open `range` blocks.
     loops: u32,
-    /// Those that are declared here.
+    /// The variables that are declared here.
     variables: Vec<&'a str>,
     is_basic: bool,
 }

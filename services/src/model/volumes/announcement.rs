@@ -55,7 +55,7 @@ impl Announcement {
     /// Its endpoints, in the order of their pages.
     ///
     /// # Errors
-    /// It is too long.
+    /// The announcement is too long.
     pub(crate) fn endpoints(&self) -> Result<Vec<EndpointSpec>> {
         let text = serde_json::to_string(self)?;
         let fits = |text: &str| text.len() <= PAGES_MAX * PAGE_BYTES;

@@ -47,7 +47,7 @@ impl Choice {
 pub(crate) enum Presence {
     Up,
     Down,
-    /// It has left, was removed, or was down for so long that gossipd no longer lists it.
+    /// The node has left, was removed, or was down for so long that gossipd no longer lists it.
     Gone,
 }
 

@@ -134,11 +134,11 @@ impl Volume {
 /// What a task does with a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Usage<'a> {
-    /// It reads, or keeps a cache there.
+    /// The task reads, or keeps a cache there.
     Blank,
-    /// It writes, and belongs to a global service.
+    /// The task writes, and belongs to a global service.
     Global,
-    /// It writes.
+    /// The task writes.
     Slot(Writing<'a>),
 }
 

@@ -106,7 +106,7 @@ impl<'a> Search<'a> {
         Ok(Home::Anywhere(Nodes { preferred, excluded: &excluded | &(&open - &near) }))
     }
 
-    /// Those of these nodes on which the new volumes of a slot would be empty.
+    /// The nodes among these on which the new volumes of a slot would be empty.
     fn without_other_data(
         &self,
         needs: &Needs<'_>,

@@ -65,7 +65,7 @@ pub(crate) struct Volumes {
     /// Its labels, for templates.
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) written: Vec<String>,
-    /// Those that its tasks only read.
+    /// The volumes that the service's tasks only read.
     pub(crate) read: Vec<String>,
     /// Its spec is from before the rule about readers, so a slot may stay where it has run.
     pub(crate) may_read_apart: bool,
@@ -138,7 +138,7 @@ pub(crate) struct User {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     Down,
-    /// It is no member.
+    /// The node is no member.
     Gone,
     /// Its agent or its Docker Engine does not answer.
     Silent,
@@ -146,11 +146,11 @@ pub(crate) enum Cause {
     Missing,
     Drained,
     Paused,
-    /// It does not meet the constraints.
+    /// The node does not meet the constraints.
     Excluded,
-    /// It does not reach a shared volume of the task.
+    /// The node does not reach a shared volume of the task.
     Unreached,
-    /// It has no room for a further task.
+    /// The node has no room for a further task.
     Full,
 }
 

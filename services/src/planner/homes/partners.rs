@@ -31,7 +31,7 @@ impl<'a> Search<'a> {
         (partners, names)
     }
 
-    /// Those of these nodes on which a slot keeps its partners from waiting. All nodes, if there is no such node.
+    /// The nodes among these on which a slot keeps its partners from waiting. All nodes, if there is no such node.
     pub(super) fn near_partners(&self, slot: u32, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let (partners, names) = self.partners(slot);
         if partners.is_empty() {

@@ -11,7 +11,7 @@ pub(crate) enum Reason {
     Moved,
     /// Another task serves the slot.
     Duplicate,
-    /// It has not served yet, and the service has another version.
+    /// The task has not served yet, and the service has another version.
     Outdated,
 }
 

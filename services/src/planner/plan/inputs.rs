@@ -45,7 +45,7 @@ pub(crate) struct Service {
     pub(crate) parallelism: u32,
     /// How long a task of a new version has to run until the next slot follows, in milliseconds.
     pub(crate) update_pause_ms: u64,
-    /// The same after the first batch, once a task has shown that the version works.
+    /// The pause after the first batch, once a task has shown that the version works.
     pub(crate) later_pause_ms: u64,
     pub(crate) on_failure: OnFailure,
     /// Failed slots that an update tolerates, in percent.
@@ -59,7 +59,7 @@ pub(crate) struct Service {
     pub(crate) reaching: Option<BTreeSet<NodeId>>,
     /// Its stack has got a service a moment ago, so further services with its volumes may follow.
     pub(crate) is_stack_growing: bool,
-    /// It is replicated, and its tasks write to what other nodes may reach.
+    /// The service is replicated, and its tasks write to what other nodes may reach.
     pub(crate) shares_data: bool,
     /// No two tasks of one slot may run.
     pub(crate) is_exclusive: bool,
@@ -69,7 +69,7 @@ pub(crate) struct Service {
     pub(crate) agent_min: u16,
     /// Its tasks move when nodes differ by more than one.
     pub(crate) may_move: bool,
-    /// It is a job. Its slots begin with 0, as in a Swarm.
+    /// The service is a job. Its slots begin with 0, as in a Swarm.
     pub(crate) job: Option<Job>,
 }
 
@@ -137,7 +137,7 @@ pub(crate) struct Task {
     pub(crate) rank: i32,
     /// Failures in a row in its slot, with its own. For a move: on its node.
     pub(crate) failures: u32,
-    /// It was to replace a task that serves its slot on another node, and has not run.
+    /// The task was to replace a task that serves its slot on another node, and has not run.
     pub(crate) is_move: bool,
     /// Its node has all that the claimed task needs to start.
     pub(crate) is_ready: bool,
@@ -152,9 +152,9 @@ pub(crate) struct Task {
 pub(crate) struct Node {
     /// Since when it is down; none: it is up.
     pub(crate) down_since_ms: Option<u64>,
-    /// It has [failed alone](crate::planner::failures), so it is in no other part of a partition.
+    /// The node has [failed alone](crate::planner::failures), so it is in no other part of a partition.
     pub(crate) has_failed_alone: bool,
-    /// It has announced that its machine shuts down. Its engine gives each task its grace period then.
+    /// The node has announced that its machine shuts down. Its engine gives each task its grace period then.
     pub(crate) is_shutting_down: bool,
     pub(crate) availability: Availability,
     pub(crate) is_manager: bool,

@@ -95,7 +95,7 @@ impl<'a> Planner<'a> {
 
     /// A task that does not serve yet holds up no update, which may be what cures it.
     fn next_of_starting(&self, task: &Task) -> Option<Action> {
-        // It may never serve: its engine may hang.
+        // The successor may never serve: its engine may hang.
         if self.service.is_exclusive && !self.stays(task) && self.has_successor(task) {
             return stop(task, Reason::Moved);
         }

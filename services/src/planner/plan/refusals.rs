@@ -8,13 +8,13 @@ use crate::model::resources::Resources;
 /// Why a node takes no further task of a service. A node with a later reason has passed the earlier conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Refusal {
-    /// It is down, not active, has no agent, or does not meet the constraints.
+    /// The node is down, not active, has no agent, or does not meet the constraints.
     Excluded,
     /// Its agent does not know all that the spec asks for.
     EarlierAgent,
-    /// It does not reach a shared volume of the service.
+    /// The node does not reach a shared volume of the service.
     Unreached,
-    /// It has [`Service::per_node_max`] tasks.
+    /// The node has [`Service::per_node_max`] tasks.
     Full,
     /// What the task reserves is not free there.
     NoRoom,

@@ -79,11 +79,11 @@ fn with_task<T>(
 fn update_is_under_way_until_each_slot_has_run_the_new_version() {
     for (version, state, has_begun, is_under_way) in [
         (4, State::Running, false, true),
-        // It was the only one.
+        // The task was the only task.
         (4, State::Shutdown, true, true),
         (5, State::Failed, true, true),
         (5, State::Running, true, false),
-        // It has failed long after the update.
+        // The task has failed long after the update.
         (5, State::Failed, false, false),
     ] {
         let updates = |view: View<'_>, service: &Service| is_updating(view, service, has_begun);

@@ -16,7 +16,7 @@ use crate::planner::homes::Storage;
 const SETTLE_MS: u64 = 600;
 /// How long a node is down before its tasks no longer count, in milliseconds.
 const DOWN_GRACE_MS: u64 = 500;
-/// The same for exclusive services, whose tasks may write on where they are: as long as Docker Swarm waits. A short fault of the network
+/// The wait for a silent node with exclusive services, whose tasks may write on where they are: as long as Docker Swarm waits. A short fault of the network
 /// starts no second task.
 pub(crate) const EXCLUSIVE_GRACE_MS: u64 = 15_000;
 /// How long a node lacks its agent before its claims, and its tasks without data, no longer count, in milliseconds. gossipd takes about 5 s

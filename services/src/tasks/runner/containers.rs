@@ -33,7 +33,7 @@ pub(super) struct Containers {
     is_old: bool,
     /// The Docker Engine has been asked for a list, and has not answered yet.
     pub(super) is_listing: bool,
-    /// It has not listed them since this process began.
+    /// The engine has not listed the containers since this process began.
     is_first_list: bool,
     /// Containers that belong to no task, and have not ended yet.
     pub(super) has_strays: bool,

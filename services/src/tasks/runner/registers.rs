@@ -1,4 +1,4 @@
-//! What this node knows of steps beyond the records of their tasks, and writes about them into registers
+//! What this node knows of jobs beyond the records of their tasks, and writes about them into registers
 //! ([`completions`](crate::cluster::completions)). It also deletes the registers that agents have written for services that are gone.
 //! One manager is enough for that; if several do it, no harm is done.
 
@@ -33,7 +33,7 @@ pub(super) struct Registers {
 }
 
 impl Registers {
-    /// Adds to a job what this node has learned of it earlier. `decides`: this node writes about steps.
+    /// Adds to a job what this node has learned of it earlier. `decides`: this node writes about jobs.
     pub(super) fn follow(&mut self, tables: &Tables, view: View<'_>, mut service: Service, decides: bool) -> Service {
         let Some(job) = &mut service.job else { return service };
         let (version, slots) = self.known.entry(service.id.clone()).or_default();

@@ -78,7 +78,7 @@ pub(super) enum Done {
         asked: Instant,
         containers: Result<Vec<Listed>>,
     },
-    /// The same for its volumes.
+    /// The engine's list of its volumes.
     ListedVolumes {
         asked: Instant,
         volumes: Result<Inventory>,
@@ -220,7 +220,7 @@ impl Steps {
         let (task, id) = (own.container(id), id.to_owned());
         self.spawn(async move {
             let mut exit = read_exit(&*task.access.engine, &id, was_away).await;
-            // It is unhealthy, or the engine has not answered.
+            // The container is unhealthy, or the engine has not answered.
             if task.has_data && exit.state == State::Failed && exit.code.is_none() {
                 exit.code = task.end().await.ok().and_then(|stopped| stopped.code);
             }

@@ -71,7 +71,7 @@ async fn hold(access: Arc<Access>) {
         };
         tokio::select! {
             biased;
-            // It ends when gossipd is restarted, and after this program has hung.
+            // The lease ends when gossipd is restarted, and after this program has hung.
             _ = access.daemon.hold(request) => sleep(RETRY).await,
             () = has_changed => {}
         }
