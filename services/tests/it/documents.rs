@@ -7,13 +7,8 @@ use crate::cluster::unmet_requirement;
 use crate::skip::skip;
 
 const MANUAL: &str = include_str!("../../../docs/swarm-differences.md");
-const SCENARIOS: [&str; 5] = [
-    include_str!("beside_swarm/jobs.rs"),
-    include_str!("beside_swarm/network.rs"),
-    include_str!("beside_swarm/options.rs"),
-    include_str!("beside_swarm/tasks.rs"),
-    include_str!("beside_swarm/updates.rs"),
-];
+const RESULTS: &str = include_str!("beside_swarm/swarm.txt");
+const EFFECTS: &str = include_str!("beside_swarm/effects.txt");
 
 /// The options that Docker's client lists for a command.
 fn options(command: &str) -> Vec<String> {
@@ -47,24 +42,40 @@ fn manual_lists_every_option_of_the_docker_client() {
     }
 }
 
+/// The headings of a file, each with the text below it.
+fn sections(file: &str) -> impl Iterator<Item = (&str, &str)> {
+    file.split("\n## ").skip(1).map(|section| section.split_once('\n').unwrap())
+}
+
+/// The options of `docker service`, `node` or `stack` whose effect a result of a Swarm has.
+fn compared(kind: &str) -> Vec<&'static str> {
+    let mut options = Vec::new();
+    for (heading, lines) in sections(EFFECTS) {
+        let Some(scenario) = heading.strip_prefix(&format!("{kind}: ")) else { continue };
+        let (_, result) = sections(RESULTS).find(|(name, _)| *name == scenario).unwrap();
+        for (names, effect) in lines.lines().filter_map(|line| line.split_once(' ')) {
+            assert!(result.contains(effect), "--{names}: the result of {scenario} lacks {effect}");
+            options.extend(names.split(','));
+        }
+    }
+    options
+}
+
 #[test]
-fn options_that_work_as_in_a_docker_swarm_are_compared_with_one() {
+fn options_that_work_as_in_a_docker_swarm_have_their_effect_in_a_recorded_result() {
     if let Some(reason) = unmet_requirement(&["docker --version"]) {
         return skip(&reason);
     }
-    let is_used = |option: &str| {
-        let option = format!("--{option}");
-        let mut uses = SCENARIOS.iter().flat_map(|source| source.split(&option).skip(1));
-        uses.any(|rest| rest.starts_with([' ', '=', '"', '\n']))
-    };
     // The rows of other options say what differs.
     let differs = |name: &str| {
         let rows = MANUAL.lines().filter(|line| line.starts_with('|') && !line.starts_with("| as in Docker Swarm"));
         rows.into_iter().any(|row| row.contains(&format!("`--{name}`")))
     };
     for command in ["service create", "service update", "node update", "stack deploy"] {
-        let missing =
-            options(command).into_iter().filter(|option| !is_used(option) && !names(command, option).any(differs));
+        let compared = compared(command.split(' ').next().unwrap());
+        let missing = options(command)
+            .into_iter()
+            .filter(|option| !compared.contains(&option.as_str()) && !names(command, option).any(differs));
         let missing: Vec<_> = missing.collect();
         assert!(missing.is_empty(), "docker {command}: {missing:?}");
     }

@@ -15,6 +15,7 @@ scenarios! {
     shared;
     options_reach_spec_and_container_through_update_and_rollback: options;
     options_of_later_docker_engines_are_stored: later_options;
+    options_that_remove_an_entry_keep_the_other_entries: removals;
     credential_specs_are_refused_and_generic_resources_are_stored: refused_options,
         "refused, created", "| refused | `--credential-spec` |";
     templates_of_configs_have_the_results_of_go: templates;
@@ -151,6 +152,18 @@ fn later_options(side: &Side<'_>) -> String {
     let spec = create_empty(&side, "later", "--health-start-interval 1s --oom-score-adj 5").unwrap();
     let container = &serde_json::from_str::<Value>(&spec).unwrap()["TaskTemplate"]["ContainerSpec"];
     format!("Healthcheck={} OomScoreAdj={}", container["Healthcheck"], container["OomScoreAdj"])
+}
+
+fn removals(side: &Side<'_>) -> String {
+    let options = "--constraint node.labels.a==1 --constraint node.labels.b==2 --sysctl net.ipv4.ip_forward=0 \
+        --sysctl net.core.somaxconn=64 --ulimit nofile=100:200 --ulimit nproc=50";
+    side.docker(&format!("service create --detach --no-resolve-image --replicas 0 --name less {options} small true"));
+    side.docker("service update --detach --constraint-rm node.labels.a==1 --sysctl-rm net.ipv4.ip_forward --ulimit-rm nproc less");
+    let format = "replicas {{.Spec.Mode.Replicated.Replicas}}, {{with .Spec.TaskTemplate}}constraints {{json .Placement.Constraints}}, \
+        sysctls {{json .ContainerSpec.Sysctls}}, ulimits {{json .ContainerSpec.Ulimits}}{{end}}";
+    let shown = side.docker(&format!("service inspect --format '{format}' less"));
+    side.docker("service rm less");
+    shown
 }
 
 fn refused_options(side: &Side<'_>) -> String {
