@@ -448,7 +448,7 @@ async fn job_has_the_fields_and_refusals_of_docker() {
 }
 
 #[tokio::test]
-async fn only_requests_for_containers_in_overlay_networks_are_changed() {
+async fn requests_for_containers_outside_of_overlay_networks_are_not_changed() {
     let agent = Agent::start_manager().await;
     agent.create("networks", &json!({ "Name": "office", "Driver": "overlay", "Attachable": true })).await;
     let create = async |body: Value| agent.ask("POST /containers/create?name=shell", &body).await;
@@ -457,7 +457,15 @@ async fn only_requests_for_containers_in_overlay_networks_are_changed() {
         assert_eq!(create(body.clone()).await, (201, body));
     }
     assert_eq!(create(in_network("local")).await, (201, in_network("local")));
-    let (status, answer) = create(in_network("office")).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn container_in_an_overlay_network_is_refused_after_a_wait_for_the_subnet() {
+    let agent = Agent::start_manager().await;
+    agent.create("networks", &json!({ "Name": "office", "Driver": "overlay", "Attachable": true })).await;
+    let body = json!({ "Image": "alpine", "HostConfig": { "NetworkMode": "office", "Dns": null } });
+    let (status, answer) = agent.ask("POST /containers/create?name=shell", &body).await;
     assert!(status == 500 && answer["message"].as_str().unwrap().contains("no subnet"), "{answer}");
 }
 

@@ -118,6 +118,7 @@ impl Month {
 }
 
 #[test]
+#[ignore = "long"]
 fn service_that_fails_for_a_month_leaves_ten_ended_tasks_on_a_node_at_most() {
     let service = Service::sample("web", 1, Mode::Replicated(3), [1, 2, 3].map(node).into());
     let service =

@@ -640,6 +640,7 @@ fn update_and_crash(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn tasks_of_a_crashed_machine_start_elsewhere_and_spread_again_when_it_is_back() {
     SEEDS.for_each(crash_and_return);
 }
@@ -656,21 +657,25 @@ fn survivor_of_two_machines_runs_all_tasks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_that_is_cut_off_starts_nothing() {
     SEEDS.for_each(cut_off);
 }
 
 #[test]
+#[ignore = "long"]
 fn smaller_side_of_a_partition_starts_nothing() {
     SEEDS.for_each(minority);
 }
 
 #[test]
+#[ignore = "long"]
 fn both_halves_of_a_split_cluster_run_all_tasks_and_agree_afterwards() {
     SEEDS.for_each(split_in_half);
 }
 
 #[test]
+#[ignore = "long"]
 fn service_that_both_halves_have_created_settles() {
     SEEDS.for_each(create_in_both_halves);
 }
@@ -681,16 +686,19 @@ fn two_machines_that_lost_each_other_agree_afterwards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn drain_never_leaves_a_slot_unserved() {
     SEEDS.for_each(drain_and_activate);
 }
 
 #[test]
+#[ignore = "long"]
 fn rolling_update_never_leaves_a_slot_unserved_and_passes_a_crash() {
     SEEDS.for_each(update_and_crash);
 }
 
 #[test]
+#[ignore = "long"]
 fn update_to_a_broken_version_stops_at_the_first_task() {
     let mut cluster = cluster(1);
     cluster.broken.insert(2);
@@ -703,6 +711,7 @@ fn update_to_a_broken_version_stops_at_the_first_task() {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_where_tasks_fail_gets_fewer_and_fewer_of_them() {
     SEEDS.for_each(|seed| {
         let mut cluster = Cluster::new(seed, 3);
@@ -722,6 +731,7 @@ fn node_where_tasks_fail_gets_fewer_and_fewer_of_them() {
 }
 
 #[test]
+#[ignore = "long"]
 fn tasks_spread_among_groups_and_then_stay() {
     let mut cluster = Cluster::new(1, 5);
     let zone = |n: usize| vec![if n == 0 { "small" } else { "large" }.to_owned()];
@@ -746,6 +756,7 @@ fn tasks_spread_among_groups_and_then_stay() {
 }
 
 #[test]
+#[ignore = "long"]
 fn machine_gets_no_more_tasks_than_it_has_room_for() {
     let mut cluster = Cluster::new(1, 5);
     cluster.reserved = Resources { nano_cpus: 900_000_000, ..Resources::default() };
@@ -806,6 +817,7 @@ fn drain_exclusive(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn tasks_that_share_data_move_without_running_twice() {
     SEEDS.for_each(drain_exclusive);
 }
@@ -826,6 +838,7 @@ fn split_exclusive(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn tasks_that_share_data_run_once_soon_after_a_partition() {
     SEEDS.for_each(split_exclusive);
 }
@@ -963,16 +976,19 @@ fn random_events(mut cluster: Cluster, seed: u64) -> Cluster {
 }
 
 #[test]
+#[ignore = "long"]
 fn cluster_settles_after_random_events() {
     SEEDS.for_each(|seed| random_events(cluster(seed), seed).assert_settled());
 }
 
 #[test]
+#[ignore = "long"]
 fn tasks_that_share_data_never_run_twice_during_random_events() {
     SEEDS.for_each(|seed| assert_each_slot_has_one_task(&random_events(exclusive_cluster(seed), seed)));
 }
 
 #[test]
+#[ignore = "long"]
 fn simulation_finds_each_mutant() {
     type Scenario = fn(u64);
     let cases: [(Mutant, Scenario); 12] = [

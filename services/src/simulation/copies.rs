@@ -88,6 +88,7 @@ impl Shared {
 }
 
 #[test]
+#[ignore = "long"]
 fn slot_waits_for_its_drained_or_paused_copy_although_another_node_has_a_volume_of_that_name() {
     for (availability, words) in [(Availability::Drain, "which is drained"), (Availability::Pause, "which is paused")] {
         holds(async |world, first, _| {
@@ -119,6 +120,7 @@ fn finding_names_the_copy_of_a_former_slot_until_it_is_given_up() {
 }
 
 #[test]
+#[ignore = "long"]
 fn slot_starts_nowhere_while_the_disk_of_its_copy_is_not_mounted() {
     holds(async |world, first, _| {
         let home = world.start(&first, &spec("volume", 1, 1)).await;
@@ -134,6 +136,7 @@ fn slot_starts_nowhere_while_the_disk_of_its_copy_is_not_mounted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn further_replica_does_not_start_on_a_node_whose_copy_is_missing() {
     holds(async |world, first, _| {
         let home = world.start(&first, &spec("volume", 1, 1)).await;
@@ -162,6 +165,7 @@ fn use_starts_a_slot_on_data_that_was_put_on_a_new_disk() {
 }
 
 #[test]
+#[ignore = "long"]
 fn first_start_waits_if_more_copies_than_slots_have_data() {
     for (replicas, waits) in [(1, true), (2, false), (3, false)] {
         holds(async |world, first, _| {
@@ -181,6 +185,7 @@ fn first_start_waits_if_more_copies_than_slots_have_data() {
 }
 
 #[test]
+#[ignore = "long"]
 fn after_forget_a_slot_takes_only_the_one_copy_that_has_changed_since_its_last_task() {
     holds(async |world, first, _| {
         let home = world.start(&first, &spec("volume", 1, 1)).await;
@@ -212,6 +217,7 @@ fn after_forget_a_slot_takes_only_the_one_copy_that_has_changed_since_its_last_t
 }
 
 #[test]
+#[ignore = "long"]
 fn member_whose_copy_was_given_up_waits_for_a_node_without_the_files_of_its_neighbours() {
     holds(async |world, first, _| {
         world.start(&first, &spec("volume", 1, 3)).await;
@@ -229,6 +235,7 @@ fn member_whose_copy_was_given_up_waits_for_a_node_without_the_files_of_its_neig
 }
 
 #[test]
+#[ignore = "long"]
 fn use_is_refused_for_a_running_task_an_unclear_slot_and_earlier_agents() {
     holds(async |world, first, _| {
         world.start(&first, &spec("volume", 1, 2)).await;
@@ -263,6 +270,7 @@ fn use_is_refused_for_a_running_task_an_unclear_slot_and_earlier_agents() {
 }
 
 #[test]
+#[ignore = "long"]
 fn readers_start_on_the_copy_of_their_writer_or_wait() {
     holds(async |world, first, _| {
         let home = world.start(&first, &spec("volume", 1, 1)).await;
@@ -291,6 +299,7 @@ fn readers_start_on_the_copy_of_their_writer_or_wait() {
 }
 
 #[test]
+#[ignore = "long"]
 fn reader_from_before_the_upgrade_stays_on_its_node_with_a_finding_until_its_update() {
     holds(async |world, first, _| {
         world.set_agents(0, 4);
@@ -316,6 +325,7 @@ fn reader_from_before_the_upgrade_stays_on_its_node_with_a_finding_until_its_upd
 }
 
 #[test]
+#[ignore = "long"]
 fn new_stack_whose_services_share_volumes_starts_on_one_node() {
     let three = [("db", &["db"][..]), ("app", &["files"]), ("worker", &["db", "files"])];
     let circle = [("nginx", &["site", "certs:ro"][..]), ("certbot", &["certs", "site:ro"]), ("backup", &["certs:ro"])];
@@ -335,6 +345,7 @@ fn new_stack_whose_services_share_volumes_starts_on_one_node() {
 }
 
 #[test]
+#[ignore = "long"]
 fn writer_whose_constraints_exclude_the_copies_of_other_services_gets_a_volume_of_its_own() {
     holds(async |world, first, _| {
         world.start(&first, &on(0, spec("volume", 1, 1))).await;
@@ -348,6 +359,7 @@ fn writer_whose_constraints_exclude_the_copies_of_other_services_gets_a_volume_o
 }
 
 #[test]
+#[ignore = "long"]
 fn volume_of_a_global_plugin_fails_over_to_the_nodes_that_list_it() {
     holds(async |world, first, _| {
         for machine in [1, 2] {

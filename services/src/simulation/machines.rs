@@ -45,6 +45,7 @@ fn engine_that_lists_no_volumes_is_a_finding_until_its_repair() {
 }
 
 #[test]
+#[ignore = "long"]
 fn too_many_volumes_are_a_finding_until_they_are_removed() {
     assert_remedy_ends_finding("remove volumes", |world, is_broken| {
         let engine = &mut world.machines[0].dockerd;

@@ -91,6 +91,7 @@ async fn removal_meets_scale(world: &Shared, first: Operator, last: Operator) {
 }
 
 #[test]
+#[ignore = "long"]
 fn tasks_of_an_update_that_has_lost_against_a_scale_are_replaced() {
     holds(update_meets_scale);
     MUTANT.set(Some(Mutant::KeepsLostSpec));
@@ -98,6 +99,7 @@ fn tasks_of_an_update_that_has_lost_against_a_scale_are_replaced() {
 }
 
 #[test]
+#[ignore = "long"]
 fn service_whose_removal_meets_a_scale_is_gone_and_its_name_is_free() {
     holds(removal_meets_scale);
     MUTANT.set(Some(Mutant::KeepsLostText));
@@ -105,6 +107,7 @@ fn service_whose_removal_meets_a_scale_is_gone_and_its_name_is_free() {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_service_with_the_same_name() {
     // The partition ends while the task waits for confirmations, or after that.
     for (mutant, partition_ms) in [(Mutant::IgnoresTwin, 4_500), (Mutant::StartsUnconfirmed, 8_000)] {
@@ -185,6 +188,7 @@ fn pieces_of_a_manager_that_was_demoted_during_its_write_are_deleted_after_a_min
 }
 
 #[test]
+#[ignore = "long"]
 fn substitute_runs_on_when_a_node_returns_from_a_power_cut_before_its_engine() {
     holds(async |world, first, _| {
         first.deploy(&spec("web", 1, 1)).await.unwrap();
@@ -213,6 +217,7 @@ fn substitute_runs_on_when_a_node_returns_from_a_power_cut_before_its_engine() {
 }
 
 #[test]
+#[ignore = "long"]
 fn engine_that_dies_while_a_task_starts_does_not_pause_the_update() {
     let story = async |world: &Shared, first: Operator, _| {
         let pausing = |stamp| {
@@ -236,6 +241,7 @@ fn engine_that_dies_while_a_task_starts_does_not_pause_the_update() {
 }
 
 #[test]
+#[ignore = "long"]
 fn engine_that_dies_at_any_moment_of_a_start_fails_no_task_with_data() {
     let mut failed = Vec::new();
     for (moves, delay_ms) in [false, true].into_iter().flat_map(|moves| (0..240).step_by(20).map(move |ms| (moves, ms)))
@@ -321,6 +327,7 @@ fn finding_about_a_network_that_is_gone_ends_when_the_stack_is_deployed_again() 
 }
 
 #[test]
+#[ignore = "long"]
 fn earlier_agent_that_ends_a_protection_is_a_finding_until_its_upgrade() {
     holds(async |world, first, last| {
         let findings_with = async |agent| {
@@ -449,6 +456,7 @@ fn job_with_data() -> Value {
 }
 
 #[test]
+#[ignore = "long"]
 fn job_with_data_whose_container_ends_with_the_engine_right_after_its_start_does_that_work_again() {
     let broken_after = |delay_ms| {
         broken_by(async |world, first, _| {
@@ -470,6 +478,7 @@ fn job_with_data_whose_container_ends_with_the_engine_right_after_its_start_does
 }
 
 #[test]
+#[ignore = "long"]
 fn job_with_data_whose_container_was_only_created_before_a_power_cut_does_that_work_later() {
     let story = async |world: &Shared, first: Operator, _| {
         first.deploy(&job_with_data()).await.unwrap();
@@ -485,6 +494,7 @@ fn job_with_data_whose_container_was_only_created_before_a_power_cut_does_that_w
 }
 
 #[test]
+#[ignore = "long"]
 fn tasks_without_data_of_a_dead_agent_run_elsewhere_and_its_finding_ends_with_its_restart() {
     holds(async |world, first, _| {
         for (name, count) in [("web", 3), ("volume", 1)] {

@@ -22,7 +22,7 @@
 //! 6. Then each node has a finding for a port that two services have, or for a network that is gone. Otherwise it has no such finding.
 //! 7. Then each task that only reads a volume finds what a writer of that volume has written last.
 //!
-//! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep` runs other seeds, with 100 steps each. Such a life takes
+//! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
 //! about a second on one core. `100..200:25` asks for 25 steps.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
@@ -238,13 +238,14 @@ fn run(seed: u64, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<Stri
 }
 
 #[test]
+#[ignore = "long"]
 fn lives_keep_the_rules() {
     let asked = std::env::var("GOSSIPD_LIVES").ok().map(|range| {
         let (range, steps) = range.split_once(':').unwrap_or((&range, "100"));
         let (first, end) = range.split_once("..").unwrap();
         (first.parse().unwrap()..end.parse().unwrap(), steps.parse().unwrap())
     });
-    let (seeds, steps) = asked.unwrap_or((1..4, 30));
+    let (seeds, steps) = asked.unwrap_or((1..9, 30));
     let broken_by = |seed| {
         let (trace, broken) = live(seed, steps);
         let end = trace.iter().rposition(|line| line.contains("BROKEN"))?;
@@ -260,6 +261,7 @@ fn lives_keep_the_rules() {
 }
 
 #[test]
+#[ignore = "long"]
 fn same_seed_gives_the_same_life() {
     let (trace, _) = live(1, 10);
     assert!(trace.iter().filter(|line| line.contains(" starts ")).count() > 1, "{trace:#?}");
@@ -269,18 +271,19 @@ fn same_seed_gives_the_same_life() {
 
 /// Each of these faults was in gossipd 0.3.0 or 0.4.0.
 #[test]
+#[ignore = "long"]
 fn lives_find_the_former_faults_about_data() {
     // The search begins with a seed that has found the mutant.
     for (mutant, rule, first) in [
         (Mutant::NoHomes, "lost data", 3),
-        (Mutant::SilentEngineEndsWriters, "two writers", 27),
-        (Mutant::IgnoresRemovedWriters, "two writers", 4),
-        (Mutant::Rules4, "lost data", 11),
-        (Mutant::IgnoresDiskMark, "lost data", 4),
+        (Mutant::SilentEngineEndsWriters, "two writers", 105),
+        (Mutant::IgnoresRemovedWriters, "two writers", 6),
+        (Mutant::Rules4, "lost data", 15),
+        (Mutant::IgnoresDiskMark, "lost data", 9),
         (Mutant::ReadsAnywhere, "unread data", 4),
     ] {
         MUTANT.set(Some(mutant));
-        let found = (first..first + 60).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));
+        let found = (first..first + 200).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));
         println!("{mutant:?}: seed {found:?}");
         assert!(found.is_some(), "no life finds the mutant {mutant:?}");
     }

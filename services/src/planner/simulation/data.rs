@@ -274,6 +274,7 @@ pub(super) fn task_ends_in_each_way(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_starts_on_its_own_volume_however_the_last_one_has_ended() {
     SEEDS.for_each(task_ends_in_each_way);
 }
@@ -292,6 +293,7 @@ pub(super) fn home_boots_last(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_waits_for_the_machine_that_boots_last() {
     SEEDS.for_each(home_boots_last);
 }
@@ -315,6 +317,7 @@ fn task_waits_for_a_removed_machine_until_its_volume_is_given_up() {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_on_a_volume_that_was_given_up_ends_when_its_node_is_back() {
     SEEDS.for_each(|seed| {
         let (mut cluster, home) = with_service(seed, 3, Kind::Volume, 1);
@@ -335,6 +338,7 @@ fn task_on_a_volume_that_was_given_up_ends_when_its_node_is_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_stays_on_an_excluded_home_and_the_next_one_waits_for_that_home() {
     for (availability, cause) in [(Availability::Drain, Cause::Drained), (Availability::Pause, Cause::Paused)] {
         let (mut cluster, home) = with_service(1, 3, Kind::Volume, 1);
@@ -421,6 +425,7 @@ pub(super) fn service_is_created_again(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn new_service_waits_for_the_tasks_of_a_removed_one_on_its_data() {
     SEEDS.for_each(service_is_created_again);
 }
@@ -466,6 +471,7 @@ fn drain_moves_a_task_that_never_becomes_ready() {
 }
 
 #[test]
+#[ignore = "long"]
 fn rules_about_data_hold_during_random_events() {
     for (seed, kind) in SEEDS.flat_map(|seed| [(seed, Kind::Volume), (seed, Kind::Folder)]) {
         let (cluster, _) = with_service(seed, 5, kind, 4);

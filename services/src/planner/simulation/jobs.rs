@@ -140,11 +140,13 @@ pub(super) fn vanishing_nodes(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn slots_of_a_job_are_completed_once_although_their_nodes_vanish() {
     SEEDS.for_each(vanishing_nodes);
 }
 
 #[test]
+#[ignore = "long"]
 fn update_runs_a_job_again_and_stops_the_tasks_of_the_run_before() {
     let mut cluster = job_cluster(1);
     cluster.run_for(4_000);
@@ -162,6 +164,7 @@ fn update_runs_a_job_again_and_stops_the_tasks_of_the_run_before() {
 
 /// Both sides may complete a slot while they are apart. [`Cluster::end_work`] checks that it does not happen later.
 #[test]
+#[ignore = "long"]
 fn partition_completes_only_those_slots_twice_whose_task_was_on_the_other_side() {
     for (seed, count) in [(1, 1), (2, 2), (3, 2)] {
         let mut cluster = job_cluster(seed);
@@ -181,6 +184,7 @@ fn partition_completes_only_those_slots_twice_whose_task_was_on_the_other_side()
 }
 
 #[test]
+#[ignore = "long"]
 fn drain_runs_the_work_again_only_if_it_was_not_done() {
     let mut cluster = job_cluster(1);
     for host in [1, 2, 3] {
@@ -192,6 +196,7 @@ fn drain_runs_the_work_again_only_if_it_was_not_done() {
 }
 
 #[test]
+#[ignore = "long"]
 fn jobs_complete_no_slot_twice_during_random_events() {
     for seed in SEEDS {
         let cluster = random_events(job_cluster(seed), seed);

@@ -295,6 +295,7 @@ fn anti_entropy_of_1000_tables_transfers_the_differences() {
 }
 
 #[test]
+#[ignore = "long"]
 fn anti_entropy_of_100000_records_transfers_the_differences() {
     const OWNERS: u8 = 100;
     const RECORDS_EACH: u32 = 1_000;

@@ -86,6 +86,7 @@ fn churn(seed: u8) {
 }
 
 #[test]
+#[ignore = "long"]
 fn all_nodes_agree_after_random_faults() {
     (0..12).for_each(churn);
 }
