@@ -150,6 +150,10 @@ fn lost_data_is_named_until_a_remedy_ends_that(swarm: &mut [Swarm<'_>], daemon: 
     let (host, daemon) = (swarm[0].host, restore(&mut swarm[0], daemon, "--exclude services.tar"));
     let all = "config former, config large, secret old, secret pw, secret spare, the login of service private";
     wait_for_findings(host, &[&format!("the data of {all} {IS_LOST}")], &[]);
+    assert!(run(host, &format!("{{ {}; echo exit $?; }}", gossipctl(host, "status"))).1.contains("exit 11\n"));
+    // The packaged alert for problems has this series.
+    let metrics = http(host.socket().as_ref(), "GET", "/metrics", "").unwrap().body;
+    assert!(metrics.contains("gossipd_findings{code=\"data-lost\",severity=\"problem\"} 1"), "{metrics}");
     assert!(back_up(host, "lacking.tar").unwrap().contains(all));
     swarm[0].docker("secret rm old");
     swarm[0].docker("config rm former");
