@@ -214,12 +214,15 @@ fn find_targets(cluster: &Cluster, swarm: &[Swarm<'_>]) {
     let words =
         ["prometheus", "--config.file", &config, "--storage.tsdb.path", &data, "--web.listen-address=127.0.0.1:9090"];
     let _prometheus = Running::start(&host.namespace, &host.log("prometheus.log"), &words, &[]);
-    let redis = swarm[0].docker("service ps -q --no-trunc --filter desired-state=running redis");
-    let tasks: Vec<_> = redis.lines().map(|id| format!("\"__meta_dockerswarm_task_id\":\"{id}\"")).collect();
-    let nodes = (1..=3).map(|n| format!("\"__meta_dockerswarm_node_hostname\":\"swarm{n}\""));
-    let expected: Vec<_> = nodes.chain(tasks).collect();
-    assert_eq!(expected.len(), 6);
     wait_for("the targets of Prometheus", || {
+        // A task may be moving back to the node that was drained.
+        let redis = swarm[0].docker("service ps -q --no-trunc --filter desired-state=running redis");
+        let tasks = redis.lines().map(|id| format!("\"__meta_dockerswarm_task_id\":\"{id}\""));
+        let nodes = (1..=3).map(|n| format!("\"__meta_dockerswarm_node_hostname\":\"swarm{n}\""));
+        let expected: Vec<_> = nodes.chain(tasks).collect();
+        if expected.len() != 6 {
+            return Err(redis);
+        }
         let targets = host.namespace.sh("busybox wget -qO - http://127.0.0.1:9090/api/v1/targets")?;
         if expected.iter().all(|label| targets.contains(label)) { Ok(()) } else { Err(targets) }
     });
