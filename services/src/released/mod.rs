@@ -239,7 +239,7 @@ async fn docker_api_answers_as_released_versions_do() {
         let (client, tables) = tables(&daemon).await;
         let (socket, networks) = (daemon.path().with_file_name("docker"), tables.snapshot().overlays.clone());
         let api = Api::new(client, Docker::new(PathBuf::from("/nowhere")), tables, Blobs::new(Path::new("")));
-        let (path, group) = (socket.clone(), fs::metadata(&daemon.path()).unwrap().gid().to_string());
+        let (path, group) = (socket.clone(), fs::metadata(daemon.path()).unwrap().gid().to_string());
         let server = tokio::spawn(async move { sockets::serve(&path, Some(&group), api).await });
         while !socket.exists() && !server.is_finished() {
             tokio::task::yield_now().await;
