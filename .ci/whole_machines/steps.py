@@ -99,7 +99,8 @@ def boot_with_user_data(lab: Lab, machine: Machine, files: list[Path], holds_loc
     commands = ["mount -o ro LABEL=CIDATA /mnt"]
     if holds_lock:
         (seed / "hold.py").write_text(HOLD_LOCK)
-        commands.append("setsid --fork python3 /mnt/hold.py >/dev/null 2>&1")
+        # In a unit of its own: systemd kills the children of cloud-init if any of its modules fails.
+        commands.append("systemd-run --no-block --property=DefaultDependencies=no python3 /mnt/hold.py")
     (seed / "vendor-data").write_text(f"#cloud-config\nbootcmd: {json.dumps(commands)}\n")
     for file in [*lab.packages.glob("*.deb"), *files]:
         shutil.copy(file, seed / re.sub(r"_.*\.deb$", ".deb", file.name))
