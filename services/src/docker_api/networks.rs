@@ -106,6 +106,13 @@ fn check_driver(body: &Value) -> Result<(), Refusal> {
     }
 }
 
+impl Document<NetworkSpec> {
+    /// Whether a spec or a container means this network: by its name, its id, or the id of a network that was merged into it.
+    pub(super) fn is_meant_by(&self, reference: &str) -> bool {
+        reference == self.name || reference == self.id || self.spec.has_merged(reference)
+    }
+}
+
 impl Api {
     /// A field of a network of the local engine, by its name or id.
     async fn local_network_field(&self, reference: &str, name: &str) -> Option<String> {
@@ -301,7 +308,7 @@ impl Api {
     pub(crate) async fn remove_network(&self, reference: &str) -> Option<Reply> {
         let networks = self.overlays().await;
         let document = networks.find(reference).cloned()?;
-        let is_own = |one: &str| one == document.name || one == document.id || document.spec.has_merged(one);
+        let is_own = |one: &str| document.is_meant_by(one);
         let what = format!("network {}", document.name);
         if let Err(refusal) = self.check_unused(&what, |one| one.spec.membership.networks().any(is_own)) {
             return Some(Err(refusal));

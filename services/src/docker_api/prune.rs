@@ -16,7 +16,7 @@ use super::refusal::Reply;
 use crate::cluster::Tables;
 use crate::cluster::documents::Documents;
 use crate::host::clock::now_unix_ms;
-use crate::model::document::{Document, Spec as _};
+use crate::model::document::Document;
 use crate::model::json::{field, labels, list};
 use crate::model::network::NetworkSpec;
 
@@ -54,8 +54,8 @@ impl Api {
         let has_attachable = overlays.all().any(|network| network.spec.is_attachable);
         let needed = if has_attachable { self.networks_of_containers().await } else { None };
         let is_needed = |network: &Document<NetworkSpec>| {
-            let is_meant = |one: &String| *one == network.id || *one == network.name || network.spec.has_merged(one);
-            network.spec.is_attachable && needed.as_ref().is_none_or(|needed| needed.iter().any(is_meant))
+            network.spec.is_attachable
+                && needed.as_ref().is_none_or(|needed| needed.iter().any(|one| network.is_meant_by(one)))
         };
         for network in overlays.all().filter(|one| one.created_ms <= until_ms && !is_needed(one)) {
             let labels = labels(&network.content);

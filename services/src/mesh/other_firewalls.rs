@@ -42,7 +42,7 @@ enum Way {
     FromNodes,
     /// The packets for the device inside the tunnel.
     Inside,
-    /// The queries of containers. Nobody drops them on purpose, so a single rule counts as a firewall here.
+    /// The queries of containers for the name server. The agent reports any rule that drops all of these queries, not only a chain's policy.
     ToNames,
 }
 
