@@ -207,7 +207,12 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
 impl Shared {
     /// Whether it matters where processes of this machine listen: one may be a name server, or have a published port.
     fn listeners_matter(&self) -> bool {
-        self.docker.is_some() || self.tables.snapshot().network.endpoints().any(|endpoint| !endpoint.ports.is_empty())
+        self.docker.is_some() || self.has_ports()
+    }
+
+    /// Whether any endpoint publishes a port.
+    fn has_ports(&self) -> bool {
+        self.tables.snapshot().network.endpoints().any(|endpoint| !endpoint.ports.is_empty())
     }
 }
 
@@ -254,8 +259,9 @@ impl Agent {
         let daemon = cluster
             .map(|cluster| Daemon { advertised: cluster.advertise_addr.ip(), listening: cluster.listen_addr.ip() });
         self.silent_nodes.ask(&self.shared.tables.snapshot().members).await;
-        let has_listeners = self.shared.listeners_matter();
-        if has_listeners {
+        let has_ports = self.shared.has_ports();
+        // For a name server of the machine, the first pass and `needs_pass` read the sockets often enough.
+        if has_ports || self.kernel.applied().is_none() && self.shared.listeners_matter() {
             self.surroundings.read_listeners();
         }
         if self.kernel.is_comparison_due() {
@@ -265,7 +271,7 @@ impl Agent {
         let labels = self.labels(me)?;
         let tables = self.shared.tables.snapshot();
         // The lists may be incomplete again, or have their first port. The next pass follows at once.
-        if tables.standing() != standing || !has_listeners && self.shared.listeners_matter() {
+        if tables.standing() != standing || !has_ports && self.shared.has_ports() {
             return Ok(());
         }
         match self.step(&tables, me, &labels) {

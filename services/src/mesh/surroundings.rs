@@ -9,7 +9,7 @@ use super::pool::Overlaps;
 use crate::host::listeners::{self, Listening};
 use crate::model::net::Pool;
 
-/// Interval of looking for processes that listen on a published port.
+/// Interval of looking for processes that listen on a published port, or on port 53.
 const LISTENING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -38,13 +38,14 @@ impl Surroundings {
         }
     }
 
-    /// Whether the sockets have changed. Looks every [`LISTENING_INTERVAL`] at most, as the list takes milliseconds, and only if the sockets
+    /// Reads the sockets, and returns whether they have changed. Looks every [`LISTENING_INTERVAL`] at most, as the list takes milliseconds, and only if the sockets
     /// `matter`.
     pub(super) fn has_other_listeners(&mut self, matter: impl FnOnce() -> bool) -> bool {
         if self.looked.is_some_and(|at| at.elapsed() < LISTENING_INTERVAL) {
             return false;
         }
         self.looked = Some(Instant::now());
-        matter() && listeners::read().is_some_and(|found| found != self.listening)
+        let changed = matter().then(listeners::read).flatten().filter(|found| *found != self.listening);
+        changed.map(|found| self.listening = found).is_some()
     }
 }
