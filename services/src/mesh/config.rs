@@ -138,6 +138,8 @@ pub(crate) struct NetworkConfig {
     pub(crate) has_containers: bool,
     /// This machine, and the containers of its other bridges, get names at the address of the bridge: no other name server listens there.
     pub(crate) has_names_for_host: bool,
+    /// The firewall of the operator names the address to which gossipd 0.4.0 has forwarded queries, so the queries still go there.
+    pub(crate) keeps_former_names_address: bool,
     /// Tasks on nodes that are down.
     pub(crate) lost: BTreeSet<SocketAddr>,
     /// Published ports that do not lead to their tasks on this node.

@@ -25,7 +25,6 @@ use super::config::{BRIDGE, Backends, NetworkConfig, OWN_LINKS, SECURE, TABLE, T
 use super::return_path;
 use super::table::{SUBNETS, Table};
 use super::{names, other_firewalls, separation};
-use crate::host::names_link;
 
 /// Bit of the connection mark for connections to published ports and virtual addresses.
 pub(crate) const MARK: &str = "0x08000000";
@@ -183,7 +182,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     // Until the other node answers there, these packets wait: TCP sends them again.
     let secret = format!("oifname \"{TUNNEL}\" ip saddr @secret ip daddr @subnets drop");
     let secret = if config.is_encrypted { "" } else { &secret };
-    let names = names_link::ADDRESS;
+    let names = names::address(config);
     // The tunnel takes smaller packets than the tasks and their clients send. Without its route, a packet for a container would leave in
     // plain text by the default route.
     let forward = format!(

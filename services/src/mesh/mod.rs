@@ -132,6 +132,8 @@ struct Agent {
     secure_link: SecureLink,
     kernel: Kernel,
     probes: Probes,
+    /// See [`NetworkConfig::keeps_former_names_address`]. The firewall is read at the start.
+    keeps_former_names_address: bool,
     /// When this node may claim a subnet: the other nodes' claims have arrived by then.
     claim_due: Option<Instant>,
     /// When this node goes on although gossipd has not synced.
@@ -228,6 +230,7 @@ impl Agent {
             secure_link: SecureLink::new(args.encrypted),
             kernel: Kernel::new(args.vxlan_id, shared.local.clone(), veths),
             probes: Probes::default(),
+            keeps_former_names_address: shared.docker.is_some() && names::is_former_address_named(),
             claim_due: None,
             sync_due: None,
             problem: None,
@@ -325,6 +328,7 @@ impl Agent {
         Step::Apply(Box::new(inputs.config(Settings {
             data_path_port: self.args.data_path_port,
             has_containers: self.shared.docker.is_some(),
+            keeps_former_names_address: self.keeps_former_names_address,
             mtu_max: tables.overlays.all().filter_map(|network| network.spec.mtu).min(),
             secured: self.secure_link.answered.clone(),
             separation: separation::separate(tables, &self.shared.local.addresses, me, is_container),

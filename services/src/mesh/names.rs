@@ -1,18 +1,34 @@
 //! The rules that lead queries for the address of the bridge to the [namespace](crate::host::names_link) of the name server.
 
-use super::config::{BRIDGE, NetworkConfig};
+use std::net::Ipv4Addr;
+
+use super::config::{BRIDGE, NetworkConfig, TABLE};
 use super::table::Table;
-use crate::host::names_link::{ADDRESS, LINK};
+use crate::host::names_link::{ADDRESS, LINK, SOCKETS};
+use crate::host::tools::run_line;
 
 /// The names of the bridges that Docker makes by itself.
 const DOCKER_BRIDGES: [&str; 2] = ["docker*", "br-*"];
 
-/// Adds the rules for queries, and the chain `names` for forwarded packets to [`ADDRESS`].
+/// Whether the firewall of another program names [`SOCKETS`]. gossipd 0.4.0 has forwarded the queries to that address, and an operator may admit
+/// only that address.
+pub(super) fn is_former_address_named() -> bool {
+    let own = format!("inet {TABLE} {{");
+    let listed = ["nft list ruleset", "iptables-save"].map(|line| run_line(line).unwrap_or_default()).join("\ntable ");
+    listed.split("table ").any(|table| !table.starts_with(&own) && table.contains(&SOCKETS.to_string()))
+}
+
+/// The destination of forwarded queries.
+pub(super) const fn address(config: &NetworkConfig) -> Ipv4Addr {
+    if config.keeps_former_names_address { SOCKETS } else { ADDRESS }
+}
+
+/// Adds the rules for queries, and the chain `names` for forwarded packets to [`address`].
 pub(super) fn add_rules(config: &NetworkConfig, table: &mut Table) {
     table.chain("names", &format!("oifname \"{LINK}\" ct status dnat accept\nreject"));
     let Some(own) = config.subnet().filter(|_| config.has_containers) else { return };
     let gateway = own.gateway();
-    let lead = format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {ADDRESS}");
+    let lead = format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {}", address(config));
     let others = DOCKER_BRIDGES.into_iter().filter(|_| config.has_names_for_host);
     let rules: Vec<_> =
         std::iter::once(BRIDGE).chain(others).map(|link| format!("iifname \"{link}\" {lead}")).collect();

@@ -5,14 +5,16 @@
 //! becomes a finding.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNEL, TUNNELS};
+use super::names;
 use super::table::Table;
-use crate::host::names_link::{ADDRESS, LINK};
+use crate::host::names_link::LINK;
 use crate::host::tools::{field, run_line};
 use crate::model::problem::{Kind, Problem};
 
@@ -156,7 +158,7 @@ impl OtherFirewalls {
     pub(super) fn finding(&self, config: &NetworkConfig) -> Option<Problem> {
         let (way, chain) = match self.found.first_key_value()? {
             (way, Firewall::Chain(chain)) => (way, chain),
-            (_, Firewall::Rule(chains)) => return Some(dropped_queries(chains)),
+            (_, Firewall::Rule(chains)) => return Some(dropped_queries(chains, names::address(config))),
             (_, Firewall::Firewalld) => {
                 let what = "firewalld refuses the packets of other nodes for the tasks of this node";
                 let remedy =
@@ -184,13 +186,13 @@ impl OtherFirewalls {
 }
 
 /// The finding about queries that a rule of `iptables`, or of these chains, drops.
-fn dropped_queries(chains: &[String]) -> Problem {
+fn dropped_queries(chains: &[String], address: Ipv4Addr) -> Problem {
     let inserts: Vec<_> = chains.iter().map(|chain| format!("insert rule {chain} oifname {LINK} accept")).collect();
     let nft = if inserts.is_empty() { String::new() } else { format!("nft '{}'; ", inserts.join("; ")) };
     Problem::new(
         Kind::Mesh,
         format!(
-            "the containers of this node find no service by its name: its firewall drops their queries to {ADDRESS}"
+            "the containers of this node find no service by its name: its firewall drops their queries to {address}"
         ),
         format!(
             "run {nft}iptables -I FORWARD -o {LINK} -j ACCEPT, and add the rules to the file from which the firewall is loaded"

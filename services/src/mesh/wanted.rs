@@ -79,6 +79,7 @@ type Tiers<'a> = BTreeMap<Traffic, Vec<Candidate<'a>>>;
 pub(crate) struct Settings {
     pub(crate) data_path_port: u16,
     pub(crate) has_containers: bool,
+    pub(crate) keeps_former_names_address: bool,
     pub(crate) mtu_max: Option<u64>,
     pub(crate) secured: BTreeSet<Subnet>,
     pub(crate) separation: Separation,
@@ -310,7 +311,8 @@ impl Inputs<'_> {
 
     /// The network configuration of this machine.
     pub(crate) fn config(&self, settings: Settings) -> NetworkConfig {
-        let Settings { data_path_port, has_containers, mtu_max, secured, separation } = settings;
+        let Settings { data_path_port, has_containers, keeps_former_names_address, mtu_max, secured, separation } =
+            settings;
         let subnets = self.subnets();
         let (own, others) = self.places(&subnets);
         let can_encrypt = |node| self.gateway(node).is_some_and(|one| one.labels.contains_key(CAN_ENCRYPT_LABEL));
@@ -320,6 +322,7 @@ impl Inputs<'_> {
             own,
             data_path_port,
             has_containers,
+            keeps_former_names_address,
             has_names_for_host: own.is_some_and(|own| !self.has_name_server_at(own.subnet.gateway())),
             mtu_max,
             secured,

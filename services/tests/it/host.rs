@@ -130,6 +130,20 @@ fn names_work_if_link_local_addresses_are_dropped_and_dropped_queries_are_a_find
 }
 
 #[test]
+fn names_work_behind_a_firewall_that_admits_only_the_address_of_the_released_version() {
+    let prepare = |cluster: &Cluster| {
+        let rules = "ct state established accept; ip daddr 169.254.210.53 accept;";
+        let chain = format!("chain out {{ type filter hook forward priority -1; policy drop; {rules} }}");
+        cluster.hosts[0].namespace.sh(&format!("nft 'table inet own {{ {chain}; }}'")).unwrap();
+    };
+    on_machines((1, present_programs()), prepare, |machines| {
+        let machine = &machines[0];
+        machine.swarm.docker("network create --driver overlay office");
+        finds(machine, &create(machine, machine, "web", ""), "web", VIRTUAL);
+    });
+}
+
+#[test]
 fn host_and_default_bridge_get_names_at_the_bridge_until_the_host_has_a_name_server_there() {
     on_machines(
         (1, present_programs()),
