@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gossipd_client::api::watch::{Cause, Change, Object, Values};
 use gossipd_client::api::{
     Attachment, Capacity, Conflict, Degraded, Endpoint, EndpointRef, EndpointSpec, ManagerStatus, Member, Platform,
-    Port, Problem, ProblemKind, REACH_KEY, SHUTDOWN_KEY, Service, SpecEntry,
+    Port, Problem, ProblemKind, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, Service, SpecEntry,
 };
 use gossipd_core::node;
 use gossipd_core::node::endpoints::store::{self, RecordChange};
@@ -205,7 +205,12 @@ pub(super) fn api_member(member: node::Member, me: NodeId, health: &node::Health
 fn metadata(record: Option<&NodeMeta>, is_unreached: bool) -> BTreeMap<String, String> {
     let mut metadata = record.map(|record| record.details.metadata.clone()).unwrap_or_default();
     let shuts_down = record.is_some_and(|record| *record.shuts_down);
-    for (key, value, is_set) in [(REACH_KEY, "indirect", is_unreached), (SHUTDOWN_KEY, "announced", shuts_down)] {
+    let cannot_store = record.is_some_and(|record| *record.cannot_store);
+    for (key, value, is_set) in [
+        (REACH_KEY, "indirect", is_unreached),
+        (SHUTDOWN_KEY, "announced", shuts_down),
+        (STORAGE_KEY, "failing", cannot_store),
+    ] {
         metadata.remove(key);
         metadata.extend(is_set.then(|| (key.to_owned(), value.to_owned())));
     }

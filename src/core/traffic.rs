@@ -24,6 +24,8 @@ pub enum Announced {
     Restart,
     /// Its machine shuts down. The node is suspect, and its programs have their grace period.
     Shutdown,
+    /// Its disk refuses writes, so it cannot tell that a task has ended.
+    CannotStore,
 }
 
 /// What the reader knows about the machine of a node that does not answer.
@@ -65,7 +67,10 @@ impl Observed {
         let is_doubtful = status == Status::Suspect && machine != Machine::LostDaemon;
         if is_cut_off || is_silent && machine != Machine::LostDaemon {
             Traffic::None
-        } else if is_doubtful || announced == Announced::Shutdown || availability == Some(Availability::Drain) {
+        } else if is_doubtful
+            || matches!(announced, Announced::Shutdown | Announced::CannotStore)
+            || availability == Some(Availability::Drain)
+        {
             Traffic::LastResort
         } else {
             Traffic::Takes
@@ -104,6 +109,7 @@ mod tests {
             (with(Availability::Drain, Suspect), LastResort, true),
             (Observed { machine: Machine::LostDaemon, ..with(Availability::Drain, Down) }, LastResort, true),
             (after(Announced::Shutdown, Suspect), LastResort, true),
+            (after(Announced::CannotStore, Ready), LastResort, true),
             (on(Machine::WithoutDaemon, Down), None, true),
             (after(Announced::Restart, Suspect), None, false),
             (after(Announced::Shutdown, Down), None, false),

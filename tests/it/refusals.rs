@@ -324,6 +324,12 @@ fn node_with_a_full_disk_reports_it_and_confirms_no_writes() {
     let doctor = worker.ctl(&["doctor"]);
     assert!(doctor.code == 11 && doctor.stdout.contains("storage"), "{doctor:#?}");
     assert_eq!(worker.get("/v1/health?strict=true").status, 503);
+    let wait_until_told = |is_failing| {
+        wait_for("the manager to learn of the disk", || {
+            let member = manager.member(&worker.id()).unwrap();
+            if member.cannot_store() == is_failing { Ok(()) } else { Err(format!("{member:?}")) }
+        });
+    };
 
     // The worker applies the spec entry, but does not confirm it, because it cannot store it.
     let id = worker.id();
@@ -331,9 +337,11 @@ fn node_with_a_full_disk_reports_it_and_confirms_no_writes() {
     let output = drain("drain");
     assert!(output.stderr.contains("have not confirmed it yet") && output.stderr.contains(&id), "{output:#?}");
     assert_eq!(worker.member(&id).unwrap().availability, Some(gossipd::record::Availability::Drain));
+    wait_until_told(true);
 
     fs::remove_file(dir.join("fill")).unwrap();
     wait_storage_finding(&worker, false);
+    wait_until_told(false);
     // The worker then stores the earlier spec entries without a new request.
     wait_for("a confirmation", || {
         let output = drain("pause");

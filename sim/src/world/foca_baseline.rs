@@ -235,6 +235,7 @@ impl Baseline {
             | Command::Metadata(_)
             | Command::ServicesAgent(_)
             | Command::Shutdown
+            | Command::CannotStore(_)
             | Command::Certificates { .. }
             | Command::TrustAnchors(_)
             | Command::FollowRestoredManager(_)

@@ -810,5 +810,6 @@ pub(crate) fn node_meta(name: &str, role: Role, addr: SocketAddr, now: Now) -> N
         protocols: Since::default(),
         services_agent: Since::default(),
         shuts_down: Since::default(),
+        cannot_store: Since::default(),
     }
 }

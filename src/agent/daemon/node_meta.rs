@@ -94,6 +94,7 @@ impl Daemon {
             protocols: Since::default(),
             services_agent: Since(lock(&self.state).services_agent()),
             shuts_down: Since::default(),
+            cannot_store: Since::default(),
         }
     }
 }

@@ -11,7 +11,7 @@ const fn code_of(kind: ReportKind) -> FindingCode {
         Kind::DataLost => FindingCode::DataLost,
         Kind::DataLacking | Kind::DataOfOthers | Kind::Autolock => FindingCode::DataAtRisk,
         Kind::Open => FindingCode::ServiceOpen,
-        Kind::Conflicts => FindingCode::ServiceTrouble,
+        Kind::Conflicts | Kind::Slots => FindingCode::ServiceTrouble,
         Kind::Tasks => FindingCode::TasksFailing,
         Kind::Volumes => FindingCode::VolumeTrouble,
         Kind::Mesh | Kind::Tunnel | Kind::Names | Kind::HostNames | Kind::Attached => FindingCode::NetworkTrouble,

@@ -325,6 +325,9 @@ impl Task {
 
     fn flush(&mut self) {
         self.retry_persist();
+        if let Some(is_failing) = self.write_behind.take_news() {
+            self.node.handle_command(self.clock.now(), Command::CannotStore(is_failing));
+        }
         loop {
             while let Some(effect) = self.node.poll_effect() {
                 self.carry_out(effect);

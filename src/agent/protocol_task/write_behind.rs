@@ -7,6 +7,7 @@
 //! - Own spec entries and endpoints: they take effect only after the write.
 //! - After a failed write there is one attempt every second until the disk accepts a write, even if nothing else waits.
 //!   So the finding `storage` ends by itself.
+//! - The node tells the other nodes while its disk refuses writes ([`WriteBehind::take_news`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -22,6 +23,8 @@ use crate::agent::storage::files::StateError;
 
 /// Time between two attempts to write to a disk that refuses.
 const RETRY: Duration = Duration::from_secs(1);
+/// How long after a refused write the disk counts as failing. A full disk takes some small writes between refusals.
+const FAILING_FOR: Duration = Duration::from_secs(5);
 /// Changes of own spec entries that may wait for the disk; more are refused.
 const OWN_SPECS_MAX: usize = 256;
 /// Deltas of own tables that may wait for the disk; more writes are refused.
@@ -98,6 +101,10 @@ pub(super) struct WriteBehind {
     not_before: Option<Instant>,
     /// The error of the last write, if it failed. An error that repeats is logged once.
     error: Option<String>,
+    /// Until when the disk counts as failing.
+    failing_until: Option<Instant>,
+    /// The other nodes were told that the disk fails.
+    is_announced: bool,
 }
 
 impl WriteBehind {
@@ -115,6 +122,8 @@ impl WriteBehind {
             is_writing: false,
             not_before: None,
             error: None,
+            failing_until: None,
+            is_announced: false,
         }
     }
 
@@ -154,7 +163,15 @@ impl WriteBehind {
 
     /// When [`WriteBehind::start_write`] must be called even if nothing else happens.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.not_before.filter(|_| !self.is_writing && !self.is_idle())
+        let retry = self.not_before.filter(|_| !self.is_writing && !self.is_idle());
+        retry.into_iter().chain(self.failing_until).min()
+    }
+
+    /// Whether the disk fails, if that has changed since the last call.
+    pub(super) fn take_news(&mut self) -> Option<bool> {
+        self.failing_until.take_if(|until| *until <= Instant::now());
+        let is_failing = self.failing_until.is_some();
+        (std::mem::replace(&mut self.is_announced, is_failing) != is_failing).then_some(is_failing)
     }
 
     /// Nothing waits, and the last write succeeded.
@@ -230,6 +247,7 @@ impl WriteBehind {
             self.error = text;
         }
         self.not_before = Some(Instant::now() + RETRY);
+        self.failing_until = Some(Instant::now() + FAILING_FOR);
         for (slot, new) in specs {
             self.specs.entry(slot).or_insert(new);
         }

@@ -3,7 +3,7 @@
 use super::Member;
 use crate::record::near::{Nearness, Place, REGION_LABEL, ZONE_LABEL};
 
-pub use gossipd_core::reserved::{REACH_KEY, SHUTDOWN_KEY};
+pub use gossipd_core::reserved::{REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY};
 
 impl Member {
     /// Whether the node is up, while the daemon that lists it does not reach it itself: the link between both is broken. Its
@@ -15,6 +15,11 @@ impl Member {
     /// Whether the machine of the node has announced that it shuts down. The node is suspect, and its services are about to end.
     pub fn is_shutting_down(&self) -> bool {
         self.metadata.contains_key(SHUTDOWN_KEY)
+    }
+
+    /// Whether the disk of the node refuses writes. The node cannot change its endpoints, so they may be outdated.
+    pub fn cannot_store(&self) -> bool {
+        self.metadata.contains_key(STORAGE_KEY)
     }
 
     /// The region of the node: as a manager has labelled it, else as it says itself.

@@ -60,6 +60,7 @@ fn meta(n: u8) -> NodeMeta {
         protocols: Since(Protocol::SPOKEN),
         services_agent: Since::default(),
         shuts_down: Since::default(),
+        cannot_store: Since::default(),
     }
 }
 

@@ -234,6 +234,8 @@ pub enum Command {
     Maintenance(u16),
     /// Announce that the machine shuts down. All nodes list this node as suspect until its process ends. It stays a member.
     Shutdown,
+    /// Announce whether the disk refuses writes.
+    CannotStore(bool),
     /// A spec entry is on the disk ([`Effect::StoreSpec`]).
     SpecStored {
         /// The hash of the entry's slot.

@@ -518,6 +518,9 @@ impl Node {
             Command::Leave => members.leave(parts, now, |meta| meta.left = true),
             Command::Maintenance(seconds) => members.leave(parts, now, |meta| meta.maintenance_s = seconds),
             Command::Shutdown => members.update_own_meta(parts.core, now, |meta| meta.shuts_down = Since(true)),
+            Command::CannotStore(is_so) => {
+                members.update_own_meta(parts.core, now, |meta| meta.cannot_store = Since(is_so));
+            }
             Command::AddContacts(addresses) => {
                 members.add_contacts(parts.core.me.addr, addresses);
                 parts.core.timers.set(now.mono, Alarm::Rejoin);

@@ -84,6 +84,7 @@ pub(super) fn node_meta(n: u8) -> NodeMeta {
         protocols: Since::default(),
         services_agent: Since::default(),
         shuts_down: Since::default(),
+        cannot_store: Since::default(),
     }
 }
 

@@ -13,9 +13,10 @@ use super::text::validate_hostname;
 use super::words::{Availability, Role};
 
 /// The format of encoded [`NodeMeta`]. A later format appends fields and never changes existing ones, so every reader
-/// can decode the prefix that it knows. Format 2 has appended `protocols` and `services_agent`, format 3 `shuts_down`.
+/// can decode the prefix that it knows. Format 2 has appended `protocols` and `services_agent`, format 3 `shuts_down`,
+/// and format 4 `cannot_store`.
 #[cfg(feature = "node")]
-pub const META_FORMAT: u8 = 3;
+pub const META_FORMAT: u8 = 4;
 
 /// Metadata of a node. Only the node itself writes it, and replaces it as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub struct NodeMeta {
     pub services_agent: Since<2, Option<u16>>,
     /// Its machine shuts down, so its services are about to end. The process still runs.
     pub shuts_down: Since<3, bool>,
+    /// Its disk refuses writes. A node publishes only what it has stored, so its endpoints stay as they are.
+    pub cannot_store: Since<4, bool>,
 }
 
 /// The protocols that a node speaks. `wire::protocol` describes them.
@@ -151,6 +154,7 @@ impl NodeMeta {
             protocols: _,
             services_agent: _,
             shuts_down: _,
+            cannot_store: _,
         } = self;
         details.validate()?;
         validate_hostname(hostname)?;
@@ -190,6 +194,7 @@ mod tests {
             protocols: Since::default(),
             services_agent: Since::default(),
             shuts_down: Since::default(),
+            cannot_store: Since::default(),
         };
         for good in [0, 1, MAINTENANCE_S_MAX] {
             assert_eq!(meta(good).validate(), Ok(()));

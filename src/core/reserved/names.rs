@@ -104,6 +104,8 @@ names! {
     REACH_KEY = "gossipd.reach", Label, Daemon, 4;
     /// Key in the metadata of a member, with the value `announced`: its machine shuts down.
     SHUTDOWN_KEY = "gossipd.shutdown", Label, Daemon, 4;
+    /// Key in the metadata of a member, with the value `failing`: its disk refuses writes, so its endpoints may be outdated.
+    STORAGE_KEY = "gossipd.storage", Label, Daemon, 5;
     /// Label of an endpoint that is a task, with its record. Label of the container, with the name of its task.
     TASK_LABEL = "gossipd.task", Label, Agent, 1;
     /// Label of the endpoint of a container that a user has started in overlay networks, and option of the engine's network.
@@ -156,6 +158,8 @@ names! {
     JOBS = "jobs/", Register, Agent, 3;
     /// Volumes that an operator has given up or chosen.
     VOLUMES = "gossipd/volumes/", Register, Agent, 4;
+    /// What has happened to the present version of a service: the end of its update, and the slots that have run.
+    PAST = "gossipd/past/", Register, Agent, 5;
     /// The addresses of two managers whose groups have merged, separated by a space.
     GROUPS_MET = "gossipd/groups-met", Register, Daemon, 5;
     /// The validity of new certificates.

@@ -15,6 +15,8 @@ pub enum ReportKind {
     Attached,
     /// Tasks do not start on this node.
     Tasks,
+    /// A slot has no task, and gets none: its only run was lost, or no node claims it.
+    Slots,
     /// Tasks wait for volumes, or a volume has further copies.
     Volumes,
     /// Writes have met, or the agent of another node does not answer.
@@ -33,13 +35,14 @@ pub enum ReportKind {
 
 impl ReportKind {
     /// All kinds.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Mesh,
         Self::Tunnel,
         Self::Names,
         Self::HostNames,
         Self::Attached,
         Self::Tasks,
+        Self::Slots,
         Self::Volumes,
         Self::Conflicts,
         Self::Open,
@@ -57,7 +60,8 @@ impl ReportKind {
             Self::Names => &["names"],
             Self::HostNames => &["host-names"],
             Self::Attached => &["attached"],
-            Self::Tasks => &["services"],
+            Self::Tasks => &["services", "services-2"],
+            Self::Slots => &["slots-1", "slots-2"],
             Self::Volumes => &["volumes-1", "volumes-2", "volumes-3", "volumes-4"],
             Self::Conflicts => &["conflicts-1", "conflicts-2", "conflicts-3", "conflicts-4"],
             Self::Open => &["services-open"],

@@ -530,10 +530,16 @@ fn node_metadata_is_decoded_and_verified() {
     check_formats("metadata body", META_FORMAT, (&written.body, &sample()), |body| {
         SignedMeta { body, ..written.clone() }.meta()
     });
-    // Format 1 does not have the last three fields.
+    // Format 1 does not have the last four fields.
     let of_format_1 = |meta| {
         let protocols = Since(Protocols { oldest: 1, latest: 1 });
-        NodeMeta { protocols, services_agent: Since(None), shuts_down: Since(false), ..meta }
+        NodeMeta {
+            protocols,
+            services_agent: Since(None),
+            shuts_down: Since(false),
+            cannot_store: Since(false),
+            ..meta
+        }
     };
     assert_eq!(signed_meta().meta(), Ok(of_format_1(sample())));
     let labels = [("rack".to_owned(), "7".to_owned())];
@@ -547,7 +553,14 @@ fn node_metadata_is_decoded_and_verified() {
         labels: labels.clone().into(),
         metadata: labels.into(),
     };
-    let meta = NodeMeta { left: true, maintenance_s: 10, details, shuts_down: Since(true), ..sample() };
+    let meta = NodeMeta {
+        left: true,
+        maintenance_s: 10,
+        details,
+        shuts_down: Since(true),
+        cannot_store: Since(true),
+        ..sample()
+    };
     let signed = SignedMeta::sign(CLUSTER, &credential(), signed_meta().head, &meta);
     let bytes = golden(&line_of("metadata with details", META_FORMAT), &codec::encode(&signed));
     for (bytes, expected) in [(bytes, meta.clone()), (recorded("metadata with details"), of_format_1(meta))] {

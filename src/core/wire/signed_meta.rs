@@ -196,6 +196,7 @@ mod tests {
             protocols: Since(Protocols { oldest: u8::MAX, latest: u8::MAX }),
             services_agent: Since(Some(u16::MAX)),
             shuts_down: Since(true),
+            cannot_store: Since(true),
             ..sample()
         };
         let encoded =

@@ -25,6 +25,7 @@ pub(crate) fn sample() -> NodeMeta {
         protocols: Since(Protocols { oldest: 1, latest: 2 }),
         services_agent: Since(Some(2)),
         shuts_down: Since(false),
+        cannot_store: Since(false),
     }
 }
 

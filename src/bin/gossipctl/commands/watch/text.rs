@@ -3,7 +3,7 @@
 use gossipd::cli::table::printable;
 
 use crate::api::watch::{Change, Item, Line, Object, Values};
-use crate::api::{Attachment, Conflict, Endpoint, Member, SHUTDOWN_KEY, SpecEntry};
+use crate::api::{Attachment, Conflict, Endpoint, Member, SHUTDOWN_KEY, STORAGE_KEY, SpecEntry};
 use crate::names::Names;
 use crate::record::Status;
 use crate::record::network::EndpointState;
@@ -130,6 +130,7 @@ fn member_diff(old: Option<&Member>, new: Option<&Member>) -> String {
         ("version ", old.version.clone(), new.version.clone()),
         ("reach ", reach(old), reach(new)),
         ("shutdown ", old.metadata.get(SHUTDOWN_KEY).cloned(), new.metadata.get(SHUTDOWN_KEY).cloned()),
+        ("storage ", old.metadata.get(STORAGE_KEY).cloned(), new.metadata.get(STORAGE_KEY).cloned()),
     ];
     let differing = parts.into_iter().filter(|(_, old, new)| old != new);
     let mut words: Vec<String> =
