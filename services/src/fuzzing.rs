@@ -16,7 +16,7 @@ use crate::mesh::flow::Flow;
 use crate::model::document::Spec as _;
 use crate::model::service::ServiceSpec;
 use crate::model::stored;
-use crate::model::template::Names;
+use crate::model::template::{Names, check_text};
 
 /// Reads from bytes, which never makes a reader wait.
 fn at_once<T>(reader: impl Future<Output = T>) -> Option<T> {
@@ -49,6 +49,7 @@ pub fn parse_any(data: &[u8]) {
     assert!(unix_sockets::listening(text).all(|(_, path)| path.starts_with('/')));
     let expanded = Names::samples(&ServiceSpec::parse(&spec).labels).expand(text);
     assert!(text.contains("{{") || expanded.as_deref() == Ok(text));
+    assert!(check_text(text).is_ok() || text.contains("{{"));
 }
 
 #[cfg(test)]

@@ -33,6 +33,22 @@ const HISTORY_SLOTS: usize = 2;
 /// What the error of a task begins with whose program has ended with another code than 0. The code and `)` follow.
 pub(crate) const EXIT_ERROR: &str = "task: non-zero exit (";
 
+/// What is read of a record that this version cannot read as a whole.
+const FIELDS: [&str; 12] = [
+    "slot",
+    "version",
+    "state",
+    "rank",
+    "at_ms",
+    "created_ms",
+    "failures",
+    "reserved",
+    "units",
+    "data",
+    "image",
+    "container",
+];
+
 /// What people see of a task whose record this version cannot read.
 const UNREADABLE: &str =
     "left as it is: its record is damaged, or of a later version of gossipd-services, which has to be installed here";
@@ -161,7 +177,7 @@ impl TaskRecord {
         let slot = TaskName::parse(task).slot.parse().unwrap_or(0);
         let mut record = Self::new(slot, (0, 0), if is_enabled { State::Running } else { State::Starting });
         let found: BTreeMap<String, Value> = serde_json::from_str(text).unwrap_or_default();
-        for (name, value) in found {
+        for (name, value) in found.into_iter().filter(|(name, _)| FIELDS.contains(&name.as_str())) {
             let Ok(Value::Object(mut fields)) = serde_json::to_value(&record) else { continue };
             fields.insert(name, value);
             record = serde_json::from_value(Value::Object(fields)).unwrap_or(record);

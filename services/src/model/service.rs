@@ -360,6 +360,9 @@ impl ServiceSpec {
         if matches!(self.mode, Mode::Replicated(replicas) if replicas > REPLICAS_MAX) {
             return Err(format!("up to {REPLICAS_MAX} replicas are possible"));
         }
+        let volumes =
+            self.mounts.iter().filter(|mount| mount.kind != MountKind::Bind).map(|mount| mount.source.as_str());
+        template::check_volumes(volumes, if let Mode::Replicated(replicas) = self.mode { replicas } else { 1 })?;
         let ports = list(path(content, "EndpointSpec.Ports"));
         if let Some(port) = ports.iter().find(|port| field(port, "PublishedPort").as_u64().unwrap_or(0) == 0) {
             let target = field(port, "TargetPort");

@@ -35,7 +35,22 @@ pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let networks = tables.services.all().filter_map(|service| of_network(tables, service));
     let files = tables.services.all().filter_map(|service| of_file(tables, service));
     let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables));
-    agents.chain(ports).chain(networks).chain(files).collect()
+    agents
+        .chain(tables.services.all().filter_map(|one| of_spec(one)))
+        .chain(ports)
+        .chain(networks)
+        .chain(files)
+        .collect()
+}
+
+/// Another version, or another program, has stored a spec that this agent refuses.
+fn of_spec(service: &Document) -> Option<Problem> {
+    let (name, problem) = (&service.name, service.spec.problem.as_ref()?);
+    Some(Problem::new(
+        Kind::Conflicts,
+        format!("service {name} gets no new tasks, and its containers run on: {problem}"),
+        format!("on a manager: correct that with docker service update {name}, or docker service rm {name}"),
+    ))
 }
 
 /// A node whose agent does not answer cannot report that itself.

@@ -71,7 +71,7 @@ pub(crate) struct Listing {
     pub(crate) tables: Arc<Tables>,
     workers: BTreeSet<NodeId>,
     planner: ViewData,
-    /// See [`Listing::data_obstacle`]: by service and slot.
+    /// See [`Listing::obstacle`]: by service and slot.
     obstacles: RefCell<BTreeMap<String, BTreeMap<u32, Obstacle>>>,
 }
 
@@ -99,8 +99,11 @@ impl Listing {
         self.tables.tasks().iter().filter(|task| task.service_id == document.id)
     }
 
-    /// Why the next task of a slot waits because of its data.
-    fn data_obstacle(&self, document: &Document, slot: u32) -> Option<String> {
+    /// Why the next task of a slot waits because of its data, or of its spec.
+    fn obstacle(&self, document: &Document, slot: u32) -> Option<String> {
+        if let Some(problem) = &document.spec.problem {
+            return Some(format!("waits for a valid spec: {problem}"));
+        }
         let mut known = self.obstacles.borrow_mut();
         let of_service =
             known.entry(document.id.clone()).or_insert_with(|| obstacles(self.planner.view(), &self.placed(document)));
@@ -137,7 +140,7 @@ impl Listing {
         if !self.workers.contains(&task.node) {
             return Some("state unknown: the services agent of the node does not answer".to_owned());
         }
-        if let Some(obstacle) = self.data_obstacle(document, record.slot) {
+        if let Some(obstacle) = self.obstacle(document, record.slot) {
             return Some(if record.state == State::Claimed { obstacle } else { format!("its update {obstacle}") });
         }
         let is_drained =

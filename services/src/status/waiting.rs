@@ -78,7 +78,7 @@ impl Listing {
 
     /// Why a slot has no task. `unplaced`: see [`Listing::why_unplaced`].
     fn why_empty(&self, document: &Document, service: &Service, slot: u32, unplaced: Option<&String>) -> String {
-        if let Some(reason) = self.data_obstacle(document, slot).or_else(|| unplaced.cloned()) {
+        if let Some(reason) = self.obstacle(document, slot).or_else(|| unplaced.cloned()) {
             return reason;
         }
         let own = || self.recorded(document).filter(|task| task.record.slot == slot);

@@ -101,13 +101,15 @@ impl TaskFiles {
             }
             if kind == Kind::Config { &mut ready.plain } else { &mut ready.secret }.push(file);
         }
-        let [configs, secrets] = known;
-        let names = if templates.is_empty() { None } else { Some(names.with_files(spec, &configs, &secrets)) };
-        for (what, mut file) in templates {
-            let template = std::str::from_utf8(&file.data).with_context(|| format!("{what} is no text"))?;
-            let expanded = names.as_ref().map(|names| names.expand(template)).transpose();
-            file.data = expanded.map_err(|error| anyhow::anyhow!("{what}: {error}"))?.unwrap_or_default().into_bytes();
-            ready.secret.push(file);
+        if !templates.is_empty() {
+            let text = |(what, file): &'_ (String, File)| {
+                std::str::from_utf8(&file.data).map(str::to_owned).with_context(|| format!("{what} is no text"))
+            };
+            let texts = templates.iter().map(text).collect::<Result<Vec<_>>>()?;
+            let named = templates.iter().zip(&texts).map(|((what, _), text)| (what.as_str(), text.as_str()));
+            let expanded = names.expand_files(spec, &known, named).map_err(anyhow::Error::msg)?;
+            let with_data = |((_, file), text): ((_, File), String)| File { data: text.into_bytes(), ..file };
+            ready.secret.extend(templates.into_iter().zip(expanded).map(with_data));
         }
         let mut paths: Vec<_> = ready.plain.iter().chain(&ready.secret).map(|file| &file.path).collect();
         paths.sort_unstable();

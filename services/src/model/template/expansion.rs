@@ -2,26 +2,25 @@
 
 use serde_json::Value;
 
+use super::budget::{Budget, STEP_BYTES};
 use super::functions::{self, is_true, shown};
 use super::syntax::{self, Keyword, Node, Operand, Pipeline, invalid};
 
 /// Longest result, in bytes: a config may have templates.
 const BYTES_MAX: usize = 2 << 20;
-/// The bytes of all values that one text computes, at most. Each step counts as [`STEP_BYTES`] more.
-const WORK_MAX: usize = 32 << 20;
-const STEP_BYTES: usize = 100;
 
 /// Replaces the templates in a text by the values of these names.
 ///
 /// # Errors
-/// The first invalid template, and why.
-pub(super) fn expand(text: &str, names: &Value) -> Result<String, String> {
+/// The first invalid template, and why; or the budget is spent.
+pub(super) fn expand(text: &str, names: &Value, budget: &mut Budget) -> Result<String, String> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
     }
-    let mut expansion = Expansion { names, variables: Vec::new(), work: 0, out: String::new() };
-    expansion.run(&syntax::parse(text)?.nodes, names)?;
-    Ok(expansion.out)
+    budget.spend(text.len())?;
+    let mut expansion = Expansion { names, variables: Vec::new(), budget, out: String::new() };
+    let done = expansion.run(&syntax::parse(text)?.nodes, names);
+    if expansion.budget.is_spent { Err(expansion.budget.refusal()) } else { done.map(|_| expansion.out) }
 }
 
 /// How a list of nodes has ended.
@@ -36,7 +35,7 @@ struct Expansion<'a> {
     names: &'a Value,
     /// The innermost variable is the last one.
     variables: Vec<(&'a str, Value)>,
-    work: usize,
+    budget: &'a mut Budget,
     out: String,
 }
 
@@ -49,11 +48,6 @@ fn bytes(value: &Value) -> usize {
 }
 
 impl<'a> Expansion<'a> {
-    fn count(&mut self, bytes: usize) -> Result<(), String> {
-        self.work = self.work.saturating_add(STEP_BYTES).saturating_add(bytes);
-        if self.work > WORK_MAX { Err("the templates of the text compute too much".to_owned()) } else { Ok(()) }
-    }
-
     fn run(&mut self, nodes: &[Node<'a>], dot: &Value) -> Result<Flow, String> {
         let (declared, mut flow) = (self.variables.len(), Flow::Next);
         for node in nodes {
@@ -64,13 +58,13 @@ impl<'a> Expansion<'a> {
                     if pipeline.variables.is_empty() {
                         self.out += &shown(&value).map_err(|reason| invalid(pipeline.source, &reason))?;
                     }
-                    self.set(pipeline, [value]);
+                    self.set(pipeline, [value])?;
                 }
                 Node::Block(branches, otherwise) => flow = self.block(branches, otherwise, dot)?,
                 Node::Break => flow = Flow::Break,
                 Node::Continue => flow = Flow::Continue,
             }
-            self.count(0)?;
+            self.budget.spend(if let Node::Text(text) = node { text.len() } else { 0 })?;
             if self.out.len() > BYTES_MAX {
                 return Err(format!("a text with templates has up to {BYTES_MAX} bytes"));
             }
@@ -91,7 +85,7 @@ impl<'a> Expansion<'a> {
         let (declared, mut flow) = (self.variables.len(), None);
         for (keyword, pipeline, nodes) in branches {
             let value = self.evaluate(pipeline, dot)?;
-            self.set(pipeline, [Value::Null, value.clone()]);
+            self.set(pipeline, [Value::Null, value.clone()])?;
             flow = match keyword {
                 Keyword::Range => self.range(pipeline, nodes, value)?.then_some(Flow::Next),
                 _ if !is_true(&value) => None,
@@ -118,7 +112,7 @@ impl<'a> Expansion<'a> {
         for [key, element] in elements {
             has_run = true;
             self.variables.truncate(declared);
-            self.set(pipeline, [key, element.clone()]);
+            self.set(pipeline, [key, element.clone()])?;
             if self.run(nodes, &element)? == Flow::Break {
                 break;
             }
@@ -127,13 +121,17 @@ impl<'a> Expansion<'a> {
     }
 
     /// Gives the variables of a pipeline the last ones of these values.
-    fn set<const N: usize>(&mut self, pipeline: &Pipeline<'a>, values: [Value; N]) {
+    fn set<const N: usize>(&mut self, pipeline: &Pipeline<'a>, values: [Value; N]) -> Result<(), String> {
+        if pipeline.assigns {
+            self.budget.spend(self.variables.len())?;
+        }
         for (name, value) in pipeline.variables.iter().rev().zip(values.into_iter().rev()) {
             match self.variables.iter_mut().rev().filter(|_| pipeline.assigns).find(|(known, _)| known == name) {
                 Some((_, known)) => *known = value,
                 None => self.variables.push((name, value)),
             }
         }
+        Ok(())
     }
 
     fn evaluate(&mut self, pipeline: &Pipeline<'a>, dot: &Value) -> Result<Value, String> {
@@ -144,7 +142,7 @@ impl<'a> Expansion<'a> {
         let value = match operand {
             Operand::Literal(value) => value.clone(),
             Operand::Path(variable, fields) => {
-                self.count(self.variables.len())?;
+                self.budget.spend(self.variables.len())?;
                 self.field(variable, fields, dot)?.clone()
             }
             Operand::Call(function @ ("and" | "or"), arguments) => {
@@ -160,13 +158,13 @@ impl<'a> Expansion<'a> {
             Operand::Call(function, arguments) => {
                 let values: Vec<_> = arguments.iter().map(|one| self.value(one, dot)).collect::<Result<_, _>>()?;
                 // `join` repeats its first argument.
-                self.count(
+                self.budget.spend(
                     values.first().filter(|_| *function == "join").map_or(0, bytes).saturating_mul(values.len()),
                 )?;
                 functions::call(function, &values, self.names)?
             }
         };
-        self.count(bytes(&value)).map(|()| value)
+        self.budget.spend(bytes(&value)).map(|()| value)
     }
 
     fn field<'b>(&'b self, variable: &str, fields: &[&str], dot: &'b Value) -> Result<&'b Value, String> {

@@ -1,8 +1,9 @@
 //! Templates in the spec of a service, such as `{{.Node.Hostname}}` ([`syntax`]), and in configs and secrets.
 //!
 //! In specs, they stand in the values of environment variables, in the host name, and in mounts. The node that runs a task expands them, once: a
-//! `{{` in a value stays as it is.
+//! `{{` in a value stays as it is. Each object has one [`budget`].
 
+mod budget;
 mod expansion;
 mod functions;
 mod syntax;
@@ -15,6 +16,9 @@ use gossipd::api::Member;
 use gossipd::record::NodeId;
 use serde_json::{Map, Value, json};
 
+#[cfg(test)]
+pub(crate) use self::budget::SPENT;
+use self::budget::{Budget, NAME_STEPS, NAME_TEXT_BYTES};
 use self::expansion::expand;
 use self::functions::OF_FILES;
 use super::document::Spec as _;
@@ -24,6 +28,9 @@ use super::task::TaskName;
 
 /// Parts of a `ContainerSpec` that may have templates.
 const PARTS: [&str; 3] = ["Env", "Hostname", "Mounts"];
+
+/// The [weights](weight) of the named volumes of all slots of a service, at most.
+const VOLUMES_WEIGHT_MAX: usize = 200_000;
 
 /// Texts by name.
 type Labels = BTreeMap<String, String>;
@@ -54,24 +61,38 @@ impl Names {
         }))
     }
 
-    /// The same, for the text of a config or secret: it can also name variables and the task's other files.
-    pub(crate) fn with_files(&self, spec: &ServiceSpec, configs: &Labels, secrets: &Labels) -> Self {
-        let variables = spec.env.iter().filter_map(|text| text.split_once('='));
-        let variables: Map<_, _> = variables.map(|(name, value)| (name.to_owned(), value.into())).collect();
-        let mut names = self.0.clone();
-        if let Some(names) = names.as_object_mut() {
-            let functions = json!({ "env": variables, "config": configs, "secret": secrets });
-            names.insert(OF_FILES.to_owned(), functions);
-        }
-        Self(names)
-    }
-
-    /// Expands the text of a config or secret.
+    /// Expands the texts of the configs and secrets of a task, each with what people call it. They can also name variables and the task's
+    /// other files.
     ///
     /// # Errors
-    /// A template is invalid.
-    pub(crate) fn expand(&self, text: &str) -> Result<String, String> {
-        expand(text, &self.0)
+    /// A template is invalid, or all of them compute too much.
+    pub(crate) fn expand_files<'a>(
+        &self,
+        spec: &ServiceSpec,
+        [configs, secrets]: &[Labels; 2],
+        texts: impl Iterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Vec<String>, String> {
+        let variables = spec.env.iter().filter_map(|text| text.split_once('='));
+        let variables: Map<_, _> = variables.map(|(name, value)| (name.to_owned(), value.into())).collect();
+        let (mut names, mut budget) = (self.0.clone(), Budget::of_object());
+        if let Some(names) = names.as_object_mut() {
+            names.insert(OF_FILES.to_owned(), json!({ "env": variables, "config": configs, "secret": secrets }));
+        }
+        texts
+            .map(|(what, text)| expand(text, &names, &mut budget).map_err(|error| format!("{what}: {error}")))
+            .collect()
+    }
+
+    /// Expands a host name, or the source of a mount.
+    ///
+    /// # Errors
+    /// A template is invalid, or computes too much.
+    pub(crate) fn expand(&self, name: &str) -> Result<String, String> {
+        let mut budget = Budget::of_name();
+        if name.len() > NAME_TEXT_BYTES && name.contains("{{") {
+            return Err(budget.refusal());
+        }
+        expand(name, &self.0, &mut budget)
     }
 
     /// Names with some values, to find out whether templates are valid.
@@ -98,6 +119,28 @@ pub(super) fn check(spec: &Value, labels: &Labels) -> Result<(), String> {
     if is_used(spec) { expand_spec(spec, &Names::samples(labels)).map(drop) } else { Ok(()) }
 }
 
+/// What the planner spends on the name of a volume for one slot.
+fn weight(source: &str) -> usize {
+    match source.contains("{{").then(|| syntax::parse(source)) {
+        None => 5,
+        Some(Ok(template)) if template.is_basic => source.len(),
+        Some(_) => source.len().max(NAME_STEPS),
+    }
+}
+
+/// Checks that the planner can look at these named volumes for so many slots.
+///
+/// # Errors
+/// They are too many.
+pub(super) fn check_volumes<'a>(sources: impl Iterator<Item = &'a str>, slots: u32) -> Result<(), String> {
+    match VOLUMES_WEIGHT_MAX.checked_div(sources.map(weight).sum()) {
+        Some(slots_max) if slots as usize > slots_max => {
+            Err(format!("with these named volumes, up to {slots_max} replicas are possible"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Checks the syntax of a config's or a secret's text. Its values are known when a task starts.
 ///
 /// # Errors
@@ -108,9 +151,9 @@ pub(crate) fn check_text(text: &str) -> Result<(), String> {
 
 /// Whether the agent of gossipd 0.3.0 knows all templates of a spec.
 pub(super) fn are_basic(spec: &Value) -> bool {
-    let is_basic =
-        |text: &str| syntax::parse(text).is_ok_and(|one| one.is_basic).then(String::new).ok_or_else(String::new);
-    !is_used(spec) || replace_texts(spec, &is_basic).is_ok()
+    let mut is_basic =
+        |text: &str, _| syntax::parse(text).is_ok_and(|one| one.is_basic).then(String::new).ok_or_else(String::new);
+    !is_used(spec) || replace_texts(spec, &mut is_basic).is_ok()
 }
 
 /// The spec of one task: with its values in the place of templates.
@@ -130,32 +173,41 @@ impl Expanded {
 }
 
 fn expand_spec(spec: &Value, names: &Names) -> Result<Value, String> {
-    replace_texts(spec, &|text| names.expand(text))
+    let mut budget = Budget::of_object();
+    replace_texts(spec, &mut |text, is_name| {
+        let expanded = expand(text, &names.0, &mut budget)?;
+        if is_name { names.expand(text) } else { Ok(expanded) }
+    })
 }
 
+/// Gives a text its replacement. The flag says whether the text is a host name, or the source of a mount.
+type Replace<'a> = dyn FnMut(&str, bool) -> Result<String, String> + 'a;
+
 /// Replaces each text that may have templates.
-fn replace_texts(spec: &Value, expand: &dyn Fn(&str) -> Result<String, String>) -> Result<Value, String> {
+fn replace_texts(spec: &Value, expand: &mut Replace<'_>) -> Result<Value, String> {
     let mut spec = spec.clone();
     let Some(container) = path_mut(&mut spec, "TaskTemplate.ContainerSpec") else { return Ok(spec) };
-    let replace = |value: &mut Value| {
-        if let Value::String(text) = value {
-            *text = expand(text)?;
+    for variable in elements(field_mut(container, "Env")) {
+        if let Some((name, value)) = variable.as_str().and_then(|text| text.split_once('=')) {
+            *variable = format!("{name}={}", expand(value, false)?).into();
+        }
+    }
+    let mut replace = |value: Option<&mut Value>, is_name| {
+        if let Some(Value::String(text)) = value {
+            *text = expand(text, is_name)?;
         }
         Ok::<_, String>(())
     };
-    field_mut(container, "Hostname").map_or(Ok(()), replace)?;
-    for variable in elements(field_mut(container, "Env")) {
-        if let Some((name, value)) = variable.as_str().and_then(|text| text.split_once('=')) {
-            *variable = format!("{name}={}", expand(value)?).into();
-        }
-    }
+    replace(field_mut(container, "Hostname"), true)?;
     for mount in elements(field_mut(container, "Mounts")) {
-        for name in ["Source", "Target"] {
-            field_mut(mount, name).map_or(Ok(()), replace)?;
-        }
+        replace(field_mut(mount, "Source"), true)?;
+        replace(field_mut(mount, "Target"), false)?;
         for name in ["VolumeOptions.Labels", "VolumeOptions.DriverConfig.Options"] {
             let options = path_mut(mount, name).and_then(Value::as_object_mut);
-            options.into_iter().flat_map(|options| options.values_mut()).try_for_each(replace)?;
+            options
+                .into_iter()
+                .flat_map(|options| options.values_mut())
+                .try_for_each(|one| replace(Some(one), false))?;
         }
     }
     Ok(spec)

@@ -12,6 +12,8 @@ use super::functions;
 
 /// Parentheses and blocks within each other, at most.
 const DEPTH_MAX: u32 = 32;
+/// Variables that are declared at one place, at most. Each use searches them.
+const VARIABLES_MAX: usize = 1_000;
 
 /// An argument of a function, or the whole of a command.
 #[derive(Debug)]
@@ -220,6 +222,9 @@ impl<'a> Parser<'a> {
         self.end()?;
         match assigns {
             Some(true) => variables.iter().try_for_each(|name| self.check_declared(name))?,
+            _ if self.variables.len() > VARIABLES_MAX => {
+                return Err(format!("up to {VARIABLES_MAX} variables are possible"));
+            }
             _ => self.variables.extend(&variables),
         }
         Ok(Pipeline { source: self.source, variables, assigns: assigns == Some(true), value })

@@ -14,6 +14,10 @@ fn names() -> Value {
     })
 }
 
+fn expand(text: &str, names: &Value) -> Result<String, String> {
+    expansion::expand(text, names, &mut Budget::of_object())
+}
+
 #[test]
 fn template_gives_the_values_of_its_names() {
     for (text, expected) in [
@@ -57,9 +61,40 @@ fn blocks_variables_and_functions_work_as_in_go() {
 
 #[test]
 fn endless_template_is_refused() {
-    for text in ["{{range 9999999999}}{{range 9999999999}}{{end}}{{end}}", "{{range 9999999}}0123456789{{end}}"] {
+    for text in [
+        "{{range 9999999999}}{{range 9999999999}}{{end}}{{end}}",
+        "{{range 9999999}}0123456789{{end}}",
+        r#"{{$x := "ab"}}{{range 99}}{{$x = print $x $x}}{{end}}"#,
+    ] {
         assert!(expand(text, &names()).is_err());
     }
+}
+
+#[test]
+fn texts_of_a_spec_share_one_budget_and_names_have_a_small_one() {
+    let (long, short) = ("{{range 300000}}{{end}}x", "{{range 100}}{{end}}x");
+    let volumes = |source: &str, count| json!({ "Mounts": vec![json!({ "Type": "volume", "Source": source }); count] });
+    for (mut container, replicas, problem) in [
+        (json!({ "Env": [format!("A={long}")] }), 1, ""),
+        (json!({ "Env": [format!("A={long}"), format!("B={long}")] }), 1, "together they have up to 370000 steps"),
+        (json!({ "Hostname": short }), 1, ""),
+        (json!({ "Hostname": long }), 1, "up to 500 steps"),
+        (volumes(long, 1), 1, "up to 500 steps"),
+        (volumes("data", 4), 10_000, ""),
+        (volumes("data-{{.Task.Slot}}", 1), 10_000, ""),
+        (volumes("data", 5), 10_000, "up to 8000 replicas"),
+        (volumes(short, 1), 401, "up to 400 replicas"),
+    ] {
+        container["Image"] = "nginx".into();
+        let spec = json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": container }, "Mode": { "Replicated": { "Replicas": replicas } } });
+        let found = ServiceSpec::parse(&spec).problem.unwrap_or_default();
+        assert!(found.contains(problem) && found.is_empty() == problem.is_empty(), "{spec}: {found}");
+    }
+    let expand_files = |count| {
+        let texts = std::iter::repeat_n(("config a", long), count);
+        Names(names()).expand_files(&ServiceSpec::parse(&Value::Null), &Default::default(), texts)
+    };
+    assert_eq!([expand_files(1).is_ok(), expand_files(2).is_ok()], [true, false]);
 }
 
 #[test]
@@ -87,7 +122,7 @@ fn invalid_template_is_refused_with_the_reason() {
         ("{{range .Task.Slot}}{{end}}", "needs labels or a number"),
         (&"{{if 1}}".repeat(100), "more than 32"),
         (&format!("{{{{1{}}}}}", "|print".repeat(100)), "more than 32"),
-        (r#"{{$x := "ab"}}{{range 99}}{{$x = print $x $x}}{{end}}"#, "too much"),
+        (&"{{$x := 1}}".repeat(2_000), "up to 1000 variables"),
         ("{{}}", "says nothing"),
         ("{{.Service.Labels}}", "name one of them"),
         ("{{(.Task.Slot}}", "parenthesis"),
