@@ -106,7 +106,7 @@ impl<'a> Expansion<'a> {
         let elements: Box<dyn Iterator<Item = [Value; 2]>> = match value {
             Value::Object(labels) => Box::new(labels.into_iter().map(|(key, value)| [key.into(), value])),
             Value::Number(count) => Box::new((0..count.as_u64().unwrap_or(0)).map(|n| [n.into(), n.into()])),
-            _ => return Err(invalid(pipeline.source, "range needs labels or a number")),
+            _ => return Err(invalid(pipeline.source, functions::NO_RANGE)),
         };
         let (declared, mut has_run) = (self.variables.len(), false);
         for [key, element] in elements {
@@ -169,13 +169,6 @@ impl<'a> Expansion<'a> {
 
     fn field<'b>(&'b self, variable: &str, fields: &[&str], dot: &'b Value) -> Result<&'b Value, String> {
         let known = self.variables.iter().rev().find(|(name, _)| *name == variable).map(|(_, value)| value);
-        let mut value = if variable.is_empty() { dot } else { known.unwrap_or(self.names) };
-        for key in fields {
-            let known = || value.as_object().into_iter().flatten().map(|(key, _)| key.as_str()).collect::<Vec<_>>();
-            let missing =
-                || format!("{variable}.{} has no {key:?}; there are: {}", fields.join("."), known().join(", "));
-            value = value.get(key).ok_or_else(missing)?;
-        }
-        Ok(value)
+        functions::field(if variable.is_empty() { dot } else { known.unwrap_or(self.names) }, variable, fields)
     }
 }

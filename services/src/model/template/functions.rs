@@ -10,6 +10,19 @@ pub(super) const OF_FILES: &str = "functions";
 const BASIC: [&str; 6] = ["index", "join", "printf", "env", "secret", "config"];
 const OTHERS: [&str; 12] = ["and", "or", "not", "eq", "ne", "lt", "le", "gt", "ge", "len", "print", "println"];
 
+/// Why `range` refuses a value.
+pub(super) const NO_RANGE: &str = "range needs labels or a number";
+
+/// What the value of a variable has below these fields.
+pub(super) fn field<'a>(mut value: &'a Value, variable: &str, fields: &[&str]) -> Result<&'a Value, String> {
+    for key in fields {
+        let known = || value.as_object().into_iter().flatten().map(|(key, _)| key.as_str()).collect::<Vec<_>>();
+        let missing = || format!("{variable}.{} has no {key:?}; there are: {}", fields.join("."), known().join(", "));
+        value = value.get(key).ok_or_else(missing)?;
+    }
+    Ok(value)
+}
+
 /// Checks that a function exists. Returns whether it is among [`BASIC`].
 pub(super) fn check(name: &str) -> Result<bool, String> {
     if BASIC.contains(&name) || OTHERS.contains(&name) {
@@ -91,12 +104,27 @@ pub(super) fn call(function: &str, arguments: &[Value], names: &Value) -> Result
     })
 }
 
-/// Go's `printf`, with the flags `-` and `0`, and a width.
+/// The flags, the width and the precision of a verb of `printf`.
+fn is_flag(letter: char) -> bool {
+    matches!(letter, '-' | '.' | '0'..='9')
+}
+
+/// Whether a format has a precision, which gossipd 0.4.0 does not know.
+pub(super) fn has_precision(format: &str) -> bool {
+    let mut directives = format.split("%%").flat_map(|part| part.split('%').skip(1));
+    directives.any(|directive| directive.chars().take_while(|letter| is_flag(*letter)).any(|letter| letter == '.'))
+}
+
+/// Go's `printf`, with the flags `-` and `0`, a width and a precision.
 fn format_values(format: &str, values: &[Value]) -> Result<String, String> {
     let (mut out, mut rest, mut values) = (String::new(), format, values.iter());
+    let number = |digits: &str| {
+        let number = if digits.is_empty() { Ok(0) } else { digits.parse::<u8>().map(usize::from) };
+        number.map_err(|_| format!("printf has no width or precision {digits}"))
+    };
     while let Some((before, directive)) = rest.split_once('%') {
         out += before;
-        let mut letters = directive.trim_start_matches(|letter| matches!(letter, '-' | '0'..='9')).chars();
+        let mut letters = directive.trim_start_matches(is_flag).chars();
         let flags = directive.get(..directive.len() - letters.as_str().len()).unwrap_or_default();
         let verb = letters.next();
         rest = letters.as_str();
@@ -104,21 +132,23 @@ fn format_values(format: &str, values: &[Value]) -> Result<String, String> {
             out.push('%');
             continue;
         }
+        let (flags, precision) = flags.split_once('.').map_or((flags, None), |(flags, digits)| (flags, Some(digits)));
+        let precision = precision.map(number).transpose()?;
         let value = values.next().ok_or("printf has fewer values than %s")?;
-        let text = match (verb, value) {
-            (Some('q'), Value::String(_)) => value.to_string(),
-            (Some('v'), _)
-            | (Some('s'), Value::String(_))
-            | (Some('d'), Value::Number(_))
-            | (Some('t'), Value::Bool(_)) => shown(value)?,
+        let start = |text: &str| text.chars().take(precision.unwrap_or(usize::MAX)).collect::<String>();
+        let text = match (verb, value, value.as_i64().zip(precision)) {
+            (Some('q'), Value::String(text), _) => Value::from(start(text)).to_string(),
+            (Some('s' | 'v'), Value::String(text), _) => start(text),
+            (Some('d' | 'v'), _, Some((number, digits))) => {
+                format!("{number:0width$}", width = digits + usize::from(number < 0))
+            }
+            (Some('v'), ..) | (Some('d'), Value::Number(_), _) | (Some('t'), Value::Bool(_), _) => shown(value)?,
             _ => return Err("printf knows %v, %s and %q for texts, %d for numbers, %t and %%".to_owned()),
         };
-        let digits = flags.trim_start_matches(['-', '0']);
-        let width = if digits.is_empty() { Ok(0) } else { digits.parse::<u8>().map(usize::from) };
-        let width = width.map_err(|_| format!("printf has no width {digits}"))?;
+        let width = number(flags.trim_start_matches(['-', '0']))?;
         out += &match (flags.chars().next(), value.as_i64()) {
             _ if flags.contains('-') => format!("{text:<width$}"),
-            (Some('0'), Some(number)) => format!("{number:0width$}"),
+            (Some('0'), Some(number)) if precision.is_none() => format!("{number:0width$}"),
             (Some('0'), None) => format!("{text:0>width$}"),
             _ => format!("{text:>width$}"),
         };

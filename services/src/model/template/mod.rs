@@ -6,6 +6,7 @@
 mod budget;
 mod expansion;
 mod functions;
+mod preview;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use self::expansion::expand;
 use self::functions::OF_FILES;
 use super::document::Spec as _;
 use super::json::{field, field_mut, path, path_mut};
+use super::protocol::Rules;
 use super::service::ServiceSpec;
 use super::task::TaskName;
 
@@ -141,19 +143,32 @@ pub(super) fn check_volumes<'a>(sources: impl Iterator<Item = &'a str>, slots: u
     }
 }
 
-/// Checks the syntax of a config's or a secret's text. Its values are known when a task starts.
+/// Checks the text of a config or a secret, whose values are known only when a task starts.
 ///
 /// # Errors
-/// The first invalid template, and why.
+/// The first template with which no task could start, and why; or the text computes too much.
 pub(crate) fn check_text(text: &str) -> Result<(), String> {
-    syntax::parse(text).map(drop)
+    let (names, mut budget) = (Names::samples(&Labels::new()).0, Budget::of_object());
+    preview::check(&syntax::parse(text)?.nodes, &names, &mut budget)?;
+    let (mut names, mut budget) = (names, Budget::of_object());
+    if let Some(names) = names.as_object_mut() {
+        names.insert(OF_FILES.to_owned(), json!({ "env": {} }));
+    }
+    expand(text, &names, &mut budget).map(drop).or_else(|error| if budget.is_spent { Err(error) } else { Ok(()) })
 }
 
-/// Whether the agent of gossipd 0.3.0 knows all templates of a spec.
-pub(super) fn are_basic(spec: &Value) -> bool {
-    let mut is_basic =
-        |text: &str, _| syntax::parse(text).is_ok_and(|one| one.is_basic).then(String::new).ok_or_else(String::new);
-    !is_used(spec) || replace_texts(spec, &mut is_basic).is_ok()
+/// The number of the first agent that knows all templates of a spec. 0: the agent of gossipd 0.3.0 does.
+pub(super) fn agent_min(spec: &Value) -> u16 {
+    let mut latest = 0;
+    let mut note = |text: &str, _| {
+        latest = latest.max(match syntax::parse(text) {
+            Ok(template) if template.has_precision => Rules::V5 as u16,
+            Ok(template) if template.is_basic => 0,
+            _ => Rules::V4 as u16,
+        });
+        Ok(String::new())
+    };
+    if is_used(spec) && replace_texts(spec, &mut note).is_ok() { latest } else { 0 }
 }
 
 /// The spec of one task: with its values in the place of templates.

@@ -89,17 +89,31 @@ pub(super) struct Template<'a> {
     pub(super) nodes: Vec<Node<'a>>,
     /// The template has only what gossipd 0.3.0 knows: fields, texts, `index`, `join` and `printf`.
     pub(super) is_basic: bool,
+    /// See [`functions::has_precision`].
+    pub(super) has_precision: bool,
 }
 
 /// # Errors
 /// The first invalid action, and why.
 pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
-    let mut parser = Parser { rest: text, source: text, depth: 0, loops: 0, variables: vec!["$"], is_basic: true };
+    let mut parser = Parser {
+        rest: text,
+        source: text,
+        depth: 0,
+        loops: 0,
+        variables: vec!["$"],
+        is_basic: true,
+        has_precision: false,
+    };
     let nodes = parser.nodes().and_then(|(nodes, ending)| match ending {
         Ending::Text => Ok(nodes),
         Ending::Else | Ending::End => Err("no if, range or with is open".to_owned()),
     });
-    Ok(Template { nodes: nodes.map_err(|reason| invalid(parser.source, &reason))?, is_basic: parser.is_basic })
+    Ok(Template {
+        nodes: nodes.map_err(|reason| invalid(parser.source, &reason))?,
+        is_basic: parser.is_basic,
+        has_precision: parser.has_precision,
+    })
 }
 
 struct Parser<'a> {
@@ -112,6 +126,7 @@ struct Parser<'a> {
     /// The variables that are declared here.
     variables: Vec<&'a str>,
     is_basic: bool,
+    has_precision: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -249,6 +264,9 @@ impl<'a> Parser<'a> {
             arguments.push(operand);
         }
         arguments.extend(piped);
+        if let (Some("printf"), Some(Operand::Literal(Value::String(format)))) = (function, arguments.first()) {
+            self.has_precision |= functions::has_precision(format);
+        }
         let value = match function {
             Some(name) => Operand::Call(name, arguments),
             None if arguments.len() > 1 => return Err("only a function takes several values".to_owned()),

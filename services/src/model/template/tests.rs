@@ -52,6 +52,7 @@ fn blocks_variables_and_functions_work_as_in_go() {
         (r#"{{lt 9 10}} {{lt "9" "10"}} {{le 1 1}} {{gt -1 1}} {{ge "b" "a"}}"#, "true false true false true"),
         (r#"{{print 1 2 "a" 3}}{{println "b" 4}}"#, "1 2a3b 4\n"),
         (r#"{{printf "%03s|%-3s|%3d|%03d|%q|%t" .Task.Slot "a" 7 -7 "b\"" true}}"#, r#"002|a  |  7|-07|"b\""|true"#),
+        (r#"{{printf "%.2s|%5.3v|%.1q|%.3d|%05.2d" .Task.ID .Task.ID "ab" -7 7}}"#, r#"k9|  k94|"a"|-007|   07"#),
         ("a\n{{- /* }} */ -}}\n {{if 1 -}}\n b\n{{- end}}{{/**/}}", "ab"),
     ] {
         assert_eq!(expand(text, &names()).as_deref(), Ok(expected), "{text}");
@@ -95,6 +96,33 @@ fn texts_of_a_spec_share_one_budget_and_names_have_a_small_one() {
         Names(names()).expand_files(&ServiceSpec::parse(&Value::Null), &Default::default(), texts)
     };
     assert_eq!([expand_files(1).is_ok(), expand_files(2).is_ok()], [true, false]);
+}
+
+#[test]
+fn config_is_refused_only_if_no_task_could_expand_it() {
+    for (text, reason) in [
+        (r#"{{printf "%.12s" .Task.ID}}{{.Service.Labels.team}}{{secret "pw" | len | printf "%d"}}"#, ""),
+        (r#"{{if env "DEBUG"}}{{.Nothing}}{{end}}{{or .Task.ID .Nothing}}{{printf (env "F") 1 2}}"#, ""),
+        (r#"{{$x := .Node}}{{$x.Hostname}}{{range .Service.Labels}}{{.}}{{end}}"#, ""),
+        (r#"{{printf "%x" .Task.ID}}"#, "printf knows"),
+        (r#"{{secret "a"}}{{printf "%s %s" (env "A")}}"#, "fewer values"),
+        ("{{.Node.Name}}", "there are: Hostname"),
+        ("{{.Node}}", "name one of them"),
+        (r#"{{if eq (env "N") 1}}{{end}}"#, "two types"),
+        (r#"{{range env "N"}}{{end}}"#, "range needs"),
+        ("{{secret}}", "secret"),
+        ("{{range 400000}}{{end}}", "compute too much"),
+    ] {
+        let found = check_text(text).err().unwrap_or_default();
+        assert!(found.contains(reason) && found.is_empty() == reason.is_empty(), "{text}: {found}");
+    }
+}
+
+#[test]
+fn spec_needs_the_first_agent_that_knows_its_templates() {
+    let needs = |text: &str| agent_min(&json!({ "TaskTemplate": { "ContainerSpec": { "Hostname": text } } }));
+    let texts = [r#"{{printf "%%.%s." .Task.ID}}"#, "{{if 1}}{{end}}", r#"{{.Task.ID | printf "%.12s"}}"#];
+    assert_eq!(texts.map(needs), [0, 4, 5]);
 }
 
 #[test]
