@@ -97,19 +97,14 @@ impl TaskFiles {
                 continue;
             }
             if let Some(known) = known.get_mut(usize::from(kind == Kind::Secret)) {
-                known.insert(target, String::from_utf8_lossy(&file.data).into());
+                known.insert(target, file.data.clone());
             }
             if kind == Kind::Config { &mut ready.plain } else { &mut ready.secret }.push(file);
         }
         if !templates.is_empty() {
-            let text = |(what, file): &'_ (String, File)| {
-                std::str::from_utf8(&file.data).map(str::to_owned).with_context(|| format!("{what} is no text"))
-            };
-            let texts = templates.iter().map(text).collect::<Result<Vec<_>>>()?;
-            let named = templates.iter().zip(&texts).map(|((what, _), text)| (what.as_str(), text.as_str()));
-            let expanded = names.expand_files(spec, &known, named).map_err(anyhow::Error::msg)?;
-            let with_data = |((_, file), text): ((_, File), String)| File { data: text.into_bytes(), ..file };
-            ready.secret.extend(templates.into_iter().zip(expanded).map(with_data));
+            let texts = templates.iter().map(|(what, file)| (what.as_str(), &file.data[..]));
+            let expanded = names.expand_files(spec, &known, texts).map_err(anyhow::Error::msg)?;
+            ready.secret.extend(templates.into_iter().zip(expanded).map(|((_, file), data)| File { data, ..file }));
         }
         let mut paths: Vec<_> = ready.plain.iter().chain(&ready.secret).map(|file| &file.path).collect();
         paths.sort_unstable();

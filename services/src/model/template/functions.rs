@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
+use super::bytes;
+
 /// Where the names have the values of functions with one name as argument, such as `env "HOME"`.
 pub(super) const OF_FILES: &str = "functions";
 /// The functions that gossipd 0.3.0 knows.
@@ -88,7 +90,7 @@ pub(super) fn call(function: &str, arguments: &[Value], names: &Value) -> Result
             }
             out.into()
         }
-        ("len", [Value::String(text)]) => text.len().into(),
+        ("len", [Value::String(text)]) => bytes::from_text(text).len().into(),
         ("len", [Value::Object(labels)]) => labels.len().into(),
         ("not", [value]) => (!is_true(value)).into(),
         ("eq", [first, others @ ..]) if !others.is_empty() => others

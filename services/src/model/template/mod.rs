@@ -4,6 +4,7 @@
 //! `{{` in a value stays as it is. Each object has one [`budget`].
 
 mod budget;
+mod bytes;
 mod expansion;
 mod functions;
 mod preview;
@@ -64,25 +65,26 @@ impl Names {
     }
 
     /// Expands the texts of the configs and secrets of a task, each with what people call it. They can also name variables and the task's
-    /// other files.
+    /// other `files`: its configs and its secrets, by their targets.
     ///
     /// # Errors
     /// A template is invalid, or all of them compute too much.
     pub(crate) fn expand_files<'a>(
         &self,
         spec: &ServiceSpec,
-        [configs, secrets]: &[Labels; 2],
-        texts: impl Iterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Vec<String>, String> {
+        files: &[BTreeMap<String, Vec<u8>>; 2],
+        texts: impl Iterator<Item = (&'a str, &'a [u8])>,
+    ) -> Result<Vec<Vec<u8>>, String> {
+        let as_text = |(target, data): (&String, &Vec<u8>)| (target.clone(), bytes::to_text(data));
+        let [configs, secrets] = files.each_ref().map(|files| files.iter().map(as_text).collect::<Labels>());
         let variables = spec.env.iter().filter_map(|text| text.split_once('='));
         let variables: Map<_, _> = variables.map(|(name, value)| (name.to_owned(), value.into())).collect();
         let (mut names, mut budget) = (self.0.clone(), Budget::of_object());
         if let Some(names) = names.as_object_mut() {
             names.insert(OF_FILES.to_owned(), json!({ "env": variables, "config": configs, "secret": secrets }));
         }
-        texts
-            .map(|(what, text)| expand(text, &names, &mut budget).map_err(|error| format!("{what}: {error}")))
-            .collect()
+        let mut expand = |text| expand(&bytes::to_text(text), &names, &mut budget).map(|text| bytes::from_text(&text));
+        texts.map(|(what, text)| expand(text).map_err(|error| format!("{what}: {error}"))).collect()
     }
 
     /// Expands a host name, or the source of a mount.

@@ -92,7 +92,7 @@ fn texts_of_a_spec_share_one_budget_and_names_have_a_small_one() {
         assert!(found.contains(problem) && found.is_empty() == problem.is_empty(), "{spec}: {found}");
     }
     let expand_files = |count| {
-        let texts = std::iter::repeat_n(("config a", long), count);
+        let texts = std::iter::repeat_n(("config a", long.as_bytes()), count);
         Names(names()).expand_files(&ServiceSpec::parse(&Value::Null), &Default::default(), texts)
     };
     assert_eq!([expand_files(1).is_ok(), expand_files(2).is_ok()], [true, false]);
@@ -115,6 +115,19 @@ fn config_is_refused_only_if_no_task_could_expand_it() {
     ] {
         let found = check_text(text).err().unwrap_or_default();
         assert!(found.contains(reason) && found.is_empty() == reason.is_empty(), "{text}: {found}");
+    }
+}
+
+#[test]
+fn secret_keeps_each_of_its_bytes_in_a_template() {
+    let (mut random, spec) = (numbers(1), ServiceSpec::parse(&Value::Null));
+    let parts: [&[u8]; 7] = [b"a", b"\0", b"\xff", b"\xc3", b"\xa4", b"\xf4\x8f", "\u{10ffc3}".as_bytes()];
+    for _ in 0..500 {
+        let secret: Vec<u8> = (0..random(12)).flat_map(|_| parts[random(7) as usize]).copied().collect();
+        let files = [BTreeMap::new(), [("pw".to_owned(), secret.clone())].into()];
+        let texts = [("config a", r#"{{secret "pw" | len}} {{secret "pw" | printf "%s"}}"#.as_bytes())];
+        let expanded = Names(names()).expand_files(&spec, &files, texts.into_iter());
+        assert_eq!(expanded, Ok(vec![[format!("{} ", secret.len()).into_bytes(), secret].concat()]));
     }
 }
 
