@@ -21,6 +21,9 @@ use crate::writes::checks::Submitted;
 use crate::writes::files::Login;
 use crate::writes::services::{Created, Next};
 
+/// Letters of an id that clients show. The id of a slot without a task begins with its number, so shorter beginnings are not unique.
+const SHORT_ID: usize = 12;
+
 /// Warnings about the names and the volumes that a new service shares with other services and containers.
 fn warnings_about_others(tables: &Arc<Tables>, service: &Document) -> Vec<String> {
     let of_service = |(name, other): (String, String)| {
@@ -143,7 +146,7 @@ impl Api {
         Ok(Value::Null)
     }
 
-    pub(super) async fn tasks(&self, request: &Request) -> Reply {
+    pub(crate) async fn tasks(&self, request: &Request) -> Reply {
         self.writes.manager().await?;
         let filters = request.filters();
         filters.check(&["id", "name", "service", "node", "desired-state", "label", "runtime", "_up-to-date"])?;
@@ -184,12 +187,19 @@ impl Api {
         Ok(Value::Array(tasks))
     }
 
-    pub(super) async fn task(&self, reference: &str) -> Reply {
+    pub(crate) async fn task(&self, reference: &str) -> Reply {
         self.writes.manager().await?;
         let shown = self.shown_state().await;
         let (listing, tables) = (&shown.listing, &shown.listing.tables);
         let found = tables.tasks().iter().find(|task| TaskName::parse(&task.name).id.starts_with(reference));
-        let task = found.ok_or_else(|| refuse(404, format!("task {reference} not found")))?;
+        let Some(task) = found else {
+            let without_record = |document: &Arc<Document>| {
+                let status = listing.tasks(document).into_iter().find(|status| status.id.starts_with(reference))?;
+                Some(shown.task(&status, document))
+            };
+            let found = tables.services.all().filter(|_| reference.len() >= SHORT_ID).find_map(without_record);
+            return found.ok_or_else(|| refuse(404, format!("task {reference} not found")));
+        };
         let removed = tables.removed_services.iter().find(|one| one.id == task.service_id && listing.is_ending(task));
         let document = removed.cloned().map_or_else(|| self.writes.service(&task.service_id), Ok)?;
         Ok(shown.task(&listing.task(task, &document), &document))

@@ -14,7 +14,6 @@ use super::document::Spec;
 use super::json::{count, field, is_blank, labels, list, path, text};
 use super::network::Membership;
 use super::placement::Placement;
-use super::protocol::Rules;
 use super::resources::{Amounts, Resources};
 use super::schema::defaults;
 use super::tar::{File, PATH_BYTES_MAX};
