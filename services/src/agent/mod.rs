@@ -25,7 +25,7 @@ use crate::host::local::Local;
 use crate::host::{logging, metrics, names_link};
 use crate::status::conflicts;
 use crate::tasks::access::Access;
-use crate::tasks::{hidden_names, runner, volumes_file};
+use crate::tasks::{hidden_names, runner};
 use crate::writes::Writes;
 use crate::{dns, mesh};
 
@@ -107,7 +107,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     let mut docker = Docker::new(engine);
     docker.task_socket = tasks.as_ref().map(|socket| socket.path.clone());
     let client = connect(socket, &docker, tasks.as_ref()).await?;
-    let (blobs, memory) = (Blobs::new(&args.state_dir), volumes_file::path(&args.state_dir));
+    let (blobs, state_dir) = (Blobs::new(&args.state_dir), args.state_dir.clone());
     let api = api_of(&args, Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone()));
     let tasks = sockets::serve_tasks(tasks, api.clone());
     let serve = |path: Option<PathBuf>, is_readonly| {
@@ -141,7 +141,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
         ended = tables.follow(&client) => ended,
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names.0, names.1, names.2).await {} }) => done,
-        never = runner::run(access, memory) => match never {},
+        never = runner::run(access, &state_dir) => match never {},
         never = hidden_names::keep_hidden(&client, &docker, &tables) => match never {},
         never = watcher::follow(&docker) => match never {},
         never = until_end => match never {},

@@ -2,9 +2,9 @@
 
 use clap::Parser as _;
 
+use super::Shared;
 use super::data::Writer;
 use super::gossip::Finding;
-use super::{MACHINES, Shared};
 use crate::args::{Cli, Command, VolumeCommand};
 use crate::cli::volumes::{choose, forget};
 
@@ -112,7 +112,8 @@ impl Shared {
                 lost.iter().for_each(|one| _ = world.rows.remove(one));
                 forget.to_owned()
             } else {
-                let machine = with_row.unwrap_or_else(|| world.below(MACHINES));
+                let count = world.machines.len();
+                let machine = with_row.unwrap_or_else(|| world.below(count));
                 args.volumes.iter().for_each(|volume| world.write_by_hand(machine, volume, []));
                 line.replace("NODE", &format!("node{machine}"))
             }

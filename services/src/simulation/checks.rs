@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{MACHINES, Shared, World};
+use super::{Shared, World};
 use crate::cluster::Tables;
 use crate::model::problem::Kind;
 use crate::model::service::Mode;
@@ -34,7 +34,11 @@ impl World {
     fn wrong_tasks(&self) -> Option<String> {
         let (mut wanted, mut running) = (BTreeMap::new(), BTreeMap::new());
         for service in self.tables(0).services.all().filter(|one| !one.spec.is_job()) {
-            let count = if let Mode::Replicated(replicas) = service.spec.mode { replicas as usize } else { MACHINES };
+            let count = if let Mode::Replicated(replicas) = service.spec.mode {
+                replicas as usize
+            } else {
+                self.machines.len()
+            };
             wanted.extend((count > 0).then(|| ((service.name.clone(), service.spec.image.clone(), false), count)));
         }
         for one in self.machines.iter().flat_map(|machine| machine.dockerd.running()) {
@@ -93,7 +97,7 @@ impl World {
 
     fn difference(&self) -> Option<String> {
         let of_machine = |machine| self.broken_object(machine).or_else(|| self.wrong_findings(machine));
-        (0..MACHINES)
+        self.all()
             .find_map(of_machine)
             .or_else(|| self.wrong_tasks())
             .or_else(|| self.open_job())

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::World;
 use super::engine::Program;
-use super::{MACHINES, World};
 use crate::host::clock::now_unix_ms;
 use crate::model::service::{Mode, Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
@@ -105,7 +105,7 @@ impl World {
     /// The machine whose disk has the last row of a slot.
     pub(super) fn machine_with_row(&self, writer: &Writer) -> Option<usize> {
         let row = self.rows.get(writer)?;
-        (0..MACHINES).find(|machine| self.machines[*machine].dockerd.disk.has(&writer.volume, row))
+        self.all().find(|machine| self.machines[*machine].dockerd.disk.has(&writer.volume, row))
     }
 
     /// Rule 2, for a container that starts. Then it writes its row.
@@ -133,7 +133,7 @@ impl World {
 
     /// Rule 7.
     pub(super) fn reader_without_rows(&self) -> Option<String> {
-        let running = || (0..MACHINES).flat_map(|n| self.machines[n].dockerd.running().map(move |one| (n, one)));
+        let running = || self.all().flat_map(|n| self.machines[n].dockerd.running().map(move |one| (n, one)));
         running().find_map(|(machine, reader)| {
             let unread =
                 volumes(&reader.spec).filter(|mount| !mount.is_written && !reader.spec.has_caches()).find(|read| {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::data::Disk;
@@ -29,6 +30,8 @@ const FLUSH: Duration = Duration::from_secs(2);
 pub(super) const BROKEN_IMAGE: &str = "life:broken";
 /// How long the task of a job works.
 const WORK: Duration = Duration::from_secs(2);
+/// How long the task of a service works whose tasks do not start again after a success.
+const LONG_WORK: Duration = Duration::from_secs(8);
 /// That of the real client.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(20);
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -58,11 +61,28 @@ pub(super) struct Program {
     done_at: Option<Instant>,
     /// The present process of the engine has seen its end.
     is_end_seen: bool,
+    /// The container has ended on a full disk, so the engine's list has it as running.
+    is_end_unlisted: bool,
+    /// Its service, and what tells the versions of that service apart.
+    version: (String, String),
+}
+
+/// The id of a service, what its tasks run, and a slot. The slot of a global service is the id of its node.
+pub(super) type Run = (String, String, String);
+
+/// What tells the versions of a service apart.
+pub(super) fn version_of(spec: &Value) -> String {
+    let template = &spec["TaskTemplate"];
+    format!("{} {}", template["ContainerSpec"]["Image"], template["ForceUpdate"].as_u64().unwrap_or(0))
 }
 
 impl Program {
     pub(super) fn has_ended(&self) -> bool {
         self.phase == Phase::Exited
+    }
+
+    pub(super) fn run(&self) -> Run {
+        (self.version.0.clone(), self.version.1.clone(), TaskName::parse(&self.name).slot.to_owned())
     }
 
     /// The name of a task in slot 0 has the id of its node.
@@ -80,6 +100,13 @@ pub(super) struct Dockerd {
     pub(super) has_broken_plugin: bool,
     /// The image and the slot of each task of a job that has done its work.
     pub(super) done: BTreeSet<(String, u32)>,
+    /// The runs that have done their work, and those whose programs have failed.
+    pub(super) completed: BTreeSet<Run>,
+    pub(super) failed: BTreeSet<Run>,
+    /// The disk with its containers is full.
+    pub(super) is_full: bool,
+    /// Grows with each start of the engine.
+    pub(super) process: u64,
     /// That of the agent.
     pub(super) happened: Arc<Happened>,
 }
@@ -97,6 +124,8 @@ impl Dockerd {
     pub(super) fn end(&mut self, exit_code: i64, ends: impl Fn(&Program) -> bool) {
         for one in self.programs.iter_mut().filter(|one| one.phase.lives() && ends(one)) {
             (one.phase, one.exit_code, one.is_end_seen) = (Phase::Exited, exit_code, true);
+            one.is_end_unlisted = self.is_full;
+            self.failed.extend((exit_code != 0).then(|| one.run()));
             self.happened.tasks.notify_one();
         }
     }
@@ -104,16 +133,26 @@ impl Dockerd {
     pub(super) fn tick(&mut self) {
         let is_done = |one: &Program| one.done_at.is_some_and(|at| at <= Instant::now());
         self.done.extend(self.programs.iter().filter(|one| one.phase.lives() && is_done(one)).map(Program::work));
+        self.completed.extend(self.programs.iter().filter(|one| one.phase.lives() && is_done(one)).map(Program::run));
         self.end(0, is_done);
-        self.end(143, |one| one.ends_at.is_some_and(|at| at <= Instant::now()));
+        let is_over = |one: &Program| one.ends_at.is_some_and(|at| at <= Instant::now());
+        self.end(1, |one| is_over(one) && one.spec.image == BROKEN_IMAGE);
+        // As nginx does after its stop signal.
+        self.end(0, is_over);
     }
 
     /// A new process kills the containers of the last one. Docker 20.10 gives them the exit code 0.
     pub(super) fn restart(&mut self) {
         self.end(0, |_| true);
-        self.programs.iter_mut().for_each(|one| one.is_end_seen = false);
-        self.condition = Condition::Works;
+        self.forget_events();
+        self.programs.iter_mut().for_each(|one| one.is_end_unlisted = false);
+        (self.condition, self.process) = (Condition::Works, self.process + 1);
         self.happened.anything();
+    }
+
+    /// The engine keeps only its last events.
+    pub(super) fn forget_events(&mut self) {
+        self.programs.iter_mut().for_each(|one| one.is_end_seen = false);
     }
 
     /// Sends the stop signal. Returns whether the container had ended.
@@ -203,7 +242,7 @@ impl Engine for Socket {
             let mut listed = Listed {
                 id: one.id.clone(),
                 names: vec![format!("/{}", one.name)],
-                state: one.phase,
+                state: if one.is_end_unlisted { Phase::Running } else { one.phase },
                 status,
                 ..Listed::default()
             };
@@ -262,6 +301,8 @@ impl Engine for Socket {
     ) -> Pending<'a, Result<String>> {
         Box::pin(self.change(move |world| {
             let engine = &mut world.machines[self.machine].dockerd;
+            anyhow::ensure!(!engine.is_full, "no space left on device");
+            let version = (labels["com.docker.swarm.service.id"].clone(), version_of(&task.content));
             let is_volume = |mount: &&Mount| mount.kind == MountKind::Volume;
             task.spec.mounts.iter().filter(is_volume).for_each(|mount| engine.disk.write(&mount.source, []));
             engine.programs.push(Program {
@@ -276,6 +317,8 @@ impl Engine for Socket {
                 ends_at: None,
                 done_at: None,
                 is_end_seen: false,
+                is_end_unlisted: false,
+                version,
             });
             engine.happened.anything();
             Ok(format!("id of {name}"))
@@ -292,8 +335,11 @@ impl Engine for Socket {
             let (name, spec) = (one.name.clone(), one.spec.clone());
             world.check_start(self.machine, &name, &spec);
             let one = world.machines[self.machine].dockerd.find(container)?;
-            (one.phase, one.done_at) = (Phase::Running, one.spec.is_job().then(|| Instant::now() + WORK));
+            let work = if spec.is_job() { Some(WORK) } else { (!spec.restart.after_success).then_some(LONG_WORK) };
+            (one.phase, one.done_at) = (Phase::Running, work.map(|work| Instant::now() + work));
             one.ends_at = (one.spec.image == BROKEN_IMAGE).then(|| Instant::now() + Duration::from_millis(300));
+            let run = one.run();
+            *world.starts.entry(run).or_default() += 1;
             self.happened.tasks.notify_one();
             Ok(())
         }))

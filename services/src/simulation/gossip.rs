@@ -13,13 +13,13 @@ use gossipd::api::{
 };
 use gossipd::client::{ClientError, ResyncReason, Standing, Update};
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
-use gossipd::record::{Availability, NodeId, Status};
-use gossipd_core::reserved::{AgentRequest, GATEWAY, WORKER};
+use gossipd::record::{Availability, NodeId, Role, Status};
+use gossipd_core::reserved::{AgentRequest, GATEWAY, STORAGE_KEY, WORKER};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::{MACHINES, Shared, TICK, World};
+use super::{Shape, Shared, TICK, World};
 use crate::cluster::SharedTables;
 use crate::cluster::daemon::{Answer, Daemon, Held};
 use crate::host::Pending;
@@ -27,9 +27,12 @@ use crate::host::clock::now_unix_ms;
 use crate::model::ids::fnv1a;
 use crate::model::mutants::Mutant;
 use crate::model::protocol::AGENT_NUMBER;
+use crate::status::time;
 
 /// How long a member is silent until it is down.
 const DETECTION: Duration = Duration::from_millis(300);
+/// The same for the only other member that is up.
+const ALONE_TIMEOUT: Duration = Duration::from_secs(3);
 const LEASE_GRACE: Duration = Duration::from_secs(5);
 
 /// What a report says, and its remedy.
@@ -37,6 +40,10 @@ pub(super) type Finding = (String, String);
 
 pub(super) fn node_id(machine: usize) -> NodeId {
     NodeId::from_bytes([u8::try_from(machine + 1).unwrap(); 16])
+}
+
+fn set_down(member: &mut Member) {
+    (member.status, member.since) = (Status::Down, time(now_unix_ms()));
 }
 
 /// The endpoints of one node.
@@ -49,7 +56,7 @@ struct Table {
 /// What daemons pass on.
 #[derive(Debug, Clone, Default)]
 struct Knowledge {
-    tables: [Table; MACHINES],
+    tables: Vec<Table>,
     registers: BTreeMap<String, SpecEntry>,
     /// By machine, with the time of the change.
     availabilities: BTreeMap<usize, (u64, Availability)>,
@@ -63,12 +70,16 @@ pub(super) struct Gossipd {
     pub(super) is_slow: bool,
     /// So many of the next writes of registers fail.
     pub(super) failing_writes: u32,
+    /// Its disk refuses writes.
+    pub(super) is_full: bool,
+    /// Grows with each return of the node.
+    pub(super) generation: u64,
     starts: u64,
     revision: u64,
     known: Knowledge,
     members: Vec<Member>,
     /// When it has heard each machine last, and how far the machine was.
-    heard: [Option<(Instant, u64)>; MACHINES],
+    heard: Vec<Option<(Instant, u64)>>,
     is_isolated: bool,
     /// The number of the last lease of the endpoint `worker`, and when that endpoint goes.
     lease: (u64, Option<Instant>),
@@ -81,20 +92,26 @@ pub(super) struct Gossipd {
 }
 
 impl Gossipd {
-    pub(super) fn new(me: usize) -> Self {
+    pub(super) fn new(me: usize, Shape { machines, managers }: Shape) -> Self {
         let member = |n: usize| {
+            let (role, manager_status) = if n < managers { ("manager", Some("reachable")) } else { ("worker", None) };
             let member = json!({ "id": node_id(n), "hostname": format!("node{n}"), "address": format!("10.130.0.{}:7946", n + 1),
-                "status": "ready", "since": "", "availability": "active", "role": "manager", "manager_status": "reachable", "incarnation": 0, "self": n == me,
+                "status": "ready", "since": "", "availability": "active", "role": role, "manager_status": manager_status, "incarnation": 0, "self": n == me,
                 "generation": 1, "labels": {}, "degraded": [], "services_agent": if Mutant::Rules4.is_active() { 4 } else { AGENT_NUMBER } });
             serde_json::from_value(member).unwrap()
         };
-        let (members, known) = ((0..MACHINES).map(member).collect(), Knowledge::default());
-        let (heard, lease, reader) = ([None; MACHINES], (0, None), None);
+        let (members, known) = (
+            (0..machines).map(member).collect(),
+            Knowledge { tables: vec![Table::default(); machines], ..Knowledge::default() },
+        );
+        let (heard, lease, reader) = (vec![None; machines], (0, None), None);
         let mut daemon = Self {
             me,
             is_running: true,
             is_slow: false,
             failing_writes: 0,
+            is_full: false,
+            generation: 1,
             starts: 0,
             revision: 1,
             known,
@@ -109,6 +126,31 @@ impl Gossipd {
         let (task, addresses) = (Some(GATEWAY.to_owned()), vec![format!("10.210.{me}.1/24")]);
         daemon.write(vec![EndpointSpec { task, addresses, ..EndpointSpec::default() }], &[]);
         daemon
+    }
+
+    /// The other machines that have not left.
+    fn others(&self) -> Vec<usize> {
+        (0..self.members.len())
+            .filter(|other| *other != self.me && self.members[*other].status != Status::Left)
+            .collect()
+    }
+
+    /// `gossipctl node rm`
+    pub(super) fn remove_member(&mut self, machine: usize) {
+        self.set_table(machine, &Table::default());
+        self.change_member(machine, |member| member.status = Status::Left);
+    }
+
+    fn check_disk(&self) -> Result<(), ClientError> {
+        if self.is_full { Err(ProblemKind::Internal.problem("it was not stored").into()) } else { Ok(()) }
+    }
+
+    /// Lists whether the disk of a machine refuses writes.
+    fn set_full(&mut self, machine: usize, is_full: bool) {
+        if self.members[machine].cannot_store() != is_full {
+            let failing = is_full.then(|| (STORAGE_KEY.to_owned(), "failing".to_owned()));
+            self.change_member(machine, |member| member.metadata = failing.into_iter().collect());
+        }
     }
 
     fn tell(&mut self, values: Values) {
@@ -150,11 +192,12 @@ impl Gossipd {
     /// The daemon has stored its own table only. `has_booted`: with its machine.
     pub(super) fn start(&mut self, has_booted: bool) {
         let (reader, me) = (self.reader.take(), self.me);
-        (self.is_running, self.starts, self.heard) = (true, self.starts + 1, [None; MACHINES]);
+        (self.is_running, self.starts, self.heard) = (true, self.starts + 1, vec![None; self.members.len()]);
         self.lease = (self.lease.0 + 1, Some(Instant::now() + LEASE_GRACE));
-        for other in (0..MACHINES).filter(|other| *other != me) {
+        self.generation += 1;
+        for other in self.others() {
             self.known.tables[other] = Table::default();
-            self.members[other].status = Status::Down;
+            set_down(&mut self.members[other]);
         }
         let mut own = self.known.tables[me].clone();
         let earlier = own.endpoints.values_mut().filter(|one| has_booted && one.labels.contains_key(BOOT_LABEL));
@@ -236,8 +279,11 @@ impl Gossipd {
         let seen = if was_ready && !self.is_slow { progress } else { 0 };
         let before = self.heard[other.me].replace((Instant::now(), seen));
         if !was_ready {
-            return self.change_member(other.me, |member| member.status = Status::Ready);
+            return self.change_member(other.me, |member| {
+                (member.status, member.generation) = (Status::Ready, other.generation)
+            });
         }
+        self.set_full(other.me, other.is_full);
         if self.is_slow || before.is_some_and(|(_, revision)| revision == seen) {
             return;
         }
@@ -254,28 +300,30 @@ impl Gossipd {
         }
     }
 
-    /// The simulated gossipd ends the agent's lease when it is due, and lists silent members as down. While it hears no member, it keeps its list.
+    /// The simulated gossipd ends the agent's lease when it is due, and lists silent members as down. While it hears none of several members, it keeps its list.
     pub(super) fn tick(&mut self) {
-        if self.lease.1.take_if(|end| *end <= Instant::now()).is_some() {
+        self.set_full(self.me, self.is_full);
+        if self.lease.1.take_if(|end| *end <= Instant::now() && !self.is_full).is_some() {
             self.write(Vec::new(), &[endpoint_id(WORKER)]);
         }
-        let is_silent =
-            |other: &usize| *other != self.me && self.heard[*other].is_none_or(|(at, _)| at.elapsed() > DETECTION);
-        let silent: Vec<_> = (0..MACHINES).filter(is_silent).collect();
-        self.is_isolated = silent.len() == MACHINES - 1;
+        let mut up = self.others();
+        up.retain(|other| self.members[*other].status == Status::Ready);
+        let limit = if up.len() > 1 { DETECTION } else { ALONE_TIMEOUT };
+        let is_silent = |other: &&usize| self.heard[**other].is_none_or(|(at, _)| at.elapsed() > limit);
+        let silent: Vec<_> = up.iter().filter(is_silent).copied().collect();
+        self.is_isolated = up.len() > 1 && silent.len() == up.len();
         self.reader.iter().for_each(|reader| reader.set_standing(self.standing()));
-        if !self.is_isolated {
-            for other in silent {
-                if self.heard[other].is_some() && self.members[other].status == Status::Ready {
-                    self.change_member(other, |member| member.status = Status::Down);
-                }
+        for other in silent {
+            if !self.is_isolated && self.heard[other].is_some() {
+                self.change_member(other, set_down);
             }
         }
     }
 
     /// Whether it has made a full-state sync since its start.
     fn has_joined(&self) -> bool {
-        (0..MACHINES).any(|other| other != self.me && self.known.tables[other].version > 0)
+        let others = self.others();
+        others.is_empty() || others.into_iter().any(|other| self.known.tables[other].version > 0)
     }
 }
 
@@ -337,9 +385,9 @@ impl Daemon for Socket {
 
     fn self_info(&self) -> Answer<'_, SelfInfo> {
         Box::pin(self.ask(|daemon| {
-            let cluster = json!({ "id": node_id(99), "ca_digest": "", "role": "manager", "generation": 1, "listen_addr": "10.130.0.1:7946",
+            let cluster = json!({ "id": node_id(99), "ca_digest": "", "role": daemon.members[daemon.me].role, "generation": 1, "listen_addr": "10.130.0.1:7946",
                 "advertise_addr": "10.130.0.1:7946", "data_path_addr": "10.130.0.1", "certificate_expires_at": "",
-                "joined": daemon.has_joined(), "managers": MACHINES, "nodes": MACHINES, "revision": daemon.revision,
+                "joined": daemon.has_joined(), "managers": 1, "nodes": daemon.members.len(), "revision": daemon.revision,
                 "degraded": Vec::from_iter(daemon.is_isolated.then_some(Degraded::Isolated)) });
             let info = json!({ "id": node_id(daemon.me), "hostname": "", "version": "", "state": "active", "cluster": cluster });
             Ok(serde_json::from_value(info).unwrap())
@@ -356,7 +404,8 @@ impl Daemon for Socket {
 
     fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, Vec<NodeId>> {
         Box::pin(async move {
-            let version = self.ask(|daemon| Ok(daemon.write(request.set, &request.remove))).await?;
+            let version =
+                self.ask(|daemon| daemon.check_disk().map(|()| daemon.write(request.set, &request.remove))).await?;
             let has_it = |other: &Gossipd| other.known.tables[self.machine].version >= version;
             Ok(self.confirm(wait.unwrap_or_default(), has_it).await)
         })
@@ -366,6 +415,7 @@ impl Daemon for Socket {
         Box::pin(async move {
             let mut lease = None;
             let begin = |daemon: &mut Gossipd| {
+                daemon.check_disk()?;
                 daemon.write(request.endpoints, &[]);
                 daemon.lease = (daemon.lease.0 + 1, None);
                 lease = Some(Lease(self, daemon.lease.0));
@@ -395,6 +445,8 @@ impl Daemon for Socket {
         Box::pin(async move {
             let RegisterRequest { value, if_version, reason, wait } = request;
             let write = |daemon: &mut Gossipd| {
+                daemon.check_disk()?;
+                assert_eq!(daemon.members[daemon.me].role, Some(Role::Manager), "{name}");
                 if let Some(left) = daemon.failing_writes.checked_sub(1) {
                     daemon.failing_writes = left;
                     return Err(ProblemKind::Busy.problem("the disk is slow").into());

@@ -1,5 +1,6 @@
 //! A random life: writes through the Docker API, faults that end by themselves, and times of calm after which all services have to run.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::data::Disk;
 use super::engine::{self, Condition, Program};
 use super::operator::{NETWORK, VOLUME, spec};
-use super::{MACHINES, Shared, gossip};
+use super::{Shared, gossip};
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
 use crate::host::clock::now_unix_ms;
@@ -44,6 +45,14 @@ pub(super) enum Fault {
     /// An operator runs a container with a volume, which writes to it or does not.
     StrayVolume(bool),
     VolumeIsRemoved,
+    /// The disk of gossipd refuses writes.
+    FullDisk,
+    /// The disk with the containers is full.
+    FullEngineDisk,
+    /// gossipd answers probes, and takes no news.
+    Deaf,
+    /// `systemctl restart docker`: requests wait in its socket, and the next process answers them.
+    EngineRestarts,
 }
 
 const FAULTS: [Fault; 17] = [
@@ -67,19 +76,24 @@ const FAULTS: [Fault; 17] = [
 ];
 
 impl Shared {
+    /// The state directory of an agent.
+    pub(super) fn state_dir(&self, machine: usize) -> PathBuf {
+        self.lock().disk.path().join(machine.to_string())
+    }
+
     pub(super) fn start_agent(&self, machine: usize) {
         let (tables, happened) = (SharedTables::new(), Arc::default());
         let daemon = Arc::new(gossip::Socket { world: self.clone(), machine });
         let engine = Arc::new(engine::Socket { world: self.clone(), machine, happened: Arc::clone(&happened) });
         let writes = self.api(machine, tables.clone()).writes;
+        let state_dir = self.state_dir(machine);
         let mut world = self.lock();
-        let file = world.disk.path().join(machine.to_string());
-        let access = Access::new(daemon, engine, tables.clone(), Local::default(), Blobs::new(&file));
+        let access = Access::new(daemon, engine, tables.clone(), Local::default(), Blobs::new(&state_dir));
         let own = &mut world.machines[machine];
         own.gossipd.subscribe(Some(tables.clone()));
         own.dockerd.happened = happened;
         let agent = async move {
-            tokio::join!(biased; runner::run(access, file), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables))
+            tokio::join!(biased; runner::run(access, &state_dir), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables))
         };
         own.agent = Some((tokio::spawn(agent).abort_handle(), tables));
     }
@@ -126,11 +140,20 @@ impl Shared {
         self.lock().machines[machine].is_busy = false;
     }
 
-    /// A fault of a program, of the network or of the power.
-    async fn have(&self, machine: usize, fault: Fault, seconds: u64) {
+    /// A fault of a program, of a disk, of the network or of the power.
+    pub(super) async fn have(&self, machine: usize, fault: Fault, seconds: u64) {
         // The start of an engine takes some time.
         let seconds = if matches!(fault, Fault::Engine(Condition::IsDead)) { seconds.max(2) } else { seconds };
         self.lock().note(&format!("node{machine}: {fault:?} for {seconds} s"));
+        self.begin(machine, fault);
+        if matches!(fault, Fault::Gossipd | Fault::Partition) && seconds > TAKEOVER_S {
+            self.lock().machines[machine].hidden_until = Some(Instant::now() + Duration::from_secs(seconds + 15));
+        }
+        sleep(Duration::from_secs(seconds) + Duration::from_millis(10)).await;
+        self.end(machine, fault);
+    }
+
+    pub(super) fn begin(&self, machine: usize, fault: Fault) {
         if matches!(fault, Fault::Agent | Fault::PowerCut) {
             self.kill_agent(machine);
         }
@@ -152,21 +175,31 @@ impl Shared {
                 Fault::Unhealthy => {
                     own.dockerd.programs.iter_mut().for_each(|one| one.is_unhealthy |= Some(&one.id) == victim.as_ref())
                 }
+                Fault::FullDisk => own.gossipd.is_full = true,
+                Fault::FullEngineDisk => own.dockerd.is_full = true,
+                Fault::Deaf => own.gossipd.is_slow = true,
+                Fault::EngineRestarts => {
+                    own.dockerd.end(0, |_| true);
+                    own.dockerd.condition = Condition::Hangs;
+                }
                 _ => {}
-            }
-            if matches!(fault, Fault::Gossipd | Fault::Partition) && seconds > TAKEOVER_S {
-                own.hidden_until = Some(Instant::now() + Duration::from_secs(seconds + 15));
             }
         }
         if let Fault::Availability(availability) = fault {
             self.set_availability(machine, availability);
         }
-        sleep(Duration::from_secs(seconds) + Duration::from_millis(10)).await;
+    }
+
+    pub(super) fn end(&self, machine: usize, fault: Fault) {
         match (fault, &mut self.lock().machines[machine]) {
             (Fault::Gossipd | Fault::PowerCut, own) => own.gossipd.start(matches!(fault, Fault::PowerCut)),
-            (Fault::Engine(Condition::IsDead), own) => own.dockerd.restart(),
+            (Fault::Engine(Condition::IsDead) | Fault::EngineRestarts, own) => own.dockerd.restart(),
             (Fault::Engine(_), own) => own.dockerd.condition = Condition::Works,
-            (_, own) => own.is_cut_off = false,
+            (Fault::FullDisk, own) => own.gossipd.is_full = false,
+            (Fault::FullEngineDisk, own) => own.dockerd.is_full = false,
+            (Fault::Deaf, own) => own.gossipd.is_slow = false,
+            (Fault::Partition, own) => (own.is_cut_off, own.gossipd.generation) = (false, own.gossipd.generation + 1),
+            _ => {}
         }
         match fault {
             Fault::Agent | Fault::PowerCut => self.start_agent(machine),
@@ -198,18 +231,20 @@ impl Shared {
     pub(super) async fn live(&self, steps: u32) {
         let mut faults = JoinSet::new();
         let objects: &[&str] = if self.lock().below(3) == 0 { &OBJECTS } else { &WITH_VOLUMES };
+        let machines = self.lock().machines.len();
+        let managers = self.lock().managers;
         for step in 1..=steps {
             let [pause_ms, kind, machine, length] =
-                [4_000, 2 * FAULTS.len(), MACHINES, FAULTS_S.len()].map(|below| self.lock().below(below));
+                [4_000, 2 * FAULTS.len(), machines, FAULTS_S.len()].map(|below| self.lock().below(below));
             sleep(Duration::from_millis(if pause_ms < 1_000 { pause_ms / 5 } else { pause_ms } as u64)).await;
             if let Some(fault) = FAULTS.get(kind) {
                 if !std::mem::replace(&mut self.lock().machines[machine].is_busy, true) {
                     faults.spawn(self.clone().suffer(machine, *fault, FAULTS_S[length]));
                 }
             } else {
-                let [name, other] = [objects.len(), 4 * MACHINES].map(|below| self.lock().below(below));
-                faults.spawn(self.clone().write(machine, objects[name], step, 1 + length % 3));
-                if other < MACHINES {
+                let [name, other] = [objects.len(), 4 * managers].map(|below| self.lock().below(below));
+                faults.spawn(self.clone().write(machine % managers, objects[name], step, 1 + length % 3));
+                if other < managers {
                     faults.spawn(self.clone().write(other, objects[name], step + 1_000, 1));
                 }
             }

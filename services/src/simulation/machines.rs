@@ -58,7 +58,7 @@ fn too_many_volumes_are_a_finding_until_they_are_removed() {
 #[test]
 fn file_of_volumes_that_cannot_be_written_is_a_finding_until_its_repair() {
     assert_remedy_ends_finding("make room on that disk", |world, is_broken| {
-        let file = world.disk.path().join("0");
+        let file = world.disk.path().join("0/volumes.json");
         if is_broken { fs::remove_file(&file).and_then(|()| fs::create_dir(&file)) } else { fs::remove_dir_all(&file) }
             .unwrap();
     });

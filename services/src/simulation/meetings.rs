@@ -11,7 +11,7 @@ use super::engine::{BROKEN_IMAGE, Condition, Program};
 use super::gossip::node_id;
 use super::life::Fault;
 use super::operator::{Operator, spec};
-use super::{MACHINES, Shared, run};
+use super::{MACHINES, Shape, Shared, run};
 use crate::cluster::documents::writer_name;
 use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::net::Pool;
@@ -20,7 +20,7 @@ use crate::model::task::State;
 
 /// Runs a story with the operators of the first machine and of the last machine. Returns the rule that it has broken, and the trace.
 fn broken_by(story: impl AsyncFnOnce(&Shared, Operator, Operator)) -> Option<String> {
-    let (trace, broken) = run(1, async |world| {
+    let (trace, broken) = run(1, Shape { machines: MACHINES, managers: MACHINES }, async |world| {
         world.calm().await;
         story(world, world.operator(0).unwrap(), world.operator(MACHINES - 1).unwrap()).await;
         world.calm().await;

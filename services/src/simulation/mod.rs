@@ -1,4 +1,4 @@
-//! The real runner and the real Docker API on three simulated machines, with paused time. The same seed gives the same life.
+//! The real runner and the real Docker API on two to seven simulated machines, with paused time. The same seed gives the same life.
 //!
 //! | module | part |
 //! |---|---|
@@ -9,6 +9,7 @@
 //! | [`checks`] | rules 3 to 6 |
 //! | [`copies`] | chosen stories about volumes |
 //! | [`meetings`] | chosen writes that meet |
+//! | [`story`] | what the further stories need |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
@@ -36,8 +37,10 @@ mod life;
 mod machines;
 mod meetings;
 mod operator;
+mod story;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::os::unix::net::UnixListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -50,7 +53,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
 use self::data::{Disk, Writer};
-use self::engine::Dockerd;
+use self::engine::{Dockerd, Run};
 use self::gossip::{Gossipd, node_id};
 use crate::cluster::SharedTables;
 use crate::host::clock::SIMULATED;
@@ -59,11 +62,19 @@ use crate::model::service::{MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 use crate::random::numbers;
 
+/// The machines of most stories.
 const MACHINES: usize = 3;
 /// Time between two exchanges of the daemons.
 const TICK: Duration = Duration::from_millis(40);
 /// Lines of its trace that a broken life shows.
 const TRACE_LINES: usize = 80;
+
+/// How many machines a cluster has. The first ones are its managers.
+#[derive(Debug, Clone, Copy)]
+struct Shape {
+    machines: usize,
+    managers: usize,
+}
 
 struct Machine {
     gossipd: Gossipd,
@@ -79,6 +90,7 @@ struct Machine {
 
 struct World {
     machines: Vec<Machine>,
+    managers: usize,
     random: Box<dyn FnMut(u32) -> u32 + Send>,
     disk: TempDir,
     /// The Docker API has a client for the requests about nodes, which no life makes.
@@ -86,6 +98,8 @@ struct World {
     begun: Instant,
     /// The last row of each slot in each of its volumes.
     rows: BTreeMap<Writer, String>,
+    /// How often a container has started for each slot and version.
+    starts: BTreeMap<Run, u32>,
     trace: Vec<String>,
     /// The first rule that was broken.
     broken: Option<String>,
@@ -107,26 +121,33 @@ impl Shared {
 }
 
 impl World {
-    fn new(seed: u64, disk: TempDir, client: Client) -> Self {
+    fn new(seed: u64, shape: Shape, disk: TempDir, client: Client) -> Self {
         let machine = |n| Machine {
-            gossipd: Gossipd::new(n),
+            gossipd: Gossipd::new(n, shape),
             dockerd: Dockerd { disk: Disk { mark: 1, ..Disk::default() }, ..Dockerd::default() },
             agent: None,
             is_cut_off: false,
             is_busy: false,
             hidden_until: None,
         };
-        let (machines, random) = ((0..MACHINES).map(machine).collect(), Box::new(numbers(seed)));
+        let (machines, random) = ((0..shape.machines).map(machine).collect(), Box::new(numbers(seed)));
         Self {
             machines,
+            managers: shape.managers,
             random,
             disk,
             client,
             begun: Instant::now(),
             rows: BTreeMap::new(),
+            starts: BTreeMap::new(),
             trace: Vec::new(),
             broken: None,
         }
+    }
+
+    /// The numbers of all machines.
+    fn all(&self) -> Range<usize> {
+        0..self.machines.len()
     }
 
     fn below(&mut self, limit: usize) -> usize {
@@ -143,7 +164,8 @@ impl World {
     }
 
     fn tick(&mut self) {
-        for (from, to) in (0..MACHINES).flat_map(|from| (0..MACHINES).map(move |to| (from, to))) {
+        let all = self.all();
+        for (from, to) in self.all().flat_map(|from| all.clone().map(move |to| (from, to))) {
             if let Ok([from, to]) = self.machines.get_disjoint_mut([from, to])
                 && [&from, &to].iter().all(|machine| machine.gossipd.is_running && !machine.is_cut_off)
             {
@@ -167,7 +189,7 @@ impl World {
             let is_hidden =
                 |other: usize| self.machines[other].hidden_until.is_some_and(|until| Instant::now() < until);
             let counts = |other: &usize| *other == machine || !is_volume && !is_hidden(*other) && !is_hidden(machine);
-            let running = (0..MACHINES).filter(counts).flat_map(|other| self.machines[other].dockerd.running());
+            let running = self.all().filter(counts).flat_map(|other| self.machines[other].dockerd.running());
             // Slots and services may share a volume.
             let rivals =
                 running.filter(|one| !is_volume || TaskName::parse(&one.name).shares_slot(TaskName::parse(task)));
@@ -205,11 +227,14 @@ impl Drop for Witness {
 
 /// Runs one life. Returns its trace, and the rule that it has broken.
 fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
-    run(seed, async |world| world.live(steps).await)
+    let mut random = numbers(!seed);
+    let machines = [2, 2, 3, 3, 3, 3, 4, 4, 5, 6, 7][random(11) as usize];
+    let shape = Shape { machines: machines as usize, managers: 1 + random(machines) as usize };
+    run(seed, shape, async |world| world.live(steps).await)
 }
 
 /// Runs a story. Returns its trace, and the rule that it has broken.
-fn run(seed: u64, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<String>) {
+fn run(seed: u64, shape: Shape, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<String>) {
     // The agents sync their files, which takes no time in memory.
     let disk = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let (path, unused) = (disk.path().join("unused"), Builder::new_current_thread().enable_all().build().unwrap());
@@ -218,7 +243,7 @@ fn run(seed: u64, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<Stri
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let world = runtime.block_on(async {
         SIMULATED.set(Some((Instant::now(), seed.into())));
-        let world = Shared(Arc::new(Mutex::new(World::new(seed, disk, client))));
+        let world = Shared(Arc::new(Mutex::new(World::new(seed, shape, disk, client))));
         let network = world.clone();
         tokio::spawn(async move {
             loop {
@@ -226,7 +251,7 @@ fn run(seed: u64, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<Stri
                 sleep(TICK).await;
             }
         });
-        (0..MACHINES).for_each(|machine| world.start_agent(machine));
+        (0..shape.machines).for_each(|machine| world.start_agent(machine));
         let _witness = Witness(world.clone());
         story(&world).await;
         world

@@ -21,7 +21,8 @@ pub(super) const VOLUME: &str = "volume";
 /// The message of a refusal.
 type Done = Result<(), String>;
 
-/// The spec of a service. Its name tells its kind: `web` and `web2` publish one port, and `inner` is in [`NETWORK`].
+/// The spec of a service. Its name tells its kind: `web` and `web2` publish one port, and `inner` is in [`NETWORK`]. A failed update
+/// of `careful` is rolled back; with the count 0, it is global. The tasks of `once` and `retry` end by themselves.
 pub(super) fn spec(name: &str, stamp: u32, count: usize) -> Value {
     let mut spec = json!({ "Name": name, "UpdateConfig": { "Monitor": 1_000_000_000, "FailureAction": "continue" },
         "TaskTemplate": { "ContainerSpec": { "Image": format!("life:{stamp}") } } });
@@ -32,6 +33,18 @@ pub(super) fn spec(name: &str, stamp: u32, count: usize) -> Value {
             spec["EndpointSpec"] = json!({ "Ports": [{ "PublishedPort": 8080, "TargetPort": 80 }] });
         }
         "inner" => spec["TaskTemplate"]["Networks"] = json!([{ "Target": NETWORK }]),
+        "canary" => spec["Mode"] = json!({ "Replicated": { "Replicas": count } }),
+        "careful" => {
+            spec["Mode"] =
+                if count == 0 { json!({ "Global": {} }) } else { json!({ "Replicated": { "Replicas": count } }) };
+            spec["RollbackConfig"] = spec["UpdateConfig"].clone();
+            spec["UpdateConfig"]["FailureAction"] = "rollback".into();
+        }
+        kind @ ("once" | "retry") => {
+            spec["Mode"] = json!({ "Replicated": { "Replicas": count } });
+            spec["TaskTemplate"]["RestartPolicy"] =
+                json!({ "Condition": if kind == "once" { "none" } else { "on-failure" } });
+        }
         "global" => spec["Mode"] = json!({ "Global": {} }),
         "job" => {
             spec["Mode"] = json!({ "ReplicatedJob": { "TotalCompletions": count + 1, "MaxConcurrent": 2 } });
@@ -103,6 +116,14 @@ impl Operator {
             None => self.ask(format!("create {name}"), self.api.create_service(&request)).await,
             Some(_) => self.ask(format!("update {name}"), self.api.update_service(name, &request)).await,
         }
+    }
+
+    /// `docker service update --force`
+    pub(super) async fn force(&self, name: &str) -> Done {
+        let mut spec = self.api.tables.snapshot().services.find(name).ok_or("no such service")?.content.clone();
+        let forced = &mut spec["TaskTemplate"]["ForceUpdate"];
+        *forced = (forced.as_u64().unwrap_or(0) + 1).into();
+        self.deploy(&spec).await
     }
 
     pub(super) async fn scale(&self, name: &str, count: u32) -> Done {

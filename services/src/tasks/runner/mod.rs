@@ -24,7 +24,7 @@
 
 use std::convert::Infallible;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,8 +42,8 @@ use self::steps::{Done, Steps};
 use self::uses::depends_on_volumes;
 use super::access::Access;
 use super::container::{Exit, Outcome, Started};
-use super::mounted_files;
 use super::start_failures::StartFailures;
+use super::{mounted_files, volumes_file};
 use crate::cluster::report::Reporter;
 use crate::host::metrics::{STARTS, TASKS};
 use crate::host::tools::LastError;
@@ -101,11 +101,11 @@ struct Runner {
     left_since: Option<Instant>,
 }
 
-/// Runs the tasks of this node until the future is dropped. `memory`: the file with the machines that have volumes.
-pub(crate) async fn run(access: Access, memory: PathBuf) -> Infallible {
+/// Runs the tasks of this node until the future is dropped. `state_dir`: where the agent stores what it has heard.
+pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
     let (mut changes, engine) = (access.tables.changes(), Arc::clone(&access.engine));
     let (results, mut done) = mpsc::channel(RESULTS_MAX);
-    let mut runner = Runner::new(access, memory, results);
+    let mut runner = Runner::new(access, state_dir, results);
     let (mut polled, mut last_error) = (Instant::now(), LastError::default());
     let mut changed_at = Instant::now();
     loop {
@@ -144,13 +144,13 @@ pub(crate) async fn run(access: Access, memory: PathBuf) -> Infallible {
 }
 
 impl Runner {
-    fn new(access: Access, memory: PathBuf, results: mpsc::Sender<Done>) -> Self {
+    fn new(access: Access, state_dir: &Path, results: mpsc::Sender<Done>) -> Self {
         let access = Arc::new(access);
         let steps = Steps { access: Arc::clone(&access), results };
         Self {
             containers: Containers::new(steps.clone()),
             own: OwnTasks::new(access),
-            volumes: OwnVolumes::new(memory),
+            volumes: OwnVolumes::new(volumes_file::path(state_dir)),
             decisions: Decisions::new(),
             steps,
             start_failures: StartFailures::default(),

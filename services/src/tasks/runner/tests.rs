@@ -69,7 +69,7 @@ impl Machine {
         let (steps, done) = mpsc::channel(RESULTS_MAX);
         let (engine, blobs) = (Arc::new(Docker::new(path)), Blobs::new(dir.path()));
         let access = Access::new(Arc::new(client), engine, SharedTables::new(), Local::default(), blobs);
-        let runner = Runner::new(access, dir.path().join("volumes.json"), steps);
+        let runner = Runner::new(access, dir.path(), steps);
         Self { runner, changes, container, stuck, done, _dir: dir, _daemons: daemons }
     }
 
