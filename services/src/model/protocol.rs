@@ -54,6 +54,11 @@ impl Rules {
         self >= Self::V5
     }
 
+    /// Whether the pause before a restart stays the same for a program that has run.
+    pub(crate) fn keep_restart_delay(self) -> bool {
+        self >= Self::V5
+    }
+
     /// Whether other nodes replace the claims, and the tasks without data, of a node whose agent is dead or hangs.
     pub(crate) fn replace_unmanaged_tasks(self) -> bool {
         self >= Self::V4

@@ -79,6 +79,7 @@ impl Arrivals {
         let mut seen = BTreeMap::new();
         let mut tasks = Vec::new();
         for (node, id, service, record) in records {
+            let has_container = record.container.is_some();
             let TaskRecord { slot, version, state, rank, failures, is_move, is_ready, runs, reserved, data, .. } =
                 record;
             let (key, created_ms) = ((node, id.clone()), record.created_ms);
@@ -98,6 +99,7 @@ impl Arrivals {
                 failures,
                 is_move,
                 is_ready,
+                has_container,
                 runs,
                 reserved,
                 data,

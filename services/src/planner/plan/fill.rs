@@ -34,12 +34,15 @@ struct Load {
 impl Planner<'_> {
     /// Whether an empty slot gets a task now. `ended`: the tasks that have ended there.
     pub(super) fn is_due<'b>(&self, ended: impl Iterator<Item = &'b &'b Task>) -> bool {
-        let Restart { delay_ms, .. } = self.service.restart;
+        let Restart { delay_ms, attempts_max, .. } = self.service.restart;
         let ended = ended.filter(|task| task.version == self.service.version && !task.is_move);
         let Some(last) = ended.max_by_key(|task| task.since_ms) else { return true };
         let doublings = last.failures.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
         let delay_ms = if doublings > 0 { delay_ms.max(BACKOFF_MS_MIN) } else { delay_ms };
-        self.service.restart.follows(last.state, last.failures) && self.age_ms(last) >= delay_ms << doublings
+        // A program may fail as long as its database is away. Growing pauses let counted attempts last.
+        let is_steady = last.has_container && attempts_max.is_none() && self.view.rules.keep_restart_delay();
+        let delay_ms = if is_steady { delay_ms } else { delay_ms << doublings };
+        self.service.restart.follows(last.state, last.failures) && self.age_ms(last) >= delay_ms
     }
 
     /// The slots that should have a task. Those of a job that may not be tried again make room for others, and tasks of an earlier version

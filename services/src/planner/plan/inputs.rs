@@ -141,6 +141,8 @@ pub(crate) struct Task {
     pub(crate) is_move: bool,
     /// Its node has all that the claimed task needs to start.
     pub(crate) is_ready: bool,
+    /// Its container has started, or may have.
+    pub(crate) has_container: bool,
     /// The [`fingerprint`](crate::model::equality::fingerprint) of the spec that it runs.
     pub(crate) runs: Option<u64>,
     pub(crate) reserved: Resources,
