@@ -14,8 +14,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use gossipd::api::{EndpointSpec, EndpointsRequest};
-use gossipd::client::Client;
+use gossipd::api::{EndpointSpec, EndpointsRequest, Member};
+use gossipd::client::{Client, Standing};
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Role};
 use gossipd_core::reserved::{AgentRequest, HASHES_LABEL, NEEDS, Piece};
@@ -165,10 +165,17 @@ pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
     found
 }
 
+/// Whether any manager could send a blob now: it is reachable, unlocked, and has its agent.
+pub(crate) fn has_sender(tables: &Tables) -> bool {
+    let workers = tables.workers();
+    let sends = |one: &Member| placement::acts_as_manager(one) && one.status.is_up() && workers.contains(&one.id);
+    tables.members.iter().any(|one| sends(one) && (one.is_self || tables.standing() == Standing::Current))
+}
+
 /// The place of this manager in the order of those that serve a node; none: it is no manager.
 fn turn(tables: &Tables, node: NodeId) -> Option<u32> {
     let (own, workers) = (tables.own()?, tables.workers());
-    let is_manager = |one: &&gossipd::api::Member| placement::acts_as_manager(one) && one.status.is_up();
+    let is_manager = |one: &&Member| placement::acts_as_manager(one) && one.status.is_up();
     let managers = tables.members.iter().filter(is_manager).map(|one| one.id);
     let managers: Vec<_> = managers.filter(|id| *id == own.id || workers.contains(id)).collect();
     let order = |id: NodeId| fnv1a(id.as_bytes().iter().chain(node.as_bytes()).copied());

@@ -124,6 +124,18 @@ pub(crate) fn names(blobs: &Inventory, chars_max: usize) -> String {
     }
 }
 
+/// The error of a task whose blob has not arrived, with what people call the blob.
+#[derive(Debug)]
+pub(crate) struct NotArrived(String);
+
+impl std::fmt::Display for NotArrived {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "waits for a manager that has the data of {}", self.0)
+    }
+}
+
+impl std::error::Error for NotArrived {}
+
 /// The blobs of this node.
 #[derive(Debug, Clone)]
 pub(crate) struct Blobs {
@@ -312,7 +324,7 @@ impl Blobs {
                 let _ = arrivals.changed().await;
             }
         });
-        arrived.await.ok().with_context(|| format!("waits for a manager that has the data of {what}"))
+        arrived.await.ok().ok_or_else(|| NotArrived(what.to_owned()).into())
     }
 
     /// Deletes the blobs that no document has named for a while. `is_wanted`: whether this node has to have a blob.

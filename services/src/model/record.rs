@@ -76,6 +76,9 @@ pub(crate) struct TaskRecord {
     /// See [`Task::is_ready`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_ready: bool,
+    /// See [`Task::is_deferred`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_deferred: bool,
     /// See [`Task::runs`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) runs: Option<u64>,
@@ -122,6 +125,7 @@ impl TaskRecord {
             failures,
             is_move,
             is_ready: false,
+            is_deferred: false,
             runs: None,
             reserved: Resources::default(),
             units: Units::new(),

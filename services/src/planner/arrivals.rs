@@ -99,6 +99,7 @@ impl Arrivals {
                 failures,
                 is_move,
                 is_ready,
+                is_deferred: record.is_deferred,
                 has_container,
                 runs,
                 reserved,

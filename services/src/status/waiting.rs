@@ -96,6 +96,9 @@ impl Listing {
             }
         }
         let last = own().filter(|task| !task.record.is_move).max_by_key(|task| task.record.at_ms);
+        if let Some(reason) = last.filter(|task| task.record.is_deferred).and_then(|task| task.record.error.clone()) {
+            return reason;
+        }
         // Clients show the first 75 characters.
         match last.map(|task| (task.record.state, &task.record.error)) {
             Some((State::Failed, Some(error))) => format!("{error}; waits for its restart"),

@@ -1,6 +1,6 @@
 //! Services whose tasks do not start on this node. They are a finding of `gossipctl status`, until one starts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::problem::{Kind, Problem, printable};
 
@@ -11,11 +11,26 @@ const REASON_CHARS_MAX: usize = 200;
 pub(crate) struct StartFailures {
     /// The last reason, by the name of the service, with its version.
     reasons: BTreeMap<String, (u64, String)>,
+    /// The services whose last reason is that no manager could send a secret.
+    deferred: BTreeSet<String>,
 }
 
 impl StartFailures {
     pub(crate) fn failed(&mut self, service: &str, version: u64, reason: String) {
         self.reasons.insert(service.to_owned(), (version, reason));
+        self.deferred.remove(service);
+    }
+
+    pub(crate) fn deferred(&mut self, service: &str, version: u64, reason: String) {
+        self.failed(service, version, reason);
+        self.deferred.insert(service.to_owned());
+    }
+
+    /// Forgets deferred tasks when a manager can send their secrets. They may start on other nodes.
+    pub(crate) fn end_deferred(&mut self, has_sender: impl FnOnce() -> bool) {
+        if !self.deferred.is_empty() && has_sender() {
+            std::mem::take(&mut self.deferred).iter().for_each(|service| self.started(service));
+        }
     }
 
     pub(crate) fn started(&mut self, service: &str) {

@@ -21,7 +21,7 @@ const MOVE_DOUBLINGS_MAX: u32 = 9;
 
 /// What a node has when a service looks for a place.
 struct Load {
-    /// Failed tasks of the service's present version.
+    /// Failed and deferred tasks of the service's present version.
     failures: u32,
     /// Live tasks of the service.
     of_service: u32,
@@ -115,8 +115,12 @@ impl Planner<'_> {
             let count = |tasks: &mut dyn Iterator<Item = &Task>| {
                 u32::try_from(tasks.filter(|task| task.node == *node).count()).unwrap_or(u32::MAX)
             };
-            let failed = |task: &&Task| task.state == State::Failed && task.version == service.version;
-            let failures = count(&mut self.ended.iter().copied().filter(failed));
+            let failed = |task: &&Task| {
+                (task.state == State::Failed || task.is_deferred)
+                    && task.version == service.version
+                    && task.service == service.id
+            };
+            let failures = count(&mut view.tasks.iter().filter(failed));
             let all = count(&mut view.tasks.iter().filter(|task| task.state.is_live()));
             let left = if service.reserved.is_none() { Resources::default() } else { self.left(*node, None) };
             loads.insert(*node, Load { failures, of_service: count(&mut self.live.iter().copied()), all, left });

@@ -53,6 +53,7 @@ fn with_task<T>(
         failures: 0,
         is_move: false,
         is_ready: false,
+        is_deferred: false,
         has_container: false,
         runs: None,
         reserved: Resources::default(),

@@ -44,6 +44,7 @@ use super::access::Access;
 use super::container::{Exit, Outcome, Started};
 use super::start_failures::StartFailures;
 use super::{mounted_files, volumes_file};
+use crate::blobs::exchange::has_sender;
 use crate::cluster::report::Reporter;
 use crate::host::metrics::{STARTS, TASKS};
 use crate::host::tools::LastError;
@@ -199,6 +200,7 @@ impl Runner {
         let is_present = |service: &str, version| {
             tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.version == version)
         };
+        self.start_failures.end_deferred(|| has_sender(&tables.snapshot()));
         let of_tasks = self.containers.problem().or_else(|| self.start_failures.problem(is_present));
         let own = of_tasks.into_iter().chain(self.volumes.problem(self.containers.are_known()));
         let problems = own.chain(self.decisions.problems().iter().cloned()).collect();
@@ -433,6 +435,13 @@ impl Runner {
             }
             Done::Failed { id, exit } => {
                 self.start_failed(&id, exit);
+                id
+            }
+            Done::Deferred { id, reason } => {
+                if let Some(own) = self.own.get(&id) {
+                    self.start_failures.deferred(&own.service.name, own.record.version, reason.clone());
+                }
+                self.own.set_deferred(&id, reason);
                 id
             }
             Done::Stopped { id, how } => {

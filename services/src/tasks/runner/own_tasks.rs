@@ -259,6 +259,14 @@ impl OwnTasks {
         }
     }
 
+    /// See [`Task::is_deferred`](crate::planner::plan::Task::is_deferred).
+    pub(super) fn set_deferred(&mut self, id: &str, reason: String) {
+        self.set_state(id, State::Shutdown, Some(reason));
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.record.is_deferred = true;
+        }
+    }
+
     /// The scheduler has stopped the container of a task, which may have ended before.
     pub(super) fn set_stopped(&mut self, id: &str, Stopped { code, had_ended }: Stopped) {
         if self.get(id).is_some_and(|own| own.record.state.is_live()) {

@@ -1,6 +1,7 @@
 //! Steps: what takes time runs in a task of its own, and its result comes back through a channel.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::own_tasks::{OwnTask, OwnTasks};
+use crate::blobs::NotArrived;
+use crate::blobs::exchange::has_sender;
 use crate::engine::containers::Listed;
 use crate::host::listeners;
 use crate::model::document::Document;
@@ -54,6 +57,11 @@ pub(super) enum Done {
     Failed {
         id: String,
         exit: Exit,
+    },
+    /// The task lacks a secret or a config, and no manager could send it.
+    Deferred {
+        id: String,
+        reason: String,
     },
     /// The task still runs: the engine has not stopped it, or the new one that should follow it lacks an image, a config or a port.
     Kept {
@@ -294,10 +302,22 @@ async fn conclude(task: &TaskContainer, done: Result<Done>) -> Done {
         Err(error) => (task.name.clone(), task.access.classify(error).await),
     };
     let exit = |state| Exit { state, error: Some(format!("{error:#}")), code: None };
-    if error.is::<Interrupted>() {
+    if error.is::<NoSender>() {
+        Done::Deferred { id, reason: format!("{error:#}") }
+    } else if error.is::<Interrupted>() {
         Done::Ended { id, exit: exit(State::Shutdown) }
     } else {
         Done::Failed { id, exit: exit(State::Failed) }
+    }
+}
+
+/// The error of a task whose blob no manager could send during its wait.
+#[derive(Debug)]
+struct NoSender(NotArrived);
+
+impl fmt::Display for NoSender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 
@@ -321,6 +341,16 @@ impl Needs {
 
     /// Gets the image and the files. Returns the spec with the values of the task, and the files.
     async fn get(&self, task: &TaskContainer) -> Result<(Expanded, ReadyFiles)> {
+        let has_sender = || has_sender(&task.access.tables.snapshot());
+        let had_sender = has_sender();
+        self.fetch(task).await.map_err(|error| match error.downcast::<NotArrived>() {
+            Ok(error) if had_sender && has_sender() => error.into(),
+            Ok(error) => anyhow::Error::msg(NoSender(error)),
+            Err(error) => error,
+        })
+    }
+
+    async fn fetch(&self, task: &TaskContainer) -> Result<(Expanded, ReadyFiles)> {
         task.ensure_image(&self.document.spec.image).await?;
         let expanded = Expanded::of(&self.document.content, &self.place.names).map_err(anyhow::Error::msg)?;
         let files = self.files.clone().map_err(anyhow::Error::msg)?;
