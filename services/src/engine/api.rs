@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::containers::{Container, Listed};
 use super::request::NewContainer;
 use super::watcher::Happened;
-use super::{CHANGE_TIMEOUT, Docker, escape, namespace, processes};
+use super::{CHANGE_TIMEOUT, Docker, escape, namespace, process, processes};
 use crate::host::Pending;
 use crate::model::json::{field, list, text};
 use crate::model::net::Subnet;
@@ -47,6 +47,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// Whether a container has ended while the engine ran. The engine remembers its last 256 events, until it ends.
     fn has_seen_end<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>>;
+
+    /// See [`process::identity`].
+    fn process(&self) -> Option<u64>;
 
     /// All named volumes.
     fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>>;
@@ -138,6 +141,10 @@ impl Engine for Docker {
             }
             Ok(!answer.body.iter().all(u8::is_ascii_whitespace))
         })
+    }
+
+    fn process(&self) -> Option<u64> {
+        process::identity()
     }
 
     fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>> {

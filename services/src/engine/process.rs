@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use gossipd::api::boot_id;
+
 use super::settings::Settings;
+use crate::model::ids::fnv1a;
 
 /// The name of its program.
 pub(crate) const ENGINE: &str = "dockerd";
@@ -40,6 +43,20 @@ fn read_settings(process: &Path) -> Settings {
 
 /// The settings of the engine that runs, or else of the last one. They are read once for each process, as the engine does.
 pub(crate) fn settings() -> Settings {
+    find().1
+}
+
+/// A number that is another one after each start of the engine. None: its process is not known.
+pub(super) fn identity() -> Option<u64> {
+    let process = find().0?;
+    let status = fs::read_to_string(process.join("stat")).ok()?;
+    // The 22nd field is the time of its start. The second one, the name, ends with the last parenthesis.
+    let started = status.rsplit_once(')')?.1.split_whitespace().nth(19)?;
+    Some(fnv1a(format!("{} {} {started}", boot_id()?, process.display()).bytes()))
+}
+
+/// The process of the engine, and its settings.
+fn find() -> (Option<PathBuf>, Settings) {
     struct Known {
         process: Option<PathBuf>,
         searched: Instant,
@@ -52,10 +69,10 @@ pub(crate) fn settings() -> Settings {
         None => known.searched.elapsed() < SEARCH_INTERVAL,
     };
     if let Some(known) = known.as_ref().filter(holds) {
-        return known.settings.clone();
+        return (known.process.clone(), known.settings.clone());
     }
     let (process, last) = (engine(), known.take().map(|known| known.settings));
     let settings = process.as_deref().map(read_settings).or(last).unwrap_or_default();
-    *known = Some(Known { process, searched: Instant::now(), settings: settings.clone() });
-    settings
+    *known = Some(Known { process: process.clone(), searched: Instant::now(), settings: settings.clone() });
+    (process, settings)
 }

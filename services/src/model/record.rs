@@ -100,6 +100,12 @@ pub(crate) struct TaskRecord {
     pub(crate) image: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) container: Option<String>,
+    /// The process of the engine that starts its container, if the task can complete. While that process runs, the engine has ended no container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) engine: Option<u64>,
+    /// Its agent has begun to stop it, so its exit code is no result of its work.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_stopping: bool,
     /// Why it has ended, or what it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
@@ -134,6 +140,8 @@ impl TaskRecord {
             data: Data::default(),
             image,
             container,
+            engine: None,
+            is_stopping: false,
             error,
             exit_code: None,
             is_unreadable,

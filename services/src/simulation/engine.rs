@@ -273,6 +273,10 @@ impl Engine for Socket {
         self.ask(|engine| Ok(engine.find(container)?.is_end_seen))
     }
 
+    fn process(&self) -> Option<u64> {
+        Some(self.with(|engine| engine.process))
+    }
+
     fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>> {
         self.ask(move |engine| {
             anyhow::ensure!(!engine.has_broken_plugin, "a volume plugin does not answer");

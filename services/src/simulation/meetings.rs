@@ -479,14 +479,14 @@ fn job_with_data_whose_container_ends_with_the_engine_right_after_its_start_does
 
 #[test]
 #[ignore = "long"]
-fn job_with_data_whose_container_was_only_created_before_a_power_cut_does_that_work_later() {
+fn job_with_data_whose_container_was_only_created_before_its_agent_ended_does_that_work_later() {
     let story = async |world: &Shared, first: Operator, _| {
         first.deploy(&job_with_data()).await.unwrap();
         let worker = || world.lock().machines.iter().position(|machine| !machine.dockerd.programs.is_empty());
         while worker().is_none() {
             sleep(Duration::from_millis(1)).await;
         }
-        world.clone().suffer(worker().unwrap(), Fault::PowerCut, 1).await;
+        world.clone().suffer(worker().unwrap(), Fault::Agent, 1).await;
     };
     holds(story);
     MUTANT.set(Some(Mutant::CreatedHasEnded));

@@ -23,7 +23,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use gossipd::api::{BOOT_LABEL, EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName, boot_id};
 use gossipd::record::network::{EndpointState, Protocol};
 use gossipd::record::{NodeId, Status};
@@ -32,6 +32,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::access::Access;
+use super::exit::{EXIT_TIMEOUT, Exit, Witness, exit_of, unhealthy};
 use super::expected_volumes::{Expected, check_volumes};
 use super::files::ReadyFiles;
 use super::mounted_files;
@@ -44,7 +45,7 @@ use crate::engine::request::NewContainer;
 use crate::host::addresses::Held;
 use crate::model::mutants::Mutant;
 use crate::model::net::Subnet;
-use crate::model::record::{EXIT_ERROR, TaskRecord};
+use crate::model::record::TaskRecord;
 use crate::model::resources::variables;
 use crate::model::tar::archive;
 use crate::model::task::{ServiceRef, State, TaskName};
@@ -67,9 +68,6 @@ pub(crate) const STOP_RETRY: Duration = Duration::from_secs(5);
 /// Label of a container: the id of its service.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 
-/// How long the engine may take to say how a container has ended.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// A container that has been started.
 #[derive(Debug)]
 pub(crate) struct Started {
@@ -89,21 +87,12 @@ pub(crate) enum Outcome {
     Ended(Exit),
 }
 
-/// How a task has ended.
-#[derive(Debug)]
-pub(crate) struct Exit {
-    /// [`State::Running`]: it has not.
-    pub(crate) state: State,
-    pub(crate) error: Option<String>,
-    pub(crate) code: Option<i64>,
-}
-
 /// How a container has been stopped.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Stopped {
     /// Its exit code, if it is known.
     pub(crate) code: Option<i64>,
-    /// The container had ended by itself before.
+    /// The task can complete, and its container had ended by itself before.
     pub(crate) had_ended: bool,
 }
 
@@ -120,6 +109,7 @@ pub(crate) struct Place {
 }
 
 /// A task, and what is needed to start or stop it.
+#[derive(Clone)]
 pub(crate) struct TaskContainer {
     pub(crate) access: Arc<Access>,
     pub(crate) name: String,
@@ -131,6 +121,8 @@ pub(crate) struct TaskContainer {
     pub(crate) is_pinned: bool,
     /// The task writes data that a second task could harm.
     pub(crate) has_data: bool,
+    /// Its work is done when its program ends without an error.
+    pub(crate) can_complete: bool,
     /// No second task of its slot may run on this node.
     pub(crate) is_alone: bool,
     /// The login at the registry that came with the service.
@@ -192,7 +184,8 @@ impl TaskContainer {
     }
 
     async fn leave_mesh(&self) {
-        if let Err(error) = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await {
+        let stopping = Self { record: TaskRecord { is_stopping: true, ..self.record.clone() }, ..self.clone() };
+        if let Err(error) = stopping.publish(None, false, Vec::new(), Some(MESH_WAIT)).await {
             tracing::warn!("task {}: {error:#}", self.name);
         }
     }
@@ -215,7 +208,9 @@ impl TaskContainer {
 
     async fn stop_container(&self) -> Result<Stopped> {
         let by_engine = async {
-            let had_ended = self.access.engine.stop(&self.name).await?;
+            let had_ended = self.access.engine.stop(&self.name).await?
+                && self.can_complete
+                && self.witness(true).has_ended_alone().await.unwrap_or(false);
             Ok(Stopped { code: self.exit_code(&self.name).await, had_ended })
         };
         let Some(container) = self.record.container.as_ref().filter(|_| self.has_data) else { return by_engine.await };
@@ -263,6 +258,11 @@ impl TaskContainer {
         let mut others = tables.tasks().iter().filter(|task| task.node != me && is_up(task.node));
         let has_rival = others.any(|task| task.record.state.has_begun() && is_rival(task));
         2 * told >= members().count() && !has_rival && !is_gone(&self.service.id)
+    }
+
+    /// `was_away`: see [`Witness::was_away`].
+    pub(super) fn witness(&self, was_away: bool) -> Witness<'_> {
+        Witness { engine: &*self.access.engine, name: &self.name, record: &self.record, was_away }
     }
 
     /// The exit code of a container that has stopped. The engine gives the code 0 to a container that has never started.
@@ -443,14 +443,7 @@ impl TaskContainer {
                 found = self.inspect(container) => found?,
             };
             if !found.state.running {
-                return exit_after(
-                    &*self.access.engine,
-                    &self.name,
-                    &found,
-                    was_away && !Mutant::TrustsUnseenEnd.is_active(),
-                )
-                .await
-                .map(Some);
+                return self.witness(was_away).exit(&found).await.map(Some);
             }
             match found.state.health.status {
                 // Tasks that form a cluster find each other before they are healthy.
@@ -474,50 +467,6 @@ impl TaskContainer {
             was_away = true;
         }
     }
-}
-
-/// How a container has ended, as the engine describes it.
-fn exit_of(container: &Container) -> Exit {
-    let (code, error) = (container.state.exit_code, Some(&container.state.error).filter(|text| !text.is_empty()));
-    let (state, error) = match (code, error) {
-        (Some(0), None) => (State::Complete, None),
-        (_, Some(error)) => (State::Failed, Some(error.clone())),
-        (code, None) => (State::Failed, Some(format!("{EXIT_ERROR}{})", code.unwrap_or(-1)))),
-    };
-    Exit { state, error, code }
-}
-
-fn unhealthy() -> Exit {
-    Exit { state: State::Failed, error: Some("task: unhealthy container".to_owned()), code: None }
-}
-
-/// How a container has ended. `was_away`: the engine did not answer before, so the container may have ended with it, or with the
-/// machine. That is no result of the task: after a power cut, Docker 20.10 gives such a container the exit code 0.
-async fn exit_after(engine: &dyn Engine, name: &str, container: &Container, was_away: bool) -> Result<Exit> {
-    let exit = exit_of(container);
-    let has_ended_alone = !was_away || engine.has_seen_end(name).await?;
-    Ok(if has_ended_alone { exit } else { Exit { state: State::Shutdown, error: None, ..exit } })
-}
-
-/// Asks how a container has ended. `was_away`: see [`exit_after`].
-pub(crate) async fn read_exit(engine: &dyn Engine, name: &str, was_away: bool) -> Exit {
-    let asked = timeout(EXIT_TIMEOUT, async {
-        let container = engine.inspect(name).await?;
-        if container.state.running {
-            let is_unhealthy = container.state.health.status == Health::Unhealthy;
-            // The next comparison stops it. Otherwise a user has restarted the container.
-            return Ok(if is_unhealthy {
-                unhealthy()
-            } else {
-                Exit { state: State::Running, error: None, code: None }
-            });
-        }
-        exit_after(engine, name, &container, was_away).await
-    });
-    let unknown =
-        |error| Exit { state: State::Failed, error: Some(format!("the container has ended; {error:#}")), code: None };
-    let asked = asked.await.unwrap_or_else(|_| bail!("the Docker Engine does not say how"));
-    asked.unwrap_or_else(unknown)
 }
 
 /// Waits until all ports accept connections, at most [`PORT_WAIT`].

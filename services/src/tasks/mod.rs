@@ -5,6 +5,7 @@
 //! | [`runner`] | the loop that owns the tasks, and does what the planner says |
 //! | [`access`] | its ways to gossipd and to the engine |
 //! | [`container`] | starts and stops the container of one task |
+//! | [`exit`] | whether a container has ended by itself, and how |
 //! | [`expected_volumes`] | the last look at the volumes of a task before it starts |
 //! | [`files`], [`mounted_files`] | configs and secrets: their data, and how it gets into a container |
 //! | [`start_failures`] | what people learn of tasks that do not start here |
@@ -12,6 +13,7 @@
 
 pub(crate) mod access;
 pub(crate) mod container;
+mod exit;
 mod expected_volumes;
 mod files;
 pub(crate) mod hidden_names;

@@ -166,8 +166,8 @@ impl Containers {
                         None => left.push(id.clone()),
                     }
                 }
-                // A step of the last process, or one that could not begin. The work of a job may be done.
-                State::Starting => ended.push((id.clone(), phase == Some(Phase::Exited) && own.is_of_job(id))),
+                // A step of the last process, or one that could not begin. Its work may be done.
+                State::Starting => ended.push((id.clone(), phase == Some(Phase::Exited) && own.can_complete(id))),
                 State::Shutdown | State::Complete | State::Failed if is_alive => left.push(id.clone()),
                 _ => {}
             }

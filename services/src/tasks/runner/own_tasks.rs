@@ -26,7 +26,8 @@ use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
 use crate::planner::service::{Version, is_pinned};
 use crate::tasks::access::Access;
-use crate::tasks::container::{Exit, Stopped, TaskContainer};
+use crate::tasks::container::{Stopped, TaskContainer};
+use crate::tasks::exit::Exit;
 
 const HOSTNAME_BYTES_MAX: usize = 64;
 
@@ -134,11 +135,11 @@ impl OwnTasks {
         Some(task.node) == self.me && task.record.is_unreadable && !self.tasks.contains_key(&task.name)
     }
 
-    /// Whether a task is one of a job: its work is done when its program has ended without an error.
-    pub(super) fn is_of_job(&self, id: &str) -> bool {
+    /// Whether the work of a task is done when its program has ended without an error.
+    pub(super) fn can_complete(&self, id: &str) -> bool {
         let tables = self.access.tables.snapshot();
         let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
-        document.is_some_and(|one| one.spec.is_job())
+        document.is_some_and(|one| !one.spec.restart.after_success)
     }
 
     /// Whether a task writes data that a second one could harm. It keeps its slot until its container is known to have ended.
@@ -253,6 +254,9 @@ impl OwnTasks {
     }
 
     pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code }: Exit) {
+        // systemd may stop containers before their engine.
+        let is_stopped = state == State::Complete && self.access.tables.snapshot().is_shutting_down();
+        let state = if is_stopped { State::Shutdown } else { state };
         self.set_state(id, state, error);
         if let Some(own) = self.tasks.get_mut(id) {
             own.record.exit_code = code;
@@ -270,8 +274,7 @@ impl OwnTasks {
     /// The scheduler has stopped the container of a task, which may have ended before.
     pub(super) fn set_stopped(&mut self, id: &str, Stopped { code, had_ended }: Stopped) {
         if self.get(id).is_some_and(|own| own.record.state.is_live()) {
-            let is_done = had_ended && code == Some(0) && self.is_of_job(id);
-            self.set_state(id, if is_done { State::Complete } else { State::Shutdown }, None);
+            self.set_state(id, if had_ended && code == Some(0) { State::Complete } else { State::Shutdown }, None);
         }
         if let Some(own) = self.tasks.get_mut(id) {
             own.record.exit_code = own.record.exit_code.or(code);
@@ -314,6 +317,7 @@ impl OwnTasks {
             (self.data(&tables, id, document).unwrap_or_default(), self.hostname(&tables, id, document));
         if let Some(own) = self.tasks.get_mut(id) {
             own.record.hostname = hostname;
+            own.record.engine = (!document.spec.restart.after_success).then(|| self.access.engine.process()).flatten();
             (own.record.runs, own.record.data) = (Some(tables.fingerprint(document)), data);
         }
     }
@@ -385,6 +389,13 @@ impl OwnTasks {
     pub(super) fn set_busy(&mut self, id: &str) {
         if let Some(own) = self.tasks.get_mut(id) {
             own.is_busy = true;
+        }
+    }
+
+    /// See [`TaskRecord::is_stopping`].
+    pub(super) fn set_stopping(&mut self, id: &str) {
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.record.is_stopping = true;
         }
     }
 
@@ -461,6 +472,7 @@ impl OwnTasks {
             address,
             is_pinned,
             has_data,
+            can_complete: self.can_complete(id),
             is_alone,
             login,
             // Services that gossipd 0.2.0 has stored may have other values.

@@ -24,7 +24,8 @@ use crate::model::task::State;
 use crate::model::template::Expanded;
 use crate::model::volumes::inventory::{Inventory, Questions};
 use crate::tasks::access::{Access, Interrupted};
-use crate::tasks::container::{Exit, Place, STOP_RETRY, Started, Stopped, TaskContainer, read_exit};
+use crate::tasks::container::{Place, STOP_RETRY, Started, Stopped, TaskContainer};
+use crate::tasks::exit::Exit;
 use crate::tasks::expected_volumes::Expected;
 use crate::tasks::files::{ReadyFiles, TaskFiles};
 use crate::tasks::mounted_files;
@@ -131,6 +132,7 @@ impl Steps {
     pub(super) fn stop_after(&self, own: &mut OwnTasks, id: &str, lingers: bool) {
         own.set_busy(id);
         let (task, id) = (own.container(id), id.to_owned());
+        own.set_stopping(&id);
         self.spawn(async move {
             if lingers {
                 task.linger().await;
@@ -227,7 +229,11 @@ impl Steps {
         own.set_busy(id);
         let (task, id) = (own.container(id), id.to_owned());
         self.spawn(async move {
-            let mut exit = read_exit(&*task.access.engine, &id, was_away).await;
+            let mut exit = task.witness(was_away).read_exit().await.unwrap_or_else(|error| {
+                // Whether work is done must not be guessed. The next comparison asks again.
+                let state = if task.can_complete { State::Running } else { State::Failed };
+                Exit { state, error: Some(format!("the container has ended; {error:#}")), code: None }
+            });
             // The container is unhealthy, or the engine has not answered.
             if task.has_data && exit.state == State::Failed && exit.code.is_none() {
                 exit.code = task.end().await.ok().and_then(|stopped| stopped.code);

@@ -1,0 +1,80 @@
+//! How the container of a task has ended. Its exit code is a result of its work only if nothing else has ended it: nginx ends with 0 after its
+//! stop signal, and Docker 20.10 gives a container the code 0 after a power cut.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use tokio::time::timeout;
+
+use crate::engine::api::Engine;
+use crate::engine::containers::{Container, Health};
+use crate::model::mutants::Mutant;
+use crate::model::record::{EXIT_ERROR, TaskRecord};
+use crate::model::task::State;
+
+/// How long the engine may take to say how a container has ended.
+pub(super) const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How a task has ended.
+#[derive(Debug)]
+pub(crate) struct Exit {
+    /// [`State::Running`]: it has not.
+    pub(crate) state: State,
+    pub(crate) error: Option<String>,
+    pub(crate) code: Option<i64>,
+}
+
+/// How a container has ended, as the engine describes it.
+pub(super) fn exit_of(container: &Container) -> Exit {
+    let (code, error) = (container.state.exit_code, Some(&container.state.error).filter(|text| !text.is_empty()));
+    let (state, error) = match (code, error) {
+        (Some(0), None) => (State::Complete, None),
+        (_, Some(error)) => (State::Failed, Some(error.clone())),
+        (code, None) => (State::Failed, Some(format!("{EXIT_ERROR}{})", code.unwrap_or(-1)))),
+    };
+    Exit { state, error, code }
+}
+
+pub(super) fn unhealthy() -> Exit {
+    Exit { state: State::Failed, error: Some("task: unhealthy container".to_owned()), code: None }
+}
+
+/// What tells how the container of a task has ended.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Witness<'a> {
+    pub(super) engine: &'a dyn Engine,
+    pub(super) name: &'a str,
+    pub(super) record: &'a TaskRecord,
+    /// The engine did not answer before, so the container may have ended with it, or with the machine.
+    pub(super) was_away: bool,
+}
+
+impl Witness<'_> {
+    /// Whether a container has ended by itself. The events of the engine tell only the recent past.
+    pub(super) async fn has_ended_alone(self) -> Result<bool> {
+        let is_same_engine = self.record.engine.and_then(|before| Some(before == self.engine.process()?));
+        let is_certain = is_same_engine.unwrap_or(!self.was_away) || Mutant::TrustsUnseenEnd.is_active();
+        Ok(!self.record.is_stopping && (is_certain || self.engine.has_seen_end(self.name).await?))
+    }
+
+    /// The end of a container that does not run.
+    pub(super) async fn exit(self, container: &Container) -> Result<Exit> {
+        let exit = exit_of(container);
+        Ok(if self.has_ended_alone().await? { exit } else { Exit { state: State::Shutdown, error: None, ..exit } })
+    }
+
+    /// Asks the engine.
+    pub(super) async fn read_exit(self) -> Result<Exit> {
+        let asked = timeout(EXIT_TIMEOUT, async {
+            let container = self.engine.inspect(self.name).await?;
+            match (container.state.running, container.state.health.status) {
+                (false, _) => self.exit(&container).await,
+                // The next comparison stops it.
+                (true, Health::Unhealthy) => Ok(unhealthy()),
+                // A user has restarted the container.
+                (true, _) => Ok(Exit { state: State::Running, error: None, code: None }),
+            }
+        });
+        asked.await.unwrap_or_else(|_| bail!("the Docker Engine does not say how"))
+    }
+}
