@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
+use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
 use serde_json::Value;
 use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::containers::{Container, Listed};
@@ -19,6 +21,9 @@ use crate::model::json::{field, list, text};
 use crate::model::net::Subnet;
 use crate::model::resources::Offer;
 use crate::model::volumes::inventory::{Found, Inventory, Questions};
+
+/// A disk with less room is full.
+const FREE_BYTES_MIN: u64 = 256 << 10;
 
 /// An image, and who needs it.
 #[derive(Debug)]
@@ -47,6 +52,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// Whether a container has ended while the engine ran. The engine remembers its last 256 events, until it ends.
     fn has_seen_end<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>>;
+
+    /// The engine's folder with its containers, if its disk is full or read-only.
+    fn full_disk(&self) -> Pending<'_, Result<Option<PathBuf>>>;
 
     /// See [`process::identity`].
     fn process(&self) -> Option<u64>;
@@ -140,6 +148,19 @@ impl Engine for Docker {
                 return answer.json().map(|_| false);
             }
             Ok(!answer.body.iter().all(u8::is_ascii_whitespace))
+        })
+    }
+
+    fn full_disk(&self) -> Pending<'_, Result<Option<PathBuf>>> {
+        Box::pin(async {
+            let folder = Path::new(text(field(&self.get("/info").await?, "DockerRootDir"))).join("containers");
+            let is_full = |disk: Statvfs| {
+                let free_bytes = disk.blocks_free().saturating_mul(disk.fragment_size());
+                free_bytes < FREE_BYTES_MIN
+                    || disk.files() > 0 && disk.files_free() == 0
+                    || disk.flags().contains(FsFlags::ST_RDONLY)
+            };
+            Ok(spawn_blocking(move || statvfs(&folder).is_ok_and(is_full).then_some(folder)).await?)
         })
     }
 

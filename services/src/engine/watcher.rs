@@ -1,7 +1,8 @@
-//! The one reader of the engine's events. It only tells that something has happened, and which volumes were removed: each part then asks the engine for the present state.
+//! The one reader of the engine's events. It only tells that something has happened, which volumes were removed, and which tasks have ended: each part then asks the engine for the present state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const FILTERS: &str = r#"{"type":["container","network","volume"]}"#;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before it is opened again.
 const RETRY: Duration = Duration::from_millis(100);
-/// Names of removed volumes that wait for the runner, at most. The next list tells of further removals.
+/// Removed volumes, and ended containers, that wait for the runner, at most. The next list tells of further removals.
 const REMOVED_MAX: usize = 16_384;
 
 /// Each of these has one listener.
@@ -32,6 +33,9 @@ pub(crate) struct Happened {
     pub(crate) volumes: Notify,
     /// The names of the volumes that were removed.
     removed_volumes: Mutex<BTreeSet<String>>,
+    /// The ids of the tasks' containers that have ended.
+    ended: Mutex<BTreeSet<String>>,
+    lacks_events: AtomicBool,
     /// To the state, the name or the networks of any container.
     pub(crate) attached: Notify,
     /// The engine may have restarted.
@@ -58,7 +62,23 @@ struct Event {
 impl Happened {
     /// Events may be missing.
     pub(crate) fn anything(&self) {
+        self.lacks_events.store(true, Ordering::SeqCst);
         [&self.tasks, &self.volumes, &self.attached, &self.restart].into_iter().for_each(Notify::notify_one);
+    }
+
+    /// The container of a task has ended.
+    pub(crate) fn end_task(&self, id: &str) {
+        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        if ended.len() < REMOVED_MAX {
+            ended.insert(id.to_owned());
+        }
+        self.tasks.notify_one();
+    }
+
+    /// The ids of the containers that have ended since the last call. None: any container may have.
+    pub(crate) fn take_ended(&self) -> Option<BTreeSet<String>> {
+        let ended = std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner));
+        (!self.lacks_events.swap(false, Ordering::SeqCst)).then_some(ended)
     }
 
     pub(crate) fn remove_volume(&self, name: &str) {
@@ -83,7 +103,7 @@ impl Happened {
             _ => {}
         }
         if r#type == "container" && actor.attributes.as_ref().is_some_and(|labels| labels.contains_key(TASK_LABEL)) {
-            self.tasks.notify_one();
+            if action == "die" { self.end_task(&actor.id) } else { self.tasks.notify_one() }
         }
     }
 }

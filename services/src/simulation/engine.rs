@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,7 +126,7 @@ impl Dockerd {
             (one.phase, one.exit_code, one.is_end_seen) = (Phase::Exited, exit_code, true);
             one.is_end_unlisted = self.is_full;
             self.failed.extend((exit_code != 0).then(|| one.run()));
-            self.happened.tasks.notify_one();
+            self.happened.end_task(&one.id);
         }
     }
 
@@ -273,6 +273,10 @@ impl Engine for Socket {
         self.ask(|engine| Ok(engine.find(container)?.is_end_seen))
     }
 
+    fn full_disk(&self) -> Pending<'_, Result<Option<PathBuf>>> {
+        self.ask(|engine| Ok(engine.is_full.then(|| "/var/lib/docker/containers".into())))
+    }
+
     fn process(&self) -> Option<u64> {
         Some(self.with(|engine| engine.process))
     }
@@ -324,7 +328,8 @@ impl Engine for Socket {
                 is_end_unlisted: false,
                 version,
             });
-            engine.happened.anything();
+            engine.happened.tasks.notify_one();
+            engine.happened.volumes.notify_one();
             Ok(format!("id of {name}"))
         }))
     }

@@ -92,6 +92,7 @@ impl Shared {
         let own = &mut world.machines[machine];
         own.gossipd.subscribe(Some(tables.clone()));
         own.dockerd.happened = happened;
+        own.dockerd.happened.anything();
         let agent = async move {
             tokio::join!(biased; runner::run(access, &state_dir), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables))
         };

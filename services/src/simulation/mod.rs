@@ -10,6 +10,7 @@
 //! | [`copies`] | chosen stories about volumes |
 //! | [`meetings`] | chosen writes that meet |
 //! | [`story`] | what the further stories need |
+//! | [`restarts`] | stories about the end of a task, and the start of the next task |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
@@ -37,6 +38,7 @@ mod life;
 mod machines;
 mod meetings;
 mod operator;
+mod restarts;
 mod story;
 
 use std::collections::BTreeMap;

@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
 use gossipd_core::reserved::WORKER;
 use tokio::time::Instant;
 
+use super::listing::Doubts;
 use super::own_tasks::OwnTasks;
 use super::steps::{ENGINE_GRACE, Steps};
 use super::worker_lease::WorkerLease;
@@ -37,6 +39,7 @@ pub(super) struct Containers {
     is_first_list: bool,
     /// Containers that belong to no task, and have not ended yet.
     pub(super) has_strays: bool,
+    doubts: Doubts,
     last_error: LastError,
     /// Containers that the Docker Engine was told to stop or remove, and when.
     told: BTreeMap<String, Instant>,
@@ -52,6 +55,7 @@ impl Containers {
             is_listing: false,
             is_first_list: true,
             has_strays: false,
+            doubts: Doubts::default(),
             last_error: LastError::default(),
             told: BTreeMap::new(),
         }
@@ -72,14 +76,23 @@ impl Containers {
         self.steps.access.is_engine_away()
     }
 
-    /// The finding about that.
+    /// The finding about that, or about the disk of the engine.
     pub(super) fn problem(&self) -> Option<Problem> {
         let what = format!(
             "the Docker Engine does not answer on {}: this node runs no tasks",
             self.steps.access.engine.socket().display()
         );
         let remedy = "if the engine was stopped, run 'systemctl start docker'; otherwise its log says why";
-        self.is_engine_away().then(|| Problem::new(Kind::Tasks, what, remedy))
+        let of_disk = |folder: &PathBuf| {
+            let what = format!(
+                "the Docker Engine cannot store the state of containers: the disk of {} is full or read-only",
+                folder.display()
+            );
+            Problem::new(Kind::Tasks, what, "make room on that disk, or repair it; the logs of containers are there")
+        };
+        self.is_engine_away()
+            .then(|| Problem::new(Kind::Tasks, what, remedy))
+            .or_else(|| self.doubts.full_disk.as_ref().map(of_disk))
     }
 
     /// Asks for the containers if the last list is old.
@@ -93,13 +106,18 @@ impl Containers {
     pub(super) fn list(&mut self) {
         if !std::mem::replace(&mut self.is_listing, true) {
             self.is_old = false;
-            self.steps.list();
+            self.doubts.hear(&*self.steps.access.engine);
+            self.steps.list(self.doubts.clone());
         }
     }
 
     /// Takes a list. `asked`: tasks that have changed since are newer than the list.
-    pub(super) async fn listed(&mut self, own: &mut OwnTasks, asked: Instant, containers: Result<Vec<Listed>>) {
+    pub(super) async fn listed(&mut self, own: &mut OwnTasks, asked: Instant, listed: Result<(Vec<Listed>, Doubts)>) {
         self.is_listing = false;
+        let containers = listed.map(|(containers, doubts)| {
+            self.doubts = doubts;
+            containers
+        });
         let done = self.check(own, asked, containers).await;
         self.last_error.record(&done);
     }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`own_tasks`] | the tasks of this node, and their endpoints |
 //! | [`containers`] | what the Docker Engine has, and whether it answers |
+//! | [`listing`] | which containers the engine's list may have wrongly |
 //! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
 //! | [`uses`] | none: it records which slots use which volumes |
@@ -59,6 +60,7 @@ use crate::planner::plan::{Action, Reason};
 
 mod containers;
 mod decisions;
+mod listing;
 mod own_tasks;
 mod own_volumes;
 mod registers;
@@ -202,8 +204,8 @@ impl Runner {
             tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.version == version)
         };
         self.start_failures.end_deferred(|| has_sender(&tables.snapshot()));
-        let of_tasks = self.containers.problem().or_else(|| self.start_failures.problem(is_present));
-        let own = of_tasks.into_iter().chain(self.volumes.problem(self.containers.are_known()));
+        let of_tasks = self.containers.problem().into_iter().chain(self.start_failures.problem(is_present));
+        let own = of_tasks.chain(self.volumes.problem(self.containers.are_known()));
         let problems = own.chain(self.decisions.problems().iter().cloned()).collect();
         self.reporter.tell(&*self.own.access.daemon, problems).await;
         Ok(())

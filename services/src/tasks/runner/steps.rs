@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use gossipd::api::RegisterRequest;
 use gossipd::record::network::PublishMode;
-use gossipd_core::reserved::TASK_LABEL;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::listing::Doubts;
 use super::own_tasks::{OwnTask, OwnTasks};
 use crate::blobs::NotArrived;
 use crate::blobs::exchange::has_sender;
@@ -85,7 +85,7 @@ pub(super) enum Done {
     /// The containers, as the Docker Engine has listed them.
     Listed {
         asked: Instant,
-        containers: Result<Vec<Listed>>,
+        containers: Result<(Vec<Listed>, Doubts)>,
     },
     /// The engine's list of its volumes.
     ListedVolumes {
@@ -264,15 +264,9 @@ impl Steps {
     }
 
     /// Asks for the containers of all tasks.
-    pub(super) fn list(&self) {
+    pub(super) fn list(&self, doubts: Doubts) {
         let (engine, asked) = (Arc::clone(&self.access.engine), Instant::now());
-        self.spawn(async move {
-            let listed = timeout(ENGINE_GRACE, engine.list(TASK_LABEL, true)).await;
-            Some(Done::Listed {
-                asked,
-                containers: listed.unwrap_or_else(|_| bail!("the Docker Engine does not answer")),
-            })
-        });
+        self.spawn(async move { Some(Done::Listed { asked, containers: doubts.list(&*engine).await }) });
     }
 
     /// Writes registers, one after the other.
