@@ -56,6 +56,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     /// The engine's folder with its containers, if its disk is full or read-only.
     fn full_disk(&self) -> Pending<'_, Result<Option<PathBuf>>>;
 
+    /// The user and the group of this machine that are root in the containers: others than 0 with `userns-remap`.
+    fn root_of_containers(&self) -> Pending<'_, Result<(u32, u32)>>;
+
     /// See [`process::identity`].
     fn process(&self) -> Option<u64>;
 
@@ -96,6 +99,13 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// Whether a container accepts a connection at this address within a second.
     fn accepts(&self, address: SocketAddr) -> Pending<'_, bool>;
+}
+
+/// An engine with `userns-remap` keeps its data in a folder with the name `UID.GID`. `info`: what it says about itself.
+fn remapped_root(info: &Value) -> Option<(u32, u32)> {
+    list(field(info, "SecurityOptions")).iter().find(|option| text(option) == "name=userns")?;
+    let (user, group) = text(field(info, "DockerRootDir")).rsplit('/').next()?.split_once('.')?;
+    user.parse().ok().zip(group.parse().ok())
 }
 
 impl Engine for Docker {
@@ -162,6 +172,10 @@ impl Engine for Docker {
             };
             Ok(spawn_blocking(move || statvfs(&folder).is_ok_and(is_full).then_some(folder)).await?)
         })
+    }
+
+    fn root_of_containers(&self) -> Pending<'_, Result<(u32, u32)>> {
+        Box::pin(async { Ok(remapped_root(&self.get("/info").await?).unwrap_or_default()) })
     }
 
     fn process(&self) -> Option<u64> {

@@ -277,6 +277,10 @@ impl Engine for Socket {
         self.ask(|engine| Ok(engine.is_full.then(|| "/var/lib/docker/containers".into())))
     }
 
+    fn root_of_containers(&self) -> Pending<'_, Result<(u32, u32)>> {
+        self.ask(|_| Ok((0, 0)))
+    }
+
     fn process(&self) -> Option<u64> {
         Some(self.with(|engine| engine.process))
     }

@@ -47,7 +47,7 @@ use crate::model::mutants::Mutant;
 use crate::model::net::Subnet;
 use crate::model::record::TaskRecord;
 use crate::model::resources::variables;
-use crate::model::tar::archive;
+use crate::model::tar::{File, archive};
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::{Expanded, Names};
 
@@ -323,6 +323,13 @@ impl TaskContainer {
         // The engine copies nothing into a read-only file system.
         if task.spec.is_read_only {
             secret.append(&mut plain);
+        }
+        if !secret.is_empty() {
+            // The engine shifts the owners of the files that it copies, but not those of mounted files.
+            let (user, group) = self.access.engine.root_of_containers().await?;
+            for File { owner, .. } in &mut secret {
+                *owner = (owner.0.saturating_add(user), owner.1.saturating_add(group));
+            }
         }
         let new = NewContainer {
             name: &self.name,
