@@ -33,7 +33,7 @@ struct Load {
 
 impl Planner<'_> {
     /// Whether an empty slot gets a task now. `ended`: the tasks that have ended there.
-    pub(super) fn is_due<'b>(&self, ended: impl Iterator<Item = &'b &'b Task>) -> bool {
+    pub(super) fn is_due<'b>(&self, ended: impl Iterator<Item = &'b Task>) -> bool {
         let Restart { delay_ms, attempts_max, .. } = self.service.restart;
         let ended = ended.filter(|task| task.version == self.service.version && !task.is_move);
         let Some(last) = ended.max_by_key(|task| task.since_ms) else { return true };
@@ -96,7 +96,7 @@ impl Planner<'_> {
         let holds = |task: &Task| !self.view.is_up(task.node) || self.stays(task);
         let mut slots = self.slots();
         slots.retain(|slot| {
-            let is_due = || self.is_due(self.ended.iter().filter(|task| task.slot == *slot));
+            let is_due = || self.is_due(self.ended_in(*slot));
             !self.in_slot(*slot).any(holds) && is_due() && self.may_fill(*slot)
         });
         slots.sort_by_key(|slot| self.home(*slot).node().is_none());
@@ -154,7 +154,7 @@ impl Planner<'_> {
     pub(super) fn run_here(&mut self) {
         let Self { view, service, .. } = *self;
         let is_missing = !self.live.iter().any(|task| task.node == view.me);
-        let ended = self.ended.iter().filter(|task| task.node == view.me);
+        let ended = self.ended.iter().copied().filter(|task| task.node == view.me);
         let may_start = view.may_start(service, view.me) && self.has_room(view.me);
         if view.is_complete && is_missing && may_start && self.is_due(ended) {
             self.actions.push(Action::Claim { slot: 0, rank: 0, is_move: false });

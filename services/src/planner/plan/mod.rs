@@ -67,6 +67,7 @@ pub(crate) use self::actions::{Action, Reason};
 pub(crate) use self::inputs::{Job, Node, Service, Task};
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
+use self::update::Progress;
 pub(crate) use self::view::{EXCLUSIVE_GRACE_MS, View};
 
 /// How long nothing else has to change until a substitute gives way to the original, or until tasks are rebalanced, in milliseconds.
@@ -76,14 +77,16 @@ const STABLE_MS: u64 = 5_000;
 struct Planner<'a> {
     view: View<'a>,
     service: &'a Service,
-    /// Tasks that occupy slots.
+    /// Tasks that occupy slots, by slot.
     live: Vec<&'a Task>,
-    /// Tasks that have ended by themselves.
+    /// Tasks that have ended by themselves, by slot.
     ended: Vec<&'a Task>,
     /// Slots of a job that are done.
     done: BTreeSet<u32>,
     /// See [`Planner::home`].
     homes: OnceCell<BTreeMap<u32, Home>>,
+    /// See [`Planner::progress`].
+    progress: OnceCell<Progress>,
     actions: Vec<Action>,
 }
 
@@ -128,11 +131,18 @@ pub(crate) fn orphans(view: View<'_>, services: &BTreeSet<String>) -> Vec<Action
     orphans.map(|task| Action::Stop { task: task.id.clone(), reason: Reason::Scaled }).collect()
 }
 
+/// The tasks of one slot, among tasks that are sorted by slot.
+fn of_slot<'a>(tasks: &[&'a Task], slot: u32) -> impl Iterator<Item = &'a Task> {
+    let first = tasks.partition_point(|task| task.slot < slot);
+    tasks.iter().skip(first).copied().take_while(move |task| task.slot == slot)
+}
+
 impl<'a> Planner<'a> {
     fn new(view: View<'a>, service: &'a Service) -> Self {
         let own = || view.tasks.iter().filter(|task| task.service == service.id);
-        let live = own().filter(|task| task.state.is_live() && view.counts(task, service));
-        let ended: Vec<_> = own().filter(|task| matches!(task.state, State::Complete | State::Failed)).collect();
+        let mut live: Vec<_> = own().filter(|task| task.state.is_live() && view.counts(task, service)).collect();
+        let mut ended: Vec<_> = own().filter(|task| matches!(task.state, State::Complete | State::Failed)).collect();
+        [&mut live, &mut ended].into_iter().for_each(|tasks| tasks.sort_by_key(|task| task.slot));
         let done = match (&service.job, service.mode) {
             (Some(job), Mode::Replicated(total)) => {
                 let is_new = |task: &&&Task| task.state == State::Complete && task.version == service.version;
@@ -142,11 +152,24 @@ impl<'a> Planner<'a> {
             }
             _ => BTreeSet::new(),
         };
-        Self { view, service, live: live.collect(), ended, done, homes: OnceCell::new(), actions: Vec::new() }
+        Self {
+            view,
+            service,
+            live,
+            ended,
+            done,
+            homes: OnceCell::new(),
+            progress: OnceCell::new(),
+            actions: Vec::new(),
+        }
     }
 
     fn in_slot(&self, slot: u32) -> impl Iterator<Item = &'a Task> {
-        self.live.iter().copied().filter(move |task| task.slot == slot)
+        of_slot(&self.live, slot)
+    }
+
+    fn ended_in(&self, slot: u32) -> impl Iterator<Item = &'a Task> {
+        of_slot(&self.ended, slot)
     }
 
     /// Of two tasks of one slot, the lower one stays. If only one may run, the substitute does: the original's node was away.

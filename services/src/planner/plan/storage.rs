@@ -156,7 +156,7 @@ impl Planner<'_> {
         }
         let is_served =
             self.in_slot(slot).any(|task| self.view.is_up(task.node) && task.version == self.service.version);
-        let last = self.ended.iter().filter(|task| task.slot == slot && task.version == self.service.version);
+        let last = self.ended_in(slot).filter(|task| task.version == self.service.version);
         let is_finished = last
             .max_by_key(|task| task.failures)
             .is_some_and(|last| !self.service.restart.follows(last.state, last.failures));

@@ -1,5 +1,7 @@
 //! The planner's rule 4: rolling updates.
 
+use std::collections::BTreeSet;
+
 use gossipd::record::NodeId;
 
 use super::{Planner, Task};
@@ -8,7 +10,7 @@ use crate::model::service::{Mode, OnFailure};
 use crate::model::task::State;
 
 /// A slot, or a node of a global service.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     slot: u32,
     node: Option<NodeId>,
@@ -20,7 +22,24 @@ impl Place {
     }
 }
 
-impl Planner<'_> {
+/// How far an update is.
+#[derive(Debug)]
+pub(super) struct Progress {
+    /// More slots have failed than the update tolerates.
+    has_failed: bool,
+    /// The places whose turn has come. None: all may begin.
+    due: Option<BTreeSet<Place>>,
+}
+
+impl<'a> Planner<'a> {
+    fn live_at(&self, place: Place) -> impl Iterator<Item = &'a Task> {
+        self.in_slot(place.slot).filter(move |task| place.has(task))
+    }
+
+    fn ended_at(&self, place: Place) -> impl Iterator<Item = &'a Task> {
+        self.ended_in(place.slot).filter(move |task| place.has(task))
+    }
+
     /// The slots, or the nodes of a global service, in the order of the update.
     pub(super) fn places(&self) -> Vec<Place> {
         let Self { view, service, .. } = self;
@@ -50,50 +69,67 @@ impl Planner<'_> {
     }
 
     fn has_ended(&self, place: Place, is_meant: impl Fn(State) -> bool) -> bool {
-        let new = self.ended.iter().filter(|task| task.version == self.service.version && !task.is_move);
-        new.filter(|task| is_meant(task.state)).any(|task| place.has(task))
+        self.ended_at(place).any(|task| task.version == self.service.version && !task.is_move && is_meant(task.state))
     }
 
     /// Whether more slots have failed than an update tolerates.
     pub(super) fn has_failed_update(&self) -> bool {
-        let places = self.places();
-        let failures = places.iter().filter(|place| self.has_failed(**place)).count();
-        failures * 100 > places.len() * self.service.failures_percent_max as usize
+        self.progress().has_failed
+    }
+
+    fn progress(&self) -> &Progress {
+        self.progress.get_or_init(|| {
+            let (service, places) = (self.service, self.places());
+            let failures = places.iter().filter(|place| self.has_failed(**place)).count();
+            let has_failed = failures * 100 > places.len() * service.failures_percent_max as usize;
+            // A first batch that has failed within the tolerated ratio has not shown that the version works.
+            let is_watched =
+                |new: &&Task| new.version == service.version && self.age_ms(new) >= service.update_pause_ms;
+            let works = self.live.iter().filter(|new| self.serves(new)).any(is_watched);
+            let (mut due, mut unfinished) = (BTreeSet::new(), 0);
+            for (place, n) in places.into_iter().zip(0..) {
+                due.insert(place);
+                let pause_ms =
+                    if works && n >= service.parallelism { service.later_pause_ms } else { service.update_pause_ms };
+                unfinished += u32::from(!self.is_through(place, pause_ms, has_failed));
+                if unfinished == service.parallelism && unfinished > 0 {
+                    return Progress { has_failed, due: Some(due) };
+                }
+            }
+            Progress { has_failed, due: None }
+        })
     }
 
     /// Whether the update of a slot has ended. `pause_ms`: how long its new task has to run.
     pub(super) fn is_updated(&self, place: Place, pause_ms: u64) -> bool {
+        self.is_through(place, pause_ms, self.has_failed_update())
+    }
+
+    /// The same. `has_failed_update`: see [`Progress::has_failed`].
+    fn is_through(&self, place: Place, pause_ms: u64, has_failed_update: bool) -> bool {
         let service = self.service;
         // The agent of an earlier version keeps its tasks as they are.
         let knows_service = |node| self.view.nodes.get(&node).is_none_or(|node| node.agent >= service.agent_min);
         // "Updated" only becomes true. So old news delays an update, and never lets two slots go where one may.
-        let is_new = |task: &&&Task| task.version == service.version && place.has(task) && self.serves(task);
-        let mut new = self.live.iter().filter(is_new);
-        new.any(|task| self.age_ms(task) >= pause_ms)
+        let is_new =
+            |task: &Task| task.version == service.version && self.serves(task) && self.age_ms(task) >= pause_ms;
+        self.live_at(place).any(|task| is_new(task) || !knows_service(task.node))
             || self.is_complete(place)
-            || self.live.iter().any(|task| place.has(task) && !knows_service(task.node))
-            || self.has_failed(place) && (service.on_failure == OnFailure::Continue || !self.has_failed_update())
+            || self.has_failed(place) && (service.on_failure == OnFailure::Continue || !has_failed_update)
     }
 
     /// Rule 4.
     pub(super) fn may_update(&self, task: &Task) -> bool {
-        let service = self.service;
-        let places = self.places();
-        if self.has_failed_update() && service.on_failure != OnFailure::Continue {
+        let (service, progress) = (self.service, self.progress());
+        if progress.has_failed && service.on_failure != OnFailure::Continue {
             return false;
         }
-        let before = places.iter().take_while(|place| !place.has(task));
-        // A first batch that has failed within the tolerated ratio has not shown that the version works.
-        let is_watched = |new: &&Task| new.version == service.version && self.age_ms(new) >= service.update_pause_ms;
-        let works = self.live.iter().filter(|new| self.serves(new)).any(is_watched);
-        let pause_ms =
-            |n| if works && n >= service.parallelism { service.later_pause_ms } else { service.update_pause_ms };
-        let unfinished = before.zip(0..).filter(|(place, n)| !self.is_updated(**place, pause_ms(*n))).count();
-        // Its own slot may wait for a restart of the new version.
         let place = Place { slot: task.slot, node: (service.mode == Mode::Global).then_some(task.node) };
-        let is_due = self.is_due(self.ended.iter().filter(|task| place.has(task)));
-        let has_room = service.reserved.is_none() || self.left(task.node, Some(task)).have(&service.reserved);
+        let has_room = || service.reserved.is_none() || self.left(task.node, Some(task)).have(&service.reserved);
+        // Its own slot may wait for a restart of the new version.
         Mutant::UpdatesAllAtOnce.is_active()
-            || is_due && has_room && (service.parallelism == 0 || unfinished < service.parallelism as usize)
+            || progress.due.as_ref().is_none_or(|due| due.contains(&place))
+                && self.is_due(self.ended_at(place))
+                && has_room()
     }
 }
