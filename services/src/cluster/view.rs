@@ -54,6 +54,7 @@ pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) ->
             availability: member.availability.unwrap_or(Availability::Active),
             is_manager: member.role == Some(Role::Manager),
             is_worker,
+            is_passed_over: false,
             has_announced,
             awaited_since_ms: (!is_down && !is_ready).then_some(now_ms),
             capacity: Resources {

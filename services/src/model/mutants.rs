@@ -46,6 +46,8 @@ pub(crate) enum Mutant {
     SilentEngineEndsWriters,
     /// The volumes of another disk count as those of the machine.
     IgnoresDiskMark,
+    /// All nodes wait for ever for the node whose turn it is.
+    WaitsForItsTurn,
     /// The simulated agents plan by the rules of 0.4.0.
     #[cfg(test)]
     Rules4,

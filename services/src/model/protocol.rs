@@ -59,6 +59,11 @@ impl Rules {
         self >= Self::V5
     }
 
+    /// Whether other nodes act in the place of a node that does not, or that cannot store.
+    pub(crate) fn pass_over(self) -> bool {
+        self >= Self::V5
+    }
+
     /// Whether other nodes replace the claims, and the tasks without data, of a node whose agent is dead or hangs.
     pub(crate) fn replace_unmanaged_tasks(self) -> bool {
         self >= Self::V4

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::record::NodeId;
 
 use super::plan::{Node, Task};
+use super::turns::Turn;
 use crate::model::record::TaskRecord;
 use crate::model::task::State;
 
@@ -67,6 +68,8 @@ impl Stacks {
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals {
     seen: BTreeMap<(NodeId, String), (State, u64)>,
+    /// The nodes and services of the tasks that the last update has added.
+    pub(crate) begun: BTreeSet<Turn>,
 }
 
 impl Arrivals {
@@ -78,11 +81,13 @@ impl Arrivals {
     ) -> Vec<Task> {
         let mut seen = BTreeMap::new();
         let mut tasks = Vec::new();
+        self.begun.clear();
         for (node, id, service, record) in records {
             let has_container = record.container.is_some();
             let TaskRecord { slot, version, state, rank, failures, is_move, is_ready, runs, reserved, data, .. } =
                 record;
             let (key, created_ms) = ((node, id.clone()), record.created_ms);
+            self.begun.extend((!self.seen.contains_key(&key)).then(|| (node, service.clone())));
             let known = self.seen.get(&key).filter(|(known, _)| *known == state);
             let since_ms = known.map_or(now_ms, |(_, since)| *since);
             seen.insert(key, (state, since_ms));

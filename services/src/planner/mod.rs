@@ -5,6 +5,7 @@
 //! | [`plan`] | the rules |
 //! | [`service`], [`arrivals`] | its inputs: a spec by the rules in force; when this node has learned what |
 //! | [`homes`], [`departures`] | where the data of a slot is; writers on nodes that have left |
+//! | [`turns`], [`failures`] | nodes that do not act; members that no longer count |
 //! | [`sharing`] | which named volumes all machines reach |
 //! | [`advice`] | what people read about volumes |
 
@@ -20,3 +21,4 @@ pub(crate) mod service;
 pub(crate) mod sharing;
 #[cfg(test)]
 mod simulation;
+pub(crate) mod turns;

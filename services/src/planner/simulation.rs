@@ -366,6 +366,7 @@ impl Cluster {
                 is_worker,
                 has_announced: is_worker,
                 has_failed_alone: false,
+                is_passed_over: false,
                 is_shutting_down: false,
                 awaited_since_ms: (!is_down && !is_worker).then_some(now_ms),
                 capacity: CAPACITY,

@@ -1,6 +1,6 @@
 //! The planner's rules 1 and 5: which node claims a slot that no node has, or that should move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
@@ -93,7 +93,7 @@ impl Planner<'_> {
 
     /// The slots that get a task now. Those that have no choice of nodes come first.
     pub(super) fn open_slots(&self) -> Vec<u32> {
-        let holds = |task: &Task| !self.view.is_up(task.node) || self.stays(task);
+        let holds = |task: &Task| !self.view.is_up(task.node) || self.stays(task) && !self.is_overdue(task);
         let mut slots = self.slots();
         slots.retain(|slot| {
             let is_due = || self.is_due(self.ended_in(*slot));
@@ -128,26 +128,39 @@ impl Planner<'_> {
         let mut groups = self.groups();
         let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some())
             || view.tasks.iter().any(|task| task.state.is_live() && view.is_unmanaged(task.node));
+        let mut turns = BTreeSet::new();
         for slot in open {
             let home = self.home(slot);
-            let free = loads
-                .iter_mut()
-                .filter(|(node, load)| service.refusal(load.of_service, &load.left).is_none() && home.allows(**node));
+            let overdue: Vec<_> =
+                self.in_slot(slot).filter(|task| self.is_overdue(task)).map(|task| task.node).collect();
+            let free = loads.iter_mut().filter(|(node, load)| {
+                service.refusal(load.of_service, &load.left).is_none() && home.allows(**node) && !overdue.contains(node)
+            });
             let chosen = free.min_by_key(|(node, load)| {
                 let is_preferred =
                     load.of_service == 0 && matches!(home, Home::Anywhere(nodes) if nodes.preferred.contains(node));
                 let tie = tie_breaker(&service.id, slot, **node);
-                (load.failures, !is_preferred, groups.loads(**node), load.of_service, load.all, tie)
+                (
+                    view.is_passed_over(**node),
+                    load.failures,
+                    !is_preferred,
+                    groups.loads(**node),
+                    load.of_service,
+                    load.all,
+                    tie,
+                )
             });
             let Some((node, load)) = chosen else { continue };
             load.of_service += 1;
             load.all += 1;
             load.left = std::mem::take(&mut load.left).without(std::iter::once(&service.reserved));
             groups.add(*node);
+            turns.insert(*node);
             if *node == view.me {
                 self.actions.push(Action::Claim { slot, rank: i32::from(has_lost_nodes), is_move: false });
             }
         }
+        self.turns = turns;
     }
 
     /// The task of a global service on this node.
@@ -177,6 +190,7 @@ impl Planner<'_> {
         let nodes: Vec<_> = view.nodes.keys().copied().filter(|node| view.may_start(service, *node)).collect();
         let is_free = |node: NodeId| {
             service.per_node_max.is_none_or(|max| groups.of_node(node) < max)
+                && !view.is_passed_over(node)
                 && self.may_move_to(node)
                 && self.has_room(node)
         };

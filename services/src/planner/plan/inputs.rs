@@ -164,6 +164,8 @@ pub(crate) struct Node {
     pub(crate) is_manager: bool,
     /// Its agent runs, and has an engine for containers. Otherwise it keeps its tasks, and gets no new ones.
     pub(crate) is_worker: bool,
+    /// The node has [not acted](crate::planner::turns) when it was its turn.
+    pub(crate) is_passed_over: bool,
     /// Its agent has told its volumes.
     pub(crate) has_announced: bool,
     /// Since when it is up, but lacks one of these two.

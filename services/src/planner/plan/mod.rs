@@ -28,7 +28,10 @@
 //!    one may start. A task stops when its slot has its data in another copy, and a reader moves to the copy of its writer.
 //! 9. **A task with data starts** when this node has heard the others for a while, and no task of a removed service or node
 //!    may still write there ([`storage`]).
-//! 10. **A node without its agent** keeps its tasks with data. Its claims and its other tasks get substitutes after some seconds.
+//! 10. **A node without its agent** keeps its tasks with data. Its claims and its other tasks get substitutes after some seconds. So do those of a node
+//!     that cannot store.
+//! 11. **A node that is [passed over](crate::planner::turns)** gets a slot only if no other node takes it. An update does not wait for the node: another
+//!     node takes its slot, unless the task has to run alone or has data.
 //!
 //! # Versions
 //! A changed rule applies when the agents of all nodes know it ([`View::rules`]).
@@ -45,6 +48,8 @@
 use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+use gossipd::record::NodeId;
 
 use super::homes::Home;
 use crate::model::mutants::Mutant;
@@ -88,10 +93,20 @@ struct Planner<'a> {
     /// See [`Planner::progress`].
     progress: OnceCell<Progress>,
     actions: Vec<Action>,
+    /// The nodes that should claim a slot.
+    turns: BTreeSet<NodeId>,
 }
 
-/// What this node does for a service.
-pub(crate) fn plan(view: View<'_>, service: &Service) -> Vec<Action> {
+/// What follows for a service.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// What this node does.
+    pub(crate) actions: Vec<Action>,
+    /// The other nodes that should begin a task now.
+    pub(crate) turns: BTreeSet<NodeId>,
+}
+
+pub(crate) fn plan_with_turns(view: View<'_>, service: &Service) -> Plan {
     let mut planner = Planner::new(view, service);
     match service.mode {
         Mode::Replicated(replicas) => {
@@ -101,7 +116,15 @@ pub(crate) fn plan(view: View<'_>, service: &Service) -> Vec<Action> {
         Mode::Global => planner.run_here(),
     }
     planner.keep_own();
-    planner.actions
+    let mut turns = &planner.turns | &planner.updating_nodes();
+    turns.remove(&view.me);
+    Plan { actions: planner.actions, turns }
+}
+
+/// What this node does for a service.
+#[cfg(test)]
+pub(crate) fn plan(view: View<'_>, service: &Service) -> Vec<Action> {
+    plan_with_turns(view, service).actions
 }
 
 /// The slots of a job that are done, as far as this node knows.
@@ -161,6 +184,7 @@ impl<'a> Planner<'a> {
             homes: OnceCell::new(),
             progress: OnceCell::new(),
             actions: Vec::new(),
+            turns: BTreeSet::new(),
         }
     }
 

@@ -19,6 +19,7 @@ fn node(availability: Availability, is_worker: bool) -> Node {
         is_worker,
         has_announced: true,
         has_failed_alone: false,
+        is_passed_over: false,
         is_shutting_down: false,
         awaited_since_ms: None,
         capacity: Resources::default(),

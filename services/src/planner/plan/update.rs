@@ -51,7 +51,11 @@ impl<'a> Planner<'a> {
                 let is_place = |node| view.may_start(service, node) || has_task(node);
                 let nodes =
                     view.nodes.keys().copied().filter(|node| view.is_up(*node) && view.may_keep(service, *node));
-                nodes.filter(|node| is_place(*node)).map(|node| Place { slot: 0, node: Some(node) }).collect()
+                let acts = |node| !view.is_passed_over(node) && !view.is_unmanaged(node);
+                nodes
+                    .filter(|node| is_place(*node) && acts(*node))
+                    .map(|node| Place { slot: 0, node: Some(node) })
+                    .collect()
             }
         }
     }
@@ -118,13 +122,48 @@ impl<'a> Planner<'a> {
             || self.has_failed(place) && (service.on_failure == OnFailure::Continue || !has_failed_update)
     }
 
+    /// Whether the node of a task should replace it now.
+    fn awaits_update(&self, task: &Task) -> bool {
+        let is_replaced = || self.live_at(self.place_of(task)).any(|other| other.version > task.version);
+        task.version < self.service.version
+            && self.service.job.is_none()
+            && self.view.is_up(task.node)
+            && !is_replaced()
+            && self.stays(task)
+            && self.may_update(task)
+            && self.may_restart(task)
+    }
+
+    /// The nodes for which an update waits.
+    pub(super) fn updating_nodes(&self) -> BTreeSet<NodeId> {
+        let mut nodes: BTreeSet<_> =
+            self.live.iter().filter(|task| self.awaits_update(task)).map(|task| task.node).collect();
+        if self.service.mode == Mode::Global && self.live.iter().any(|task| task.version < self.service.version) {
+            let is_empty =
+                |place: &&Place| self.live_at(**place).next().is_none() && self.is_due(self.ended_at(**place));
+            nodes.extend(self.progress().due.iter().flatten().filter(is_empty).filter_map(|place| place.node));
+        }
+        nodes
+    }
+
+    /// Whether another node should update the slot of a task, as its own node does not.
+    pub(super) fn is_overdue(&self, task: &Task) -> bool {
+        let Self { view, service, .. } = self;
+        let may_overlap = !service.is_exclusive && !service.is_pinned && !service.has_data() && task.data.is_none();
+        view.is_passed_over(task.node) && may_overlap && self.awaits_update(task)
+    }
+
+    fn place_of(&self, task: &Task) -> Place {
+        Place { slot: task.slot, node: (self.service.mode == Mode::Global).then_some(task.node) }
+    }
+
     /// Rule 4.
     pub(super) fn may_update(&self, task: &Task) -> bool {
         let (service, progress) = (self.service, self.progress());
         if progress.has_failed && service.on_failure != OnFailure::Continue {
             return false;
         }
-        let place = Place { slot: task.slot, node: (service.mode == Mode::Global).then_some(task.node) };
+        let place = self.place_of(task);
         let has_room = || service.reserved.is_none() || self.left(task.node, Some(task)).have(&service.reserved);
         // Its own slot may wait for a restart of the new version.
         Mutant::UpdatesAllAtOnce.is_active()

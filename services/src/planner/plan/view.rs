@@ -87,6 +87,12 @@ impl View<'_> {
         is_over && self.rules.replace_unmanaged_tasks()
     }
 
+    pub(super) fn is_passed_over(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.is_passed_over)
+            && self.rules.pass_over()
+            && !Mutant::WaitsForItsTurn.is_active()
+    }
+
     /// Whether this node may fill slots of others.
     pub(super) fn may_fill(&self, service: &Service) -> bool {
         let is_still = self.now_ms.saturating_sub(self.membership_changed_ms) > SETTLE_MS;

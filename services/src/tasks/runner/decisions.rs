@@ -26,9 +26,10 @@ use crate::planner::departures::Departures;
 use crate::planner::homes::Place;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Obstacle, Service, Task, View, has_failed, is_updating, obstacles, orphans, plan, remarks,
+    Action, Obstacle, Plan, Service, Task, View, has_failed, is_updating, obstacles, orphans, plan_with_turns, remarks,
 };
 use crate::planner::service::{self, Version};
+use crate::planner::turns::Turns;
 
 /// What the runner does after one pass.
 #[derive(Debug, Default)]
@@ -62,6 +63,7 @@ pub(super) struct Decisions {
     rolled_back: BTreeMap<String, u64>,
     registers: Registers,
     stacks: Stacks,
+    turns: Turns,
 }
 
 impl Decisions {
@@ -79,6 +81,7 @@ impl Decisions {
             rolled_back: BTreeMap::new(),
             registers: Registers::default(),
             stacks: Stacks::default(),
+            turns: Turns::default(),
         }
     }
 
@@ -143,6 +146,8 @@ impl Decisions {
         workers.insert(me);
         self.nodes.update(now_ms, view::nodes(&tables, &workers, now_ms));
         let tasks = self.tasks(now_ms, me, own, &tables);
+        let passed_over = self.turns.passed_over(now_ms, &self.arrivals.begun);
+        self.nodes.all.iter_mut().for_each(|(id, node)| node.is_passed_over = passed_over.contains(id));
         let growing = self.growing_stacks(now_ms, &tables);
         let silence_ms = tables.settings().silence_ms;
         self.departures.update(now_ms, &self.nodes.all, &tasks, silence_ms);
@@ -161,7 +166,7 @@ impl Decisions {
         };
         let mut problems = std::mem::take(&mut self.are_problems_old).then(Problems::default);
         let (mut decided, decides) = (Decided::default(), tables.decides(me));
-        let mut updating = BTreeSet::new();
+        let (mut updating, mut turns) = (BTreeSet::new(), Vec::new());
         let with_tasks: BTreeSet<_> = tasks.iter().map(|task| &task.service).collect();
         let needs_plan = |one: &&Arc<Document>| one.spec.mode != Mode::Replicated(0) || with_tasks.contains(&one.id);
         for document in tables.services.by_id().filter(needs_plan).filter(|one| is_valid(one)) {
@@ -183,8 +188,11 @@ impl Decisions {
                 }
             }
             problems.iter_mut().for_each(|problems| problems.add(view, &service, &document.name));
-            decided.actions.extend(plan(view, &service).into_iter().map(|action| (Some(Arc::clone(document)), action)));
+            let Plan { actions, turns: nodes } = plan_with_turns(view, &service);
+            decided.actions.extend(actions.into_iter().map(|action| (Some(Arc::clone(document)), action)));
+            turns.extend(nodes.into_iter().filter(|_| self.is_complete).map(|node| (node, id.clone())));
         }
+        self.turns.wait_for(now_ms, turns);
         self.updating = updating;
         if let Some(Problems { waiting, remarks, .. }) = problems {
             self.problems = unprotected(&tables).into_iter().chain(waiting).chain(remarks).collect();

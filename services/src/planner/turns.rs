@@ -1,0 +1,64 @@
+//! All agents compute the node whose turn it is, and wait for it. A node that does not act is passed over, whatever the cause. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gossipd::record::NodeId;
+
+/// How long a node may take to begin a task, in milliseconds. Agents at rest look once a second.
+const PATIENCE_MS: u64 = 4_000;
+/// How long a node is passed over if it begins no task, in milliseconds.
+const PASSED_OVER_MS: u64 = 60_000;
+
+/// A node, and the id of a service.
+pub(crate) type Turn = (NodeId, String);
+
+#[derive(Debug, Default)]
+pub(crate) struct Turns {
+    /// Since when a node should begin a task of a service.
+    open: BTreeMap<Turn, u64>,
+    /// When a node was passed over.
+    passed_over: BTreeMap<NodeId, u64>,
+}
+
+impl Turns {
+    /// Takes the tasks that have appeared since the last pass. Returns the nodes that are passed over now.
+    pub(crate) fn passed_over(&mut self, now_ms: u64, begun: &BTreeSet<Turn>) -> BTreeSet<NodeId> {
+        self.open.retain(|turn, _| !begun.contains(turn));
+        begun.iter().for_each(|(node, _)| _ = self.passed_over.remove(node));
+        self.passed_over.retain(|_, since_ms| now_ms.saturating_sub(*since_ms) < PASSED_OVER_MS);
+        for ((node, _), _) in self.open.iter().filter(|(_, since_ms)| now_ms.saturating_sub(**since_ms) >= PATIENCE_MS)
+        {
+            self.passed_over.entry(*node).or_insert(now_ms);
+        }
+        self.passed_over.keys().copied().collect()
+    }
+
+    /// Takes the turns of other nodes that a pass has found.
+    pub(crate) fn wait_for(&mut self, now_ms: u64, turns: impl IntoIterator<Item = Turn>) {
+        let since = |turn: Turn| {
+            let since_ms = self.open.get(&turn).copied().unwrap_or(now_ms);
+            (turn, since_ms)
+        };
+        self.open = turns.into_iter().map(since).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_is_passed_over_after_some_seconds_until_it_begins_a_task_or_for_a_minute() {
+        let turn = |service: &str| (NodeId::from_bytes([1; 16]), service.to_owned());
+        for (begun, at_ms, is_passed_over) in
+            [(None, 63_000, true), (None, 64_000, false), (Some(turn("db")), 5_000, false)]
+        {
+            let mut turns = Turns::default();
+            turns.wait_for(0, [turn("web")]);
+            turns.wait_for(3_000, [turn("web")]);
+            assert_eq!([3_999, 4_000].map(|now_ms| turns.passed_over(now_ms, &BTreeSet::new()).len()), [0, 1]);
+            turns.wait_for(4_000, []);
+            assert_eq!(!turns.passed_over(at_ms, &begun.into_iter().collect()).is_empty(), is_passed_over);
+        }
+    }
+}
