@@ -167,14 +167,14 @@ pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
 
 /// Whether any manager could send a blob now: it is reachable, unlocked, and has its agent.
 pub(crate) fn has_sender(tables: &Tables) -> bool {
-    let workers = tables.workers();
+    let workers = tables.agents();
     let sends = |one: &Member| placement::acts_as_manager(one) && one.status.is_up() && workers.contains(&one.id);
     tables.members.iter().any(|one| sends(one) && (one.is_self || tables.standing() == Standing::Current))
 }
 
 /// The place of this manager in the order of those that serve a node; none: it is no manager.
 fn turn(tables: &Tables, node: NodeId) -> Option<u32> {
-    let (own, workers) = (tables.own()?, tables.workers());
+    let (own, workers) = (tables.own()?, tables.agents());
     let is_manager = |one: &&Member| placement::acts_as_manager(one) && one.status.is_up();
     let managers = tables.members.iter().filter(is_manager).map(|one| one.id);
     let managers: Vec<_> = managers.filter(|id| *id == own.id || workers.contains(id)).collect();

@@ -204,9 +204,21 @@ impl Tables {
         self.attached.get_or_init(|| self.network.endpoints().filter_map(Attached::read).collect())
     }
 
-    /// The nodes that can run tasks.
-    pub(crate) fn workers(&self) -> BTreeSet<NodeId> {
+    /// The nodes whose agents and engines answer.
+    pub(crate) fn agents(&self) -> BTreeSet<NodeId> {
         self.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER)).map(|one| one.node).collect()
+    }
+
+    /// The nodes that can run tasks, and tell what becomes of them.
+    pub(crate) fn workers(&self) -> BTreeSet<NodeId> {
+        let mut workers = self.agents();
+        workers.retain(|node| !self.is_mute(*node));
+        workers
+    }
+
+    /// Whether the other nodes act in the place of a node, as it cannot store, and so cannot change its records.
+    pub(crate) fn is_mute(&self, node: NodeId) -> bool {
+        self.members.get(node).is_some_and(Member::cannot_store) && self.common_rules().pass_over()
     }
 
     /// The generic resources of the nodes that have any.
@@ -241,7 +253,11 @@ impl Tables {
     pub(crate) fn decides(&self, me: NodeId) -> bool {
         let workers = self.workers();
         let is_manager = |member: &&Member| placement::acts_as_manager(member) && member.status == Status::Ready;
-        let managers = self.members.iter().filter(is_manager).filter(|one| one.id == me || workers.contains(&one.id));
+        let managers = self
+            .members
+            .iter()
+            .filter(is_manager)
+            .filter(|one| one.id == me && !self.is_mute(me) || workers.contains(&one.id));
         managers.min_by_key(|member| (Reverse(placement::agent(member)), member.id)).is_some_and(|one| one.id == me)
     }
 

@@ -313,7 +313,7 @@ impl Agent {
             members: &tables.members,
             machines: &self.silent_nodes.machines(),
             services: &tables.virtual_services().map(|(address, one)| (address, one.id.clone())).collect(),
-            workers: &tables.workers(),
+            workers: &tables.agents(),
             lost_ports: &tables.lost_ports().into_iter().map(|lost| (lost.loser.id.as_str(), lost.port)).collect(),
         };
         if inputs.ingress().is_none() {

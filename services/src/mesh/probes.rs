@@ -81,7 +81,7 @@ pub(super) struct Probes {
 /// The bridges of the nodes whose tunnels have to work: gossip reaches these nodes, and they have an agent or tasks.
 fn targets(config: &NetworkConfig, tables: &Tables) -> BTreeMap<NodeId, Ipv4Addr> {
     let enabled = tables.network.endpoints().filter(|one| one.state == EndpointState::Enabled);
-    let in_use: BTreeSet<_> = enabled.map(|one| one.node).chain(tables.workers()).collect();
+    let in_use: BTreeSet<_> = enabled.map(|one| one.node).chain(tables.agents()).collect();
     let answers = |one: &&Member| {
         let refuses_probes = programs(one).have_agent_with(Feature::TunnelProbes);
         refuses_probes && one.status == Status::Ready && !one.is_unreached() && in_use.contains(&one.id)

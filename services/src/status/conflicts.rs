@@ -34,7 +34,7 @@ pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let ports = tables.lost_ports().into_iter().map(|lost| of_port(&lost));
     let networks = tables.services.all().filter_map(|service| of_network(tables, service));
     let files = tables.services.all().filter_map(|service| of_file(tables, service));
-    let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables));
+    let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables)).chain(of_full_disks(tables));
     agents
         .chain(tables.services.all().filter_map(|one| of_spec(one)))
         .chain(ports)
@@ -55,7 +55,7 @@ fn of_spec(service: &Document) -> Option<Problem> {
 
 /// A node whose agent does not answer cannot report that itself.
 fn of_silent_agents(tables: &Tables) -> Option<Problem> {
-    let workers = tables.workers();
+    let workers = tables.agents();
     let is_silent = |one: &&Member| {
         let has_tasks = || tables.tasks().iter().any(|task| task.node == one.id && task.record.state.is_live());
         one.status == Status::Ready
@@ -72,6 +72,20 @@ fn of_silent_agents(tables: &Tables) -> Option<Problem> {
             "the state of the tasks on {nodes} is unknown: the services agent or the Docker Engine does not answer there"
         ),
         format!("on {nodes}: systemctl restart gossipd-services, then gossipctl status"),
+    ))
+}
+
+/// Each such node has the finding `storage`. This finding says what follows for the tasks.
+fn of_full_disks(tables: &Tables) -> Option<Problem> {
+    let is_full = |one: &&Member| one.status.is_up() && !one.is_self && tables.is_mute(one.id);
+    let nodes: Vec<_> = tables.members.iter().filter(is_full).map(|one| tables.host_name(one.id)).collect();
+    let nodes = Some(nodes.join(", ")).filter(|nodes| !nodes.is_empty())?;
+    Some(Problem::new(
+        Kind::Conflicts,
+        format!(
+            "the state of the tasks on {nodes} is unknown, and no task starts there: gossipd cannot write to its disk"
+        ),
+        format!("on {nodes}: make room on that disk, or make it writable; gossipctl status names it"),
     ))
 }
 

@@ -134,6 +134,9 @@ impl Listing {
                 .to_owned(),
             );
         }
+        if self.tables.is_mute(task.node) {
+            return Some("state unknown: the disk of the node is full or read-only".to_owned());
+        }
         if record.state != State::Claimed && !record.data.is_none() && !self.workers.contains(&task.node) {
             return Some("state unknown: the Docker Engine does not answer, or the agent; the task keeps its slot, as it may still write".to_owned());
         }

@@ -144,7 +144,10 @@ impl Decisions {
         let members: Vec<&Member> = tables.members.iter().filter(|member| member.status != Status::Left).collect();
         let mut workers = tables.workers();
         workers.insert(me);
-        self.nodes.update(now_ms, view::nodes(&tables, &workers, now_ms));
+        let mut nodes = view::nodes(&tables, &workers, now_ms);
+        // Its own tasks still count for it: it can stop them.
+        nodes.get_mut(&me).into_iter().for_each(|own| own.is_worker = !tables.is_mute(me));
+        self.nodes.update(now_ms, nodes);
         let tasks = self.tasks(now_ms, me, own, &tables);
         let passed_over = self.turns.passed_over(now_ms, &self.arrivals.begun);
         self.nodes.all.iter_mut().for_each(|(id, node)| node.is_passed_over = passed_over.contains(id));

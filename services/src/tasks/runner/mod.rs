@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use gossipd::api::Member;
 use gossipd::client::Standing;
 use gossipd::record::NodeId;
 use tokio::sync::mpsc;
@@ -97,6 +98,7 @@ struct Runner {
     steps: Steps,
     start_failures: StartFailures,
     reporter: Reporter,
+    unpublished: LastError,
     /// When the daemon has last answered.
     answered: Instant,
     /// The last answer was that of the node whose tables these are.
@@ -159,6 +161,7 @@ impl Runner {
             steps,
             start_failures: StartFailures::default(),
             reporter: Reporter::new(&[Kind::Tasks, Kind::Volumes]),
+            unpublished: LastError::default(),
             answered: Instant::now(),
             has_answer: false,
             left_since: None,
@@ -198,8 +201,9 @@ impl Runner {
         for state in State::ALL {
             TASKS.set(state.word(), self.own.iter().filter(|(_, own)| own.record.state == state).count());
         }
-        self.own.publish_rest().await?;
-        self.own.note_shared_volumes().await?;
+        // A node that cannot store still has to stop tasks, and to report.
+        let published = self.own.publish_rest().await;
+        self.unpublished.record(&if published.is_ok() { self.own.note_shared_volumes().await } else { published });
         let is_present = |service: &str, version| {
             tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.version == version)
         };
@@ -274,6 +278,9 @@ impl Runner {
         if !self.containers.are_known() {
             // Only tasks with data are left then.
             actions.retain(|(_, action)| matches!(action, Action::Stop { .. }) && self.containers.is_engine_away());
+        }
+        if self.own.access.tables.snapshot().own().is_some_and(Member::cannot_store) {
+            actions.retain(|(_, action)| matches!(action, Action::Stop { .. }));
         }
         // The next pass follows at once.
         for (document, action) in actions.into_iter().take(ACTIONS_MAX) {

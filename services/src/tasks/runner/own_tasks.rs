@@ -212,7 +212,8 @@ impl OwnTasks {
         record.data = self.data(&self.access.tables.snapshot(), &name, document).unwrap_or_default();
         let service = document.service();
         self.tasks.insert(name.clone(), OwnTask::new(record, service, None));
-        self.publish(&name).await?;
+        // If gossipd has the record after all, the next poll removes it.
+        self.publish(&name).await.inspect_err(|_| _ = self.tasks.remove(&name))?;
         Ok(name)
     }
 
