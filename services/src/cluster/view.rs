@@ -20,7 +20,8 @@ use crate::planner::homes::Storage;
 use crate::planner::plan::{Node, Service, Task, View};
 use crate::planner::service::{self, Version};
 
-/// See [`failures`]. The times are those of gossipd, so they outlast a restart of the agent.
+/// See [`failures`]. The times are those of gossipd, so they outlast a restart of the agent. They do not outlast a restart of gossipd, so the
+/// agents also [announce](crate::model::volumes::announcement::Hearsay::failed) what they have found.
 fn failed_alone(tables: &Tables) -> BTreeSet<NodeId> {
     if tables.members.iter().all(|member| member.status != Status::Down) {
         return BTreeSet::new();
@@ -36,7 +37,24 @@ fn failed_alone(tables: &Tables) -> BTreeSet<NodeId> {
         down_since_ms: (one.status == Status::Down).then(|| unix_ms(&one.since).unwrap_or(now_ms)),
     };
     let members: Vec<_> = tables.members.iter().filter(|one| one.status != Status::Left).map(member).collect();
-    failures::failed_alone(&members, now_ms)
+    let told = tables.volumes.announcements.values().flat_map(|told| &told.hearsay.failed);
+    let is_still_down = |(id, generation): &(&NodeId, &u64)| {
+        tables.members.get(**id).is_some_and(|one| one.status == Status::Down && one.generation <= **generation)
+    };
+    failures::failed_alone(&members, now_ms, told.filter(is_still_down).map(|(id, _)| *id).collect())
+}
+
+/// What this node announces of the members that no longer count. Only a node with complete tables adds a member.
+pub(crate) fn failed(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, is_complete: bool) -> BTreeMap<NodeId, u64> {
+    let own = tables.own().and_then(|own| tables.volumes.announcements.get(&own.id)).map(|told| &told.hearsay.failed);
+    if !is_complete {
+        return own.cloned().unwrap_or_default();
+    }
+    let generation = |id: &NodeId| {
+        let told = own.and_then(|failed| failed.get(id)).copied();
+        Some((*id, tables.members.get(*id)?.generation.max(told.unwrap_or(0))))
+    };
+    nodes.iter().filter(|(_, node)| node.has_failed_alone).filter_map(|(id, _)| generation(id)).collect()
 }
 
 /// The members that have not left. `workers`: those that can run tasks. What is so, is so since `now_ms`.

@@ -1,4 +1,4 @@
-//! What an agent tells the others about data. It is JSON, cut into pages that fit the labels of endpoints.
+//! What an agent tells the others about data, and about the past. It is JSON, cut into pages that fit the labels of endpoints.
 //!
 //! ```text
 //! task volumes.0    gossipd.volumes = the first page,  gossipd.volumes.sum = FNV-1a of the whole text
@@ -44,6 +44,23 @@ pub(crate) struct Announcement {
     pub(crate) absent: BTreeMap<NodeId, Machine>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) ending: Vec<Ending>,
+    #[serde(skip_serializing_if = "Hearsay::is_empty")]
+    pub(crate) hearsay: Hearsay,
+}
+
+/// What an agent knows of the past, and others may not.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Hearsay {
+    /// The members that have [failed alone](crate::planner::failures), each with its last generation.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) failed: BTreeMap<NodeId, u64>,
+}
+
+impl Hearsay {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The number of the page that an endpoint has; none: it has another purpose.
@@ -85,7 +102,12 @@ impl Announcement {
 
     fn without_facts(&self) -> Self {
         let absent = self.absent.iter().map(|(node, machine)| (*node, machine.without_facts())).collect();
-        Self { machine: self.machine.without_facts(), absent, ending: self.ending.clone() }
+        Self {
+            machine: self.machine.without_facts(),
+            absent,
+            ending: self.ending.clone(),
+            hearsay: self.hearsay.clone(),
+        }
     }
 
     /// Reads the labels of a node's pages, in their order. None: some have not arrived yet.

@@ -112,7 +112,12 @@ impl DataRun {
         let ending: Vec<_> = own.iter().chain(told).cloned().collect();
         let removed = view.tasks.iter().map(|task| &task.service).chain(ending.iter().map(|one| &one.service));
         let removed = removed.filter(|id| *id != service).cloned().collect();
-        let announcement = Announcement { machine: machine.clone(), absent: known.absent(presence), ending: own };
+        let announcement = Announcement {
+            machine: machine.clone(),
+            absent: known.absent(presence),
+            ending: own,
+            ..Announcement::default()
+        };
         let news =
             (process.published.replace(announcement.clone()) != Some(announcement.clone())).then_some(announcement);
         let (machines, informed_since_ms) = (known.clone(), process.informed_since_ms);

@@ -19,7 +19,7 @@ use crate::model::record::TaskRecord;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure};
 use crate::model::task::State;
-use crate::model::volumes::announcement::Ending;
+use crate::model::volumes::announcement::{Ending, Hearsay};
 use crate::planner::advice::{self, Advice};
 use crate::planner::arrivals::{Arrivals, Nodes, Stacks};
 use crate::planner::departures::Departures;
@@ -40,6 +40,14 @@ pub(super) struct Decided {
     pub(super) rollbacks: Vec<Arc<Document>>,
     /// Registers, with their new values.
     pub(super) registers: Vec<(String, Option<String>)>,
+}
+
+/// What the last pass has found that the other nodes should know.
+#[derive(Debug)]
+pub(super) struct News {
+    /// See [`Departures::ending`].
+    pub(super) ending: Vec<Ending>,
+    pub(super) hearsay: Hearsay,
 }
 
 #[derive(Debug)]
@@ -64,6 +72,7 @@ pub(super) struct Decisions {
     registers: Registers,
     stacks: Stacks,
     turns: Turns,
+    hearsay: Hearsay,
 }
 
 impl Decisions {
@@ -82,6 +91,7 @@ impl Decisions {
             registers: Registers::default(),
             stacks: Stacks::default(),
             turns: Turns::default(),
+            hearsay: Hearsay::default(),
         }
     }
 
@@ -110,8 +120,11 @@ impl Decisions {
         self.rolled_back.remove(service);
     }
 
-    /// See [`Departures::ending`].
-    pub(super) fn ending(&self) -> Vec<Ending> {
+    pub(super) fn news(&self) -> News {
+        News { ending: self.ending(), hearsay: self.hearsay.clone() }
+    }
+
+    fn ending(&self) -> Vec<Ending> {
         self.departures.ending().cloned().collect()
     }
 
@@ -148,6 +161,7 @@ impl Decisions {
         // Its own tasks still count for it: it can stop them.
         nodes.get_mut(&me).into_iter().for_each(|own| own.is_worker = !tables.is_mute(me));
         self.nodes.update(now_ms, nodes);
+        self.hearsay.failed = view::failed(&tables, &self.nodes.all, self.is_complete);
         let tasks = self.tasks(now_ms, me, own, &tables);
         let passed_over = self.turns.passed_over(now_ms, &self.arrivals.begun);
         self.nodes.all.iter_mut().for_each(|(id, node)| node.is_passed_over = passed_over.contains(id));

@@ -274,7 +274,7 @@ impl Runner {
         if !registers.is_empty() {
             self.steps.write_registers(registers);
         }
-        let published = self.volumes.publish(&self.own, self.decisions.ending()).await;
+        let published = self.volumes.publish(&self.own, self.decisions.news()).await;
         if !self.containers.are_known() {
             // Only tasks with data are left then.
             actions.retain(|(_, action)| matches!(action, Action::Stop { .. }) && self.containers.is_engine_away());
@@ -398,7 +398,7 @@ impl Runner {
         }
         let mut mounting = self.volumes.mount(&self.own, id, document);
         if self.own.has_data(id) {
-            self.volumes.publish(&self.own, self.decisions.ending()).await?;
+            self.volumes.publish(&self.own, self.decisions.news()).await?;
         }
         mounting.asks = (mounting.asks || is_shared) && document.spec.mode != Mode::Global;
         self.steps.start(&mut self.own, id, document, first_stops, mounting);

@@ -10,6 +10,7 @@ use gossipd::api::{EndpointsRequest, REMOVAL_LABEL_PREFIX};
 use gossipd::record::{ClusterId, NodeId};
 use tokio::time::Instant;
 
+use super::decisions::News;
 use super::own_tasks::OwnTasks;
 use super::steps::{Mounting, Steps};
 use super::survey::Survey;
@@ -20,7 +21,7 @@ use crate::model::document::Document;
 use crate::model::mutants::Mutant;
 use crate::model::problem::{Kind, Problem};
 use crate::model::task::State;
-use crate::model::volumes::announcement::{Announcement, Ending};
+use crate::model::volumes::announcement::Announcement;
 use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
@@ -185,16 +186,16 @@ impl OwnVolumes {
 
     // ---- others ------------------------------------------------------------------------------------------------------
 
-    /// Tells the other nodes, and the next process, what has changed. `ending`: see [`departures`](crate::planner::departures).
+    /// Tells the other nodes, and the next process, what has changed.
     ///
     /// # Errors
     /// gossipd has not taken the announcement.
-    pub(super) async fn publish(&mut self, own: &OwnTasks, ending: Vec<Ending>) -> Result<()> {
+    pub(super) async fn publish(&mut self, own: &OwnTasks, news: News) -> Result<()> {
         let Some((cluster, me)) = self.member.filter(|_| self.is_listed) else { return Ok(()) };
         let (told, before) = {
             let tables = own.access.tables.snapshot();
             self.describe(own, &tables, me);
-            let told = self.announcement(&tables, me, ending);
+            let told = self.announcement(&tables, me, news);
             self.store(&tables, cluster, me);
             if self.published.as_ref() == Some(&told) {
                 return Ok(());
@@ -241,7 +242,7 @@ impl OwnVolumes {
         &self,
         tables: &Tables,
         me: NodeId,
-        ending: Vec<Ending>,
+        News { ending, hearsay }: News,
     ) -> (Announcement, BTreeMap<String, String>) {
         let machines = &tables.volumes.machines;
         let absent = machines.absent(|node| Presence::of(&tables.members, node));
@@ -249,7 +250,7 @@ impl OwnVolumes {
         let warning =
             |node: &NodeId| Some((format!("{REMOVAL_LABEL_PREFIX}{node}"), advice::of_removal(machines, *node)?));
         let warnings = listed.filter_map(warning).take(WARNINGS_MAX).collect();
-        (Announcement { machine: self.machine.clone(), absent, ending }, warnings)
+        (Announcement { machine: self.machine.clone(), absent, ending, hearsay }, warnings)
     }
 
     fn store(&mut self, tables: &Tables, cluster: ClusterId, node: NodeId) {
