@@ -23,7 +23,7 @@ use crate::docker_api::{self, events};
 use crate::engine::{Docker, watcher};
 use crate::host::local::Local;
 use crate::host::{logging, metrics, names_link};
-use crate::status::conflicts;
+use crate::status::{conflicts, slots};
 use crate::tasks::access::Access;
 use crate::tasks::{hidden_names, runner};
 use crate::writes::Writes;
@@ -149,6 +149,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
         never = api.attached.keep_endpoints(pools) => match never {},
         never = api.writes.keep_objects_whole() => match never {},
         never = conflicts::report(&client, &tables) => match never {},
+        never = slots::report(&client, &tables) => match never {},
         never = api.blobs.keep_sealed(&client) => match never {},
         never = keepers => match never {},
         done = exchange => done,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use gossipd::api::Member;
+use gossipd::client::Standing;
 use gossipd::record::{Availability, NodeId, Role, Status};
 
 use super::Tables;
@@ -116,6 +117,8 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
 /// What a [`View`] without times refers to.
 #[derive(Debug)]
 pub(crate) struct ViewData {
+    me: NodeId,
+    has_never_synced: bool,
     nodes: BTreeMap<NodeId, Node>,
     tasks: Vec<Task>,
     rules: Rules,
@@ -128,7 +131,17 @@ impl ViewData {
         let nodes = nodes(tables, &tables.workers(), 0);
         let records = tables.tasks().iter().cloned().map(|task| (task.node, task.name, task.service_id, task.record));
         let (tasks, storage) = (Arrivals::default().update(0, records), storage(tables, &nodes, Vec::new()));
-        Self { nodes, tasks, rules: tables.common_rules(), silence_ms: tables.settings().silence_ms, storage }
+        let me = tables.own().map_or(NodeId::from_bytes([0; 16]), |own| own.id);
+        let has_never_synced = tables.standing() == Standing::NotSynced;
+        Self {
+            me,
+            has_never_synced,
+            nodes,
+            tasks,
+            rules: tables.common_rules(),
+            silence_ms: tables.settings().silence_ms,
+            storage,
+        }
     }
 
     /// A service whose tasks can run on all nodes of the view.
@@ -136,12 +149,11 @@ impl ViewData {
         tables.planned(document, tables.members.iter().filter(|member| self.nodes.contains_key(&member.id)))
     }
 
-    /// The view of no node in particular.
     pub(crate) fn view(&self) -> View<'_> {
-        let Self { nodes, tasks, rules, silence_ms, storage } = self;
-        let me = NodeId::from_bytes([0; 16]);
+        let Self { me, has_never_synced, nodes, tasks, rules, silence_ms, storage } = self;
         View {
-            me,
+            me: *me,
+            has_never_synced: *has_never_synced,
             now_ms: 0,
             nodes,
             membership_changed_ms: 0,

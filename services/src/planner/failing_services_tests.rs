@@ -78,6 +78,7 @@ impl Month {
             nodes: &nodes.all,
             membership_changed_ms: nodes.changed_ms,
             is_complete: true,
+            has_never_synced: false,
             tasks: &tasks,
             rules: Rules::V3,
             storage: &Storage::default(),

@@ -381,6 +381,7 @@ impl Cluster {
             nodes: &agent.nodes.all,
             membership_changed_ms: agent.nodes.changed_ms,
             is_complete: core.is_joined() && !core.health().reasons.contains(&Degraded::Isolated),
+            has_never_synced: !core.is_joined(),
             tasks: &tasks,
             rules: self.rules,
             storage: &Storage::default(),

@@ -16,7 +16,7 @@ use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
 use crate::host::clock::now_unix_ms;
 use crate::host::local::Local;
-use crate::status::conflicts;
+use crate::status::{conflicts, slots};
 use crate::tasks::access::Access;
 use crate::tasks::runner;
 
@@ -94,7 +94,8 @@ impl Shared {
         own.dockerd.happened = happened;
         own.dockerd.happened.anything();
         let agent = async move {
-            tokio::join!(biased; runner::run(access, &state_dir), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables))
+            tokio::join!(biased; runner::run(access, &state_dir), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables),
+                slots::report(&*writes.daemon, &writes.tables))
         };
         own.agent = Some((tokio::spawn(agent).abort_handle(), tables));
     }

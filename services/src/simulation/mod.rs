@@ -11,6 +11,7 @@
 //! | [`meetings`] | chosen writes that meet |
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
+//! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
@@ -40,6 +41,7 @@ mod meetings;
 mod operator;
 mod restarts;
 mod story;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -43,6 +43,13 @@ fn without_record(
 }
 
 impl Listing {
+    /// The host name of the other node, if this node is the survivor of two.
+    pub(super) fn unheard_node(&self) -> Option<String> {
+        let view = self.planner.view();
+        let other = view.nodes.keys().find(|node| **node != view.me).filter(|_| view.is_survivor())?;
+        Some(self.tables.host_name(*other))
+    }
+
     /// Why no node starts a task of a replicated service. None: a node will.
     fn why_unplaced(&self, document: &Document, service: &Service) -> Option<String> {
         let view = self.planner.view();
@@ -78,6 +85,9 @@ impl Listing {
 
     /// Why a slot has no task. `unplaced`: see [`Listing::why_unplaced`].
     fn why_empty(&self, document: &Document, service: &Service, slot: u32, unplaced: Option<&String>) -> String {
+        if let Some(other) = self.unheard_node() {
+            return format!("waits for {other}, which this node has not heard since its start");
+        }
         if let Some(reason) = self.obstacle(document, slot).or_else(|| unplaced.cloned()) {
             return reason;
         }
@@ -107,6 +117,15 @@ impl Listing {
             }
             _ => String::new(),
         }
+    }
+
+    /// The nodes that should have a task of a global service, and have no record of its present version.
+    pub(super) fn idle_nodes(&self, document: &Document) -> Vec<NodeId> {
+        let service = self.planned(document);
+        let is_present = |task: &&ListedTask| task.record.version == document.version || task.record.state.is_live();
+        let busy: BTreeSet<_> = self.recorded(document).filter(is_present).map(|task| task.node).collect();
+        let takes_task = |node: &NodeId| refusal_of(self.planner.view(), &service, *node).is_none();
+        service.eligible.iter().copied().filter(|node| !busy.contains(node)).filter(takes_task).collect()
     }
 
     /// Slots without a task, or nodes without one of a global service. Slots of a job that are done, and whose node is gone.

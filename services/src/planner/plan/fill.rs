@@ -85,7 +85,7 @@ impl Planner<'_> {
     pub(super) fn may_fill(&self, slot: u32) -> bool {
         let Self { view, service, .. } = self;
         let is_first = || service.volumes.is_some() && !matches!(self.home(slot), Home::Own(_));
-        view.may_fill(service)
+        (view.may_fill(service) || view.is_still() && self.may_start_alone(slot))
             && view.has_majority_for(service)
             && (!service.has_data() || view.is_informed(is_first()))
             && !(service.is_stack_growing && is_first())
@@ -169,7 +169,8 @@ impl Planner<'_> {
         let is_missing = !self.live.iter().any(|task| task.node == view.me);
         let ended = self.ended.iter().copied().filter(|task| task.node == view.me);
         let may_start = view.may_start(service, view.me) && self.has_room(view.me);
-        if view.is_complete && is_missing && may_start && self.is_due(ended) {
+        let is_informed = view.is_complete || view.is_still() && self.may_start_alone(0);
+        if is_informed && is_missing && may_start && self.is_due(ended) {
             self.actions.push(Action::Claim { slot: 0, rank: 0, is_move: false });
         }
     }

@@ -32,6 +32,7 @@
 //!     that cannot store.
 //! 11. **A node that is [passed over](crate::planner::turns)** gets a slot only if no other node takes it. An update does not wait for the node: another
 //!     node takes its slot, unless the task has to run alone or has data.
+//! 12. **The [`survivor`] of two nodes** starts some tasks after its reboot, although its tables are not complete.
 //!
 //! # Versions
 //! A changed rule applies when the agents of all nodes know it ([`View::rules`]).
@@ -63,6 +64,7 @@ mod inputs;
 mod own_tasks;
 mod refusals;
 mod storage;
+mod survivor;
 #[cfg(test)]
 mod tests;
 mod update;

@@ -70,6 +70,7 @@ fn with_task<T>(
         nodes: &nodes,
         membership_changed_ms,
         is_complete,
+        has_never_synced: false,
         tasks,
         rules,
         silence_ms: None,

@@ -33,6 +33,8 @@ pub(crate) struct View<'a> {
     pub(crate) membership_changed_ms: u64,
     /// The tables of the other nodes are complete, and this node hears others.
     pub(crate) is_complete: bool,
+    /// gossipd has synced with no other node since its start.
+    pub(crate) has_never_synced: bool,
     /// The tasks of all services.
     pub(crate) tasks: &'a [Task],
     /// The rules that the agents of all nodes know.
@@ -93,10 +95,14 @@ impl View<'_> {
             && !Mutant::WaitsForItsTurn.is_active()
     }
 
+    /// Whether membership has not changed for a moment.
+    pub(super) const fn is_still(&self) -> bool {
+        self.now_ms.saturating_sub(self.membership_changed_ms) > SETTLE_MS
+    }
+
     /// Whether this node may fill slots of others.
     pub(super) fn may_fill(&self, service: &Service) -> bool {
-        let is_still = self.now_ms.saturating_sub(self.membership_changed_ms) > SETTLE_MS;
-        (self.is_complete && self.sees_half(service) || Mutant::FillsInMinority.is_active()) && is_still
+        (self.is_complete && self.sees_half(service) || Mutant::FillsInMinority.is_active()) && self.is_still()
     }
 
     /// Whether this node may fill them with tasks that share data. If a cluster is split in half, only one half may: that with most

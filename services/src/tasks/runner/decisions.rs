@@ -56,8 +56,10 @@ pub(super) struct Decisions {
     pub(super) begun: Instant,
     arrivals: Arrivals,
     nodes: Nodes,
+    /// The last answer of gossipd was that of the node whose tables these are.
+    pub(super) has_answer: bool,
     /// The tables of the other nodes are complete, and this node hears others.
-    pub(super) is_complete: bool,
+    is_complete: bool,
     /// Since when that is so, without a pause.
     informed_since_ms: u64,
     departures: Departures,
@@ -81,6 +83,7 @@ impl Decisions {
             begun: Instant::now(),
             arrivals: Arrivals::default(),
             nodes: Nodes::default(),
+            has_answer: false,
             is_complete: false,
             informed_since_ms: 0,
             departures: Departures::default(),
@@ -150,8 +153,10 @@ impl Decisions {
     /// What this node does next.
     pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks) -> Decided {
         let (now_ms, tables) = (self.now_ms(), own.access.tables.snapshot());
-        self.is_complete &= tables.standing() == Standing::Current;
-        if !self.is_complete {
+        let was_complete =
+            std::mem::replace(&mut self.is_complete, self.has_answer && tables.standing() == Standing::Current);
+        let has_never_synced = self.has_answer && tables.standing() == Standing::NotSynced;
+        if !self.is_complete && !has_never_synced || self.is_complete != was_complete {
             self.interrupt();
         }
         let members: Vec<&Member> = tables.members.iter().filter(|member| member.status != Status::Left).collect();
@@ -176,6 +181,7 @@ impl Decisions {
             nodes: &self.nodes.all,
             membership_changed_ms: self.nodes.changed_ms,
             is_complete: self.is_complete,
+            has_never_synced,
             tasks: &tasks,
             rules: tables.common_rules(),
             silence_ms,

@@ -101,8 +101,6 @@ struct Runner {
     unpublished: LastError,
     /// When the daemon has last answered.
     answered: Instant,
-    /// The last answer was that of the node whose tables these are.
-    has_answer: bool,
     /// Since when the daemon is in no cluster.
     left_since: Option<Instant>,
 }
@@ -163,7 +161,6 @@ impl Runner {
             reporter: Reporter::new(&[Kind::Tasks, Kind::Volumes]),
             unpublished: LastError::default(),
             answered: Instant::now(),
-            has_answer: false,
             left_since: None,
         }
     }
@@ -171,7 +168,7 @@ impl Runner {
     /// Asks the daemon who this node is. The answer also shows that neither program has stood still.
     async fn poll(&mut self) -> Result<()> {
         self.containers.set_old();
-        self.has_answer = false;
+        self.decisions.has_answer = false;
         let daemon = self.own.access.daemon.self_info().await?;
         if std::mem::replace(&mut self.answered, Instant::now()).elapsed() > PAUSE_MIN {
             self.decisions.interrupt();
@@ -197,7 +194,7 @@ impl Runner {
             self.volumes.adopt(&tables, cluster.id, daemon.id);
             self.decisions.interrupt();
         }
-        self.has_answer = true;
+        self.decisions.has_answer = true;
         for state in State::ALL {
             TASKS.set(state.word(), self.own.iter().filter(|(_, own)| own.record.state == state).count());
         }
@@ -244,8 +241,8 @@ impl Runner {
     }
 
     async fn pass(&mut self) -> Result<()> {
-        self.decisions.is_complete =
-            self.has_answer && self.own.access.tables.snapshot().standing() == Standing::Current;
+        let is_complete =
+            self.decisions.has_answer && self.own.access.tables.snapshot().standing() == Standing::Current;
         // The network agent claims the subnet.
         let subnet = |me: NodeId| Some((me, self.own.access.tables.snapshot().subnet(me)?));
         let Some((me, subnet)) = self.own.me().and_then(subnet) else { return Ok(()) };
@@ -259,7 +256,7 @@ impl Runner {
             self.stop_all();
             return self.containers.withdraw(&mut self.own).await;
         }
-        if self.decisions.is_complete {
+        if is_complete {
             self.own.outdate_lost_specs().await?;
         }
         let Decided { mut actions, rollbacks, registers } = self.decisions.next(me, &self.own);
@@ -287,7 +284,7 @@ impl Runner {
             self.act(document, action).await?;
         }
         if self.containers.are_known() {
-            self.own.outdated(self.decisions.is_complete).iter().for_each(|id| self.containers.remove(id, false));
+            self.own.outdated(is_complete).iter().for_each(|id| self.containers.remove(id, false));
         }
         published
     }

@@ -1,0 +1,117 @@
+//! Findings about slots that get no task.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gossipd::client::Standing;
+use gossipd::record::{NodeId, Role};
+use tokio::time::{Instant, sleep};
+
+use super::Listing;
+use crate::cluster::daemon::Daemon;
+use crate::cluster::report::Reporter;
+use crate::cluster::{SharedTables, Tables};
+use crate::model::document::Document;
+use crate::model::problem::{Kind, Problem};
+use crate::model::service::Mode;
+use crate::planner::plan::{homes, refusal_of};
+
+/// Interval of looking, while the tables change or a slot has no task.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// How long a slot may be pending without a reason.
+const PENDING_MAX: Duration = Duration::from_secs(60);
+/// How long a survivor has to start what it may start.
+const SURVIVOR_GRACE: Duration = Duration::from_secs(5);
+/// Names in one finding, at most.
+const NAMES_MAX: usize = 5;
+
+/// What tells a problem from others, and how long it has to last until it is a finding.
+type Trouble = (String, Duration, Problem);
+
+/// Reports the problems that last, until the future is dropped.
+pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infallible {
+    let (mut reporter, mut since, mut changes) = (Reporter::new(&[Kind::Slots]), BTreeMap::new(), tables.changes());
+    loop {
+        sleep(INTERVAL).await;
+        changes.mark_unchanged();
+        let troubles = troubles(tables.snapshot());
+        let mut before = std::mem::take(&mut since);
+        let mut lasts = |(key, limit, _): &Trouble| {
+            let begun: Instant = before.remove(key).unwrap_or_else(Instant::now);
+            since.insert(key.clone(), begun);
+            begun.elapsed() >= *limit
+        };
+        let problems = troubles.into_iter().filter(|one| lasts(one)).map(|(.., problem)| problem).collect();
+        reporter.tell(daemon, problems).await;
+        if since.is_empty() {
+            // The sender lives as long as the tables.
+            let _ = changes.changed().await;
+        }
+    }
+}
+
+/// Managers look at all slots, and other nodes only while they may be a survivor.
+fn troubles(tables: Arc<Tables>) -> Vec<Trouble> {
+    let is_manager = tables.own().is_some_and(|own| own.role == Some(Role::Manager));
+    if is_manager || tables.standing() == Standing::NotSynced { Listing::new(tables).troubles() } else { Vec::new() }
+}
+
+fn some_of(names: impl ExactSizeIterator<Item = String>) -> String {
+    let more = if names.len() > NAMES_MAX { ", ..." } else { "" };
+    names.take(NAMES_MAX).collect::<Vec<_>>().join(", ") + more
+}
+
+impl Listing {
+    fn troubles(&self) -> Vec<Trouble> {
+        let services = || self.tables.services.all().filter(|one| one.spec.problem.is_none());
+        if let Some(other) = self.unheard_node() {
+            let waits = |one: &Document| {
+                self.unrecorded(one).iter().any(|task| task.state == "pending")
+                    || one.spec.mode == Mode::Global && !self.idle_nodes(one).is_empty()
+            };
+            let waiting: Vec<_> = services().filter(|one| waits(one)).map(|one| one.name.clone()).collect();
+            return Vec::from_iter((!waiting.is_empty()).then(|| of_survivor(&other, waiting)));
+        }
+        let services = services().filter(|_| self.tables.standing() == Standing::Current);
+        services.filter_map(|one| self.of_pending(one)).collect()
+    }
+
+    /// The first slot of a service that has no task, and no reason for that.
+    fn of_pending(&self, document: &Document) -> Option<Trouble> {
+        let name = &document.name;
+        let (task, nodes): (_, Vec<NodeId>) = if document.spec.mode == Mode::Global {
+            let node = *self.idle_nodes(document).first()?;
+            (format!("{name} on {}", self.tables.host_name(node)), vec![node])
+        } else {
+            let slot =
+                self.unrecorded(document).iter().find(|one| one.state == "pending" && one.reason.is_empty())?.slot;
+            let (view, service) = (self.planner.view(), self.planned(document));
+            let home = homes(view, &service, &[slot]).remove(&slot);
+            let takes_it = |node: &NodeId| {
+                refusal_of(view, &service, *node).is_none() && home.as_ref().is_none_or(|home| home.allows(*node))
+            };
+            (format!("{name}.{slot}"), service.eligible.iter().copied().filter(takes_it).collect())
+        };
+        let nodes = some_of(nodes.iter().map(|node| self.tables.host_name(*node)));
+        let problem = Problem::new(
+            Kind::Slots,
+            format!("task {task} has been pending for a minute without a known reason"),
+            format!("on {nodes}: gossipctl status; if it names no cause, systemctl restart gossipd gossipd-services"),
+        );
+        Some((task, PENDING_MAX, problem))
+    }
+}
+
+fn of_survivor(other: &str, waiting: Vec<String>) -> Trouble {
+    let problem = Problem::new(
+        Kind::Slots,
+        format!(
+            "tasks of {} wait for {other}: this node has not heard it since its start, and it may run them",
+            some_of(waiting.into_iter())
+        ),
+        format!("start {other}, or connect it; if it is gone for good, on a manager: gossipctl node rm {other}"),
+    );
+    (other.to_owned(), SURVIVOR_GRACE, problem)
+}
