@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::writer::Writer;
+use crate::model::cuts::Cuts;
 use crate::model::document::{Document, Spec};
 use crate::model::ids::fnv1a;
 use crate::model::mutants::Mutant;
@@ -36,7 +37,8 @@ use crate::model::service::ServiceSpec;
 
 /// Longest text of a document, in bytes.
 pub(crate) const BYTES_MAX: usize = 32 * 1024;
-/// Bytes of a piece. A register holds 512.
+const REGISTER_BYTES_MAX: usize = 512;
+/// Bytes of a piece.
 const PIECE_BYTES: usize = 500;
 
 /// Where a text is.
@@ -71,6 +73,21 @@ struct Head {
     /// See [`Document::is_separated`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_separated: bool,
+    /// See [`Document::cuts`]. gossipd 0.4.0 does not write them.
+    #[serde(default, skip_serializing_if = "Cuts::is_empty")]
+    cuts: Cuts,
+}
+
+impl Head {
+    /// Its JSON, with as many cuts as have room in a register.
+    fn value(mut self) -> Result<String> {
+        loop {
+            let value = serde_json::to_string(&self)?;
+            if value.len() <= REGISTER_BYTES_MAX || !self.cuts.forget_oldest() {
+                return Ok(value);
+            }
+        }
+    }
 }
 
 /// The agent of gossipd 0.1.0 writes no number.
@@ -91,11 +108,13 @@ pub(crate) struct Change {
     pub(crate) is_separated: bool,
     /// The number of the rules by which new tasks start.
     pub(crate) rules: u16,
+    /// The slots that a scale keeps, if it has to be among the [cuts](Document::cuts).
+    pub(crate) cut: Option<u32>,
 }
 
 impl Change {
     pub(crate) const fn new(now_ms: u64) -> Self {
-        Self { now_ms, replaces_tasks: true, is_rollback: false, is_separated: false, rules: AGENT_NUMBER }
+        Self { now_ms, replaces_tasks: true, is_rollback: false, is_separated: false, rules: AGENT_NUMBER, cut: None }
     }
 
     /// The write of a service. `common`: the rules that all agents know. A reader that starts before all agents keep copies may start
@@ -284,6 +303,7 @@ impl<T: Spec> Documents<T> {
             spec,
             content,
             id: head.id,
+            cuts: head.cuts,
         })
     }
 
@@ -363,7 +383,7 @@ impl<T: Spec> Documents<T> {
         (content, index): (&Value, u64),
         change: Change,
     ) -> Result<()> {
-        let Change { now_ms, replaces_tasks, is_rollback, is_separated, rules } = change;
+        let Change { now_ms, replaces_tasks, is_rollback, is_separated, rules, cut } = change;
         let text = content.to_string();
         ensure!(text.len() <= BYTES_MAX, "the spec has {} bytes; up to {BYTES_MAX} are possible", text.len());
         // The pieces are free only if the head is still the known one.
@@ -396,7 +416,10 @@ impl<T: Spec> Documents<T> {
         let version = before.as_ref().map_or(now_ms, |head| {
             if replaces_tasks { writer.own_version(now_ms.max(head.version + 1)) } else { head.version }
         });
+        let mut cuts = before.as_ref().filter(|_| !replaces_tasks).map(|head| head.cuts.clone()).unwrap_or_default();
+        cut.into_iter().for_each(|kept| cuts.add(kept, now_ms.saturating_sub(version) / 1_000));
         let head = Head {
+            cuts,
             id: id.to_owned(),
             version,
             created_ms: before.as_ref().map_or(now_ms, |head| head.created_ms),
@@ -406,7 +429,7 @@ impl<T: Spec> Documents<T> {
             is_rollback,
             begun,
         };
-        writer.commit(&format!("{}{name}", self.prefix), Some(serde_json::to_string(&head)?), Some(index)).await
+        writer.commit(&format!("{}{name}", self.prefix), Some(head.value()?), Some(index)).await
     }
 
     /// Deletes a document.
@@ -449,6 +472,7 @@ mod tests {
     fn head(text: &str, at: &str) -> String {
         let text = Location { at: at.to_owned(), pieces: split(text).len(), sum: fnv1a(text.bytes()), rules: 1 };
         serde_json::to_string(&Head {
+            cuts: Cuts::default(),
             id: "x1".to_owned(),
             version: 1,
             created_ms: 0,

@@ -328,7 +328,8 @@ impl Tables {
         let members = members.filter(|member| encrypting.as_ref().is_none_or(|nodes| nodes.contains(&member.id)));
         let version = Version::of(document, self.common_rules());
         let (spec, reaching) = sharing::resolve(&self.volumes.machines, &document.id, &document.spec, version);
-        self.completions.complete(Service { reaching, ..planned_service(&document.id, version, &spec, members) })
+        let cuts = Some(&document.cuts).filter(|_| version.common.remember_runs()).cloned().unwrap_or_default();
+        self.completions.complete(Service { reaching, cuts, ..planned_service(&document.id, version, &spec, members) })
     }
 
     /// The spec of a service, with what the engines say about its volumes ([`sharing`]).

@@ -261,6 +261,7 @@ mod tests {
 
     fn network(name: &str, is_attachable: bool) -> (String, Arc<Overlay>) {
         let network = Document {
+            cuts: Default::default(),
             name: name.to_owned(),
             id: format!("id-{name}"),
             index: 1,

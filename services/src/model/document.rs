@@ -4,6 +4,7 @@
 
 use serde_json::Value;
 
+use super::cuts::Cuts;
 use super::json::{field, is_blank, text};
 use super::service::ServiceSpec;
 use super::task::ServiceRef;
@@ -51,6 +52,8 @@ pub(crate) struct Document<T = ServiceSpec> {
     pub(crate) rules: u16,
     /// The service reaches only its own networks, also without a virtual address. gossipd 0.3.0 tells that by the address alone.
     pub(crate) is_separated: bool,
+    /// Those of this version, if its tasks can complete.
+    pub(crate) cuts: Cuts,
 }
 
 impl Document {

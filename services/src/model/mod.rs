@@ -10,6 +10,7 @@
 //! | [`schema`] | the table of all fields of Docker's requests |
 //! | [`stored`], [`equality`], [`fields`] | by that table: the stored form; whether two specs have the same tasks; which fields are refused |
 //! | [`task`], [`record`] | the name and the state of a task; its record, which all nodes read |
+//! | [`cuts`] | which slots a scale has removed |
 //! | [`volumes`] | which machine has which named volume |
 //! | [`net`] | subnets and ports |
 //! | [`mutants`] | mistakes that the simulations have to find |
@@ -18,6 +19,7 @@
 
 pub(crate) mod attached;
 pub(crate) mod crypto;
+pub(crate) mod cuts;
 pub(crate) mod data;
 pub(crate) mod document;
 pub(crate) mod equality;

@@ -64,6 +64,11 @@ impl Rules {
         self >= Self::V5
     }
 
+    /// Whether a slot that has run stays without a further task when its records are gone, until a scale removes it.
+    pub(crate) fn remember_runs(self) -> bool {
+        self >= Self::V5
+    }
+
     /// Whether other nodes replace the claims, and the tasks without data, of a node whose agent is dead or hangs.
     pub(crate) fn replace_unmanaged_tasks(self) -> bool {
         self >= Self::V4

@@ -67,6 +67,9 @@ pub(crate) struct TaskRecord {
     pub(crate) at_ms: u64,
     #[serde(default)]
     pub(crate) created_ms: u64,
+    /// The [last cut](super::cuts::Cuts::last) of its service when it was created.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) cut: u64,
     /// See [`Task::failures`].
     #[serde(default)]
     pub(crate) failures: u32,
@@ -117,6 +120,11 @@ pub(crate) struct TaskRecord {
     pub(crate) is_unreadable: bool,
 }
 
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
 impl TaskRecord {
     pub(crate) fn new(slot: u32, (version, rank): (u64, i32), state: State) -> Self {
         let (at_ms, created_ms, failures, image, container, error) = (0, 0, 0, String::new(), None, None);
@@ -128,6 +136,7 @@ impl TaskRecord {
             rank,
             at_ms,
             created_ms,
+            cut: 0,
             failures,
             is_move,
             is_ready: false,

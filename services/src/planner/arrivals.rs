@@ -104,6 +104,7 @@ impl Arrivals {
                 failures,
                 is_move,
                 is_ready,
+                cut: record.cut,
                 is_deferred: record.is_deferred,
                 has_container,
                 runs,

@@ -7,6 +7,7 @@ use gossipd::api::Member;
 
 use super::homes::{Slots, User, Volumes};
 use super::plan::{Job, Service};
+use crate::model::cuts::Cuts;
 use crate::model::document::Document;
 use crate::model::protocol::Rules;
 use crate::model::service::{Mode, Mount, ServiceSpec};
@@ -119,6 +120,7 @@ pub(crate) fn planned_service<'a>(
     Service {
         id: id.to_owned(),
         version: number,
+        cuts: Cuts::default(),
         mode: spec.mode,
         groups: spec.placement.groups(&eligible),
         reserved: spec.reserved.clone(),

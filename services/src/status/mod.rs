@@ -192,9 +192,12 @@ impl Listing {
             }
         }
         let is_finished = |task: &&ListedTask| {
-            let TaskRecord { state, version, failures, .. } = task.record;
+            let TaskRecord { state, version, failures, slot, cut, .. } = task.record;
             let has_ended = matches!(state, State::Complete | State::Failed);
-            has_ended && version == document.version && !restart.follows(state, failures)
+            has_ended
+                && version == document.version
+                && document.cuts.spare(slot, cut)
+                && !restart.follows(state, failures)
         };
         last.into_values().filter(is_finished).collect()
     }

@@ -166,6 +166,7 @@ mod tests {
             is_rollback: false,
             rules: 3,
             is_separated: true,
+            cuts: Default::default(),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::document::Document;
 use crate::model::json::path_mut;
 use crate::model::protections::Protections;
-use crate::model::service::ServiceSpec;
+use crate::model::service::{Mode, ServiceSpec};
 use crate::model::{equality, stored};
 
 /// Virtual addresses that a manager tries for one service. Others may choose the same one at the same time.
@@ -142,7 +142,12 @@ impl Writes {
         if is_wanted && !was_separated {
             self.assign_address(writer, &document.id, &spec).await?;
         }
-        let change = Change { replaces_tasks, is_rollback, is_separated: was_separated || is_wanted, ..self.change() };
+        let cut = match (document.spec.mode, spec.mode) {
+            (Mode::Replicated(before), Mode::Replicated(kept)) if kept < before && !replaces_tasks => Some(kept),
+            _ => None,
+        };
+        let (cut, is_separated) = (cut.filter(|_| !spec.restart.after_success), was_separated || is_wanted);
+        let change = Change { replaces_tasks, is_rollback, is_separated, cut, ..self.change() };
         self.write(writer, (&document.name, &document.id), (&content, document.index), change).await?;
         Ok(warnings)
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::{Availability, NodeId};
 
+use crate::model::cuts::Cuts;
 use crate::model::data::Data;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure, Restart};
@@ -32,6 +33,7 @@ pub(crate) struct Service {
     pub(crate) id: String,
     /// A later version is higher.
     pub(crate) version: u64,
+    pub(crate) cuts: Cuts,
     pub(crate) mode: Mode,
     /// Nodes that meet the constraints.
     pub(crate) eligible: BTreeSet<NodeId>,
@@ -80,6 +82,7 @@ impl Service {
         Self {
             id: id.to_owned(),
             version,
+            cuts: Cuts::default(),
             mode,
             eligible,
             groups: BTreeMap::new(),
@@ -128,6 +131,8 @@ pub(crate) struct Task {
     pub(crate) slot: u32,
     /// The service's version that it runs.
     pub(crate) version: u64,
+    /// See [`TaskRecord::cut`](crate::model::record::TaskRecord::cut).
+    pub(crate) cut: u64,
     pub(crate) state: State,
     /// When this node learned of the state.
     pub(crate) since_ms: u64,

@@ -167,6 +167,7 @@ impl<'a> Planner<'a> {
         let own = || view.tasks.iter().filter(|task| task.service == service.id);
         let mut live: Vec<_> = own().filter(|task| task.state.is_live() && view.counts(task, service)).collect();
         let mut ended: Vec<_> = own().filter(|task| matches!(task.state, State::Complete | State::Failed)).collect();
+        ended.retain(|task| service.cuts.spare(task.slot, task.cut));
         [&mut live, &mut ended].into_iter().for_each(|tasks| tasks.sort_by_key(|task| task.slot));
         let done = match (&service.job, service.mode) {
             (Some(job), Mode::Replicated(total)) => {

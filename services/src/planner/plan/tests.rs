@@ -54,6 +54,7 @@ fn with_task<T>(
         failures: 0,
         is_move: false,
         is_ready: false,
+        cut: 0,
         is_deferred: false,
         has_container: false,
         runs: None,

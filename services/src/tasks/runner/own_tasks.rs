@@ -206,6 +206,7 @@ impl OwnTasks {
         let name = TaskName { service: &document.name, slot: &slot, id: &new_id()? }.to_string();
         self.count_failures(document, &mut record);
         (record.at_ms, record.created_ms) = (now_unix_ms(), now_unix_ms());
+        record.cut = document.cuts.last();
         record.image.clone_from(&document.spec.image);
         record.reserved = document.spec.reserved.clone();
         record.hostname = self.hostname(&self.access.tables.snapshot(), &name, document);
@@ -224,7 +225,8 @@ impl OwnTasks {
         let is_shared = document.spec.is_job() && document.spec.mode != Mode::Global;
         let others = tables.tasks().iter().filter(|task| Some(task.node) != self.me && task.service_id == *service);
         let own = self.tasks.values().filter(|own| own.service.id == *service).map(|own| (true, &own.record));
-        record.count_failures(others.map(|task| (is_shared, &task.record)).chain(own));
+        let all = others.map(|task| (is_shared, &task.record)).chain(own);
+        record.count_failures(all.filter(|(_, earlier)| document.cuts.spare(earlier.slot, earlier.cut)));
     }
 
     /// A task with an unreadable record has ended: its slot is free.
