@@ -5,6 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use gossipd_core::dns::{Code, Data, Outcome, Query, Transport, outcome};
 
+use crate::cluster::pasts;
 use crate::dns::answer::answer;
 use crate::engine::exports::Mounts;
 use crate::engine::settings::Settings;
@@ -42,6 +43,7 @@ pub fn parse_any(data: &[u8]) {
     let (present, findings) = stored::service(&spec);
     assert!(findings.check().is_err() || stored::stored(&present) == present);
     let _ = Flow::parse(text);
+    assert!(pasts::parse(text, 24).is_none_or(|past| past.runs.0.len() <= 401));
     Listening::parse(text);
     Mounts::parse(text).export("/mnt/data");
     assert!(ResolvConf::parse(text).servers.iter().filter_map(NameServer::socket).count() <= 3);

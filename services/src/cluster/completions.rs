@@ -13,7 +13,6 @@ use gossipd::record::NodeId;
 use gossipd_core::reserved::JOBS;
 
 use crate::model::registers::{each_register, is_snapshot};
-use crate::planner::plan::Service;
 
 /// Slots in one register: 400 hexadecimal digits.
 const SLOTS: u32 = 1_600;
@@ -88,14 +87,6 @@ impl Completions {
             Some(noted) => _ = self.registers.insert(name.to_owned(), noted),
             None => _ = self.registers.remove(name),
         }
-    }
-
-    /// Tells the planner what a job has done.
-    pub(crate) fn complete(&self, mut service: Service) -> Service {
-        if let Some(job) = &mut service.job {
-            job.done = self.done(&service.id, service.version);
-        }
-        service
     }
 
     /// The slots that are done since the service has this version.

@@ -4,7 +4,7 @@
 //! | module | part |
 //! |---|---|
 //! | [`documents`] | the specs of services, networks, configs and secrets, in gossipd's registers |
-//! | [`virtual_addresses`], [`completions`] | in registers, too: one address for each service; what jobs have done |
+//! | [`virtual_addresses`], [`completions`], [`pasts`] | in registers, too: one address for each service; what jobs have done; what else has happened |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
 //! | [`daemon`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
@@ -13,6 +13,7 @@ pub(crate) mod completions;
 pub(crate) mod conflicts;
 pub(crate) mod daemon;
 pub(crate) mod documents;
+pub(crate) mod pasts;
 pub(crate) mod report;
 pub(crate) mod view;
 pub(crate) mod virtual_addresses;
@@ -35,6 +36,7 @@ use tokio::sync::{Notify, watch};
 
 use self::completions::Completions;
 use self::documents::Documents;
+use self::pasts::Pasts;
 use self::virtual_addresses::VirtualAddresses;
 use crate::host::local::Local;
 use crate::model::attached::Attached;
@@ -73,6 +75,7 @@ pub(crate) struct Tables {
     pub(crate) cluster: Documents<Settings>,
     /// What jobs have done.
     pub(crate) completions: Completions,
+    pub(crate) pasts: Pasts,
     pub(crate) virtual_addresses: VirtualAddresses,
     pub(crate) volumes: KnownVolumes,
     /// Services that are gone, while tasks of them are listed.
@@ -125,6 +128,7 @@ impl Tables {
             secrets: Documents::new(reserved::SECRETS),
             cluster: Documents::new(reserved::SWARM),
             completions: Completions::default(),
+            pasts: Pasts::default(),
             virtual_addresses: VirtualAddresses::default(),
             volumes: KnownVolumes::default(),
             removed_services: Vec::new(),
@@ -145,6 +149,7 @@ impl Tables {
         self.secrets.apply(update);
         self.cluster.apply(update);
         self.completions.apply(update);
+        self.pasts.apply(update);
         self.virtual_addresses.apply(update);
         self.volumes.apply(update, &self.members, &self.network);
         if !matches!(update, Update::Change(change) if change.values.topic() != Some(Topic::Endpoints)) {
@@ -329,7 +334,7 @@ impl Tables {
         let version = Version::of(document, self.common_rules());
         let (spec, reaching) = sharing::resolve(&self.volumes.machines, &document.id, &document.spec, version);
         let cuts = Some(&document.cuts).filter(|_| version.common.remember_runs()).cloned().unwrap_or_default();
-        self.completions.complete(Service { reaching, cuts, ..planned_service(&document.id, version, &spec, members) })
+        Service { reaching, cuts, past: self.past(document), ..planned_service(&document.id, version, &spec, members) }
     }
 
     /// The spec of a service, with what the engines say about its volumes ([`sharing`]).

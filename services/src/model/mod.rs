@@ -10,7 +10,7 @@
 //! | [`schema`] | the table of all fields of Docker's requests |
 //! | [`stored`], [`equality`], [`fields`] | by that table: the stored form; whether two specs have the same tasks; which fields are refused |
 //! | [`task`], [`record`] | the name and the state of a task; its record, which all nodes read |
-//! | [`cuts`] | which slots a scale has removed |
+//! | [`past`], [`cuts`] | what has happened to the present version of a service; which slots a scale has removed |
 //! | [`volumes`] | which machine has which named volume |
 //! | [`net`] | subnets and ports |
 //! | [`mutants`] | mistakes that the simulations have to find |
@@ -29,6 +29,7 @@ pub(crate) mod json;
 pub(crate) mod mutants;
 pub(crate) mod net;
 pub(crate) mod network;
+pub(crate) mod past;
 pub(crate) mod placement;
 pub(crate) mod problem;
 pub(crate) mod protections;

@@ -48,6 +48,8 @@ pub(crate) enum Mutant {
     IgnoresDiskMark,
     /// All nodes wait for ever for the node whose turn it is.
     WaitsForItsTurn,
+    /// The agents know of the past only what the present records say.
+    ForgetsThePast,
     /// The simulated agents plan by the rules of 0.4.0.
     #[cfg(test)]
     Rules4,

@@ -1,6 +1,5 @@
 //! A service as the planner needs it: its spec, read by the rules that are in force.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::api::Member;
@@ -9,6 +8,7 @@ use super::homes::{Slots, User, Volumes};
 use super::plan::{Job, Service};
 use crate::model::cuts::Cuts;
 use crate::model::document::Document;
+use crate::model::past::Past;
 use crate::model::protocol::Rules;
 use crate::model::service::{Mode, Mount, ServiceSpec};
 use crate::model::task::ServiceRef;
@@ -65,10 +65,16 @@ fn shares_data(spec: &ServiceSpec, Version { rules, .. }: Version) -> bool {
     spec.has_remote_volume(rules) || spec.shares_files_across_nodes()
 }
 
+/// See [`Service::runs_once`]. `common`: the rules that the agents of all nodes know.
+pub(crate) fn runs_once(spec: &ServiceSpec, common: Rules) -> bool {
+    !spec.restart.after_failure && common.remember_runs()
+}
+
 /// Whether tasks of several nodes may not run in one slot at the same time, as they share data, or would do the same work twice.
 fn is_exclusive(spec: &ServiceSpec, version: Version) -> bool {
     let may_move = version.common.keep_homes() || !is_pinned(spec, version);
-    may_move && (spec.is_job() || shares_data(spec, version))
+    may_move
+        && (spec.is_job() || shares_data(spec, version) || spec.mode != Mode::Global && runs_once(spec, version.common))
         || volumes("", spec, version).is_some_and(|one| !one.written.is_empty())
 }
 
@@ -121,6 +127,7 @@ pub(crate) fn planned_service<'a>(
         id: id.to_owned(),
         version: number,
         cuts: Cuts::default(),
+        past: Past { version: number, ..Past::default() },
         mode: spec.mode,
         groups: spec.placement.groups(&eligible),
         reserved: spec.reserved.clone(),
@@ -132,6 +139,7 @@ pub(crate) fn planned_service<'a>(
         on_failure: update.on_failure,
         failures_percent_max: update.failures_percent_max,
         restart: spec.restart,
+        runs_once: runs_once(spec, version.common),
         is_pinned: is_pinned(spec, version),
         volumes: volumes(id, spec, version),
         shares_data: spec.mode != Mode::Global && shares_data(spec, version),
@@ -141,7 +149,7 @@ pub(crate) fn planned_service<'a>(
         runs: None,
         agent_min: spec.agent_min,
         may_move: spec.may_move(),
-        job: spec.job_concurrency.map(|concurrent_max| Job { concurrent_max, done: BTreeSet::new() }),
+        job: spec.job_concurrency.map(|concurrent_max| Job { concurrent_max }),
     }
 }
 

@@ -12,6 +12,7 @@
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
+//! | [`once`] | stories about tasks that run once, or until their first success |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
@@ -38,6 +39,7 @@ mod gossip;
 mod life;
 mod machines;
 mod meetings;
+mod once;
 mod operator;
 mod restarts;
 mod story;

@@ -22,12 +22,13 @@ use crate::cluster::view::ViewData;
 use crate::cluster::{ListedTask, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
+use crate::model::past::Run;
 use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::{State, TaskName};
 use crate::planner::advice::{self, Advice};
-use crate::planner::plan::{Obstacle, Service, kept_apart, obstacles};
-use crate::planner::service::{Version, is_pinned};
+use crate::planner::plan::{Obstacle, Service, kept_apart, obstacles, past};
+use crate::planner::service::{Version, is_pinned, runs_once};
 
 /// A time as Docker's clients parse it.
 pub(crate) fn time(unix_ms: u64) -> String {
@@ -84,7 +85,8 @@ impl Listing {
 
     fn planned(&self, document: &Document) -> Service {
         let present = self.tables.members.iter().filter(|member| self.planner.view().nodes.contains_key(&member.id));
-        self.tables.planned(document, present.filter(|member| self.workers.contains(&member.id)))
+        let service = self.tables.planned(document, present.filter(|member| self.workers.contains(&member.id)));
+        Service { past: past(self.planner.view(), &service), ..service }
     }
 
     /// A service as the agents plan it: nodes without an agent can meet its constraints, and have its data.
@@ -150,6 +152,9 @@ impl Listing {
         }
         let is_drained =
             self.tables.members.get(task.node).is_some_and(|member| member.availability == Some(Availability::Drain));
+        if is_drained && runs_once(&document.spec, self.planner.view().rules) {
+            return Some("not moved off the drained node, as it runs only once".to_owned());
+        }
         if is_pinned && is_drained {
             return Some("not moved off the drained node, as its volume is there".to_owned());
         }
@@ -242,7 +247,8 @@ impl Listing {
             let finished: BTreeSet<_> = self.finished(document).into_iter().map(|task| task.node).collect();
             (self.global_places(&service).filter(|node| !finished.contains(node)).count(), nodes.len())
         } else {
-            let slots: BTreeSet<_> = complete.map(|task| task.record.slot).chain(job.done.iter().copied()).collect();
+            let done = service.past.runs.0.iter().filter(|(_, run)| **run == Run::Complete);
+            let slots: BTreeSet<_> = complete.map(|task| task.record.slot).chain(done.map(|(slot, _)| *slot)).collect();
             (job.concurrent_max as usize, slots.len())
         };
         ServiceStatus { running: running.into_iter().filter(is_new).count(), desired, completed, update: None }

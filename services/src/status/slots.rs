@@ -1,6 +1,6 @@
 //! Findings about slots that get no task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,12 @@ use tokio::time::{Instant, sleep};
 use super::Listing;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::report::Reporter;
-use crate::cluster::{SharedTables, Tables};
+use crate::cluster::{ListedTask, SharedTables, Tables};
 use crate::model::document::Document;
+use crate::model::past::Run;
 use crate::model::problem::{Kind, Problem};
 use crate::model::service::Mode;
+use crate::model::task::State;
 use crate::planner::plan::{homes, refusal_of};
 
 /// Interval of looking, while the tables change or a slot has no task.
@@ -24,6 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const PENDING_MAX: Duration = Duration::from_secs(60);
 /// How long a survivor has to start what it may start.
 const SURVIVOR_GRACE: Duration = Duration::from_secs(5);
+/// How long the node of a one-shot task may be silent.
+const LOST_GRACE: Duration = Duration::from_secs(15);
 /// Names in one finding, at most.
 const NAMES_MAX: usize = 5;
 
@@ -75,7 +79,52 @@ impl Listing {
             return Vec::from_iter((!waiting.is_empty()).then(|| of_survivor(&other, waiting)));
         }
         let services = services().filter(|_| self.tables.standing() == Standing::Current);
-        services.filter_map(|one| self.of_pending(one)).collect()
+        services.flat_map(|one| self.of_lost_run(one).into_iter().chain(self.of_pending(one))).collect()
+    }
+
+    /// The first slot of a service whose only run has begun, has no result, and does not go on.
+    fn of_lost_run(&self, document: &Document) -> Option<Trouble> {
+        let (name, service) = (&document.name, self.planned(document));
+        let own = || {
+            self.recorded(document)
+                .filter(|task| task.record.version == document.version && task.record.container.is_some())
+        };
+        let (task, last) = match service.mode {
+            _ if !service.runs_once => return None,
+            Mode::Global => {
+                let last =
+                    own().find(|task| task.record.state == State::Shutdown && service.eligible.contains(&task.node))?;
+                (format!("{name} on {}", self.tables.host_name(last.node)), Some(last))
+            }
+            Mode::Replicated(replicas) => {
+                let goes_on = |task: &&ListedTask| task.record.state.is_live() && self.is_up(task.node);
+                let running: BTreeSet<_> = own().filter(goes_on).map(|task| task.record.slot).collect();
+                let mut begun = service.past.runs.0.range(..=replicas).filter(|(_, run)| **run == Run::Begun);
+                let (slot, _) = begun.find(|(slot, _)| !running.contains(slot))?;
+                (
+                    format!("{name}.{slot}"),
+                    own().filter(|task| task.record.slot == *slot).max_by_key(|task| task.record.at_ms),
+                )
+            }
+        };
+        let fate = match last.map(|task| (task.record.state.is_live(), self.tables.host_name(task.node))) {
+            Some((true, node)) => format!("{node} is down, and may still run it"),
+            Some((false, node)) => format!("it was stopped on {node}"),
+            None => "no node tells of it".to_owned(),
+        };
+        let without = if service.mode == Mode::Global || service.job.is_some() {
+            format!("rm {name}")
+        } else {
+            format!("scale {name}=0")
+        };
+        let problem = Problem::new(
+            Kind::Slots,
+            format!("task {task} runs only once, and its run has no result: {fate}"),
+            format!(
+                "to run the service again: docker service update --force {name}; to do without: docker service {without}"
+            ),
+        );
+        Some((format!("run of {task}"), LOST_GRACE, problem))
     }
 
     /// The first slot of a service that has no task, and no reason for that.

@@ -7,6 +7,7 @@ use gossipd::record::NodeId;
 use super::{Listing, TaskStatus, desired};
 use crate::cluster::ListedTask;
 use crate::model::document::Document;
+use crate::model::past::Run;
 use crate::model::service::Mode;
 use crate::model::task::State;
 use crate::planner::plan::{Refusal, Service, Unplaced, refusal_of, unplaced};
@@ -19,7 +20,7 @@ fn needs_upgrade(service: &Service) -> String {
 /// The slots that should have a task. `finished`: those that get no other one.
 fn open_slots(service: &Service, replicas: u32, finished: &BTreeSet<u32>) -> Vec<u32> {
     let Some(job) = &service.job else { return (1..=replicas).filter(|slot| !finished.contains(slot)).collect() };
-    job.open_slots(replicas, &(&job.done | finished)).collect()
+    job.open_slots(replicas, finished).collect()
 }
 
 fn without_record(
@@ -128,7 +129,7 @@ impl Listing {
         service.eligible.iter().copied().filter(|node| !busy.contains(node)).filter(takes_task).collect()
     }
 
-    /// Slots without a task, or nodes without one of a global service. Slots of a job that are done, and whose node is gone.
+    /// Slots without a task, or nodes without one of a global service. Slots that have run, and whose records are gone.
     pub(super) fn unrecorded(&self, document: &Document) -> Vec<TaskStatus<'static>> {
         let (service, finished) = (self.planned(document), self.finished(document));
         let live = || self.recorded(document).filter(|task| task.record.state.is_live() && self.counts(task));
@@ -148,8 +149,14 @@ impl Listing {
         };
         let unplaced = self.why_unplaced(document, &service);
         let finished: BTreeSet<_> = finished.into_iter().map(|task| task.record.slot).collect();
-        let empty = open_slots(&service, replicas, &finished).into_iter();
-        let waiting = empty.filter(|slot| !live().any(|task| task.record.slot == *slot)).map(|slot| {
+        let is_closed =
+            |run: Run| service.job.is_some() && run == Run::Complete || self.planner.view().rules.remember_runs();
+        let runs = || service.past.runs.0.range(..=replicas).filter(|(_, run)| is_closed(**run));
+        let live: BTreeSet<_> = live().map(|task| task.record.slot).collect();
+        let is_live = |slot: u32| live.contains(&slot);
+        let closed = runs().filter(|(slot, run)| **run == Run::Complete || !is_live(**slot)).map(|(slot, _)| *slot);
+        let empty = open_slots(&service, replicas, &closed.chain(finished.iter().copied()).collect()).into_iter();
+        let waiting = empty.filter(|slot| !is_live(*slot)).map(|slot| {
             without_record(
                 document,
                 (slot, None),
@@ -157,9 +164,23 @@ impl Listing {
                 self.why_empty(document, &service, slot, unplaced.as_ref()),
             )
         });
-        let done =
-            service.job.iter().flat_map(|job| job.done.range(..replicas)).filter(|slot| !finished.contains(slot));
-        waiting.chain(done.map(|slot| without_record(document, (*slot, None), "complete", String::new()))).collect()
+        let is_run = |task: &&ListedTask| {
+            task.record.version == document.version && document.cuts.spare(task.record.slot, task.record.cut)
+        };
+        let recorded: BTreeSet<_> = self.recorded(document).filter(is_run).map(|task| task.record.slot).collect();
+        let gone = runs().filter(|(slot, run)| {
+            !recorded.contains(slot) || **run == Run::Complete && !finished.contains(slot) && !is_live(**slot)
+        });
+        let gone = gone.map(|(slot, run)| {
+            let (state, reason) = match run {
+                Run::Complete => ("complete", ""),
+                Run::Failed => ("failed", "its node is gone"),
+                Run::Begun => ("shutdown", "its only run was lost with its node"),
+            };
+            let desired = desired(document, document.spec.is_job() && *run == Run::Complete);
+            TaskStatus { desired, ..without_record(document, (*slot, None), state, reason.to_owned()) }
+        });
+        waiting.chain(gone).collect()
     }
 }
 

@@ -23,15 +23,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use gossipd::api::{BOOT_LABEL, EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName, boot_id};
+use anyhow::{Context as _, Result, anyhow};
+use gossipd::api::{
+    BOOT_LABEL, EndpointSpec, EndpointsRequest, Member, Port, STAYS_LABEL, Service as ServiceName, boot_id,
+};
 use gossipd::record::network::{EndpointState, Protocol};
-use gossipd::record::{NodeId, Status};
+use gossipd::record::{NodeId, Role, Status};
 use gossipd_core::reserved::TASK_LABEL;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::access::Access;
+use super::access::{Access, Interrupted};
 use super::exit::{EXIT_TIMEOUT, Exit, Witness, exit_of, unhealthy};
 use super::expected_volumes::{Expected, check_volumes};
 use super::files::ReadyFiles;
@@ -121,6 +123,8 @@ pub(crate) struct TaskContainer {
     pub(crate) is_pinned: bool,
     /// The task writes data that a second task could harm.
     pub(crate) has_data: bool,
+    /// Its slot starts no other container, on any node.
+    pub(crate) is_only_run: bool,
     /// Its work is done when its program ends without an error.
     pub(crate) can_complete: bool,
     /// No second task of its slot may run on this node.
@@ -236,14 +240,23 @@ impl TaskContainer {
         }
     }
 
-    /// Whether this task may begin to write. The other nodes have to know of it: this node may just have been cut off, or back with old
+    /// Whether this task may begin to write, or to do work that is done once. The other nodes have to know of it: this node may just have been cut off, or back with old
     /// news. Otherwise they start another task, perhaps with another volume.
-    pub(crate) async fn is_accepted(&self, me: NodeId) -> bool {
-        let Ok(unconfirmed) = self.publish(None, false, Vec::new(), Some(MESH_WAIT)).await else { return false };
+    pub(crate) async fn is_accepted(&self, me: NodeId, address: Option<IpAddr>) -> bool {
+        let Ok(unconfirmed) = self.publish(address, false, Vec::new(), Some(MESH_WAIT)).await else { return false };
         let tables = self.access.tables.snapshot();
         let members = || tables.members.iter().filter(|member| member.status != Status::Left);
         let is_told = |node| !unconfirmed.contains(&node) || Mutant::StartsUnconfirmed.is_active();
-        let told = members().filter(|member| member.status == Status::Ready && is_told(member.id)).count();
+        // The told members among some, and all of these.
+        let count = |is_meant: fn(&Member) -> bool| {
+            let meant = || members().filter(|member| is_meant(member));
+            (meant().filter(|member| member.status == Status::Ready && is_told(member.id)).count(), meant().count())
+        };
+        let [(told, all), (told_managers, managers)] =
+            [count(|_| true), count(|member| member.role == Some(Role::Manager))];
+        // Of two halves, the planner lets only the half with most managers start such a task.
+        let has_most = !self.is_only_run || 2 * told > all || 2 * told_managers > managers;
+        let has_run = self.is_only_run && tables.tasks().iter().any(|task| self.is_earlier_run(task));
         let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
         let is_gone = |service: &str| tables.services.find(service).is_none();
         let is_rival = |task: &ListedTask| {
@@ -257,7 +270,14 @@ impl TaskContainer {
         };
         let mut others = tables.tasks().iter().filter(|task| task.node != me && is_up(task.node));
         let has_rival = others.any(|task| task.record.state.has_begun() && is_rival(task));
-        2 * told >= members().count() && !has_rival && !is_gone(&self.service.id)
+        2 * told >= all && has_most && !has_rival && !has_run && !is_gone(&self.service.id)
+    }
+
+    /// Whether another task has been the run that this task would be.
+    fn is_earlier_run(&self, task: &ListedTask) -> bool {
+        let (own, other) = (&self.record, &task.record);
+        let is_same = (other.slot, other.version) == (own.slot, own.version) && other.cut >= own.cut;
+        task.service_id == self.service.id && task.name != self.name && is_same && other.container.is_some()
     }
 
     /// `was_away`: see [`Witness::was_away`].
@@ -364,8 +384,13 @@ impl TaskContainer {
         self.record.container = Some(container.clone());
         if self.has_data {
             self.record.data.signal = self.access.engine.inspect(&container).await?.config.stop_signal;
-            // The next process of the agent may have to find the container without the engine.
-            self.publish(Some(address), false, Vec::new(), None).await?;
+            // The next process of the agent may have to find the container without the engine. And the other nodes have to know of an only
+            // run before it begins.
+            if !self.is_only_run {
+                self.publish(Some(address), false, Vec::new(), None).await?;
+            } else if !self.is_accepted(place.node, Some(address)).await {
+                return Err(anyhow!("the other nodes have not confirmed it").context(Interrupted));
+            }
         }
         let started = self.access.engine.start(&container).await;
         let mtu = self.access.tables.snapshot().mtu(&task.spec.membership, &self.access.local);
@@ -393,7 +418,21 @@ impl TaskContainer {
             Err(error) if self.has_data => {
                 // The engine may be back by the end of the container.
                 let error = self.access.classify(error).await;
-                self.end().await.and(Err(error))
+                self.end().await?;
+                if self
+                    .access
+                    .tables
+                    .snapshot()
+                    .services
+                    .find(&self.service.id)
+                    .is_none_or(|one| one.spec.restart.after_failure)
+                {
+                    return Err(error);
+                }
+                // The record keeps the container, which may have run.
+                let state = if error.is::<Interrupted>() { State::Shutdown } else { State::Failed };
+                let now = Outcome::Ended(Exit { state, error: Some(format!("{error:#}")), code: None });
+                Ok(Started { container, signal: self.record.data.signal.clone(), address: held, now })
             }
             now => Ok(Started { container, signal: self.record.data.signal.clone(), address: held, now: now? }),
         }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::machine::Machine;
 use crate::model::ids::fnv1a;
+use crate::model::past::Past;
 
 /// Bytes of a page. All labels of an endpoint have 32 KB.
 const PAGE_BYTES: usize = 16 * 1024;
@@ -55,6 +56,9 @@ pub(crate) struct Hearsay {
     /// The members that have [failed alone](crate::planner::failures), each with its last generation.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) failed: BTreeMap<NodeId, u64>,
+    /// What no register says, as the managers are away. By the ids of the services.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) pasts: BTreeMap<String, Past>,
 }
 
 impl Hearsay {
@@ -162,7 +166,8 @@ mod tests {
     fn announcement_of_this_version_is_read_whole() {
         let text = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","former":["0t060ijaofb8idw296qefrya6"],"volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5}]},"static":{"stamp":2,"is_blank":true}}},"absent":{"bj8muio9ov1wkkxg7ts1lqozc":{"version":3,"hostname":"swarm2","os":"linux","arch":"x86_64","volumes":{}}},"ending":[{"node":"bj8muio9ov1wkkxg7ts1lqozc","service":"s1","slot":1,"folders":["/srv"]}]}"#;
         let with_facts = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5,"line":4,"ended":6,"is_pending":true}],"is_planned":true,"missing":{"folder":8,"has_namesake":true},"is_empty":true,"changed":6,"setup":1,"export":2,"is_unmounted":true,"is_of_plugin":true}},"folder":9,"removed":{"old":[{"service":"db","slot":1,"stamp":2}]},"devices":{"/mnt/data":2}}}"#;
-        for text in [text, with_facts] {
+        let with_hearsay = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"hearsay":{"failed":{"bj8muio9ov1wkkxg7ts1lqozc":3},"pasts":{"s1":{"version":7,"cut":0,"runs":"-c"}}}}"#;
+        for text in [text, with_facts, with_hearsay] {
             let announcement: Announcement = serde_json::from_str(text).unwrap();
             assert_eq!(announcement.endpoints().unwrap()[0].labels[VOLUMES_LABEL], text);
         }

@@ -54,7 +54,8 @@ impl Planner<'_> {
         let is_last =
             |task: &&&Task| task.version == self.service.version && !restart.follows(task.state, task.failures);
         let finished = self.ended.iter().filter(is_last).map(|task| task.slot);
-        let closed = self.done.iter().copied().chain(finished).collect();
+        let is_over = |slot: &u32| self.is_done(*slot) || self.has_run(*slot) && self.in_slot(*slot).next().is_none();
+        let closed = self.past.runs.0.keys().copied().filter(is_over).chain(finished).collect();
         let earlier = self.live.iter().filter(|task| task.version < self.service.version).count();
         job.open_slots(replicas, &closed).take((job.concurrent_max as usize).saturating_sub(earlier)).collect()
     }
@@ -87,7 +88,8 @@ impl Planner<'_> {
         let is_first = || service.volumes.is_some() && !matches!(self.home(slot), Home::Own(_));
         (view.may_fill(service) || view.is_still() && self.may_start_alone(slot))
             && view.has_majority_for(service)
-            && (!service.has_data() || view.is_informed(is_first()))
+            && (!service.has_data() && !service.runs_once || view.is_informed(is_first()))
+            && (service.restart.after_success || view.has_listened())
             && !(service.is_stack_growing && is_first())
     }
 
@@ -97,7 +99,7 @@ impl Planner<'_> {
         let mut slots = self.slots();
         slots.retain(|slot| {
             let is_due = || self.is_due(self.ended_in(*slot));
-            !self.in_slot(*slot).any(holds) && is_due() && self.may_fill(*slot)
+            !self.in_slot(*slot).any(holds) && !self.has_run(*slot) && is_due() && self.may_fill(*slot)
         });
         slots.sort_by_key(|slot| self.home(*slot).node().is_none());
         slots
@@ -170,7 +172,7 @@ impl Planner<'_> {
         let ended = self.ended.iter().copied().filter(|task| task.node == view.me);
         let may_start = view.may_start(service, view.me) && self.has_room(view.me);
         let is_informed = view.is_complete || view.is_still() && self.may_start_alone(0);
-        if is_informed && is_missing && may_start && self.is_due(ended) {
+        if is_informed && is_missing && may_start && !self.has_run_on(view.me) && self.is_due(ended) {
             self.actions.push(Action::Claim { slot: 0, rank: 0, is_move: false });
         }
     }

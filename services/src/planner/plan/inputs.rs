@@ -6,6 +6,7 @@ use gossipd::record::{Availability, NodeId};
 
 use crate::model::cuts::Cuts;
 use crate::model::data::Data;
+use crate::model::past::Past;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure, Restart};
 use crate::model::task::State;
@@ -16,8 +17,6 @@ use crate::planner::homes::Volumes;
 pub(crate) struct Job {
     /// Slots with a task at the same time, at most.
     pub(crate) concurrent_max: u32,
-    /// Slots that are done, as managers have noted ([`completions`](crate::cluster::completions)). Records of tasks name later ones.
-    pub(crate) done: BTreeSet<u32>,
 }
 
 impl Job {
@@ -34,6 +33,8 @@ pub(crate) struct Service {
     /// A later version is higher.
     pub(crate) version: u64,
     pub(crate) cuts: Cuts,
+    /// What is stored about this version. Records of tasks may tell more.
+    pub(crate) past: Past,
     pub(crate) mode: Mode,
     /// Nodes that meet the constraints.
     pub(crate) eligible: BTreeSet<NodeId>,
@@ -53,6 +54,8 @@ pub(crate) struct Service {
     /// Failed slots that an update tolerates, in percent.
     pub(crate) failures_percent_max: u32,
     pub(crate) restart: Restart,
+    /// Each slot starts one container, whatever becomes of it.
+    pub(crate) runs_once: bool,
     /// Its tasks have volumes of their nodes, so running ones stay there.
     pub(crate) is_pinned: bool,
     /// The volumes that decide where its tasks start.
@@ -83,6 +86,7 @@ impl Service {
             id: id.to_owned(),
             version,
             cuts: Cuts::default(),
+            past: Past { version, ..Past::default() },
             mode,
             eligible,
             groups: BTreeMap::new(),
@@ -94,6 +98,7 @@ impl Service {
             on_failure: OnFailure::Pause,
             failures_percent_max: 0,
             restart: Restart { after_failure: true, after_success: true, delay_ms: 0, attempts_max: None },
+            runs_once: false,
             is_pinned: false,
             volumes: None,
             reaching: None,

@@ -33,6 +33,8 @@
 //! 11. **A node that is [passed over](crate::planner::turns)** gets a slot only if no other node takes it. An update does not wait for the node: another
 //!     node takes its slot, unless the task has to run alone or has data.
 //! 12. **The [`survivor`] of two nodes** starts some tasks after its reboot, although its tables are not complete.
+//! 13. **A slot that has run** ([`runs`]) gets no further task of that version, until a scale removes it: after a success, unless its service wants it to
+//!     run on; and after the start of its container, if its service wants no restart. Such a one-shot task is exclusive, and stays on a drained node.
 //!
 //! # Versions
 //! A changed rule applies when the agents of all nodes know it ([`View::rules`]).
@@ -53,7 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::record::NodeId;
 
 use super::homes::Home;
-use crate::model::mutants::Mutant;
+use crate::model::past::Past;
 use crate::model::service::Mode;
 use crate::model::task::State;
 
@@ -63,6 +65,7 @@ mod groups;
 mod inputs;
 mod own_tasks;
 mod refusals;
+mod runs;
 mod storage;
 mod survivor;
 #[cfg(test)]
@@ -73,6 +76,7 @@ mod view;
 pub(crate) use self::actions::{Action, Reason};
 pub(crate) use self::inputs::{Job, Node, Service, Task};
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
+pub(crate) use self::runs::past;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
 use self::update::Progress;
 pub(crate) use self::view::{EXCLUSIVE_GRACE_MS, View};
@@ -88,8 +92,8 @@ struct Planner<'a> {
     live: Vec<&'a Task>,
     /// Tasks that have ended by themselves, by slot.
     ended: Vec<&'a Task>,
-    /// Slots of a job that are done.
-    done: BTreeSet<u32>,
+    /// See [`past`].
+    past: Past,
     /// See [`Planner::home`].
     homes: OnceCell<BTreeMap<u32, Home>>,
     /// See [`Planner::progress`].
@@ -129,11 +133,6 @@ pub(crate) fn plan(view: View<'_>, service: &Service) -> Vec<Action> {
     plan_with_turns(view, service).actions
 }
 
-/// The slots of a job that are done, as far as this node knows.
-pub(crate) fn done(view: View<'_>, service: &Service) -> BTreeSet<u32> {
-    Planner::new(view, service).done
-}
-
 /// Whether the update of a service is under way: tasks of the earlier version run, or it has begun (`has_begun`), and
 /// not each slot has had a task of the present version for long enough. The last task of the earlier version may have
 /// been stopped.
@@ -169,21 +168,12 @@ impl<'a> Planner<'a> {
         let mut ended: Vec<_> = own().filter(|task| matches!(task.state, State::Complete | State::Failed)).collect();
         ended.retain(|task| service.cuts.spare(task.slot, task.cut));
         [&mut live, &mut ended].into_iter().for_each(|tasks| tasks.sort_by_key(|task| task.slot));
-        let done = match (&service.job, service.mode) {
-            (Some(job), Mode::Replicated(total)) => {
-                let is_new = |task: &&&Task| task.state == State::Complete && task.version == service.version;
-                let noted = job.done.iter().copied().filter(|_| !Mutant::IgnoresCompletions.is_active());
-                let complete = ended.iter().filter(is_new).map(|task| task.slot);
-                noted.chain(complete).filter(|slot| *slot < total).collect()
-            }
-            _ => BTreeSet::new(),
-        };
         Self {
             view,
             service,
             live,
             ended,
-            done,
+            past: past(view, service),
             homes: OnceCell::new(),
             progress: OnceCell::new(),
             actions: Vec::new(),
@@ -239,6 +229,6 @@ impl<'a> Planner<'a> {
         } else {
             matches!(self.home(task.slot), Home::Reading(nodes) if !nodes.contains(&task.node))
         };
-        view.may_keep(service, task.node) && !is_astray
+        self.runs_to_its_end(task) || view.may_keep(service, task.node) && !is_astray
     }
 }

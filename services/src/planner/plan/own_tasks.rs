@@ -39,7 +39,7 @@ impl<'a> Planner<'a> {
         if self.service.job.is_some() && task.version < self.service.version {
             return stop(task, Reason::Outdated);
         }
-        if self.done.contains(&task.slot) || self.view.is_complete && self.is_displaced(task) {
+        if self.is_done(task.slot) || self.view.is_complete && self.is_displaced(task) {
             return stop(task, Reason::Duplicate);
         }
         if let Mode::Replicated(replicas) = self.service.mode
@@ -68,12 +68,13 @@ impl<'a> Planner<'a> {
             }
         };
         // A task that moves here to balance the nodes leaves the other one running until it serves.
-        if self.others(task).any(wins) || !view.may_keep(service, task.node) {
+        if self.others(task).any(wins) || !view.may_keep(service, task.node) || self.has_run(task.slot) {
             return stop(task, Reason::ClaimLost);
         }
         let home = self.find_homes(Some(task)).remove(&task.slot);
-        // Its record names the data of its version.
-        if service.has_data() && task.version < service.version
+        // Its record names the data of its version, and the run that it would be.
+        if (service.has_data() || service.runs_once) && task.version < service.version
+            || !service.cuts.spare(task.slot, task.cut)
             || home.as_ref().is_some_and(|home| !home.allows(task.node))
         {
             return stop(task, Reason::ClaimLost);
@@ -132,6 +133,10 @@ impl<'a> Planner<'a> {
         let is_outdated = task.version < service.version;
         if is_outdated && task.runs.is_some() && task.runs == service.runs {
             return Some(Action::Keep { task: task.id.clone() });
+        }
+        // The new version has run elsewhere, while this node was away.
+        if is_outdated && self.has_run(task.slot) {
+            return stop(task, Reason::Outdated);
         }
         let is_updated = others().any(|other| other.version > task.version);
         (is_outdated && !is_updated && self.may_update(task) && self.may_restart(task))

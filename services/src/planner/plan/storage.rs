@@ -58,6 +58,11 @@ pub(crate) fn hold_ms(node: Option<&Node>, data: &Data, silence_ms: Option<u64>)
 }
 
 impl View<'_> {
+    /// Whether this node has heard the others for long enough to know which slots have run.
+    pub(super) const fn has_listened(&self) -> bool {
+        self.now_ms.saturating_sub(self.storage.informed_since_ms) > INFORMED_MS
+    }
+
     /// Whether this node knows enough to start a task with data. `is_first`: the task stays for good where it starts now, so each node
     /// should have its chance.
     pub(super) fn is_informed(&self, is_first: bool) -> bool {
@@ -160,7 +165,7 @@ impl Planner<'_> {
         let is_finished = last
             .max_by_key(|task| task.failures)
             .is_some_and(|last| !self.service.restart.follows(last.state, last.failures));
-        if is_served || is_finished {
+        if is_served || is_finished || self.has_run(slot) {
             return None;
         }
         if let Home::Waits(wait) = self.home(slot) { Some(Obstacle::Home(wait.clone())) } else { None }

@@ -174,7 +174,7 @@ fn three_of_seven_nodes_fill_slots_if_the_others_have_failed_one_by_one_but_not_
         let others: Vec<_> = others.collect();
         let claims = with_task(5, State::Running, Mode::Replicated(2), &[ME], &others, |view, plain| {
             let with_data = Service { shares_data: true, ..plain.clone() };
-            let job = Service { job: Some(Job { concurrent_max: 2, done: BTreeSet::new() }), ..plain.clone() };
+            let job = Service { job: Some(Job { concurrent_max: 2 }), ..plain.clone() };
             [plain, &with_data, &job]
                 .map(|service| plan(view, service).iter().any(|action| matches!(action, Action::Claim { .. })))
         });

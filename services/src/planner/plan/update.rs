@@ -69,7 +69,10 @@ impl<'a> Planner<'a> {
 
     /// Whether a task of the present version has done there what the service wants.
     fn is_complete(&self, place: Place) -> bool {
-        !self.service.restart.after_success && self.has_ended(place, |state| state == State::Complete)
+        // A run that was lost has not failed, and no other run follows.
+        let has_run = place.node.map_or_else(|| self.has_run(place.slot), |node| self.has_run_on(node));
+        has_run && self.live_at(place).next().is_none() && !self.has_failed(place)
+            || !self.service.restart.after_success && self.has_ended(place, |state| state == State::Complete)
     }
 
     fn has_ended(&self, place: Place, is_meant: impl Fn(State) -> bool) -> bool {

@@ -4,7 +4,8 @@ use gossipd_core::record::spec::SpecValue;
 
 use super::*;
 use crate::cluster::completions::Completions;
-use crate::planner::plan::{Job, done};
+use crate::model::past::Run;
+use crate::planner::plan::{Job, past};
 
 /// How long a task works.
 const WORK_MS: u64 = 1_500;
@@ -41,9 +42,14 @@ fn noted(core: &Core) -> Completions {
 /// The service as a job, if it is one.
 pub(super) fn service(run: Option<&JobRun>, core: &Core, service: Service) -> Service {
     let Some(run) = run else { return service };
-    let job = Some(Job { concurrent_max: run.concurrent_max, done: BTreeSet::new() });
+    let job = Some(Job { concurrent_max: run.concurrent_max });
     let restart = Restart { after_success: false, ..service.restart };
-    noted(core).complete(Service { job, restart, ..service })
+    let mut service = Service { job, restart, ..service };
+    noted(core)
+        .done(&service.id, service.version)
+        .into_iter()
+        .for_each(|slot| service.past.runs.add(slot, Run::Complete));
+    service
 }
 
 /// What this host notes as a manager: names and values. Up to two do it at the same time.
@@ -52,7 +58,7 @@ pub(super) fn notes(core: &Core, view: View<'_>, service: &Service) -> Vec<(Stri
     if service.job.is_none() || !up.take(2).any(|(id, _)| *id == view.me) {
         return Vec::new();
     }
-    noted(core).missing(view.me, (&service.id, service.version), &done(view, service))
+    noted(core).missing(view.me, (&service.id, service.version), &past(view, service).runs.0.into_keys().collect())
 }
 
 impl Cluster {

@@ -2,13 +2,14 @@
 //! next, such as when this node learned of something.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
-use gossipd::api::Member;
 use gossipd::client::Standing;
 use gossipd::record::{NodeId, Status};
 use tokio::time::Instant;
 
+use super::memory::Memory;
 use super::own_tasks::{OwnTask, OwnTasks};
 use super::registers::Registers;
 use crate::cluster::{ListedTask, Tables, view};
@@ -26,7 +27,8 @@ use crate::planner::departures::Departures;
 use crate::planner::homes::Place;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Obstacle, Plan, Service, Task, View, has_failed, is_updating, obstacles, orphans, plan_with_turns, remarks,
+    Action, Obstacle, Plan, Service, Task, View, has_failed, is_updating, obstacles, orphans, past, plan_with_turns,
+    remarks,
 };
 use crate::planner::service::{self, Version};
 use crate::planner::turns::Turns;
@@ -58,8 +60,8 @@ pub(super) struct Decisions {
     nodes: Nodes,
     /// The last answer of gossipd was that of the node whose tables these are.
     pub(super) has_answer: bool,
-    /// The tables of the other nodes are complete, and this node hears others.
-    is_complete: bool,
+    /// Whether the tables can be trusted.
+    standing: Standing,
     /// Since when that is so, without a pause.
     informed_since_ms: u64,
     departures: Departures,
@@ -67,34 +69,33 @@ pub(super) struct Decisions {
     problems: Vec<Problem>,
     /// The next pass looks for problems again.
     are_problems_old: bool,
-    /// Services whose update is under way, if this node may have to roll it back.
-    updating: BTreeSet<String>,
-    /// Services whose earlier spec this node brings back, with the index of the spec that has failed.
-    rolled_back: BTreeMap<String, u64>,
+    pub(super) rollbacks: Rollbacks,
+    pub(super) memory: Memory,
     registers: Registers,
     stacks: Stacks,
     turns: Turns,
-    hearsay: Hearsay,
+    /// See [`Hearsay::failed`].
+    failed: BTreeMap<NodeId, u64>,
 }
 
 impl Decisions {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(state_dir: &Path) -> Self {
         Self {
             begun: Instant::now(),
             arrivals: Arrivals::default(),
             nodes: Nodes::default(),
             has_answer: false,
-            is_complete: false,
+            standing: Standing::Disconnected,
             informed_since_ms: 0,
             departures: Departures::default(),
             problems: Vec::new(),
             are_problems_old: true,
-            updating: BTreeSet::new(),
-            rolled_back: BTreeMap::new(),
+            rollbacks: Rollbacks::default(),
+            memory: Memory::new(state_dir),
             registers: Registers::default(),
             stacks: Stacks::default(),
             turns: Turns::default(),
-            hearsay: Hearsay::default(),
+            failed: BTreeMap::new(),
         }
     }
 
@@ -118,13 +119,11 @@ impl Decisions {
         &self.problems
     }
 
-    /// The rollback of a service was not written, so it is due again.
-    pub(super) fn roll_back_again(&mut self, service: &str) {
-        self.rolled_back.remove(service);
-    }
-
     pub(super) fn news(&self) -> News {
-        News { ending: self.ending(), hearsay: self.hearsay.clone() }
+        News {
+            ending: self.ending(),
+            hearsay: Hearsay { failed: self.failed.clone(), pasts: self.memory.announced.clone() },
+        }
     }
 
     fn ending(&self) -> Vec<Ending> {
@@ -150,29 +149,32 @@ impl Decisions {
         if tables.common_rules().keep_copies() { growing } else { BTreeSet::new() }
     }
 
-    /// What this node does next.
-    pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks) -> Decided {
-        let (now_ms, tables) = (self.now_ms(), own.access.tables.snapshot());
-        let was_complete =
-            std::mem::replace(&mut self.is_complete, self.has_answer && tables.standing() == Standing::Current);
-        let has_never_synced = self.has_answer && tables.standing() == Standing::NotSynced;
-        if !self.is_complete && !has_never_synced || self.is_complete != was_complete {
+    /// Takes what the tables say about the nodes. Returns the tasks of all nodes.
+    fn observe(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Vec<Task> {
+        let standing = if self.has_answer { tables.standing() } else { Standing::Disconnected };
+        let is_changed = std::mem::replace(&mut self.standing, standing) != standing;
+        if is_changed || !matches!(standing, Standing::Current | Standing::NotSynced) {
             self.interrupt();
         }
-        let members: Vec<&Member> = tables.members.iter().filter(|member| member.status != Status::Left).collect();
         let mut workers = tables.workers();
         workers.insert(me);
-        let mut nodes = view::nodes(&tables, &workers, now_ms);
+        let mut nodes = view::nodes(tables, &workers, now_ms);
         // Its own tasks still count for it: it can stop them.
         nodes.get_mut(&me).into_iter().for_each(|own| own.is_worker = !tables.is_mute(me));
         self.nodes.update(now_ms, nodes);
-        self.hearsay.failed = view::failed(&tables, &self.nodes.all, self.is_complete);
-        let tasks = self.tasks(now_ms, me, own, &tables);
+        self.failed = view::failed(tables, &self.nodes.all, standing == Standing::Current);
+        let tasks = self.tasks(now_ms, me, own, tables);
         let passed_over = self.turns.passed_over(now_ms, &self.arrivals.begun);
         self.nodes.all.iter_mut().for_each(|(id, node)| node.is_passed_over = passed_over.contains(id));
+        self.departures.update(now_ms, &self.nodes.all, &tasks, tables.settings().silence_ms);
+        tasks
+    }
+
+    /// What this node does next.
+    pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks) -> Decided {
+        let (now_ms, tables) = (self.now_ms(), own.access.tables.snapshot());
+        let tasks = self.observe(now_ms, me, own, &tables);
         let growing = self.growing_stacks(now_ms, &tables);
-        let silence_ms = tables.settings().silence_ms;
-        self.departures.update(now_ms, &self.nodes.all, &tasks, silence_ms);
         let mut storage = view::storage(&tables, &self.nodes.all, self.ending());
         storage.informed_since_ms = self.informed_since_ms;
         let view = View {
@@ -180,53 +182,87 @@ impl Decisions {
             now_ms,
             nodes: &self.nodes.all,
             membership_changed_ms: self.nodes.changed_ms,
-            is_complete: self.is_complete,
-            has_never_synced,
+            is_complete: self.standing == Standing::Current,
+            has_never_synced: self.standing == Standing::NotSynced,
             tasks: &tasks,
             rules: tables.common_rules(),
-            silence_ms,
+            silence_ms: tables.settings().silence_ms,
             storage: &storage,
         };
         let mut problems = std::mem::take(&mut self.are_problems_old).then(Problems::default);
-        let (mut decided, decides) = (Decided::default(), tables.decides(me));
-        let (mut updating, mut turns) = (BTreeSet::new(), Vec::new());
+        let (mut decided, decides, mut turns) = (Decided::default(), tables.decides(me), Vec::new());
+        let members = || tables.members.iter().filter(|member| member.status != Status::Left);
         let with_tasks: BTreeSet<_> = tasks.iter().map(|task| &task.service).collect();
         let needs_plan = |one: &&Arc<Document>| one.spec.mode != Mode::Replicated(0) || with_tasks.contains(&one.id);
         for document in tables.services.by_id().filter(needs_plan).filter(|one| is_valid(one)) {
-            let id = &document.id;
-            let service = tables.planned(document, members.iter().copied());
-            let mut service = self.registers.follow(&tables, view, service, decides);
+            let (id, mut service) = (&document.id, tables.planned(document, members()));
             service.is_stack_growing = document.spec.membership.stack.as_ref().is_some_and(|one| growing.contains(one));
             let is_outdated = |own: &OwnTask| own.service.id == *id && own.record.version < document.version;
             if own.iter().any(|(_, own)| own.record.state.is_live() && is_outdated(own)) {
                 service.runs = Some(tables.fingerprint(document));
             }
-            let may_roll_back = decides && !document.is_rollback && service.on_failure == OnFailure::Rollback;
-            if may_roll_back && is_updating(view, &service, self.updating.contains(id)) {
-                updating.insert(id.clone());
-                if has_failed(view, &service)
-                    && self.rolled_back.insert(id.clone(), document.index) != Some(document.index)
-                {
-                    decided.rollbacks.push(Arc::clone(document));
-                }
-            }
+            self.memory.recall(document, &mut service.past);
+            service.past = past(view, &service);
+            let noted = self.memory.keep(&tables, document, &service.past, (decides && view.is_complete).then_some(me));
+            decided.registers.extend(noted.into_iter().map(|(name, value)| (name, Some(value))));
+            decided
+                .rollbacks
+                .extend(self.rollbacks.is_due(view, &service, document, decides).then(|| Arc::clone(document)));
             problems.iter_mut().for_each(|problems| problems.add(view, &service, &document.name));
             let Plan { actions, turns: nodes } = plan_with_turns(view, &service);
             decided.actions.extend(actions.into_iter().map(|action| (Some(Arc::clone(document)), action)));
-            turns.extend(nodes.into_iter().filter(|_| self.is_complete).map(|node| (node, id.clone())));
+            turns.extend(nodes.into_iter().filter(|_| view.is_complete).map(|node| (node, id.clone())));
         }
         self.turns.wait_for(now_ms, turns);
-        self.updating = updating;
         if let Some(Problems { waiting, remarks, .. }) = problems {
             self.problems = unprotected(&tables).into_iter().chain(waiting).chain(remarks).collect();
         }
-        if self.is_complete {
+        if view.is_complete {
+            let exists =
+                |id: &str| tables.services.with_id(id).is_some() || tables.services.unreadable().next().is_some();
+            self.memory.retain(exists);
+            self.rollbacks.retain(exists);
             self.registers.clean_up(&tables, decides);
             let services = own.present_services(&tables);
             decided.actions.extend(orphans(view, &services).into_iter().map(|action| (None, action)));
         }
+        self.memory.store();
         decided.actions.retain(|(_, action)| action.task().is_none_or(|task| own.get(task).is_some()));
-        Decided { registers: std::mem::take(&mut self.registers.due), ..decided }
+        decided.registers.append(&mut self.registers.due);
+        decided
+    }
+}
+
+/// The updates that this node may have to roll back.
+#[derive(Debug, Default)]
+pub(super) struct Rollbacks {
+    /// The services whose update is under way.
+    updating: BTreeSet<String>,
+    /// The services whose earlier spec this node brings back, with the index of the spec that has failed.
+    begun: BTreeMap<String, u64>,
+}
+
+impl Rollbacks {
+    /// Whether this node rolls the update of a service back now. `decides`: see [`Tables::decides`].
+    fn is_due(&mut self, view: View<'_>, service: &Service, document: &Document, decides: bool) -> bool {
+        let (id, index) = (&document.id, document.index);
+        let may_roll_back = decides && !document.is_rollback && service.on_failure == OnFailure::Rollback;
+        let has_begun = self.updating.remove(id);
+        may_roll_back
+            && is_updating(view, service, has_begun)
+            && self.updating.insert(id.clone())
+            && has_failed(view, service)
+            && self.begun.insert(id.clone(), index) != Some(index)
+    }
+
+    /// The rollback of a service was not written, so it is due again.
+    pub(super) fn repeat(&mut self, service: &str) {
+        self.begun.remove(service);
+    }
+
+    fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.updating.retain(|id| exists(id));
+        self.begun.retain(|id, _| exists(id));
     }
 }
 

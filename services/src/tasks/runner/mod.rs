@@ -12,7 +12,8 @@
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
 //! | [`uses`] | none: it records which slots use which volumes |
 //! | [`decisions`] | what the planner needs from one pass to the next |
-//! | [`registers`] | what this node knows of jobs, and which registers are due |
+//! | [`memory`] | what has happened to each service |
+//! | [`registers`] | which registers are due |
 //! | [`worker_lease`] | the endpoint that says that this node can run tasks |
 //! | [`steps`] | none: it starts what takes time |
 //!
@@ -58,10 +59,12 @@ use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::State;
 use crate::planner::plan::{Action, Reason};
+use crate::planner::service::runs_once;
 
 mod containers;
 mod decisions;
 mod listing;
+mod memory;
 mod own_tasks;
 mod own_volumes;
 mod registers;
@@ -155,7 +158,7 @@ impl Runner {
             containers: Containers::new(steps.clone()),
             own: OwnTasks::new(access),
             volumes: OwnVolumes::new(volumes_file::path(state_dir)),
-            decisions: Decisions::new(),
+            decisions: Decisions::new(state_dir),
             steps,
             start_failures: StartFailures::default(),
             reporter: Reporter::new(&[Kind::Tasks, Kind::Volumes]),
@@ -206,7 +209,8 @@ impl Runner {
         };
         self.start_failures.end_deferred(|| has_sender(&tables.snapshot()));
         let of_tasks = self.containers.problem().into_iter().chain(self.start_failures.problem(is_present));
-        let own = of_tasks.chain(self.volumes.problem(self.containers.are_known()));
+        let own =
+            of_tasks.chain(self.decisions.memory.problem()).chain(self.volumes.problem(self.containers.are_known()));
         let problems = own.chain(self.decisions.problems().iter().cloned()).collect();
         self.reporter.tell(&*self.own.access.daemon, problems).await;
         Ok(())
@@ -397,7 +401,9 @@ impl Runner {
         if self.own.has_data(id) {
             self.volumes.publish(&self.own, self.decisions.news()).await?;
         }
-        mounting.asks = (mounting.asks || is_shared) && document.spec.mode != Mode::Global;
+        let spec = &document.spec;
+        let is_finite = spec.is_job() || runs_once(spec, self.own.access.tables.snapshot().common_rules());
+        mounting.asks = (mounting.asks || is_shared || is_finite) && document.spec.mode != Mode::Global;
         self.steps.start(&mut self.own, id, document, first_stops, mounting);
         Ok(())
     }
@@ -409,7 +415,7 @@ impl Runner {
                 return self.containers.listed(&mut self.own, asked, containers).await;
             }
             Done::ListedVolumes { asked, volumes } => return self.volumes.listed(&self.own, asked, volumes),
-            Done::NotRolledBack { service } => return self.decisions.roll_back_again(&service),
+            Done::NotRolledBack { service } => return self.decisions.rollbacks.repeat(&service),
             Done::Accepted { id } => return self.volumes.confirm(&self.own, &id),
             Done::Removed { id, result } => return self.container_removed(&id, result).await,
             Done::Started { id, container: Started { container, signal, address, now } } => {

@@ -24,7 +24,7 @@ use crate::model::resources::Resources;
 use crate::model::service::Mode;
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
-use crate::planner::service::{Version, is_pinned};
+use crate::planner::service::{Version, is_pinned, runs_once};
 use crate::tasks::access::Access;
 use crate::tasks::container::{Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
@@ -142,13 +142,22 @@ impl OwnTasks {
         document.is_some_and(|one| !one.spec.restart.after_success)
     }
 
-    /// Whether a task writes data that a second one could harm. It keeps its slot until its container is known to have ended.
+    /// See [`Service::runs_once`](crate::planner::plan::Service::runs_once).
+    fn runs_once(&self, id: &str) -> bool {
+        let tables = self.access.tables.snapshot();
+        let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
+        document.is_some_and(|one| runs_once(&one.spec, tables.common_rules()))
+    }
+
+    /// Whether a task writes data that a second one could harm, or is the only run of its slot. It keeps its slot until its container is known to have ended.
     pub(super) fn has_data(&self, id: &str) -> bool {
         self.get(id).is_some_and(|own| {
             let has_caches = || {
                 self.access.tables.snapshot().services.find(&own.service.id).is_some_and(|one| one.spec.has_caches())
             };
-            !own.record.data.folders.is_empty() || !own.record.data.volumes.is_empty() && !has_caches()
+            !own.record.data.folders.is_empty()
+                || !own.record.data.volumes.is_empty() && !has_caches()
+                || self.runs_once(id)
         })
     }
 
@@ -475,6 +484,7 @@ impl OwnTasks {
             address,
             is_pinned,
             has_data,
+            is_only_run: self.runs_once(id) && document.is_some_and(|one| one.spec.mode != Mode::Global),
             can_complete: self.can_complete(id),
             is_alone,
             login,

@@ -1,6 +1,4 @@
-//! What this node knows of jobs beyond the records of their tasks, and writes about them into registers
-//! ([`completions`](crate::cluster::completions)). It also deletes the registers that agents have written for services that are gone.
-//! One manager is enough for that; if several do it, no harm is done.
+//! Deletes the registers that agents have written for services that are gone. One manager is enough for that; if several do it, no harm is done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,20 +6,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::Tables;
-use crate::planner::plan::{Service, View, done};
 
-/// Time between two writes about a job, and between two searches for registers of services that are gone.
+/// Time between two searches for registers of services that are gone.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a service has to be gone until its registers are deleted: its spec may arrive later than they do.
 const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Registers {
-    /// The slots of each job that are done, by its id and version. A node may vanish, with its records, before a manager has written
-    /// about them.
-    known: BTreeMap<String, (u64, BTreeSet<u32>)>,
-    /// When this node has last written about a job, by its id.
-    written: BTreeMap<String, Instant>,
     /// Since when there are registers of services that are gone.
     orphans: BTreeMap<String, Instant>,
     /// The services that this process has seen with a virtual address of gossipd 0.3.0, as long as they have it.
@@ -33,29 +25,9 @@ pub(super) struct Registers {
 }
 
 impl Registers {
-    /// Adds to a job what this node has learned of it earlier. `decides`: this node writes about jobs.
-    pub(super) fn follow(&mut self, tables: &Tables, view: View<'_>, mut service: Service, decides: bool) -> Service {
-        let Some(job) = &mut service.job else { return service };
-        let (version, slots) = self.known.entry(service.id.clone()).or_default();
-        if *version == service.version {
-            job.done.append(slots);
-        }
-        (*version, *slots) = (service.version, done(view, &service));
-        if decides && self.written.get(&service.id).is_none_or(|at| at.elapsed() >= INTERVAL) {
-            let missing = tables.completions.missing(view.me, (&service.id, service.version), slots);
-            if !missing.is_empty() {
-                self.written.insert(service.id.clone(), Instant::now());
-                self.due.extend(missing.into_iter().map(|(name, value)| (name, Some(value))));
-            }
-        }
-        service
-    }
-
     /// Forgets services that are gone. `decides`: this node deletes their registers, too.
     pub(super) fn clean_up(&mut self, tables: &Tables, decides: bool) {
         let exists = |id: &str| tables.services.with_id(id).is_some();
-        self.known.retain(|service, _| exists(service));
-        self.written.retain(|service, _| exists(service));
         self.with_address.retain(|service| tables.virtual_addresses.of(service).is_some());
         self.with_address.extend(tables.virtual_addresses.unmarked().filter(|id| exists(id)).map(str::to_owned));
         if self.searched.is_some_and(|at| at.elapsed() < INTERVAL) {
@@ -67,7 +39,8 @@ impl Registers {
         let mut orphans = BTreeMap::<_, Vec<_>>::new();
         if may_delete {
             let addresses = tables.virtual_addresses.orphans(exists, &self.with_address);
-            let all = tables.completions.orphans(exists).into_iter().chain(addresses);
+            let all =
+                tables.completions.orphans(exists).into_iter().chain(tables.pasts.orphans(exists)).chain(addresses);
             all.for_each(|(service, mut names)| orphans.entry(service).or_default().append(&mut names));
         }
         self.orphans.retain(|service, _| orphans.contains_key(service));

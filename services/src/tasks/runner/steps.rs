@@ -185,7 +185,7 @@ impl Steps {
                     ready = needs.get(&task) => ready?,
                 };
                 if asks {
-                    if !task.is_accepted(needs.place.node).await {
+                    if !task.is_accepted(needs.place.node, None).await {
                         return Ok(None);
                     }
                     let _ = results.send(Done::Accepted { id: id.clone() }).await;

@@ -270,10 +270,16 @@ async fn task_that_ends_without_an_error_is_complete_and_runs_again_only_if_the_
         );
         let mut changes = machine.run().await;
         machine.finish_steps().await;
+        // A one-shot task first gets all that it needs.
+        while machine.runner.own.iter().any(|(_, own)| own.record.state == State::Claimed) {
+            changes.extend(machine.run().await);
+            machine.finish_steps().await;
+        }
         let states: Vec<_> = machine.runner.own.iter().map(|(_, own)| own.record.state).collect();
         assert_eq!(states, [State::Complete], "{condition}");
         changes.extend(machine.run().await);
-        let claimed = changes.iter().filter(|change| change.contains(r#"\"state\":\"claimed\""#)).count();
+        let is_claim = |change: &&String| change.contains(r#"\"state\":\"claimed\""#) && !change.contains("is_ready");
+        let claimed = changes.iter().filter(is_claim).count();
         assert_eq!(claimed > 1, runs_again, "{condition}: {changes:?}");
     }
 }
