@@ -136,6 +136,7 @@ pub(crate) fn planned_service<'a>(
         parallelism: update.parallelism,
         update_pause_ms: update.delay_ms.max(update.monitor_ms),
         later_pause_ms: if watches_all { update.delay_ms.max(update.monitor_ms) } else { update.delay_ms },
+        monitor_ms: update.monitor_ms,
         on_failure: update.on_failure,
         failures_percent_max: update.failures_percent_max,
         restart: spec.restart,

@@ -13,6 +13,7 @@
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
 //! | [`once`] | stories about tasks that run once, or until their first success |
+//! | [`updates`] | stories about the end of an update |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
@@ -44,6 +45,7 @@ mod operator;
 mod restarts;
 mod story;
 mod turns;
+mod updates;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -109,7 +109,7 @@ impl<'a> Progress<'a> {
         let failed = self.failures();
         let tolerates = self.service.on_failure == OnFailure::Continue
             || failed.len() * 100 <= self.wanted * self.service.failures_percent_max as usize;
-        let completed = self.completed_ms(tolerates);
+        let completed = self.service.past.updated_ms.or_else(|| self.completed_ms(tolerates));
         let rolls_back = self.service.on_failure == OnFailure::Rollback && !document.is_rollback;
         let grace_ms = if rolls_back { ROLLBACK_GRACE_MS } else { 0 };
         let is_new = |task: &&&ListedTask| task.record.version == self.service.version;

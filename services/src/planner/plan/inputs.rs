@@ -50,6 +50,8 @@ pub(crate) struct Service {
     pub(crate) update_pause_ms: u64,
     /// The pause after the first batch, once a task has shown that the version works.
     pub(crate) later_pause_ms: u64,
+    /// How long the last task of an update has to run until the update has ended.
+    pub(crate) monitor_ms: u64,
     pub(crate) on_failure: OnFailure,
     /// Failed slots that an update tolerates, in percent.
     pub(crate) failures_percent_max: u32,
@@ -95,6 +97,7 @@ impl Service {
             parallelism: 1,
             update_pause_ms: 0,
             later_pause_ms: 0,
+            monitor_ms: 0,
             on_failure: OnFailure::Pause,
             failures_percent_max: 0,
             restart: Restart { after_failure: true, after_success: true, delay_ms: 0, attempts_max: None },

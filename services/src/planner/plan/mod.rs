@@ -14,7 +14,7 @@
 //! 4. **Rolling update**: slot *k* may begin when fewer than `parallelism` slots before it are unfinished. Only the first batch is
 //!    watched before the next one begins ([`Service::later_pause_ms`]). A slot whose node dies
 //!    starts elsewhere with the new version, so an update never waits for a dead node. Too many failures pause it. A task that ends
-//!    without an error is a failure only if the service wants it to run on.
+//!    without an error is a failure only if the service wants it to run on. The update ends once; later failures are none of the update.
 //! 5. **Rebalancing**, one task at a time, when two nodes, or two groups, differ by more than one. A node where tasks of the service have failed is
 //!    tried again after a delay that doubles. Such a failure does not count for the slot, which another task serves.
 //! 6. **Exclusive services** ([`Service::is_exclusive`]): two tasks of a slot never run on nodes that see each other. A claim first gets all
@@ -143,9 +143,15 @@ pub(crate) fn is_updating(view: View<'_>, service: &Service, has_begun: bool) ->
         || has_begun && !planner.places().into_iter().all(|place| planner.is_updated(place, service.update_pause_ms))
 }
 
-/// Whether more slots have failed with the present version than its update tolerates.
+/// Whether the update to the present version of a service ends now. It ends once: [`Past::updated_ms`].
+pub(crate) fn ends_update(view: View<'_>, service: &Service) -> bool {
+    service.past.updated_ms.is_none() && Planner::new(view, service).ends_update()
+}
+
+/// Whether more slots have failed with the present version than its update tolerates. A node that has just come back may not have heard yet
+/// that the update has ended.
 pub(crate) fn has_failed(view: View<'_>, service: &Service) -> bool {
-    Planner::new(view, service).has_failed_update()
+    Planner::new(view, service).has_failed_update() && view.is_informed(false)
 }
 
 /// What this node does with tasks of services that no longer exist.

@@ -38,7 +38,7 @@ impl Service {
 }
 
 impl Planner<'_> {
-    fn refusal(&self, node: NodeId) -> Option<Refusal> {
+    pub(super) fn refusal(&self, node: NodeId) -> Option<Refusal> {
         let tasks = u32::try_from(self.live.iter().filter(|task| task.node == node).count()).unwrap_or(u32::MAX);
         self.view.refusal(self.service, node).or_else(|| self.service.refusal(tasks, &self.left(node, None)))
     }

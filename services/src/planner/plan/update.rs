@@ -1,5 +1,6 @@
 //! The planner's rule 4: rolling updates.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use gossipd::record::NodeId;
@@ -8,6 +9,7 @@ use super::{Planner, Task};
 use crate::model::mutants::Mutant;
 use crate::model::service::{Mode, OnFailure};
 use crate::model::task::State;
+use crate::planner::homes::Home;
 
 /// A slot, or a node of a global service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,7 +90,8 @@ impl<'a> Planner<'a> {
         self.progress.get_or_init(|| {
             let (service, places) = (self.service, self.places());
             let failures = places.iter().filter(|place| self.has_failed(**place)).count();
-            let has_failed = failures * 100 > places.len() * service.failures_percent_max as usize;
+            let is_too_many = failures * 100 > places.len() * service.failures_percent_max as usize;
+            let has_failed = is_too_many && self.past.updated_ms.is_none();
             // A first batch that has failed within the tolerated ratio has not shown that the version works.
             let is_watched =
                 |new: &&Task| new.version == service.version && self.age_ms(new) >= service.update_pause_ms;
@@ -123,6 +126,33 @@ impl<'a> Planner<'a> {
         self.live_at(place).any(|task| is_new(task) || !knows_service(task.node))
             || self.is_complete(place)
             || self.has_failed(place) && (service.on_failure == OnFailure::Continue || !has_failed_update)
+    }
+
+    /// Whether the update to the present version ends now: each place has a new task that has run for the monitor time, or cannot get one. A
+    /// node that is down does not keep the update open.
+    pub(super) fn ends_update(&self) -> bool {
+        let Self { view, service, .. } = *self;
+        if !view.is_complete || !view.sees_half(service) || !view.is_informed(false) {
+            return false;
+        }
+        let is_through = |place: &Place| self.is_updated(*place, service.monitor_ms);
+        let is_refused = OnceCell::new();
+        let is_settled = |place: &Place| {
+            let mut tasks = self.live_at(*place).filter(|task| view.is_up(task.node)).peekable();
+            match tasks.peek() {
+                Some(_) => {
+                    let (new, old): (Vec<_>, Vec<_>) = tasks.partition(|task| task.version == service.version);
+                    is_through(place) && (old.is_empty() || new.into_iter().any(|task| self.serves(task)))
+                }
+                None if is_through(place) || matches!(self.home(place.slot), Home::Waits(_)) => true,
+                None => place.node.map_or_else(
+                    || *is_refused.get_or_init(|| view.nodes.keys().all(|node| self.refusal(*node).is_some())),
+                    |node| self.refusal(node).is_some(),
+                ),
+            }
+        };
+        let places = self.places();
+        places.iter().all(is_settled) && (places.iter().any(is_through) || service.mode == Mode::Replicated(0))
     }
 
     /// Whether the node of a task should replace it now.

@@ -13,6 +13,7 @@ use super::memory::Memory;
 use super::own_tasks::{OwnTask, OwnTasks};
 use super::registers::Registers;
 use crate::cluster::{ListedTask, Tables, view};
+use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::problem::Problem;
 use crate::model::protocol::Rules;
@@ -27,8 +28,8 @@ use crate::planner::departures::Departures;
 use crate::planner::homes::Place;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Obstacle, Plan, Service, Task, View, has_failed, is_updating, obstacles, orphans, past, plan_with_turns,
-    remarks,
+    Action, Obstacle, Plan, Service, Task, View, ends_update, has_failed, is_updating, obstacles, orphans, past,
+    plan_with_turns, remarks,
 };
 use crate::planner::service::{self, Version};
 use crate::planner::turns::Turns;
@@ -203,6 +204,9 @@ impl Decisions {
             }
             self.memory.recall(document, &mut service.past);
             service.past = past(view, &service);
+            if document.version > document.created_ms && service.job.is_none() && ends_update(view, &service) {
+                service.past.updated_ms = Some(now_unix_ms().max(1));
+            }
             let noted = self.memory.keep(&tables, document, &service.past, (decides && view.is_complete).then_some(me));
             decided.registers.extend(noted.into_iter().map(|(name, value)| (name, Some(value))));
             decided
@@ -249,6 +253,7 @@ impl Rollbacks {
         let may_roll_back = decides && !document.is_rollback && service.on_failure == OnFailure::Rollback;
         let has_begun = self.updating.remove(id);
         may_roll_back
+            && service.past.updated_ms.is_none()
             && is_updating(view, service, has_begun)
             && self.updating.insert(id.clone())
             && has_failed(view, service)

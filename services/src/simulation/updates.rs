@@ -1,0 +1,60 @@
+//! Stories about the end of an update. It ends once.
+
+use super::Shared;
+use super::engine::BROKEN_IMAGE;
+use super::life::Fault;
+use super::operator::spec;
+use super::story::{tell, wait};
+use crate::docker_api::http::Request;
+
+/// The image of the service `careful`, and the state of its update.
+async fn state(world: &Shared) -> [String; 2] {
+    let request = Request::with_parameters(&[]);
+    let service = world.operator(0).unwrap().api.service("careful", &request).await.ok().unwrap();
+    [&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], &service["UpdateStatus"]["State"]]
+        .map(|text| text.as_str().unwrap().to_owned())
+}
+
+#[test]
+fn update_that_has_ended_is_not_rolled_back_after_a_crash_and_the_return_of_a_machine() {
+    for (count, is_manager_away) in [(4, false), (0, false), (4, true), (0, true)] {
+        tell([4, 1], async |world, first| {
+            first.deploy(&spec("careful", 1, count)).await.unwrap();
+            world.calm().await;
+            world.begin(3, Fault::PowerCut);
+            wait(3).await;
+            first.deploy(&spec("careful", 2, count)).await.unwrap();
+            if is_manager_away {
+                world.begin(0, Fault::PowerCut);
+            }
+            wait(20).await;
+            world.crash(1, "careful");
+            wait(2).await;
+            if is_manager_away {
+                world.end(0, Fault::PowerCut);
+            } else {
+                assert_eq!(state(world).await, ["life:2", "completed"]);
+            }
+            world.end(3, Fault::PowerCut);
+            world.calm().await;
+            assert_eq!(state(world).await, ["life:2", "completed"], "{count} {is_manager_away}");
+        });
+    }
+}
+
+#[test]
+fn update_that_fails_while_a_machine_is_down_is_rolled_back() {
+    for count in [0, 1, 3] {
+        tell([3, 1], async |world, first| {
+            let mut careful = spec("careful", 1, count);
+            first.deploy(&careful).await.unwrap();
+            world.calm().await;
+            world.begin(2, Fault::PowerCut);
+            wait(10).await;
+            careful["TaskTemplate"]["ContainerSpec"]["Image"] = BROKEN_IMAGE.into();
+            first.deploy(&careful).await.unwrap();
+            wait(20).await;
+            assert_eq!(state(world).await, ["life:1", "rollback_completed"]);
+        });
+    }
+}
