@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::engine::{Run, version_of};
 use super::{Shared, World};
 use crate::cluster::Tables;
 use crate::model::problem::Kind;
-use crate::model::service::Mode;
+use crate::model::service::{Mode, ServiceSpec};
 
 /// The longest delay of a restart is 160 s.
 const CALM_MAX: Duration = Duration::from_secs(400);
@@ -33,7 +34,7 @@ impl World {
     /// Rule 3.
     fn wrong_tasks(&self) -> Option<String> {
         let (mut wanted, mut running) = (BTreeMap::new(), BTreeMap::new());
-        for service in self.tables(0).services.all().filter(|one| !one.spec.is_job()) {
+        for service in self.tables(0).services.all().filter(|one| one.spec.restart.after_success) {
             let count = if let Mode::Replicated(replicas) = service.spec.mode {
                 replicas as usize
             } else {
@@ -85,6 +86,36 @@ impl World {
         (!(0..total).all(|slot| done.contains(&slot))).then(|| format!("job is not done: {done:?} of {total}"))
     }
 
+    /// Rule 8, for a container that starts.
+    pub(super) fn check_run(&mut self, run: Run, spec: &ServiceSpec) {
+        let starts = self.starts.entry(run.clone()).or_default();
+        *starts += 1;
+        if *starts > 1 && !spec.restart.after_failure && !self.may_repeat || self.settled.contains(&run) {
+            self.report(format!("second run: {} {run:?}", spec.name));
+        }
+    }
+
+    /// The runs that the services want whose tasks can complete, each with whether it is the only run of its slot.
+    fn wanted_runs(&self) -> Vec<(Run, bool)> {
+        let (tables, mut runs) = (self.tables(0), Vec::new());
+        for service in tables.services.all().filter(|one| !one.spec.restart.after_success && !one.spec.is_job()) {
+            let Mode::Replicated(replicas) = service.spec.mode else { continue };
+            let run = |slot: u32| (service.id.clone(), version_of(&service.content), slot.to_string());
+            runs.extend((1..=replicas).map(|slot| (run(slot), !service.spec.restart.after_failure)));
+        }
+        runs
+    }
+
+    /// Rule 9.
+    fn open_run(&self) -> Option<String> {
+        let has_result = |(run, is_only): &(Run, bool)| {
+            self.machines
+                .iter()
+                .any(|one| one.dockerd.completed.contains(run) || *is_only && one.dockerd.failed.contains(run))
+        };
+        self.wanted_runs().into_iter().find(|one| !has_result(one)).map(|(run, _)| format!("work is not done: {run:?}"))
+    }
+
     /// Rule 6.
     fn wrong_findings(&self, machine: usize) -> Option<String> {
         let tables = self.tables(machine);
@@ -101,15 +132,27 @@ impl World {
             .find_map(of_machine)
             .or_else(|| self.wrong_tasks())
             .or_else(|| self.open_job())
+            .or_else(|| self.open_run())
             .or_else(|| self.reader_without_rows())
     }
 }
 
 impl Shared {
+    /// Notes the runs that have completed, when their successors would have started.
+    pub(super) async fn settle(&self) {
+        if !self.lock().wanted_runs().is_empty() {
+            sleep(Duration::from_secs(8)).await;
+            self.calm().await;
+            let runs = self.lock().wanted_runs();
+            self.lock().settled.extend(runs.into_iter().map(|(run, _)| run));
+        }
+    }
+
     /// Waits until all services run as they should. An operator follows each finding about a waiting task that lasts.
     pub(super) async fn calm(&self) {
         let end = Instant::now() + CALM_MAX;
         let mut seen = (Vec::new(), Instant::now());
+        let mut forced = None;
         loop {
             sleep(Duration::from_secs(2)).await;
             let mut waits = self.volume_findings(0);
@@ -122,6 +165,14 @@ impl Shared {
             } else if let Some(wait) = waits.first().filter(|_| seen.1.elapsed() >= PATIENCE) {
                 self.end_wait(wait).await;
                 seen.1 = Instant::now();
+            }
+            if let Some((_, remedy)) = self.finding_with(0, "runs only once") {
+                let name = remedy.split("--force ").nth(1).unwrap().split(';').next().unwrap();
+                // The finding may be some seconds old.
+                if forced.is_none_or(|at: Instant| at.elapsed() > PATIENCE) {
+                    forced = Some(Instant::now());
+                    let _ = self.operator(0).unwrap().force(name).await;
+                }
             }
             let mut world = self.lock();
             match world.difference() {

@@ -130,6 +130,14 @@ impl Dockerd {
         }
     }
 
+    /// The health checks of some containers fail from now on.
+    pub(super) fn sicken(&mut self, is_meant: impl Fn(&Program) -> bool) {
+        for one in self.programs.iter_mut().filter(|one| is_meant(one)) {
+            one.is_unhealthy = true;
+            self.failed.insert(one.run());
+        }
+    }
+
     pub(super) fn tick(&mut self) {
         let is_done = |one: &Program| one.done_at.is_some_and(|at| at <= Instant::now());
         self.done.extend(self.programs.iter().filter(|one| one.phase.lives() && is_done(one)).map(Program::work));
@@ -352,7 +360,7 @@ impl Engine for Socket {
             (one.phase, one.done_at) = (Phase::Running, work.map(|work| Instant::now() + work));
             one.ends_at = (one.spec.image == BROKEN_IMAGE).then(|| Instant::now() + Duration::from_millis(300));
             let run = one.run();
-            *world.starts.entry(run).or_default() += 1;
+            world.check_run(run, &spec);
             self.happened.tasks.notify_one();
             Ok(())
         }))

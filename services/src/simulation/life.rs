@@ -23,6 +23,8 @@ use crate::tasks::runner;
 const OBJECTS: [&str; 9] = ["web", "web2", "inner", "global", "volume", "folder", "folder2", "job", NETWORK];
 /// The kinds of services in a life with volumes only. Its faults meet a writer more often.
 const WITH_VOLUMES: [&str; 5] = ["volume", "volume", "volume", "sharer", "reader"];
+/// The kinds of services in a life whose tasks end by themselves, and whose updates are rolled back.
+const WITH_ENDS: [&str; 6] = ["once", "once", "retry", "job", "careful", "web"];
 /// How long faults last, in seconds.
 const FAULTS_S: [u64; 7] = [0, 1, 3, 7, 13, 20, 40];
 /// The other nodes start the tasks of a node that they have not heard for about so long, in seconds.
@@ -55,7 +57,7 @@ pub(super) enum Fault {
     EngineRestarts,
 }
 
-const FAULTS: [Fault; 17] = [
+const FAULTS: [Fault; 20] = [
     Fault::Agent,
     Fault::Agent,
     Fault::Gossipd,
@@ -73,6 +75,9 @@ const FAULTS: [Fault; 17] = [
     Fault::StrayVolume(true),
     Fault::StrayVolume(false),
     Fault::VolumeIsRemoved,
+    Fault::FullDisk,
+    Fault::FullEngineDisk,
+    Fault::EngineRestarts,
 ];
 
 impl Shared {
@@ -174,9 +179,7 @@ impl Shared {
                     own.dockerd.restart();
                 }
                 Fault::Crash => own.dockerd.end(137, |one| Some(&one.id) == victim.as_ref()),
-                Fault::Unhealthy => {
-                    own.dockerd.programs.iter_mut().for_each(|one| one.is_unhealthy |= Some(&one.id) == victim.as_ref())
-                }
+                Fault::Unhealthy => own.dockerd.sicken(|one| Some(&one.id) == victim.as_ref()),
                 Fault::FullDisk => own.gossipd.is_full = true,
                 Fault::FullEngineDisk => own.dockerd.is_full = true,
                 Fault::Deaf => own.gossipd.is_slow = true,
@@ -221,6 +224,7 @@ impl Shared {
                 (NETWORK, _, 0 | 1) => operator.remove_network().await,
                 (NETWORK, ..) => operator.create_network(true).await,
                 (_, true, 0) => operator.remove(name).await,
+                ("once" | "retry" | "careful", ..) => operator.deploy(&spec(name, stamp, 2)).await,
                 (VOLUME, true, 1 | 2) => operator.scale(name, u32::try_from(count).unwrap()).await,
                 (_, true, 1) if name != "global" => operator.scale(name, u32::from(count > 0)).await,
                 _ => operator.deploy(&spec(name, stamp, count)).await,
@@ -232,7 +236,8 @@ impl Shared {
     /// Returns after so many steps, or when a rule was broken.
     pub(super) async fn live(&self, steps: u32) {
         let mut faults = JoinSet::new();
-        let objects: &[&str] = if self.lock().below(3) == 0 { &OBJECTS } else { &WITH_VOLUMES };
+        let objects: &[&str] =
+            [&OBJECTS[..], &WITH_ENDS, &WITH_ENDS, &WITH_VOLUMES, &WITH_VOLUMES][self.lock().below(5)];
         let machines = self.lock().machines.len();
         let managers = self.lock().managers;
         for step in 1..=steps {
@@ -240,6 +245,9 @@ impl Shared {
                 [4_000, 2 * FAULTS.len(), machines, FAULTS_S.len()].map(|below| self.lock().below(below));
             sleep(Duration::from_millis(if pause_ms < 1_000 { pause_ms / 5 } else { pause_ms } as u64)).await;
             if let Some(fault) = FAULTS.get(kind) {
+                // As the manual says, both halves of a cluster can start a slot for the first time, each with its own volume.
+                let is_split = matches!(fault, Fault::Partition) && machines == 2 && objects.contains(&VOLUME);
+                let fault = if is_split { &Fault::Gossipd } else { fault };
                 if !std::mem::replace(&mut self.lock().machines[machine].is_busy, true) {
                     faults.spawn(self.clone().suffer(machine, *fault, FAULTS_S[length]));
                 }
@@ -254,6 +262,11 @@ impl Shared {
                 std::mem::take(&mut faults).join_all().await;
                 self.calm().await;
                 self.review_copies().await;
+                self.settle().await;
+                let endures = self.lock().below(3) == 0;
+                if endures && self.lock().broken.is_none() {
+                    self.endure().await;
+                }
             }
             if self.lock().broken.is_some() {
                 return;

@@ -6,7 +6,8 @@
 //! | [`operator`] | requests to the Docker API |
 //! | [`advice`] | commands that findings about volumes name |
 //! | [`data`] | what volumes contain; rules 2 and 7 |
-//! | [`checks`] | rules 3 to 6 |
+//! | [`checks`] | rules 3 to 6, 8 and 9 |
+//! | [`enduring`] | rule 10 |
 //! | [`copies`] | chosen stories about volumes |
 //! | [`meetings`] | chosen writes that meet |
 //! | [`story`] | what the further stories need |
@@ -26,6 +27,9 @@
 //! 5. Then each slot of a job has done its work.
 //! 6. Then each node has a finding for a port that two services have, or for a network that is gone. Otherwise it has no such finding.
 //! 7. Then each task that only reads a volume finds what a writer of that volume has written last.
+//! 8. The slot of a one-shot task starts one container for each version. A slot that had completed at a time of calm starts no further one.
+//! 9. At a time of calm, each such slot has done its work, or its program has failed. An operator has followed the findings about lost runs.
+//! 10. While one machine has a fault, the others run a new service, and complete or roll back an update. A completed update stays.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
 //! about a second on one core. `100..200:25` asks for 25 steps.
@@ -35,6 +39,7 @@ mod advice;
 mod checks;
 mod copies;
 mod data;
+mod enduring;
 mod engine;
 mod gossip;
 mod life;
@@ -47,7 +52,7 @@ mod story;
 mod turns;
 mod updates;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::os::unix::net::UnixListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -108,6 +113,10 @@ struct World {
     rows: BTreeMap<Writer, String>,
     /// How often a container has started for each slot and version.
     starts: BTreeMap<Run, u32>,
+    /// The runs that had completed at a time of calm.
+    settled: BTreeSet<Run>,
+    /// A story scales one-shot tasks down and up.
+    may_repeat: bool,
     trace: Vec<String>,
     /// The first rule that was broken.
     broken: Option<String>,
@@ -148,6 +157,8 @@ impl World {
             begun: Instant::now(),
             rows: BTreeMap::new(),
             starts: BTreeMap::new(),
+            settled: BTreeSet::new(),
+            may_repeat: false,
             trace: Vec::new(),
             broken: None,
         }
@@ -305,7 +316,7 @@ fn same_seed_gives_the_same_life() {
 /// Each of these faults was in gossipd 0.3.0 or 0.4.0.
 #[test]
 #[ignore = "long"]
-fn lives_find_the_former_faults_about_data() {
+fn lives_find_the_former_faults() {
     // The search begins with a seed that has found the mutant.
     for (mutant, rule, first) in [
         (Mutant::NoHomes, "lost data", 3),
@@ -314,6 +325,9 @@ fn lives_find_the_former_faults_about_data() {
         (Mutant::Rules4, "lost data", 15),
         (Mutant::IgnoresDiskMark, "lost data", 9),
         (Mutant::ReadsAnywhere, "unread data", 4),
+        (Mutant::WaitsForItsTurn, "starved", 1),
+        (Mutant::ForgetsThePast, "late rollback", 1),
+        (Mutant::ForgetsThePast, "second run", 1),
     ] {
         MUTANT.set(Some(mutant));
         let found = (first..first + 200).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));

@@ -92,6 +92,7 @@ fn run_that_was_lost_is_a_finding_until_the_operator_repeats_it_or_does_without_
 fn slots_run_again_after_force_a_new_spec_or_a_scale_down_and_up_and_after_nothing_else() {
     for name in ["once", "retry"] {
         tell([2, 1], async |world, first| {
+            world.lock().may_repeat = true;
             let starts = async || {
                 let before = world.starts();
                 wait(15).await;
