@@ -1,6 +1,6 @@
 //! Which nodes can run the tasks of a service: constraints, platforms, reservations, and placement preferences.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use gossipd::api::{Capacity, Member};
@@ -170,11 +170,18 @@ impl Placement {
         has_platform && self.constraints().all(|(_, one)| one.is_met(member, rules))
     }
 
-    /// Where the preferences put each node. Nodes without a label are one group. Empty: there are no preferences.
+    /// Where the preferences put each node. Nodes without a label are one group. Empty: all nodes are in one group.
     pub(crate) fn groups(&self, members: &[&Member]) -> BTreeMap<NodeId, Vec<String>> {
-        let members = members.iter().filter(|_| !self.preferences.is_empty());
-        let value = |key: &str, member: &Member| label(key, member, Rules::V2).cloned().unwrap_or_default();
-        members.map(|member| (member.id, self.preferences.iter().map(|key| value(key, member)).collect())).collect()
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for key in &self.preferences {
+            let value = |member: &Member| label(key, member, Rules::V2).map_or("", String::as_str).to_owned();
+            let split: BTreeSet<_> = members.iter().map(|member| (groups.get(&member.id), value(member))).collect();
+            // A preference that splits no group changes no choice.
+            if split.len() > groups.values().collect::<BTreeSet<_>>().len().max(1) {
+                members.iter().for_each(|member| groups.entry(member.id).or_default().push(value(member)));
+            }
+        }
+        groups
     }
 }
 
@@ -255,7 +262,7 @@ mod tests {
             groups.values().collect::<BTreeSet<_>>().len()
         };
         assert_eq!((count("node.labels.zone"), spec("node.labels.zone").idle_preferences().count()), (2, 0));
-        assert_eq!((count("node.id"), spec("node.id").idle_preferences().collect::<Vec<_>>()), (1, vec!["node.id"]));
+        assert_eq!((count("node.id"), spec("node.id").idle_preferences().collect::<Vec<_>>()), (0, vec!["node.id"]));
     }
 
     #[test]

@@ -123,12 +123,17 @@ pub(super) fn check(spec: &Value, labels: &Labels) -> Result<(), String> {
     if is_used(spec) { expand_spec(spec, &Names::samples(labels)).map(drop) } else { Ok(()) }
 }
 
-/// What the planner spends on the name of a volume for one slot.
+/// Whether a text may be another one on each node.
+pub(crate) fn reads_node(text: &str) -> bool {
+    text.contains("{{") && syntax::parse(text).is_ok_and(|template| template.reads_node)
+}
+
+/// What the planner spends on the name of a volume for one slot. Without a loop, a template has fewer steps than bytes.
 fn weight(source: &str) -> usize {
-    match source.contains("{{").then(|| syntax::parse(source)) {
+    match source.split_once("{{") {
         None => 5,
-        Some(Ok(template)) if template.is_basic => source.len(),
-        Some(_) => source.len().max(NAME_STEPS),
+        Some((_, templates)) if templates.contains("range") => 10 * NAME_STEPS,
+        Some(_) => source.len(),
     }
 }
 

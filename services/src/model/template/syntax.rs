@@ -91,6 +91,8 @@ pub(super) struct Template<'a> {
     pub(super) is_basic: bool,
     /// See [`functions::has_precision`].
     pub(super) has_precision: bool,
+    /// The template may reach the values of the node: by their name, or through the dot or `$` as a whole.
+    pub(super) reads_node: bool,
 }
 
 /// # Errors
@@ -104,6 +106,7 @@ pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
         variables: vec!["$"],
         is_basic: true,
         has_precision: false,
+        reads_node: false,
     };
     let nodes = parser.nodes().and_then(|(nodes, ending)| match ending {
         Ending::Text => Ok(nodes),
@@ -113,6 +116,7 @@ pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
         nodes: nodes.map_err(|reason| invalid(parser.source, &reason))?,
         is_basic: parser.is_basic,
         has_precision: parser.has_precision,
+        reads_node: parser.reads_node,
     })
 }
 
@@ -127,6 +131,7 @@ struct Parser<'a> {
     variables: Vec<&'a str>,
     is_basic: bool,
     has_precision: bool,
+    reads_node: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -280,6 +285,7 @@ impl<'a> Parser<'a> {
         Ok(Some(match self.next()? {
             Token::Literal(value) => Operand::Literal(value),
             Token::Path(path) => {
+                self.reads_node |= matches!(path, "." | "$") || path.contains(".Node");
                 let mut parts = path.split('.');
                 let variable = parts.next().unwrap_or_default();
                 if !variable.is_empty() {

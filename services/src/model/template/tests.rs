@@ -84,7 +84,7 @@ fn texts_of_a_spec_share_one_budget_and_names_have_a_small_one() {
         (volumes("data", 4), 10_000, ""),
         (volumes("data-{{.Task.Slot}}", 1), 10_000, ""),
         (volumes("data", 5), 10_000, "up to 8000 replicas"),
-        (volumes(short, 1), 401, "up to 400 replicas"),
+        (volumes(short, 1), 41, "up to 40 replicas"),
     ] {
         container["Image"] = "nginx".into();
         let spec = json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": container }, "Mode": { "Replicated": { "Replicas": replicas } } });

@@ -6,6 +6,7 @@
 //! ```
 //! Agents of 0.3.0 ignore these endpoints. A new field needs a default.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
@@ -23,6 +24,9 @@ use crate::model::past::Past;
 const PAGE_BYTES: usize = 16 * 1024;
 /// Pages of one node without the facts that gossipd 0.4.0 lacks, at most: some 10,000 volumes.
 const PAGES_MAX: usize = 48;
+
+/// The absent machines that a reader takes from one announcement, at most: those with the latest changes.
+const ABSENT_MAX: usize = 256;
 
 /// A task of a node that has left or was removed. Its container may still write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,7 +123,16 @@ impl Announcement {
         let mut pages = pages.peekable();
         let sum: u64 = pages.peek()?.get(SUM_LABEL)?.parse().ok()?;
         let text: String = pages.filter_map(|labels| labels.get(VOLUMES_LABEL)).map(String::as_str).collect();
-        if fnv1a(text.bytes()) == sum { serde_json::from_str(&text).ok() } else { None }
+        if fnv1a(text.bytes()) == sum { serde_json::from_str(&text).ok().map(Self::limited) } else { None }
+    }
+
+    /// Without what would make the work of the planner unbounded.
+    fn limited(mut self) -> Self {
+        let mut absent = Vec::from_iter(self.absent);
+        absent.sort_by_key(|(_, machine)| Reverse(machine.version));
+        self.absent = absent.into_iter().take(ABSENT_MAX).collect();
+        self.absent.values_mut().chain([&mut self.machine]).for_each(Machine::limit);
+        self
     }
 }
 

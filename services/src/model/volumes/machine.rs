@@ -185,6 +185,13 @@ impl Machine {
         !self.volumes.is_empty() || !self.removed.is_empty()
     }
 
+    /// Drops what no agent keeps of its machine, the oldest first. The planner's work grows with it.
+    pub(super) fn limit(&mut self) {
+        let present = self.volumes.values_mut().map(|volume| &mut volume.uses);
+        present.chain(self.removed.values_mut()).for_each(|uses| _ = uses.drain(..uses.len().saturating_sub(USES_MAX)));
+        self.former.drain(..self.former.len().saturating_sub(FORMER_MAX));
+    }
+
     /// Takes the list of the engine. `is_coming`: whether a task is about to create a volume that the list lacks.
     pub(crate) fn set_listed(&mut self, inventory: &Inventory, is_coming: impl Fn(&str) -> bool, stamp: u64) {
         let before = std::mem::replace(&mut self.folder, inventory.folder);

@@ -78,8 +78,9 @@ impl<'a> Search<'a> {
     pub(super) fn copies(&self, source: &str, slot: u32) -> Vec<Copy<'a>> {
         let nodes: BTreeSet<_> =
             self.machines().iter().map(|(node, _)| node).chain(self.tasks.keys().copied()).collect();
+        let (name_on, unknown) = (self.volumes.names(source, slot), Machine::default());
         let copy = |node: NodeId| {
-            let name = self.name(source, slot, node);
+            let name = name_on(node, self.machines().get(node).unwrap_or(&unknown));
             let (volume, is_given_up) = (self.machines().volume(node, &name), self.machines().is_given_up(node, &name));
             let is_watched = self.view.is_up(node) && self.view.nodes.get(&node).is_some_and(|node| node.is_worker);
             let is_empty = is_watched && volume.is_some_and(|volume| volume.is_empty);

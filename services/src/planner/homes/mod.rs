@@ -30,7 +30,7 @@ use gossipd::record::{Availability, NodeId};
 
 use super::plan::{Service, Task, View};
 use crate::model::task::{ServiceRef, State, TaskName};
-use crate::model::template::Names;
+use crate::model::template::{Names, reads_node};
 use crate::model::volumes::announcement::Ending;
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::lines::Record;
@@ -99,7 +99,13 @@ impl Volumes {
 
     /// The copy that a slot has used last.
     pub(crate) fn last<'a>(&self, machines: &'a Machines, source: &str, slot: u32) -> Option<Record<'a>> {
-        machines.last((&self.service.name, slot), |node, machine| self.name(source, slot, node, machine))
+        machines.last((&self.service.name, slot), self.names(source, slot))
+    }
+
+    /// [`Self::name`] for many machines. Few names depend on the machine.
+    fn names<'a>(&'a self, source: &'a str, slot: u32) -> impl Fn(NodeId, &Machine) -> String + 'a {
+        let common = (!reads_node(source)).then(|| self.plain_name(source, slot));
+        move |node, machine| common.clone().unwrap_or_else(|| self.name(source, slot, node, machine))
     }
 }
 

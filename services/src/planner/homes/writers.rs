@@ -1,5 +1,6 @@
 //! What a slot needs for one volume that it writes: rules 1 and 2.
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,8 @@ pub(super) struct Ledger<'a> {
     pub(super) pasts: BTreeMap<u32, Past<'a>>,
     /// The copies that slots have, or are about to get.
     pub(super) taken: BTreeMap<Place, BTreeSet<u32>>,
+    /// The name of the volume of each slot, on no machine in particular.
+    names: OnceCell<BTreeMap<u32, String>>,
 }
 
 #[derive(Debug)]
@@ -82,7 +85,7 @@ impl<'a> Search<'a> {
                 taken.entry(place.clone()).or_default().insert(*slot);
             }
         }
-        Ledger { source, pasts, taken }
+        Ledger { source, pasts, taken, names: OnceCell::new() }
     }
 
     pub(super) fn need(&self, ledger: &Ledger<'a>, slot: u32) -> Need {
@@ -95,9 +98,10 @@ impl<'a> Search<'a> {
 
     /// The slots that mount the same volume as this slot would, with what is known of them.
     fn namesakes<'b>(&self, ledger: &'b Ledger<'a>, slot: u32) -> impl Iterator<Item = (u32, &'b Past<'a>)> {
-        let name = self.volumes.plain_name(ledger.source, slot);
+        let name = |slot: &u32| (*slot, self.volumes.plain_name(ledger.source, *slot));
+        let names = ledger.names.get_or_init(|| ledger.pasts.keys().map(name).collect());
         let all = ledger.pasts.iter().map(|(slot, past)| (*slot, past));
-        all.filter(move |(other, _)| self.volumes.plain_name(ledger.source, *other) == name)
+        all.filter(move |(other, _)| names.get(other) == names.get(&slot))
     }
 
     /// A slot that has never run takes the copy of another service, or else data that no slot has.

@@ -19,6 +19,9 @@ const BACKOFF_MS_MIN: u64 = 1_000;
 /// meanwhile.
 const MOVE_DOUBLINGS_MAX: u32 = 9;
 
+/// The containers in the subnet of a node.
+const CONTAINERS_MAX: usize = 253;
+
 /// What a node has when a service looks for a place.
 struct Load {
     /// Failed and deferred tasks of the service's present version.
@@ -49,7 +52,10 @@ impl Planner<'_> {
     /// take it until they have ended.
     pub(super) fn slots(&self) -> Vec<u32> {
         let Mode::Replicated(replicas) = self.service.mode else { return Vec::new() };
-        let Some(job) = &self.service.job else { return (1..=replicas).collect() };
+        // The search for the homes of a slot is costly, and no further task could run.
+        let room = self.service.volumes.as_ref().and_then(|_| self.view.nodes.len().checked_mul(CONTAINERS_MAX));
+        let room = room.unwrap_or(usize::MAX);
+        let Some(job) = &self.service.job else { return (1..=replicas).take(room).collect() };
         let restart = self.service.restart;
         let is_last =
             |task: &&&Task| task.version == self.service.version && !restart.follows(task.state, task.failures);
@@ -57,7 +63,9 @@ impl Planner<'_> {
         let is_over = |slot: &u32| self.is_done(*slot) || self.has_run(*slot) && self.in_slot(*slot).next().is_none();
         let closed = self.past.runs.0.keys().copied().filter(is_over).chain(finished).collect();
         let earlier = self.live.iter().filter(|task| task.version < self.service.version).count();
-        job.open_slots(replicas, &closed).take((job.concurrent_max as usize).saturating_sub(earlier)).collect()
+        job.open_slots(replicas, &closed)
+            .take((job.concurrent_max as usize).saturating_sub(earlier).min(room))
+            .collect()
     }
 
     /// Whether a task may move to a node: none of the service has failed there, or that was long ago.
