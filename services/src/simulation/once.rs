@@ -1,7 +1,10 @@
 //! Stories about tasks that run once, or until their first success. "No record" is not "it never happened".
 
+use std::time::Duration;
+
 use gossipd::record::Availability;
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::Shared;
 use super::life::Fault;
@@ -36,6 +39,36 @@ fn one_shot_task_runs_to_its_end_once_whatever_its_node_suffers() {
             wait(15).await;
             assert_eq!((world.starts(), completed(world), world.finding_with(0, "")), (1, 1, None), "{fault:?}");
             assert_eq!(first.ps("once").await, ["complete: "]);
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn one_shot_task_runs_once_if_its_node_is_cut_off_at_any_moment_of_its_start() {
+    for (delay_ms, seconds) in (0..240).step_by(20).zip([8, 40].into_iter().cycle()) {
+        tell([3, 1], async |world, first| {
+            first.deploy(&spec("once", 1, 1)).await.unwrap();
+            let claimant =
+                || world.lock().tables(0).tasks().first().map(|task| usize::from(task.node.as_bytes()[0] - 1));
+            while claimant().is_none() {
+                sleep(Duration::from_millis(1)).await;
+            }
+            sleep(Duration::from_millis(100 + delay_ms)).await;
+            world.have(claimant().unwrap(), Fault::Partition, seconds).await;
+            wait(20).await;
+            assert_eq!((world.starts(), completed(world)), (1, 1), "{delay_ms} ms, {seconds} s");
+        });
+    }
+}
+
+#[test]
+fn one_shot_task_whose_container_cannot_be_created_on_a_full_disk_runs_on_another_node() {
+    for full in 0..2 {
+        tell([2, 1], async |world, first| {
+            world.begin(full, Fault::FullEngineDisk);
+            first.deploy(&spec("once", 1, 2)).await.unwrap();
+            assert!(world.within(20, |world| completed(world) == 2).await);
         });
     }
 }

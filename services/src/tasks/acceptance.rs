@@ -2,32 +2,67 @@
 //! cut off, or be back with old news. Otherwise they start another task, perhaps with another volume.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use gossipd::api::Member;
 use gossipd::record::{NodeId, Role, Status};
+use tokio::time::sleep;
 
 use super::container::{MESH_WAIT, TaskContainer};
-use crate::cluster::ListedTask;
+use crate::cluster::{ListedTask, Tables};
 use crate::model::mutants::Mutant;
+use crate::model::past::Run;
+
+/// Pause between two questions. After it, a node that was cut off has the news of the others.
+const RETRY: Duration = Duration::from_secs(2);
 
 impl TaskContainer {
-    /// Whether this task may begin to write, or to do work that is done once. The other nodes have to know of it: this node may just have been cut off, or back with old
-    /// news. Otherwise they start another task, perhaps with another volume.
-    pub(crate) async fn is_accepted(&self, me: NodeId, address: Option<IpAddr>) -> bool {
+    /// Publishes the task. Returns whether it may begin.
+    pub(crate) async fn is_accepted(&self, me: NodeId) -> bool {
+        self.is_confirmed(None).await && !self.has_rival(&self.access.tables.snapshot(), me)
+    }
+
+    /// The same for an only run whose record has its container. A node that has heard this record counts the run as begun, so to give up
+    /// would cost the run. This waits for the confirmation, unless another task comes first.
+    pub(super) async fn wait_until_accepted(&self, me: NodeId, address: IpAddr) -> bool {
+        let mut was_confirmed = true;
+        loop {
+            let is_confirmed = self.is_confirmed(Some(address)).await;
+            if self.has_rival(&self.access.tables.snapshot(), me) {
+                return false;
+            }
+            if std::mem::replace(&mut was_confirmed, is_confirmed) && is_confirmed {
+                return true;
+            }
+            tokio::select! {
+                biased;
+                () = self.cancelled.notified() => return false,
+                () = sleep(RETRY) => {}
+            }
+        }
+    }
+
+    /// Publishes the task. Returns whether enough nodes have its record.
+    async fn is_confirmed(&self, address: Option<IpAddr>) -> bool {
         let Ok(unconfirmed) = self.publish(address, false, Vec::new(), Some(MESH_WAIT)).await else { return false };
         let tables = self.access.tables.snapshot();
-        let members = || tables.members.iter().filter(|member| member.status != Status::Left);
-        let is_told = |node| !unconfirmed.contains(&node) || Mutant::StartsUnconfirmed.is_active();
+        let is_told = |member: &&Member| {
+            member.status == Status::Ready
+                && (!unconfirmed.contains(&member.id) || Mutant::StartsUnconfirmed.is_active())
+        };
         // The told members among some, and all of these.
         let count = |is_meant: fn(&Member) -> bool| {
-            let meant = || members().filter(|member| is_meant(member));
-            (meant().filter(|member| member.status == Status::Ready && is_told(member.id)).count(), meant().count())
+            let meant = || tables.members.iter().filter(|member| member.status != Status::Left && is_meant(member));
+            (meant().filter(is_told).count(), meant().count())
         };
         let [(told, all), (told_managers, managers)] =
             [count(|_| true), count(|member| member.role == Some(Role::Manager))];
-        // Of two halves, the planner lets only the half with most managers start such a task.
-        let has_most = !self.is_only_run || 2 * told > all || 2 * told_managers > managers;
-        let has_run = self.is_only_run && tables.tasks().iter().any(|task| self.is_earlier_run(task));
+        // Of two halves, the planner lets only the half with most managers start an only run.
+        2 * told >= all && (!self.is_only_run || 2 * told > all || 2 * told_managers > managers)
+    }
+
+    /// Whether another task has the place of this task, or its service is gone.
+    fn has_rival(&self, tables: &Tables, me: NodeId) -> bool {
         let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
         let is_gone = |service: &str| tables.services.find(service).is_none();
         let is_rival = |task: &ListedTask| {
@@ -40,14 +75,20 @@ impl TaskContainer {
                 && !Mutant::IgnoresTwin.is_active()
         };
         let mut others = tables.tasks().iter().filter(|task| task.node != me && is_up(task.node));
-        let has_rival = others.any(|task| task.record.state.has_begun() && is_rival(task));
-        2 * told >= all && has_most && !has_rival && !has_run && !is_gone(&self.service.id)
+        others.any(|task| task.record.state.has_begun() && is_rival(task))
+            || is_gone(&self.service.id)
+            || self.is_only_run && self.has_earlier_run(tables)
     }
 
     /// Whether another task has been the run that this task would be.
-    fn is_earlier_run(&self, task: &ListedTask) -> bool {
-        let (own, other) = (&self.record, &task.record);
-        let is_same = (other.slot, other.version) == (own.slot, own.version) && other.cut >= own.cut;
-        task.service_id == self.service.id && task.name != self.name && is_same && other.container.is_some()
+    fn has_earlier_run(&self, tables: &Tables) -> bool {
+        let own = &self.record;
+        let is_run = |ListedTask { name, service_id, record: other, .. }: &ListedTask| {
+            let is_same = (other.slot, other.version) == (own.slot, own.version) && other.cut >= own.cut;
+            *service_id == self.service.id && *name != self.name && is_same && other.container.is_some()
+        };
+        let present = tables.services.with_id(&self.service.id).filter(|one| one.version == own.version);
+        present.is_some_and(|one| tables.past(one).run(own.slot) > Some(Run::Begun))
+            || tables.tasks().iter().any(is_run)
     }
 }

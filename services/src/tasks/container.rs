@@ -345,8 +345,8 @@ impl TaskContainer {
             // run before it begins.
             if !self.is_only_run {
                 self.publish(Some(address), false, Vec::new(), None).await?;
-            } else if !self.is_accepted(place.node, Some(address)).await {
-                return Err(anyhow!("the other nodes have not confirmed it").context(Interrupted));
+            } else if !self.wait_until_accepted(place.node, address).await {
+                return Err(anyhow!("another task has come first").context(Interrupted));
             }
         }
         let started = self.access.engine.start(&container).await;

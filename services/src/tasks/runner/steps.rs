@@ -185,7 +185,7 @@ impl Steps {
                     ready = needs.get(&task) => ready?,
                 };
                 if asks {
-                    if !task.is_accepted(needs.place.node, None).await {
+                    if !task.is_accepted(needs.place.node).await {
                         return Ok(None);
                     }
                     let _ = results.send(Done::Accepted { id: id.clone() }).await;
