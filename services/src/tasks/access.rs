@@ -31,6 +31,16 @@ impl fmt::Display for Interrupted {
     }
 }
 
+/// The error of a task that the platform has kept from starting, with the reason. Another task tries again, if possible on another node.
+#[derive(Debug)]
+pub(super) struct Deferred(pub(super) String);
+
+impl fmt::Display for Deferred {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Access {
     pub(super) daemon: Arc<dyn Daemon>,

@@ -31,7 +31,7 @@ use gossipd_core::reserved::TASK_LABEL;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::access::{Access, Interrupted};
+use super::access::{Access, Deferred, Interrupted};
 use super::exit::{EXIT_TIMEOUT, Exit, Witness, exit_of, unhealthy};
 use super::expected_volumes::{Expected, check_volumes};
 use super::files::ReadyFiles;
@@ -58,6 +58,8 @@ pub(super) const MESH_WAIT: Duration = Duration::from_secs(5);
 const PORT_WAIT: Duration = Duration::from_secs(10);
 /// How long a task waits for its login at the registry.
 const LOGIN_WAIT: Duration = Duration::from_secs(10);
+/// Pause before another task of a one-shot slot, after a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
 /// Interval of looking whether a container is ready.
 const READY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -332,7 +334,15 @@ impl TaskContainer {
         let address = chosen.as_ref().map(|held| held.address).or(place.host);
         let address = address.context("this node has no address for its tasks")?;
         check_volumes(&*self.access.engine, self.volumes.iter().filter(|one| one.exists)).await?;
-        let container = self.create(task, files, place, address).await?;
+        let created = self.create(task, files, place, address).await;
+        if let (true, Err(error)) = (self.is_only_run, &created)
+            && let Ok(Some(_)) = self.access.engine.full_disk().await
+        {
+            // A failure would be the result of the run.
+            sleep(FULL_DISK_PAUSE).await;
+            return Err(anyhow::Error::msg(Deferred(format!("{error:#}"))));
+        }
+        let container = created?;
         // The engine may have started again with another disk in between.
         check_volumes(&*self.access.engine, self.volumes.iter()).await?;
         if self.is_alone {

@@ -156,7 +156,7 @@ pub(crate) struct Task {
     pub(crate) is_ready: bool,
     /// Its container has started, or may have.
     pub(crate) has_container: bool,
-    /// It has not started, as no manager could send its secrets. That is no failure, but another node may have them.
+    /// The platform has kept it from starting: no manager could send its secrets, or a disk is full. That is no failure, but another node may do better.
     pub(crate) is_deferred: bool,
     /// The [`fingerprint`](crate::model::equality::fingerprint) of the spec that it runs.
     pub(crate) runs: Option<u64>,

@@ -1,7 +1,6 @@
 //! Steps: what takes time runs in a task of its own, and its result comes back through a channel.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +22,7 @@ use crate::model::protocol::Rules;
 use crate::model::task::State;
 use crate::model::template::Expanded;
 use crate::model::volumes::inventory::{Inventory, Questions};
-use crate::tasks::access::{Access, Interrupted};
+use crate::tasks::access::{Access, Deferred, Interrupted};
 use crate::tasks::container::{Place, STOP_RETRY, Started, Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
 use crate::tasks::expected_volumes::Expected;
@@ -59,7 +58,7 @@ pub(super) enum Done {
         id: String,
         exit: Exit,
     },
-    /// The task lacks a secret or a config, and no manager could send it.
+    /// See [`Deferred`].
     Deferred {
         id: String,
         reason: String,
@@ -302,22 +301,12 @@ async fn conclude(task: &TaskContainer, done: Result<Done>) -> Done {
         Err(error) => (task.name.clone(), task.access.classify(error).await),
     };
     let exit = |state| Exit { state, error: Some(format!("{error:#}")), code: None };
-    if error.is::<NoSender>() {
+    if error.is::<Deferred>() {
         Done::Deferred { id, reason: format!("{error:#}") }
     } else if error.is::<Interrupted>() {
         Done::Ended { id, exit: exit(State::Shutdown) }
     } else {
         Done::Failed { id, exit: exit(State::Failed) }
-    }
-}
-
-/// The error of a task whose blob no manager could send during its wait.
-#[derive(Debug)]
-struct NoSender(NotArrived);
-
-impl fmt::Display for NoSender {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 
@@ -345,7 +334,7 @@ impl Needs {
         let had_sender = has_sender();
         self.fetch(task).await.map_err(|error| match error.downcast::<NotArrived>() {
             Ok(error) if had_sender && has_sender() => error.into(),
-            Ok(error) => anyhow::Error::msg(NoSender(error)),
+            Ok(error) => anyhow::Error::msg(Deferred(error.to_string())),
             Err(error) => error,
         })
     }
