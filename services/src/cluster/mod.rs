@@ -254,16 +254,20 @@ impl Tables {
             .filter(|mtu| *mtu < CONTAINER_MTU && !membership.uses_host_network())
     }
 
-    /// Whether this node makes the writes for which one manager is enough. It has one of the latest agents, which know all specs.
-    pub(crate) fn decides(&self, me: NodeId) -> bool {
+    /// The place of this node in the order in which managers make the writes for which one manager is enough. Those with the latest agents, which
+    /// know all specs, come first. None: it makes no such writes.
+    pub(crate) fn turn(&self, me: NodeId) -> Option<usize> {
         let workers = self.workers();
         let is_manager = |member: &&Member| placement::acts_as_manager(member) && member.status == Status::Ready;
-        let managers = self
-            .members
-            .iter()
-            .filter(is_manager)
-            .filter(|one| one.id == me && !self.is_mute(me) || workers.contains(&one.id));
-        managers.min_by_key(|member| (Reverse(placement::agent(member)), member.id)).is_some_and(|one| one.id == me)
+        let can_write = |one: &&Member| one.id == me && !self.is_mute(me) || workers.contains(&one.id);
+        let mut managers: Vec<_> = self.members.iter().filter(is_manager).filter(can_write).collect();
+        managers.sort_by_key(|member| (Reverse(placement::agent(member)), member.id));
+        managers.iter().position(|one| one.id == me)
+    }
+
+    /// Whether this node has the first [turn](Self::turn).
+    pub(crate) fn decides(&self, me: NodeId) -> bool {
+        self.turn(me) == Some(0)
     }
 
     /// The rules that the agents of all nodes know, also of those that are down ([`Member::services_agent`]). A node without a number has

@@ -43,6 +43,19 @@ fn update_that_has_ended_is_not_rolled_back_after_a_crash_and_the_return_of_a_ma
 }
 
 #[test]
+fn update_that_fails_is_rolled_back_by_the_next_manager_if_the_first_manager_does_not_act() {
+    tell([3, 3], async |world, _| {
+        let (mut careful, last) = (spec("careful", 1, 1), world.operator(2).unwrap());
+        last.deploy(&careful).await.unwrap();
+        world.calm().await;
+        world.begin(0, Fault::Deaf);
+        careful["TaskTemplate"]["ContainerSpec"]["Image"] = BROKEN_IMAGE.into();
+        last.deploy(&careful).await.unwrap();
+        assert!(world.within(40, |_| last.api.writes.service("careful").unwrap().is_rollback).await);
+    });
+}
+
+#[test]
 fn update_that_fails_while_a_machine_is_down_is_rolled_back() {
     for count in [0, 1, 3] {
         tell([3, 1], async |world, first| {

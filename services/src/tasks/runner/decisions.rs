@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::memory::Memory;
 use super::own_tasks::{OwnTask, OwnTasks};
 use super::registers::Registers;
+use super::rollbacks::Rollbacks;
 use crate::cluster::{ListedTask, Tables, view};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
@@ -19,7 +20,7 @@ use crate::model::problem::Problem;
 use crate::model::protocol::Rules;
 use crate::model::record::TaskRecord;
 use crate::model::resources::Resources;
-use crate::model::service::{Mode, OnFailure};
+use crate::model::service::Mode;
 use crate::model::task::State;
 use crate::model::volumes::announcement::{Ending, Hearsay};
 use crate::planner::advice::{self, Advice};
@@ -28,8 +29,7 @@ use crate::planner::departures::Departures;
 use crate::planner::homes::Place;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Obstacle, Plan, Service, Task, View, ends_update, has_failed, is_updating, obstacles, orphans, past,
-    plan_with_turns, remarks,
+    Action, Obstacle, Plan, Service, Task, View, ends_update, obstacles, orphans, past, plan_with_turns, remarks,
 };
 use crate::planner::service::{self, Version};
 use crate::planner::turns::Turns;
@@ -191,7 +191,8 @@ impl Decisions {
             storage: &storage,
         };
         let mut problems = std::mem::take(&mut self.are_problems_old).then(Problems::default);
-        let (mut decided, decides, mut turns) = (Decided::default(), tables.decides(me), Vec::new());
+        let (mut decided, mut turns, turn) = (Decided::default(), Vec::new(), tables.turn(me));
+        let decides = turn == Some(0);
         let members = || tables.members.iter().filter(|member| member.status != Status::Left);
         let with_tasks: BTreeSet<_> = tasks.iter().map(|task| &task.service).collect();
         let needs_plan = |one: &&Arc<Document>| one.spec.mode != Mode::Replicated(0) || with_tasks.contains(&one.id);
@@ -211,7 +212,7 @@ impl Decisions {
             decided.registers.extend(noted.into_iter().map(|(name, value)| (name, Some(value))));
             decided
                 .rollbacks
-                .extend(self.rollbacks.is_due(view, &service, document, decides).then(|| Arc::clone(document)));
+                .extend(self.rollbacks.is_due(view, &service, document, turn).then(|| Arc::clone(document)));
             problems.iter_mut().for_each(|problems| problems.add(view, &service, &document.name));
             let Plan { actions, turns: nodes } = plan_with_turns(view, &service);
             decided.actions.extend(actions.into_iter().map(|action| (Some(Arc::clone(document)), action)));
@@ -234,40 +235,6 @@ impl Decisions {
         decided.actions.retain(|(_, action)| action.task().is_none_or(|task| own.get(task).is_some()));
         decided.registers.append(&mut self.registers.due);
         decided
-    }
-}
-
-/// The updates that this node may have to roll back.
-#[derive(Debug, Default)]
-pub(super) struct Rollbacks {
-    /// The services whose update is under way.
-    updating: BTreeSet<String>,
-    /// The services whose earlier spec this node brings back, with the index of the spec that has failed.
-    begun: BTreeMap<String, u64>,
-}
-
-impl Rollbacks {
-    /// Whether this node rolls the update of a service back now. `decides`: see [`Tables::decides`].
-    fn is_due(&mut self, view: View<'_>, service: &Service, document: &Document, decides: bool) -> bool {
-        let (id, index) = (&document.id, document.index);
-        let may_roll_back = decides && !document.is_rollback && service.on_failure == OnFailure::Rollback;
-        let has_begun = self.updating.remove(id);
-        may_roll_back
-            && service.past.updated_ms.is_none()
-            && is_updating(view, service, has_begun)
-            && self.updating.insert(id.clone())
-            && has_failed(view, service)
-            && self.begun.insert(id.clone(), index) != Some(index)
-    }
-
-    /// The rollback of a service was not written, so it is due again.
-    pub(super) fn repeat(&mut self, service: &str) {
-        self.begun.remove(service);
-    }
-
-    fn retain(&mut self, exists: impl Fn(&str) -> bool) {
-        self.updating.retain(|id| exists(id));
-        self.begun.retain(|id, _| exists(id));
     }
 }
 

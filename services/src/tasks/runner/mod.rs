@@ -13,6 +13,7 @@
 //! | [`uses`] | none: it records which slots use which volumes |
 //! | [`decisions`] | what the planner needs from one pass to the next |
 //! | [`memory`] | what has happened to each service |
+//! | [`rollbacks`] | the updates that are under way |
 //! | [`registers`] | which registers are due |
 //! | [`worker_lease`] | the endpoint that says that this node can run tasks |
 //! | [`steps`] | none: it starts what takes time |
@@ -68,6 +69,7 @@ mod memory;
 mod own_tasks;
 mod own_volumes;
 mod registers;
+mod rollbacks;
 mod steps;
 mod survey;
 mod uses;
