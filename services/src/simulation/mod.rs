@@ -15,6 +15,7 @@
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
 //! | [`once`] | stories about tasks that run once, or until their first success |
 //! | [`updates`] | stories about the end of an update |
+//! | [`costs`] | the work that one spec, record or announcement can cause |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
@@ -38,6 +39,7 @@
 mod advice;
 mod checks;
 mod copies;
+mod costs;
 mod data;
 mod enduring;
 mod engine;
