@@ -33,7 +33,7 @@
 //! 10. While one machine has a fault, the others run a new service, and complete or roll back an update. A completed update stays.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
-//! about a second on one core. `100..200:25` asks for 25 steps.
+//! some seconds on one core. `100..200:25` asks for 25 steps.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
 mod advice;
