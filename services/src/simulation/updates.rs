@@ -12,7 +12,7 @@ async fn state(world: &Shared) -> [String; 2] {
     let request = Request::with_parameters(&[]);
     let service = world.operator(0).unwrap().api.service("careful", &request).await.ok().unwrap();
     [&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], &service["UpdateStatus"]["State"]]
-        .map(|text| text.as_str().unwrap().to_owned())
+        .map(|text| text.as_str().unwrap_or_default().to_owned())
 }
 
 #[test]
@@ -40,6 +40,21 @@ fn update_that_has_ended_is_not_rolled_back_after_a_crash_and_the_return_of_a_ma
             assert_eq!(state(world).await, ["life:2", "completed"], "{count} {is_manager_away}");
         });
     }
+}
+
+/// Docker's client stops waiting when it reads that an update is complete.
+#[test]
+fn scale_after_the_end_of_an_update_is_not_shown_as_complete_before_its_tasks_run() {
+    tell([2, 1], async |world, first| {
+        for stamp in 1..=2 {
+            first.deploy(&spec("careful", stamp, 1)).await.unwrap();
+            wait(10).await;
+        }
+        first.scale("careful", 3).await.unwrap();
+        assert_eq!(state(world).await, ["life:2", ""]);
+        wait(5).await;
+        assert_eq!(state(world).await, ["life:2", "completed"]);
+    });
 }
 
 #[test]

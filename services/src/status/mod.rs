@@ -22,6 +22,7 @@ use crate::cluster::view::ViewData;
 use crate::cluster::{ListedTask, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
+use crate::model::equality::replaces_tasks;
 use crate::model::past::Run;
 use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
@@ -237,6 +238,10 @@ impl Listing {
                 // Earlier, the client would not watch the tasks for a while.
                 monitor_ms: document.spec.update_config(document.is_rollback).monitor_ms,
                 now_ms: now_unix_ms(),
+                is_last_write: service.past.updated_ms.is_some()
+                    && document.previous.as_ref().is_some_and(|previous| {
+                        replaces_tasks(previous, &document.content, &|name| self.tables.network_id(name))
+                    }),
             };
             let (running, desired) = (progress.running.len(), progress.wanted);
             return ServiceStatus { running, desired, completed: 0, update: progress.status(document) };

@@ -36,6 +36,8 @@ pub(super) struct Progress<'a> {
     /// How long clients watch new tasks.
     pub(super) monitor_ms: u64,
     pub(super) now_ms: u64,
+    /// The update has ended, and the service was not written since.
+    pub(super) is_last_write: bool,
 }
 
 impl<'a> Progress<'a> {
@@ -109,7 +111,16 @@ impl<'a> Progress<'a> {
         let failed = self.failures();
         let tolerates = self.service.on_failure == OnFailure::Continue
             || failed.len() * 100 <= self.wanted * self.service.failures_percent_max as usize;
-        let completed = self.service.past.updated_ms.or_else(|| self.completed_ms(tolerates));
+        let ended_ms = self.service.past.updated_ms;
+        let completed = if self.is_last_write {
+            ended_ms.or_else(|| self.completed_ms(tolerates))
+        } else {
+            self.completed_ms(tolerates)
+        };
+        // As on a Swarm, a later write has no update. A client that has scaled the service would not wait for its tasks otherwise.
+        if ended_ms.is_some() && completed.is_none() && self.finished.is_empty() {
+            return None;
+        }
         let rolls_back = self.service.on_failure == OnFailure::Rollback && !document.is_rollback;
         let grace_ms = if rolls_back { ROLLBACK_GRACE_MS } else { 0 };
         let is_new = |task: &&&ListedTask| task.record.version == self.service.version;
@@ -198,6 +209,7 @@ mod tests {
             finished: Vec::new(),
             monitor_ms: 5_000,
             now_ms,
+            is_last_write: true,
         };
         progress.status(&document).unwrap().state
     }
