@@ -43,6 +43,7 @@ mod cluster;
 mod docker;
 mod documents;
 mod encryption;
+mod ends;
 mod etcd;
 mod faults;
 mod host;
