@@ -22,7 +22,7 @@ use crate::tasks::runner;
 
 const OBJECTS: [&str; 9] = ["web", "web2", "inner", "global", "volume", "folder", "folder2", "job", NETWORK];
 /// The kinds of services in a life with volumes only. Its faults meet a writer more often.
-const WITH_VOLUMES: [&str; 5] = ["volume", "volume", "volume", "sharer", "reader"];
+pub(super) const WITH_VOLUMES: [&str; 5] = ["volume", "volume", "volume", "sharer", "reader"];
 /// The kinds of services in a life whose tasks end by themselves, and whose updates are rolled back.
 const WITH_ENDS: [&str; 6] = ["once", "once", "retry", "job", "careful", "web"];
 /// How long faults last, in seconds.
@@ -235,9 +235,13 @@ impl Shared {
 
     /// Returns after so many steps, or when a rule was broken.
     pub(super) async fn live(&self, steps: u32) {
+        let objects = [&OBJECTS[..], &WITH_ENDS, &WITH_ENDS, &WITH_VOLUMES, &WITH_VOLUMES][self.lock().below(5)];
+        self.live_with(objects, steps, true).await;
+    }
+
+    /// The same with these kinds of services. `may_endure`: some rounds end with a [lasting fault](Self::endure).
+    pub(super) async fn live_with(&self, objects: &[&'static str], steps: u32, may_endure: bool) {
         let mut faults = JoinSet::new();
-        let objects: &[&str] =
-            [&OBJECTS[..], &WITH_ENDS, &WITH_ENDS, &WITH_VOLUMES, &WITH_VOLUMES][self.lock().below(5)];
         let machines = self.lock().machines.len();
         let managers = self.lock().managers;
         for step in 1..=steps {
@@ -263,7 +267,7 @@ impl Shared {
                 self.calm().await;
                 self.review_copies().await;
                 self.settle().await;
-                let endures = self.lock().below(3) == 0;
+                let endures = may_endure && self.lock().below(3) == 0;
                 if endures && self.lock().broken.is_none() {
                     self.endure().await;
                 }

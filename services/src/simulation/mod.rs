@@ -57,6 +57,7 @@ mod updates;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::os::unix::net::UnixListener;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -256,6 +257,13 @@ fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
 
 /// Runs a story. Returns its trace, and the rule that it has broken.
 fn run(seed: u64, shape: Shape, story: impl AsyncFnOnce(&Shared)) -> (Vec<String>, Option<String>) {
+    run_boxed(seed, shape, Box::new(|world| Box::pin(async move { story(&world).await })))
+}
+
+type Story<'a> = Box<dyn FnOnce(Shared) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
+
+/// The compiler makes one copy of this function, not one for each story.
+fn run_boxed(seed: u64, shape: Shape, story: Story<'_>) -> (Vec<String>, Option<String>) {
     // The agents sync their files, which takes no time in memory.
     let disk = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let (path, unused) = (disk.path().join("unused"), Builder::new_current_thread().enable_all().build().unwrap());
@@ -274,7 +282,7 @@ fn run(seed: u64, shape: Shape, story: impl AsyncFnOnce(&Shared)) -> (Vec<String
         });
         (0..shape.machines).for_each(|machine| world.start_agent(machine));
         let _witness = Witness(world.clone());
-        story(&world).await;
+        story(world.clone()).await;
         world
     });
     drop(runtime);
@@ -315,25 +323,39 @@ fn same_seed_gives_the_same_life() {
     assert_ne!(live(2, 10).0, trace);
 }
 
+/// Asserts that a mutant breaks a rule. The search begins with a seed that has found it.
+fn assert_found(mutant: Mutant, rule: &str, first: u64, story: impl AsyncFn(&Shared)) {
+    MUTANT.set(Some(mutant));
+    let shape = Shape { machines: MACHINES, managers: MACHINES };
+    let found =
+        (first..first + 400).find(|seed| run(*seed, shape, &story).1.is_some_and(|broken| broken.starts_with(rule)));
+    println!("{mutant:?}: seed {found:?}");
+    assert!(found.is_some(), "no life finds the mutant {mutant:?}");
+}
+
 /// Each of these faults was in gossipd 0.3.0 or 0.4.0.
 #[test]
 #[ignore = "long"]
-fn lives_find_the_former_faults() {
-    // The search begins with a seed that has found the mutant.
+fn lives_find_the_former_faults_about_data() {
     for (mutant, rule, first) in [
         (Mutant::NoHomes, "lost data", 3),
-        (Mutant::SilentEngineEndsWriters, "two writers", 105),
-        (Mutant::IgnoresRemovedWriters, "two writers", 6),
-        (Mutant::Rules4, "lost data", 15),
-        (Mutant::IgnoresDiskMark, "lost data", 9),
-        (Mutant::ReadsAnywhere, "unread data", 4),
-        (Mutant::WaitsForItsTurn, "starved", 1),
-        (Mutant::ForgetsThePast, "late rollback", 1),
-        (Mutant::ForgetsThePast, "second run", 1),
+        (Mutant::SilentEngineEndsWriters, "two writers", 29),
+        (Mutant::IgnoresRemovedWriters, "two writers", 1),
+        (Mutant::Rules4, "lost data", 20),
+        (Mutant::IgnoresDiskMark, "lost data", 3),
+        (Mutant::ReadsAnywhere, "unread data", 1),
     ] {
-        MUTANT.set(Some(mutant));
-        let found = (first..first + 200).find(|seed| live(*seed, 30).1.is_some_and(|broken| broken.starts_with(rule)));
-        println!("{mutant:?}: seed {found:?}");
-        assert!(found.is_some(), "no life finds the mutant {mutant:?}");
+        let objects: &[&str] =
+            if rule == "two writers" { &["folder", "folder2", "volume"] } else { &life::WITH_VOLUMES };
+        assert_found(mutant, rule, first, async |world| world.live_with(objects, 30, false).await);
     }
+}
+
+/// Each of these faults was in gossipd 0.4.0.
+#[test]
+#[ignore = "long"]
+fn lives_find_the_former_faults_about_turns_and_the_past() {
+    assert_found(Mutant::WaitsForItsTurn, "starved", 1, async |world| world.endure().await);
+    assert_found(Mutant::ForgetsThePast, "late rollback", 2, async |world| world.endure().await);
+    assert_found(Mutant::Rules4, "second run", 2, async |world| world.live_with(&["once"], 30, false).await);
 }
