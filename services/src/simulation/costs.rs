@@ -202,9 +202,7 @@ fn any_spec_record_or_announcement_costs_an_agent_bounded_work() {
         SPENT.set(0);
         let counted = allocation_counter::measure(|| planned += u32::from(work_on(&update)));
         let work = (counted.count_total, counted.bytes_total, SPENT.get());
-        // A name that depends on the node is expanded for each slot and machine.
-        let factor = if told.absent.is_empty() || !spec.to_string().contains(".Node.") { 1 } else { 4 };
-        if work.0 > factor * ALLOCATIONS_MAX || work.1 > factor * ALLOCATED_BYTES_MAX || work.2 > TEMPLATE_BYTES_MAX {
+        if work.0 > ALLOCATIONS_MAX || work.1 > ALLOCATED_BYTES_MAX || work.2 > TEMPLATE_BYTES_MAX {
             excessive.push((seed, work));
         }
     }

@@ -128,6 +128,11 @@ pub(crate) fn reads_node(text: &str) -> bool {
     text.contains("{{") && syntax::parse(text).is_ok_and(|template| template.reads_node)
 }
 
+/// Whether a text may depend on the labels of the service.
+pub(crate) fn reads_labels(text: &str) -> bool {
+    syntax::parse(text).is_ok_and(|template| template.reads_labels)
+}
+
 /// What the planner spends on the name of a volume for one slot. Without a loop, a template has fewer steps than bytes.
 fn weight(source: &str) -> usize {
     match source.split_once("{{") {

@@ -93,6 +93,8 @@ pub(super) struct Template<'a> {
     pub(super) has_precision: bool,
     /// The template may reach the values of the node: by their name, or through the dot or `$` as a whole.
     pub(super) reads_node: bool,
+    /// The same for the labels of the service.
+    pub(super) reads_labels: bool,
 }
 
 /// # Errors
@@ -107,6 +109,7 @@ pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
         is_basic: true,
         has_precision: false,
         reads_node: false,
+        reads_labels: false,
     };
     let nodes = parser.nodes().and_then(|(nodes, ending)| match ending {
         Ending::Text => Ok(nodes),
@@ -117,6 +120,7 @@ pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
         is_basic: parser.is_basic,
         has_precision: parser.has_precision,
         reads_node: parser.reads_node,
+        reads_labels: parser.reads_labels,
     })
 }
 
@@ -132,6 +136,7 @@ struct Parser<'a> {
     is_basic: bool,
     has_precision: bool,
     reads_node: bool,
+    reads_labels: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -286,6 +291,8 @@ impl<'a> Parser<'a> {
             Token::Literal(value) => Operand::Literal(value),
             Token::Path(path) => {
                 self.reads_node |= matches!(path, "." | "$") || path.contains(".Node");
+                self.reads_labels |=
+                    matches!(path, "." | "$") || path.ends_with(".Service") || path.contains(".Labels");
                 let mut parts = path.split('.');
                 let variable = parts.next().unwrap_or_default();
                 if !variable.is_empty() {

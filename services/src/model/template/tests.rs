@@ -247,3 +247,18 @@ fn only_texts_of_the_container_are_expanded() {
     });
     assert_eq!(path(&expanded, "TaskTemplate.ContainerSpec"), &expected);
 }
+
+#[test]
+fn template_that_can_reach_labels_or_the_node_is_known_as_such() {
+    for (text, labels, node) in [
+        ("{{.Service.Name}}-{{.Task.Slot}}", false, false),
+        ("{{.Node.Hostname}}", false, true),
+        ("{{.Service.Labels.tier}}", true, false),
+        ("{{with .Service}}{{len .Labels}}{{end}}", true, false),
+        ("{{$s := .Service}}{{print $s}}", true, false),
+        (r#"{{index . "Service" "Labels" "tier"}}"#, true, true),
+        ("{{print $}}", true, true),
+    ] {
+        assert_eq!((reads_labels(text), reads_node(text)), (labels, node), "{text}");
+    }
+}

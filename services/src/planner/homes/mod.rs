@@ -30,7 +30,7 @@ use gossipd::record::{Availability, NodeId};
 
 use super::plan::{Service, Task, View};
 use crate::model::task::{ServiceRef, State, TaskName};
-use crate::model::template::{Names, reads_node};
+use crate::model::template::{Names, reads_labels, reads_node};
 use crate::model::volumes::announcement::Ending;
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::lines::Record;
@@ -85,7 +85,9 @@ impl Volumes {
         let ServiceRef { id, name } = &self.service;
         let on = (node, machine.hostname.as_str(), (machine.os.as_str(), machine.arch.as_str()));
         let task = TaskName { service: name, slot: &slot.to_string(), id: "" }.to_string();
-        Names::of((id, name, &self.labels), on, &task).expand(source).unwrap_or_default()
+        // A service may have thousands of labels, and each name would copy them.
+        let labels = if self.labels.is_empty() || reads_labels(source) { &self.labels } else { &BTreeMap::new() };
+        Names::of((id, name, labels), on, &task).expand(source).unwrap_or_default()
     }
 
     /// The name of a volume of a slot on no machine in particular.
