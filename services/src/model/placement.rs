@@ -13,6 +13,9 @@ use super::json::{count, field, list, path, text};
 use super::protocol::Rules;
 use super::resources::Resources;
 
+/// So many preferences are levels of [groups](Placement::groups), whatever labels the nodes have.
+const LEVELS_KEPT: usize = 4;
+
 /// Labels that managers have signed.
 const NODE_LABELS: &str = "node.labels.";
 /// Labels that a node gives itself.
@@ -170,14 +173,14 @@ impl Placement {
         has_platform && self.constraints().all(|(_, one)| one.is_met(member, rules))
     }
 
-    /// Where the preferences put each node. Nodes without a label are one group. Empty: all nodes are in one group.
+    /// Where the preferences put each node. Nodes without a label are one group. Empty: there are no preferences.
     pub(crate) fn groups(&self, members: &[&Member]) -> BTreeMap<NodeId, Vec<String>> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for key in &self.preferences {
+        for (n, key) in self.preferences.iter().enumerate() {
             let value = |member: &Member| label(key, member, Rules::V2).map_or("", String::as_str).to_owned();
             let split: BTreeSet<_> = members.iter().map(|member| (groups.get(&member.id), value(member))).collect();
-            // A preference that splits no group changes no choice.
-            if split.len() > groups.values().collect::<BTreeSet<_>>().len().max(1) {
+            // A further preference that splits no group changes no choice.
+            if n < LEVELS_KEPT || split.len() > groups.values().collect::<BTreeSet<_>>().len() {
                 members.iter().for_each(|member| groups.entry(member.id).or_default().push(value(member)));
             }
         }
@@ -262,7 +265,7 @@ mod tests {
             groups.values().collect::<BTreeSet<_>>().len()
         };
         assert_eq!((count("node.labels.zone"), spec("node.labels.zone").idle_preferences().count()), (2, 0));
-        assert_eq!((count("node.id"), spec("node.id").idle_preferences().collect::<Vec<_>>()), (0, vec!["node.id"]));
+        assert_eq!((count("node.id"), spec("node.id").idle_preferences().collect::<Vec<_>>()), (1, vec!["node.id"]));
     }
 
     #[test]
