@@ -10,6 +10,7 @@ use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::Tables;
 use crate::dns::shared_names;
+use crate::model::attached::SHORT_ID_CHARS;
 use crate::model::document::{Document, Spec as _};
 use crate::model::json::{path, text};
 use crate::model::network::{HOST_NETWORK, Membership};
@@ -20,9 +21,6 @@ use crate::status::{Listing, TaskStatus};
 use crate::writes::checks::Submitted;
 use crate::writes::files::Login;
 use crate::writes::services::{Created, Next};
-
-/// Letters of an id that clients show. The id of a slot without a task begins with its number, so shorter beginnings are not unique.
-const SHORT_ID: usize = 12;
 
 /// Warnings about the names and the volumes that a new service shares with other services and containers.
 fn warnings_about_others(tables: &Arc<Tables>, service: &Document) -> Vec<String> {
@@ -197,7 +195,8 @@ impl Api {
                 let status = listing.tasks(document).into_iter().find(|status| status.id.starts_with(reference))?;
                 Some(shown.task(&status, document))
             };
-            let found = tables.services.all().filter(|_| reference.len() >= SHORT_ID).find_map(without_record);
+            // The id of a slot without a task begins with its number, so shorter beginnings are not unique.
+            let found = tables.services.all().filter(|_| reference.len() >= SHORT_ID_CHARS).find_map(without_record);
             return found.ok_or_else(|| refuse(404, format!("task {reference} not found")));
         };
         let removed = tables.removed_services.iter().find(|one| one.id == task.service_id && listing.is_ending(task));

@@ -90,3 +90,8 @@ pub(crate) fn without_nulls(value: &Value) -> Value {
         other => other.clone(),
     }
 }
+
+/// For serde's `skip_serializing_if`.
+pub(crate) const fn is_zero(number: &u64) -> bool {
+    *number == 0
+}

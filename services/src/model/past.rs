@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::cuts::Cuts;
-
-/// The highest slot.
-const SLOT_MAX: u32 = 10_000;
+use super::service::REPLICAS_MAX;
 
 /// What is known of the run of a slot. A later value tells more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +31,12 @@ impl Runs {
             b'f' => Some(Run::Failed),
             _ => Some(Run::Begun),
         };
-        Self((first..=SLOT_MAX).zip(letters.bytes()).filter_map(|(slot, letter)| Some((slot, run(letter)?))).collect())
+        Self(
+            (first..=REPLICAS_MAX)
+                .zip(letters.bytes())
+                .filter_map(|(slot, letter)| Some((slot, run(letter)?)))
+                .collect(),
+        )
     }
 
     /// The letters of these slots, up to the last one that has run.
@@ -49,7 +52,7 @@ impl Runs {
     }
 
     pub(crate) fn add(&mut self, slot: u32, run: Run) {
-        if slot <= SLOT_MAX {
+        if slot <= REPLICAS_MAX {
             let known = self.0.entry(slot).or_insert(run);
             *known = run.max(*known);
         }
@@ -64,7 +67,7 @@ impl From<String> for Runs {
 
 impl From<Runs> for String {
     fn from(runs: Runs) -> Self {
-        runs.letters(0..SLOT_MAX + 1)
+        runs.letters(0..REPLICAS_MAX + 1)
     }
 }
 

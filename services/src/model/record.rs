@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::data::Data;
+use super::json::is_zero;
 use super::resources::{Resources, Units};
 use super::task::{State, TaskName};
 
@@ -118,11 +119,6 @@ pub(crate) struct TaskRecord {
     /// This version has not understood all of it, and leaves the task as it is.
     #[serde(skip)]
     pub(crate) is_unreadable: bool,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-const fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 impl TaskRecord {

@@ -23,7 +23,7 @@ use super::{fields, template};
 /// Where programs find the Docker Engine.
 pub(crate) const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 /// Tasks of one service, at most.
-const REPLICAS_MAX: u32 = 10_000;
+pub(super) const REPLICAS_MAX: u32 = 10_000;
 
 /// How many tasks a service has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -53,6 +53,12 @@ fn of_spec(service: &Document) -> Option<Problem> {
     ))
 }
 
+/// The host names of some members, as a list for people. None: there is no such member.
+fn host_names(tables: &Tables, is_meant: impl Fn(&&Member) -> bool) -> Option<String> {
+    let names: Vec<_> = tables.members.iter().filter(is_meant).map(|one| tables.host_name(one.id)).collect();
+    Some(names.join(", ")).filter(|names| !names.is_empty())
+}
+
 /// A node whose agent does not answer cannot report that itself.
 fn of_silent_agents(tables: &Tables) -> Option<Problem> {
     let workers = tables.agents();
@@ -64,8 +70,7 @@ fn of_silent_agents(tables: &Tables) -> Option<Problem> {
             && !workers.contains(&one.id)
             && has_tasks()
     };
-    let nodes: Vec<_> = tables.members.iter().filter(is_silent).map(|one| tables.host_name(one.id)).collect();
-    let nodes = Some(nodes.join(", ")).filter(|nodes| !nodes.is_empty())?;
+    let nodes = host_names(tables, is_silent)?;
     Some(Problem::new(
         Kind::Conflicts,
         format!(
@@ -78,8 +83,7 @@ fn of_silent_agents(tables: &Tables) -> Option<Problem> {
 /// Each such node has the finding `storage`. This finding says what follows for the tasks.
 fn of_full_disks(tables: &Tables) -> Option<Problem> {
     let is_full = |one: &&Member| one.status.is_up() && !one.is_self && tables.is_mute(one.id);
-    let nodes: Vec<_> = tables.members.iter().filter(is_full).map(|one| tables.host_name(one.id)).collect();
-    let nodes = Some(nodes.join(", ")).filter(|nodes| !nodes.is_empty())?;
+    let nodes = host_names(tables, is_full)?;
     Some(Problem::new(
         Kind::Conflicts,
         format!(

@@ -13,6 +13,7 @@ use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::inventory::{Inventory, Listed, Mark};
+use crate::model::json::is_zero;
 
 /// Slots that a volume remembers, at most. A job can have thousands.
 const USES_MAX: usize = 64;
@@ -20,10 +21,6 @@ const USES_MAX: usize = 64;
 const FORMER_MAX: usize = 16;
 /// Removed volumes that a machine remembers, at most.
 const REMOVED_MAX: usize = 64;
-
-const fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
 
 /// The last start of a slot's task on a volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,7 +21,7 @@ use crate::model::document::{Document, login_name};
 use crate::model::mutants::Mutant;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
 use crate::model::resources::Resources;
-use crate::model::service::Mode;
+use crate::model::service::{Mode, ServiceSpec};
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
 use crate::planner::service::{Version, is_pinned, runs_once};
@@ -135,26 +135,27 @@ impl OwnTasks {
         Some(task.node) == self.me && task.record.is_unreadable && !self.tasks.contains_key(&task.name)
     }
 
-    /// Whether the work of a task is done when its program has ended without an error.
-    pub(super) fn can_complete(&self, id: &str) -> bool {
+    /// Whether the service of a task exists, and a condition holds for its spec.
+    fn is_of(&self, id: &str, holds: impl FnOnce(&ServiceSpec, &Tables) -> bool) -> bool {
         let tables = self.access.tables.snapshot();
         let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
-        document.is_some_and(|one| !one.spec.restart.after_success)
+        document.is_some_and(|one| holds(&one.spec, &tables))
+    }
+
+    /// Whether the work of a task is done when its program has ended without an error.
+    pub(super) fn can_complete(&self, id: &str) -> bool {
+        self.is_of(id, |spec, _| !spec.restart.after_success)
     }
 
     /// See [`Service::runs_once`](crate::planner::plan::Service::runs_once).
     fn runs_once(&self, id: &str) -> bool {
-        let tables = self.access.tables.snapshot();
-        let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
-        document.is_some_and(|one| runs_once(&one.spec, tables.common_rules()))
+        self.is_of(id, |spec, tables| runs_once(spec, tables.common_rules()))
     }
 
     /// Whether a task writes data that a second one could harm, or is the only run of its slot. It keeps its slot until its container is known to have ended.
     pub(super) fn has_data(&self, id: &str) -> bool {
         self.get(id).is_some_and(|own| {
-            let has_caches = || {
-                self.access.tables.snapshot().services.find(&own.service.id).is_some_and(|one| one.spec.has_caches())
-            };
+            let has_caches = || self.is_of(id, |spec, _| spec.has_caches());
             !own.record.data.folders.is_empty()
                 || !own.record.data.volumes.is_empty() && !has_caches()
                 || self.runs_once(id)
