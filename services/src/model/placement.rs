@@ -210,11 +210,14 @@ pub(crate) fn capacity(member: &Member) -> Resources {
 
 /// What the rule about traffic needs of a member.
 pub(crate) fn observed(member: &Member) -> Observed {
-    let restart = if member.maintenance_s.is_some() { Announced::Restart } else { Announced::Nothing };
-    let announced = match restart {
-        _ if member.is_shutting_down() => Announced::Shutdown,
-        Announced::Nothing if member.cannot_store() => Announced::CannotStore,
-        restart => restart,
+    let announced = if member.is_shutting_down() {
+        Announced::Shutdown
+    } else if member.maintenance_s.is_some() {
+        Announced::Restart
+    } else if member.cannot_store() {
+        Announced::CannotStore
+    } else {
+        Announced::Nothing
     };
     Observed { announced, ..Observed::new(member.status, member.availability) }
 }

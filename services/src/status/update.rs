@@ -112,11 +112,7 @@ impl<'a> Progress<'a> {
         let tolerates = self.service.on_failure == OnFailure::Continue
             || failed.len() * 100 <= self.wanted * self.service.failures_percent_max as usize;
         let ended_ms = self.service.past.updated_ms;
-        let completed = if self.is_last_write {
-            ended_ms.or_else(|| self.completed_ms(tolerates))
-        } else {
-            self.completed_ms(tolerates)
-        };
+        let completed = ended_ms.filter(|_| self.is_last_write).or_else(|| self.completed_ms(tolerates));
         // As on a Swarm, a later write has no update. A client that has scaled the service would not wait for its tasks otherwise.
         if ended_ms.is_some() && completed.is_none() && self.finished.is_empty() {
             return None;

@@ -386,14 +386,8 @@ impl TaskContainer {
                 // The engine may be back by the end of the container.
                 let error = self.access.classify(error).await;
                 self.end().await?;
-                if self
-                    .access
-                    .tables
-                    .snapshot()
-                    .services
-                    .find(&self.service.id)
-                    .is_none_or(|one| one.spec.restart.after_failure)
-                {
+                let tables = self.access.tables.snapshot();
+                if tables.services.find(&self.service.id).is_none_or(|one| one.spec.restart.after_failure) {
                     return Err(error);
                 }
                 // The record keeps the container, which may have run.

@@ -101,15 +101,12 @@ impl Memory {
         writer: Option<NodeId>,
     ) -> Vec<(String, String)> {
         let (id, is_new_process) = (&document.id, self.begun.get_or_insert_with(Instant::now).elapsed() < NOTE_GRACE);
-        if !past.is_empty() && self.known.services.get(id) != Some(past) && !Mutant::ForgetsThePast.is_active() {
+        let has_facts = !past.is_empty() && !Mutant::ForgetsThePast.is_active();
+        if has_facts && self.known.services.get(id) != Some(past) {
             self.known.services.insert(id.clone(), past.clone());
             self.is_unstored = true;
         }
-        let noted = if past.is_empty() || Mutant::ForgetsThePast.is_active() {
-            past.clone()
-        } else {
-            tables.noted_past(document)
-        };
+        let noted = if has_facts { tables.noted_past(document) } else { past.clone() };
         let mut lacking = past.beyond(&noted);
         let new = || Unnoted { oldest: (lacking.clone(), Instant::now()), written: None };
         if lacking.is_empty() {
