@@ -109,11 +109,14 @@ fn job_that_ends_while_its_agent_is_away_runs_once_also_if_the_engine_has_forgot
 /// The program ends with 0 after its stop signal.
 #[test]
 fn task_that_the_platform_has_stopped_has_not_completed() {
-    for fault in [Fault::PowerCut, Fault::EngineRestarts, Fault::Agent] {
+    let faults = [Fault::PowerCut, Fault::EngineRestarts, Fault::Agent];
+    for (fault, has_folder) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
         tell([3, 3], async |world, first| {
             let mut retry = spec("retry", 1, 1);
-            retry["TaskTemplate"]["ContainerSpec"]["Mounts"] =
-                json!([{ "Type": "bind", "Source": "/srv", "Target": "/data" }]);
+            if has_folder {
+                retry["TaskTemplate"]["ContainerSpec"]["Mounts"] =
+                    json!([{ "Type": "bind", "Source": "/srv", "Target": "/data" }]);
+            }
             first.deploy(&retry).await.unwrap();
             let worker = world.place("retry").await;
             if matches!(fault, Fault::Agent) {
@@ -123,7 +126,7 @@ fn task_that_the_platform_has_stopped_has_not_completed() {
             wait(1).await;
             world.have(worker, fault, 3).await;
             let is_done = |world: &Shared| world.lock().machines.iter().any(|one| !one.dockerd.completed.is_empty());
-            assert!(world.within(40, is_done).await, "{fault:?}");
+            assert!(world.within(40, is_done).await, "{fault:?} {has_folder}");
         });
     }
 }

@@ -1,4 +1,4 @@
-//! Stories about nodes that cannot act, and about the nodes that are left. Nobody waits for ever for the node whose turn it is.
+//! Stories about nodes that cannot act, and about the nodes that are left. The agents of the other nodes take over when a node misses its turn.
 
 use serde_json::{Value, json};
 
