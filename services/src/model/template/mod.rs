@@ -135,10 +135,12 @@ pub(crate) fn reads_labels(text: &str) -> bool {
 
 /// What the planner spends on the name of a volume for one slot. Without a loop, a template has fewer steps than bytes.
 fn weight(source: &str) -> usize {
-    match source.split_once("{{") {
-        None => 5,
-        Some((_, templates)) if templates.contains("range") => 10 * NAME_STEPS,
-        Some(_) => source.len(),
+    if !source.contains("{{") {
+        5
+    } else if syntax::parse(source).is_ok_and(|template| template.has_loop) {
+        10 * NAME_STEPS
+    } else {
+        source.len()
     }
 }
 

@@ -91,6 +91,7 @@ pub(super) struct Template<'a> {
     pub(super) is_basic: bool,
     /// See [`functions::has_precision`].
     pub(super) has_precision: bool,
+    pub(super) has_loop: bool,
     /// The template may reach the values of the node: by their name, or through the dot or `$` as a whole.
     pub(super) reads_node: bool,
     /// The same for the labels of the service.
@@ -108,6 +109,7 @@ pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
         variables: vec!["$"],
         is_basic: true,
         has_precision: false,
+        has_loop: false,
         reads_node: false,
         reads_labels: false,
     };
@@ -119,6 +121,7 @@ pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
         nodes: nodes.map_err(|reason| invalid(parser.source, &reason))?,
         is_basic: parser.is_basic,
         has_precision: parser.has_precision,
+        has_loop: parser.has_loop,
         reads_node: parser.reads_node,
         reads_labels: parser.reads_labels,
     })
@@ -135,6 +138,7 @@ struct Parser<'a> {
     variables: Vec<&'a str>,
     is_basic: bool,
     has_precision: bool,
+    has_loop: bool,
     reads_node: bool,
     reads_labels: bool,
 }
@@ -201,6 +205,7 @@ impl<'a> Parser<'a> {
         let (source, declared, mut branches) = (self.source, self.variables.len(), Vec::new());
         self.is_basic = false;
         let (otherwise, ending) = loop {
+            self.has_loop |= keyword == Keyword::Range;
             let is_loop = u32::from(keyword == Keyword::Range);
             let pipeline = self.pipeline(1 + is_loop as usize)?;
             let of_conditions = self.variables.len();

@@ -99,6 +99,18 @@ fn texts_of_a_spec_share_one_budget_and_names_have_a_small_one() {
 }
 
 #[test]
+fn only_a_loop_in_the_name_of_a_volume_limits_the_replicas() {
+    for (source, is_taken) in [
+        ("{{.Task.Slot}}-orange", true),
+        (r#"{{index .Service.Labels "range"}}"#, true),
+        ("{{range 2}}v{{end}}", false),
+        ("{{if false}}{{else}}{{ range 2 }}v{{end}}{{end}}", false),
+    ] {
+        assert_eq!(check_volumes(std::iter::once(source), 1_000).is_ok(), is_taken, "{source}");
+    }
+}
+
+#[test]
 fn config_is_refused_only_if_no_task_could_expand_it() {
     for (text, reason) in [
         (r#"{{printf "%.12s" .Task.ID}}{{.Service.Labels.team}}{{secret "pw" | len | printf "%d"}}"#, ""),
