@@ -86,11 +86,21 @@ impl World {
         (!(0..total).all(|slot| done.contains(&slot))).then(|| format!("job is not done: {done:?} of {total}"))
     }
 
+    /// An operator deploys a version. `present`: the version that the manager has. The write of another manager may come between two equal writes.
+    pub(super) fn note_deployment(&mut self, service: &str, present: Option<String>, version: String) {
+        let (last, changes) = &mut self.deployed;
+        let earlier = last.insert(service.to_owned(), version.clone());
+        if [earlier, present].iter().any(|one| one.as_ref() != Some(&version)) {
+            *changes.entry((service.to_owned(), version)).or_default() += 1;
+        }
+    }
+
     /// Rule 8, for a container that starts.
     pub(super) fn check_run(&mut self, run: Run, spec: &ServiceSpec) {
         let starts = self.starts.entry(run.clone()).or_default();
         *starts += 1;
-        if *starts > 1 && !spec.restart.after_failure && !self.may_repeat || self.settled.contains(&run) {
+        let changes = self.deployed.1.get(&(spec.name.clone(), run.1.clone())).copied().unwrap_or(1);
+        if *starts > changes && !spec.restart.after_failure && !self.may_repeat || self.settled.contains(&run) {
             self.report(format!("second run: {} {run:?}", spec.name));
         }
     }

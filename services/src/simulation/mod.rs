@@ -28,7 +28,7 @@
 //! 5. Then each slot of a job has done its work.
 //! 6. Then each node has a finding for a port that two services have, or for a network that is gone. Otherwise it has no such finding.
 //! 7. Then each task that only reads a volume finds what a writer of that volume has written last.
-//! 8. The slot of a one-shot task starts one container for each version. A slot that had completed at a time of calm starts no further one.
+//! 8. The slot of a one-shot task starts one container for each change of its spec. A slot that had completed at a time of calm starts no further one.
 //! 9. At a time of calm, each such slot has done its work, or its program has failed. An operator has followed the findings about lost runs.
 //! 10. While one machine has a fault, the others run a new service, and complete or roll back an update. A completed update stays.
 //!
@@ -116,6 +116,8 @@ struct World {
     rows: BTreeMap<Writer, String>,
     /// How often a container has started for each slot and version.
     starts: BTreeMap<Run, u32>,
+    /// The version that each service has got last, and how often an operator has changed a service to each version.
+    deployed: (BTreeMap<String, String>, BTreeMap<(String, String), u32>),
     /// The runs that had completed at a time of calm.
     settled: BTreeSet<Run>,
     /// A story scales one-shot tasks down and up.
@@ -160,6 +162,7 @@ impl World {
             begun: Instant::now(),
             rows: BTreeMap::new(),
             starts: BTreeMap::new(),
+            deployed: Default::default(),
             settled: BTreeSet::new(),
             may_repeat: false,
             trace: Vec::new(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use super::engine::version_of;
 use super::{Shared, gossip};
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
@@ -109,7 +110,9 @@ impl Operator {
             // The agent would ask its engine for the network.
             return Err("no network".to_owned());
         }
-        let present = tables.services.find(name).filter(|one| one.name == name).map(|one| one.index);
+        let present = tables.services.find(name).filter(|one| one.name == name);
+        self.world.lock().note_deployment(name, present.map(|one| version_of(&one.content)), version_of(spec));
+        let present = present.map(|one| one.index);
         let mut request = Request::with_parameters(&[("version", &present.unwrap_or(0).to_string())]);
         request.body = spec.clone();
         match present {
