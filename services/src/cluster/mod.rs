@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`documents`] | the specs of services, networks, configs and secrets, in gossipd's registers |
 //! | [`virtual_addresses`], [`completions`], [`pasts`] | in registers, too: one address for each service; what jobs have done; what else has happened |
+//! | [`tasks`] | the tasks of all nodes, from their endpoints |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
 //! | [`daemon`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
@@ -15,6 +16,7 @@ pub(crate) mod daemon;
 pub(crate) mod documents;
 pub(crate) mod pasts;
 pub(crate) mod report;
+mod tasks;
 pub(crate) mod view;
 pub(crate) mod virtual_addresses;
 pub(crate) mod writer;
@@ -29,7 +31,7 @@ use anyhow::{Context as _, Result};
 use gossipd::api::watch::Topic;
 use gossipd::api::{Endpoint, Member};
 use gossipd::client::{Client, MemberTable, NetworkTable, Notice, ResyncReason, Standing, Update, WatchOptions};
-use gossipd::record::network::{Cidr, EndpointId, EndpointState};
+use gossipd::record::network::{EndpointId, EndpointState};
 use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{self, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, RESOURCES_LABEL, WORKER};
 use tokio::sync::{Notify, watch};
@@ -37,6 +39,8 @@ use tokio::sync::{Notify, watch};
 use self::completions::Completions;
 use self::documents::Documents;
 use self::pasts::Pasts;
+pub(crate) use self::tasks::ListedTask;
+use self::tasks::ListedTasks;
 use self::virtual_addresses::VirtualAddresses;
 use crate::host::local::Local;
 use crate::model::attached::Attached;
@@ -44,7 +48,6 @@ use crate::model::document::{Document, FileSpec};
 use crate::model::net::Subnet;
 use crate::model::network::{Membership, NetworkSpec};
 use crate::model::protocol::{AGENT_NUMBER, NETWORK, Rules};
-use crate::model::record::TaskRecord;
 use crate::model::resources::Amounts;
 use crate::model::service::ServiceSpec;
 use crate::model::settings::{self, Settings};
@@ -81,8 +84,7 @@ pub(crate) struct Tables {
     /// Services that are gone, while tasks of them are listed.
     pub(crate) removed_services: Vec<Arc<Document>>,
 
-    /// See [`Tables::tasks`]. Empty after a change of endpoints.
-    tasks: OnceLock<Arc<[ListedTask]>>,
+    tasks: ListedTasks,
     /// See [`Tables::attached`]. Empty after a change of endpoints.
     attached: OnceLock<Arc<[Attached]>>,
     /// How many updates have changed something else than a spec entry.
@@ -94,27 +96,6 @@ pub(crate) struct Tables {
 /// The subnet of the endpoint [`GATEWAY`].
 fn claimed_subnet(gateway: &Endpoint) -> Option<Subnet> {
     Subnet::of_gateway(gateway.cidrs().next()?)
-}
-
-/// A task of any node.
-#[derive(Debug, Clone)]
-pub(crate) struct ListedTask {
-    pub(crate) node: NodeId,
-    /// `SERVICE.SLOT.ID`
-    pub(crate) name: String,
-    pub(crate) service_id: String,
-    pub(crate) service_name: String,
-    pub(crate) addresses: Vec<Cidr>,
-    /// The state of its endpoint.
-    pub(crate) is_enabled: bool,
-    pub(crate) record: TaskRecord,
-}
-
-impl ListedTask {
-    /// Its addresses, without prefix length.
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.addresses.iter().map(|cidr| cidr.addr)
-    }
 }
 
 impl Tables {
@@ -133,7 +114,7 @@ impl Tables {
             volumes: KnownVolumes::default(),
             removed_services: Vec::new(),
 
-            tasks: OnceLock::new(),
+            tasks: ListedTasks::default(),
             attached: OnceLock::new(),
             other_changes: 0,
             is_interrupted: false,
@@ -143,6 +124,7 @@ impl Tables {
     fn apply(&mut self, update: &Update) {
         self.members.apply(update);
         self.network.apply(update);
+        self.tasks.apply(update);
         let mut removed = self.services.apply(update);
         self.overlays.apply(update);
         self.configs.apply(update);
@@ -153,7 +135,7 @@ impl Tables {
         self.virtual_addresses.apply(update);
         self.volumes.apply(update, &self.members, &self.network);
         if !matches!(update, Update::Change(change) if change.values.topic() != Some(Topic::Endpoints)) {
-            (self.tasks, self.attached) = Default::default();
+            self.attached = OnceLock::new();
         }
         removed.append(&mut self.removed_services);
         let has_tasks = |service: &Arc<Document>| self.tasks().iter().any(|task| task.service_id == service.id);
@@ -185,23 +167,9 @@ impl Tables {
         self.network.revision() > 0
     }
 
-    /// The tasks of all nodes. Their records are parsed once after each change of endpoints.
-    pub(crate) fn tasks(&self) -> &[ListedTask] {
-        let task = |endpoint: &Endpoint| {
-            let (name, service) = (endpoint.task.clone()?, endpoint.service.as_ref()?);
-            let is_enabled = endpoint.state == EndpointState::Enabled;
-            let record = TaskRecord::read(&endpoint.labels, &name, is_enabled)?;
-            Some(ListedTask {
-                node: endpoint.node,
-                name,
-                service_id: service.id.clone().unwrap_or_else(|| service.name.clone()),
-                service_name: service.name.clone(),
-                addresses: endpoint.cidrs().collect(),
-                is_enabled,
-                record,
-            })
-        };
-        self.tasks.get_or_init(|| self.network.endpoints().filter_map(task).collect())
+    /// The tasks of all nodes.
+    pub(crate) const fn tasks(&self) -> &ListedTasks {
+        &self.tasks
     }
 
     /// The running containers of all nodes that users have started in overlay networks.

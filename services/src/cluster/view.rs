@@ -18,7 +18,7 @@ use crate::model::volumes::announcement::Ending;
 use crate::planner::arrivals::Arrivals;
 use crate::planner::failures;
 use crate::planner::homes::Storage;
-use crate::planner::plan::{Node, Service, Task, View};
+use crate::planner::plan::{Node, Service, Tasks, View};
 use crate::planner::service::{self, Version};
 
 /// See [`failures`]. The times are those of gossipd, so they outlast a restart of the agent. They do not outlast a restart of gossipd, so the
@@ -120,7 +120,7 @@ pub(crate) struct ViewData {
     me: NodeId,
     has_never_synced: bool,
     nodes: BTreeMap<NodeId, Node>,
-    tasks: Vec<Task>,
+    tasks: Tasks,
     rules: Rules,
     silence_ms: Option<u64>,
     pub(crate) storage: Storage,
@@ -129,7 +129,8 @@ pub(crate) struct ViewData {
 impl ViewData {
     pub(crate) fn of(tables: &Tables) -> Self {
         let nodes = nodes(tables, &tables.workers(), 0);
-        let records = tables.tasks().iter().cloned().map(|task| (task.node, task.name, task.service_id, task.record));
+        let records =
+            tables.tasks().iter().map(|task| (task.node, task.name.clone(), task.service_id.clone(), &task.record));
         let (tasks, storage) = (Arrivals::default().update(0, records), storage(tables, &nodes, Vec::new()));
         let me = tables.own().map_or(NodeId::from_bytes([0; 16]), |own| own.id);
         let has_never_synced = tables.standing() == Standing::NotSynced;

@@ -1,10 +1,11 @@
 //! When this node has learned of the states of nodes and tasks. The planner's times are those of this node's clock.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
-use super::plan::{Node, Task};
+use super::plan::{Node, Task, Tasks};
 use super::turns::Turn;
 use crate::model::record::TaskRecord;
 use crate::model::task::State;
@@ -64,10 +65,20 @@ impl Stacks {
     }
 }
 
+/// The state of a task, since when this node knows it, and the last update that had the task.
+#[derive(Debug)]
+struct Seen {
+    state: State,
+    since_ms: u64,
+    round: u64,
+}
+
 /// When this node learned of the states of tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals {
-    seen: BTreeMap<(NodeId, String), (State, u64)>,
+    seen: BTreeMap<NodeId, BTreeMap<String, Seen>>,
+    /// Counts the updates.
+    round: u64,
     /// The nodes and services of the tasks that the last update has added.
     pub(crate) begun: BTreeSet<Turn>,
 }
@@ -77,42 +88,51 @@ impl Arrivals {
     pub(crate) fn update(
         &mut self,
         now_ms: u64,
-        records: impl IntoIterator<Item = (NodeId, String, String, TaskRecord)>,
-    ) -> Vec<Task> {
-        let mut seen = BTreeMap::new();
-        let mut tasks = Vec::new();
+        records: impl IntoIterator<Item = (NodeId, String, String, impl Borrow<TaskRecord>)>,
+    ) -> Tasks {
+        self.round += 1;
         self.begun.clear();
-        for (node, id, service, record) in records {
-            let has_container = record.container.is_some();
-            let TaskRecord { slot, version, state, rank, failures, is_move, is_ready, runs, reserved, data, .. } =
-                record;
-            let (key, created_ms) = ((node, id.clone()), record.created_ms);
-            self.begun.extend((!self.seen.contains_key(&key)).then(|| (node, service.clone())));
-            let known = self.seen.get(&key).filter(|(known, _)| *known == state);
-            let since_ms = known.map_or(now_ms, |(_, since)| *since);
-            seen.insert(key, (state, since_ms));
-            tasks.push(Task {
+        let tasks = records.into_iter().map(|(node, id, service, record)| {
+            let record: &TaskRecord = record.borrow();
+            let since_ms = self.note(now_ms, (node, &id, &service), record.state);
+            Task {
                 id,
                 service,
                 node,
-                slot,
-                version,
-                state,
+                slot: record.slot,
+                version: record.version,
+                state: record.state,
                 since_ms,
-                created_ms,
-                rank,
-                failures,
-                is_move,
-                is_ready,
+                created_ms: record.created_ms,
+                rank: record.rank,
+                failures: record.failures,
+                is_move: record.is_move,
+                is_ready: record.is_ready,
                 cut: record.cut,
                 is_deferred: record.is_deferred,
-                has_container,
-                runs,
-                reserved,
-                data,
-            });
-        }
-        self.seen = seen;
+                has_container: record.container.is_some(),
+                runs: record.runs,
+                reserved: record.reserved.clone(),
+                data: record.data.clone(),
+            }
+        });
+        let tasks = tasks.collect();
+        self.seen.retain(|_, seen| {
+            seen.retain(|_, one| one.round == self.round);
+            !seen.is_empty()
+        });
         tasks
+    }
+
+    /// Since when a task has this state.
+    fn note(&mut self, now_ms: u64, (node, id, service): (NodeId, &str, &str), state: State) -> u64 {
+        let (seen, new) = (self.seen.entry(node).or_default(), Seen { state, since_ms: now_ms, round: self.round });
+        let Some(known) = seen.get_mut(id) else {
+            seen.insert(id.to_owned(), new);
+            self.begun.insert((node, service.to_owned()));
+            return now_ms;
+        };
+        *known = Seen { since_ms: if known.state == state { known.since_ms } else { now_ms }, ..new };
+        known.since_ms
     }
 }

@@ -78,7 +78,7 @@ async fn services_configs_secrets_and_tasks_of_released_versions_are_read() {
         let env = |content: &Value| content["TaskTemplate"]["ContainerSpec"]["Env"].clone();
         assert_eq!((env(&web.content), web.previous.as_ref().map(env)), (["A=2"].into(), Some(["A=1"].into())));
         let labelled = tables.network.endpoints().filter(|endpoint| endpoint.labels.contains_key(TASK_LABEL)).count();
-        assert!(labelled > 5 && tables.tasks().len() == labelled);
+        assert!(labelled > 5 && tables.tasks().iter().count() == labelled);
         let is_read =
             |task: &ListedTask| !task.record.is_unreadable && tables.services.find(&task.service_id).is_some();
         assert!(tables.tasks().iter().all(is_read), "{:?}", tables.tasks());

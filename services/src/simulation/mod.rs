@@ -238,7 +238,8 @@ impl Drop for Witness {
             eprintln!("{}", world.trace.join("\n"));
             for (n, machine) in world.machines.iter().enumerate() {
                 let tables = machine.agent.as_ref().map(|(_, tables)| tables.snapshot());
-                let tasks = tables.iter().flat_map(|tables| tables.tasks()).filter(|task| task.node == node_id(n));
+                let tasks =
+                    tables.iter().flat_map(|tables| tables.tasks().iter()).filter(|task| task.node == node_id(n));
                 tasks.for_each(|task| eprintln!("node{n}: {} {}", task.name, task.record.label().1));
                 eprintln!(
                     "node{n}: {:?}\n{:?}",

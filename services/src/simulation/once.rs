@@ -50,7 +50,7 @@ fn one_shot_task_runs_once_if_its_node_is_cut_off_at_any_moment_of_its_start() {
         tell([3, 1], async |world, first| {
             first.deploy(&spec("once", 1, 1)).await.unwrap();
             let claimant =
-                || world.lock().tables(0).tasks().first().map(|task| usize::from(task.node.as_bytes()[0] - 1));
+                || world.lock().tables(0).tasks().iter().next().map(|task| usize::from(task.node.as_bytes()[0] - 1));
             while claimant().is_none() {
                 sleep(Duration::from_millis(1)).await;
             }

@@ -85,7 +85,7 @@ impl<'a> Search<'a> {
 
     /// The node of the last task of a slot that may go on reading there.
     pub(super) fn former_node(&self, slot: u32) -> Option<NodeId> {
-        let tasks = self.view.tasks.iter().filter(|task| task.service == self.service.id && task.slot == slot);
+        let tasks = self.view.tasks.of_service(&self.service.id).filter(|task| task.slot == slot);
         let started = tasks.filter(|task| task.state != State::Claimed && self.volumes.may_read_apart);
         started.max_by_key(|task| (task.created_ms, &task.id)).map(|task| task.node)
     }

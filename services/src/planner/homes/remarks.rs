@@ -26,7 +26,7 @@ impl Search<'_> {
         for source in self.volumes.written.iter().filter(|_| self.service.job.is_none()) {
             remarks.extend(self.other_copies(source, slots));
         }
-        let own = self.view.tasks.iter().filter(|task| task.service == self.service.id && slots.contains(&task.slot));
+        let own = self.view.tasks.of_service(&self.service.id).filter(|task| slots.contains(&task.slot));
         for task in
             own.filter(|task| task.state.has_begun() && self.view.is_up(task.node) && self.view.rules.keep_copies())
         {

@@ -29,7 +29,7 @@ struct Load {
     /// Live tasks of the service.
     of_service: u32,
     /// Live tasks of all services.
-    all: u32,
+    all: usize,
     /// Resources that no task has reserved.
     left: Resources,
 }
@@ -80,8 +80,7 @@ impl Planner<'_> {
     /// What a node has beside the reservations of its tasks. `but`: a task that ends.
     pub(super) fn left(&self, node: NodeId, but: Option<&Task>) -> Resources {
         let capacity = self.view.nodes.get(&node).map(|node| node.capacity.clone()).unwrap_or_default();
-        let own = self.view.tasks.iter().filter(|task| task.node == node && task.state.is_live());
-        let own = own.filter(|task| but.is_none_or(|but| but.id != task.id));
+        let own = self.view.tasks.live_on(node).filter(|task| but.is_none_or(|but| but.id != task.id));
         capacity.without(own.map(|task| &task.reserved))
     }
 
@@ -113,6 +112,26 @@ impl Planner<'_> {
         slots
     }
 
+    /// The nodes that may get a task of the service.
+    fn loads(&self) -> BTreeMap<NodeId, Load> {
+        let Self { view, service, .. } = *self;
+        let load = |node: NodeId| {
+            let left = if service.reserved.is_none() { Resources::default() } else { self.left(node, None) };
+            (node, Load { failures: 0, of_service: 0, all: view.tasks.count_live_on(node), left })
+        };
+        let mut loads: BTreeMap<_, _> =
+            view.nodes.keys().copied().filter(|node| view.may_start(service, *node)).map(load).collect();
+        let has_failed =
+            |task: &&Task| (task.state == State::Failed || task.is_deferred) && task.version == service.version;
+        for task in view.tasks.of_service(&service.id).filter(has_failed) {
+            loads.entry(task.node).and_modify(|load| load.failures += 1);
+        }
+        for task in &self.live {
+            loads.entry(task.node).and_modify(|load| load.of_service += 1);
+        }
+        loads
+    }
+
     /// Rule 1.
     pub(super) fn fill(&mut self) {
         let Self { view, service, .. } = *self;
@@ -120,24 +139,9 @@ impl Planner<'_> {
         if open.is_empty() {
             return;
         }
-        let mut loads = BTreeMap::new();
-        for node in view.nodes.keys().filter(|node| view.may_start(service, **node)) {
-            let count = |tasks: &mut dyn Iterator<Item = &Task>| {
-                u32::try_from(tasks.filter(|task| task.node == *node).count()).unwrap_or(u32::MAX)
-            };
-            let failed = |task: &&Task| {
-                (task.state == State::Failed || task.is_deferred)
-                    && task.version == service.version
-                    && task.service == service.id
-            };
-            let failures = count(&mut view.tasks.iter().filter(failed));
-            let all = count(&mut view.tasks.iter().filter(|task| task.state.is_live()));
-            let left = if service.reserved.is_none() { Resources::default() } else { self.left(*node, None) };
-            loads.insert(*node, Load { failures, of_service: count(&mut self.live.iter().copied()), all, left });
-        }
-        let mut groups = self.groups();
+        let (mut loads, mut groups) = (self.loads(), self.groups());
         let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some())
-            || view.tasks.iter().any(|task| task.state.is_live() && view.is_unmanaged(task.node));
+            || view.tasks.nodes_with_live_tasks().any(|node| view.is_unmanaged(node));
         let mut turns = BTreeSet::new();
         for slot in open {
             let home = self.home(slot);

@@ -68,6 +68,7 @@ mod refusals;
 mod runs;
 mod storage;
 mod survivor;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -78,6 +79,7 @@ pub(crate) use self::inputs::{Job, Node, Service, Task};
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
 pub(crate) use self::runs::past;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
+pub(crate) use self::tasks::Tasks;
 use self::update::Progress;
 pub(crate) use self::view::{EXCLUSIVE_GRACE_MS, View};
 
@@ -156,8 +158,7 @@ pub(crate) fn has_failed(view: View<'_>, service: &Service) -> bool {
 
 /// What this node does with tasks of services that no longer exist.
 pub(crate) fn orphans(view: View<'_>, services: &BTreeSet<String>) -> Vec<Action> {
-    let own = view.tasks.iter().filter(|task| task.node == view.me && task.state.is_live());
-    let orphans = own.filter(|task| !services.contains(&task.service));
+    let orphans = view.tasks.live_on(view.me).filter(|task| !services.contains(&task.service));
     orphans.map(|task| Action::Stop { task: task.id.clone(), reason: Reason::Scaled }).collect()
 }
 
@@ -169,7 +170,7 @@ fn of_slot<'a>(tasks: &[&'a Task], slot: u32) -> impl Iterator<Item = &'a Task> 
 
 impl<'a> Planner<'a> {
     fn new(view: View<'a>, service: &'a Service) -> Self {
-        let own = || view.tasks.iter().filter(|task| task.service == service.id);
+        let own = || view.tasks.of_service(&service.id);
         let mut live: Vec<_> = own().filter(|task| task.state.is_live() && view.counts(task, service)).collect();
         let mut ended: Vec<_> = own().filter(|task| matches!(task.state, State::Complete | State::Failed)).collect();
         ended.retain(|task| service.cuts.spare(task.slot, task.cut));

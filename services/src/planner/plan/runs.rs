@@ -13,7 +13,7 @@ pub(crate) fn past(view: View<'_>, service: &Service) -> Past {
     let is_ignored = Mutant::IgnoresCompletions.is_active();
     let mut past = if is_ignored { Past::of(service.version, &service.cuts) } else { service.past.clone() };
     if service.mode != Mode::Global && !service.restart.after_success {
-        let own = view.tasks.iter().filter(|task| task.service == service.id);
+        let own = view.tasks.of_service(&service.id);
         own.filter_map(|task| Some((task.slot, service.run_of(task)?)))
             .for_each(|(slot, run)| past.runs.add(slot, run));
     }
@@ -52,8 +52,8 @@ impl Planner<'_> {
     /// The same as [`Self::has_run`] for a node of a global service. That node stores its own records.
     pub(super) fn has_run_on(&self, node: NodeId) -> bool {
         let Self { view, service, .. } = self;
-        let is_run = |task: &Task| task.node == node && task.service == service.id && service.run_of(task).is_some();
-        service.runs_once && view.tasks.iter().any(is_run)
+        let is_run = |task: &Task| task.node == node && service.run_of(task).is_some();
+        service.runs_once && view.tasks.of_service(&service.id).any(is_run)
     }
 
     /// Whether a task is the only run of its slot. No other task could take its place.

@@ -64,7 +64,7 @@ fn with_task<T>(
     let service = Service::sample("s1", 5, mode, eligible.iter().copied().collect());
     let nodes = others.iter().cloned().chain([(ME, node(Availability::Active, true))]).collect();
     let (now_ms, membership_changed_ms, is_complete, rules) = (60_000, 0, true, Rules::V3);
-    let (tasks, storage) = (&[task], &Storage::default());
+    let (tasks, storage) = (&Tasks::from_iter([task]), &Storage::default());
     let view = View {
         me: ME,
         now_ms,
@@ -109,7 +109,7 @@ fn updates_third_slot(earlier: [(State, u64); 2]) -> bool {
             since_ms: view.now_ms - age_ms,
             ..task.clone()
         });
-        let tasks: Vec<_> = old.chain(new).collect();
+        let tasks: Tasks = old.chain(new).collect();
         let service = Service { update_pause_ms: 5_000, failures_percent_max: 20, ..service.clone() };
         plan(View { tasks: &tasks, ..view }, &service).contains(&Action::Update { task: "t1".to_owned() })
     })
@@ -143,7 +143,8 @@ fn writer_of_a_removed_service_counts_as_long_as_tasks_stay_with_its_silent_node
             let claim = Task { data, ..view.tasks.first().unwrap().clone() };
             let (id, of) = ("t0".to_owned(), "gone".to_owned());
             let writer = Task { id, service: of.clone(), node: silent, state: State::Running, ..claim.clone() };
-            let (tasks, storage) = (&[claim, writer], &Storage { removed: [of].into(), ..Storage::default() });
+            let (tasks, storage) =
+                (&Tasks::from_iter([claim, writer]), &Storage { removed: [of].into(), ..Storage::default() });
             obstacles(View { tasks, storage, silence_ms, ..view }, &Service { shares_data: true, ..service.clone() })
         });
         assert_eq!(found.get(&1) == Some(&Obstacle::Writer(silent)), waits, "{silence_ms:?}, {down_ms}");
@@ -158,7 +159,7 @@ fn slot_of_a_machine_that_shuts_down_is_held_for_the_grace_period_of_its_task_to
         let others = [(other, down), (NodeId::from_bytes([3; 16]), node(Availability::Active, true))];
         let actions = with_task(5, State::Running, Mode::Replicated(1), &[ME], &others, |view, service| {
             let data = Data { folders: vec!["/srv".to_owned()], grace_s: 30, ..Data::default() };
-            let tasks = &[Task { node: other, data, ..view.tasks.first().unwrap().clone() }];
+            let tasks = &Tasks::from_iter([Task { node: other, data, ..view.tasks.first().unwrap().clone() }]);
             plan(View { tasks, ..view }, &Service { shares_data: true, is_exclusive: true, ..service.clone() })
         });
         assert_eq!(actions.len(), usize::from(starts), "{is_shutting_down}, {down_ms}");

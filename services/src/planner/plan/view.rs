@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gossipd::record::{Availability, NodeId};
 
-use super::{Node, Refusal, Service, Task, hold_ms};
+use super::{Node, Refusal, Service, Task, Tasks, hold_ms};
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
 use crate::model::protocol::Rules;
@@ -36,7 +36,7 @@ pub(crate) struct View<'a> {
     /// gossipd has synced with no other node since its start.
     pub(crate) has_never_synced: bool,
     /// The tasks of all services.
-    pub(crate) tasks: &'a [Task],
+    pub(crate) tasks: &'a Tasks,
     /// The rules that the agents of all nodes know.
     pub(crate) rules: Rules,
     /// See [`Settings::silence_ms`](crate::model::settings::Settings::silence_ms).

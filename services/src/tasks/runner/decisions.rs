@@ -1,6 +1,7 @@
 //! What this node does next. The planner ([`plan`](crate::planner::plan)) is pure: this module keeps what it needs from one pass to the
 //! next, such as when this node learned of something.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::planner::departures::Departures;
 use crate::planner::homes::Place;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Obstacle, Plan, Service, Task, View, ends_update, obstacles, orphans, past, plan_with_turns, remarks,
+    Action, Obstacle, Plan, Service, Tasks, View, ends_update, obstacles, orphans, past, plan_with_turns, remarks,
 };
 use crate::planner::service::{self, Version};
 use crate::planner::turns::Turns;
@@ -132,14 +133,14 @@ impl Decisions {
     }
 
     /// The tasks of all nodes. This node knows its own better than the tables do.
-    fn tasks(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Vec<Task> {
+    fn tasks(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Tasks {
         let is_other = |task: &&ListedTask| task.node != me || own.is_unreadable(task);
         let others = tables.tasks().iter().filter(is_other);
         let is_up = |node| self.nodes.all.get(&node).is_some_and(|node| node.down_since_ms.is_none());
         let others = others.map(|task| {
             (task.node, task.name.clone(), task.service_id.clone(), planned_record(task, is_up(task.node)))
         });
-        let of_node = own.iter().map(|(id, own)| (me, id.clone(), own.service.id.clone(), own.record.clone()));
+        let of_node = own.iter().map(|(id, own)| (me, id.clone(), own.service.id.clone(), Cow::Borrowed(&own.record)));
         self.arrivals.update(now_ms, others.chain(of_node))
     }
 
@@ -151,7 +152,7 @@ impl Decisions {
     }
 
     /// Takes what the tables say about the nodes. Returns the tasks of all nodes.
-    fn observe(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Vec<Task> {
+    fn observe(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Tasks {
         let standing = if self.has_answer { tables.standing() } else { Standing::Disconnected };
         let is_changed = std::mem::replace(&mut self.standing, standing) != standing;
         if is_changed || !matches!(standing, Standing::Current | Standing::NotSynced) {
@@ -194,8 +195,8 @@ impl Decisions {
         let (mut decided, mut turns, turn) = (Decided::default(), Vec::new(), tables.turn(me));
         let decides = turn == Some(0);
         let members = || tables.members.iter().filter(|member| member.status != Status::Left);
-        let with_tasks: BTreeSet<_> = tasks.iter().map(|task| &task.service).collect();
-        let needs_plan = |one: &&Arc<Document>| one.spec.mode != Mode::Replicated(0) || with_tasks.contains(&one.id);
+        let needs_plan =
+            |one: &&Arc<Document>| one.spec.mode != Mode::Replicated(0) || tasks.of_service(&one.id).next().is_some();
         for document in tables.services.by_id().filter(needs_plan).filter(|one| is_valid(one)) {
             let (id, mut service) = (&document.id, tables.planned(document, members()));
             service.is_stack_growing = document.spec.membership.stack.as_ref().is_some_and(|one| growing.contains(one));
@@ -240,9 +241,13 @@ impl Decisions {
 
 /// A record says "running" while its node is down, while the task stops, and after a reboot until the node's engine answers. To the planner,
 /// such a task starts: it holds its slot, no other task gives way to it, and its time as a running task begins again.
-fn planned_record(task: &ListedTask, is_node_up: bool) -> TaskRecord {
+fn planned_record(task: &ListedTask, is_node_up: bool) -> Cow<'_, TaskRecord> {
     let is_out_of_service = task.record.state == State::Running && !(task.is_enabled && is_node_up);
-    TaskRecord { state: if is_out_of_service { State::Starting } else { task.record.state }, ..task.record.clone() }
+    if is_out_of_service {
+        Cow::Owned(TaskRecord { state: State::Starting, ..task.record.clone() })
+    } else {
+        Cow::Borrowed(&task.record)
+    }
 }
 
 /// That slots do not keep their copies, as some node has an earlier agent.
