@@ -32,3 +32,5 @@ mod tasks;
 mod writes;
 
 pub use crate::cli::run;
+#[cfg(feature = "bench")]
+pub use crate::tasks::runner::bench::Planning;

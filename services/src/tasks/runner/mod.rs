@@ -62,6 +62,8 @@ use crate::model::task::State;
 use crate::planner::plan::{Action, Reason};
 use crate::planner::service::runs_once;
 
+#[cfg(feature = "bench")]
+pub(crate) mod bench;
 mod containers;
 mod decisions;
 mod listing;
