@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, Changes};
 use super::query::Query;
 
 /// Beyond so many answers or bytes, the answers without a waiting request are dropped. Their indexes rise once.
@@ -42,10 +42,26 @@ fn refresh((index, catalog): (u64, &Catalog), query: &Query, (checked, answer): 
 impl Answers {
     /// Takes a new catalog, and wakes the requests whose answers differ.
     pub(super) fn set(&mut self, lowest_index: u64, catalog: Catalog) {
-        self.index = lowest_index.max(self.index.saturating_add(1));
-        let catalog = (self.index, &*self.catalog.insert(catalog));
-        let awaited = self.kept.iter_mut().filter(|(_, (_, answer))| answer.receiver_count() > 0);
-        awaited.for_each(|(query, kept)| refresh(catalog, query, kept));
+        self.catalog = Some(catalog);
+        self.wake(lowest_index, |_| true);
+    }
+
+    /// The same for a change of the catalog.
+    pub(super) fn change(&mut self, lowest_index: u64, changes: Changes) {
+        let Some(touched) = self.catalog.as_mut().map(|catalog| catalog.change(changes)) else { return };
+        self.wake(lowest_index, |query| touched.concerns(query));
+    }
+
+    fn wake(&mut self, lowest_index: u64, may_differ: impl Fn(&Query) -> bool) {
+        let (Some(catalog), before) = (&self.catalog, self.index) else { return };
+        self.index = lowest_index.max(before.saturating_add(1));
+        for (query, kept) in &mut self.kept {
+            if kept.0 == before && !may_differ(query) {
+                kept.0 = self.index;
+            } else if kept.1.receiver_count() > 0 {
+                refresh((self.index, catalog), query, kept);
+            }
+        }
     }
 
     /// Drops the catalog, and closes the channels of all answers.
@@ -75,6 +91,7 @@ mod tests {
     use super::*;
     use crate::api::{Endpoint, Member, Port};
     use crate::record::NodeId;
+    use crate::record::network::EndpointId;
     use crate::record::network::Protocol::{Tcp, Udp};
 
     fn member(number: u8, status: &str) -> Member {
@@ -96,7 +113,7 @@ mod tests {
 
     #[test]
     fn running_node_keeps_the_name_that_it_shares_with_a_failed_node() {
-        let catalog = Catalog::of([member(1, "down"), member(2, "ready")].iter(), [].iter(), "dc1");
+        let catalog = Catalog::of(Changes::of([member(1, "down"), member(2, "ready")].iter(), [].iter()), "dc1");
         let nodes = catalog.answer(&parse("/v1/catalog/nodes", "", "dc1").unwrap().0);
         assert_eq!((&nodes[0]["Node"], &nodes[0]["Address"]), (&json!("same"), &json!("10.0.0.2")));
         assert_eq!(nodes[1]["Node"], format!("same-{}", member(1, "down").id));
@@ -107,7 +124,7 @@ mod tests {
         for (ports, expected) in [(&[(Tcp, 80), (Udp, 8125), (Tcp, 81)][..], &[80, 81][..]), (&[(Udp, 53)], &[53])] {
             let ports = ports.iter().map(|(protocol, port)| Port::of_machine(*protocol, *port)).collect();
             let endpoint = Endpoint { ports, ..endpoint("web", "enabled") };
-            let catalog = Catalog::of([member(1, "ready")].iter(), [endpoint].iter(), "dc1");
+            let catalog = Catalog::of(Changes::of([member(1, "ready")].iter(), [endpoint].iter()), "dc1");
             let listed = catalog.answer(&parse("/v1/catalog/service/web", "", "dc1").unwrap().0);
             let listed: Value = listed.as_array().unwrap().iter().map(|one| one["ServicePort"].clone()).collect();
             assert_eq!(listed, json!(expected));
@@ -124,7 +141,7 @@ mod tests {
             let (mut answers, mut last) = (Answers::default(), Answer::default());
             for (revision, (status, service, state, waits)) in (1..).zip(steps) {
                 let waiting = answers.get(&query).filter(|_| waits);
-                answers.set(revision, Catalog::of([member(1, &status)].iter(), [endpoint(&service, &state)].iter(), "dc1"));
+                answers.set(revision, Catalog::of(Changes::of([member(1, &status)].iter(), [endpoint(&service, &state)].iter()), "dc1"));
                 let is_woken = waiting.map(|request| request.has_changed().unwrap());
                 let present = answers.get(&query).unwrap().borrow().clone();
                 let is_usable = [&*status, &*service, &*state] == ["ready", "web", "enabled"];
@@ -132,6 +149,37 @@ mod tests {
                 prop_assert_eq!(present.0, if present.1 == last.1 { last.0 } else { revision });
                 prop_assert!(is_woken.is_none_or(|is_woken| is_woken == (present != last)));
                 last = present;
+            }
+        }
+
+        #[test]
+        fn waiting_requests_have_the_answers_of_a_new_catalog_after_each_change(
+            steps in prop::collection::vec((1_u8..4, 0_u8..3, "ready|down|left|", "same|other", "web|Web|db|", "enabled|unhealthy", "a|b"), 1..14),
+        ) {
+            let paths = ["health/service/web", "health/state/any", "health/checks/db", "health/node/same", "catalog/services",
+                "catalog/service/db", "catalog/nodes", "catalog/node/other", "agent/self", "status/leader"];
+            let queries = paths.iter().flat_map(|path| ["", "tag=k=a"].map(|rest| parse(&format!("/v1/{path}"), rest, "dc1")));
+            let (mut answers, mut all) = (Answers::default(), Changes::default());
+            answers.set(1, Catalog::of(Changes::default(), "dc1"));
+            let waiting = Vec::from_iter(queries.flatten().map(|(query, _)| (answers.get(&query).unwrap(), query)));
+            prop_assert!(waiting.len() > paths.len());
+            for (node, number, status, hostname, service, state, tag) in steps {
+                let (id, mut changes) = (NodeId::from_bytes([node; 16]), Changes::default());
+                if number == 0 {
+                    let new = || Member { hostname: Some(hostname), is_self: node == 1, ..member(node, &status) };
+                    changes.members.insert(id, (!status.is_empty()).then(new));
+                } else {
+                    let key = (id, EndpointId::from_bytes([number; 16]));
+                    let new = Endpoint { node: id, id: key.1, labels: [("k".to_owned(), tag)].into(), ..endpoint(&service, &state) };
+                    changes.endpoints.insert(key, (!service.is_empty()).then_some(new));
+                }
+                all.members.extend(changes.members.clone());
+                all.endpoints.extend(changes.endpoints.clone());
+                answers.change(1, changes);
+                let whole = Catalog::of(Changes::of(all.members.values().flatten(), all.endpoints.values().flatten()), "dc1");
+                for (answer, query) in &waiting {
+                    prop_assert_eq!(answer.borrow().1.clone(), whole.answer(query).to_string(), "{:?}", query);
+                }
             }
         }
 

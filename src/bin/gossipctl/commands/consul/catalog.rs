@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::query::{Query, Route};
 use crate::api::{CHECK_FAILURE_LABEL, Endpoint, Member, tags, weight};
-use crate::record::network::{EndpointState, Protocol};
+use crate::record::network::{EndpointId, EndpointState, Protocol};
 use crate::record::{NodeId, Status};
 
 /// The value of a label with this prefix is a tag.
@@ -36,12 +36,78 @@ struct Instance {
     failure: String,
 }
 
+/// Names an endpoint in its network.
+pub(super) type Key = (NodeId, EndpointId);
+
+pub(super) const fn key(endpoint: &Endpoint) -> Key {
+    (endpoint.node, endpoint.id)
+}
+
+/// Members and endpoints with their new values. `None`: it is gone.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub members: BTreeMap<NodeId, Option<Member>>,
+    pub endpoints: BTreeMap<Key, Option<Endpoint>>,
+}
+
+impl Changes {
+    pub(super) fn of<'a>(
+        members: impl Iterator<Item = &'a Member>,
+        endpoints: impl Iterator<Item = &'a Endpoint>,
+    ) -> Self {
+        Self {
+            members: members.map(|one| (one.id, Some(one.clone()))).collect(),
+            endpoints: endpoints.map(|one| (key(one), Some(one.clone()))).collect(),
+        }
+    }
+}
+
+/// What [`Changes`] may have changed in the answers.
+#[derive(Default)]
+pub(super) struct Touched {
+    /// Answers name this node, and sort by their distance from it.
+    own: bool,
+    nodes: bool,
+    /// In lower case.
+    services: BTreeSet<String>,
+    /// The names of the services, or their tags.
+    tags: bool,
+}
+
+impl Touched {
+    pub(super) fn concerns(&self, query: &Query) -> bool {
+        let any = self.nodes || !self.services.is_empty();
+        self.own
+            || match &query.route {
+                Route::HealthOfService(name) | Route::ChecksOfService(name) | Route::Service(name) => {
+                    self.services.contains(name)
+                }
+                Route::Services if query.tags.is_empty() && query.node_meta.is_empty() => self.tags,
+                Route::Services | Route::Checks(_) | Route::ChecksOfNode(_) | Route::Node(_) => any,
+                Route::Nodes | Route::Agent => self.nodes,
+                Route::Datacenters | Route::Leader | Route::MissingKey => false,
+            }
+    }
+}
+
+#[derive(Default)]
 pub(super) struct Catalog {
     datacenter: String,
     own: Option<NodeId>,
     nodes: BTreeMap<NodeId, Node>,
+    /// The nodes that want each name, in lower case.
+    namesakes: BTreeMap<String, BTreeSet<NodeId>>,
+    endpoints: BTreeMap<Key, Endpoint>,
     /// By the names of their services in lower case.
-    instances: BTreeMap<String, Vec<Instance>>,
+    instances: BTreeMap<String, BTreeMap<Key, Vec<Instance>>>,
+}
+
+fn wanted_name(member: &Member) -> String {
+    member.hostname.clone().unwrap_or_else(|| member.id.to_string())
+}
+
+fn service_of(endpoint: &Endpoint) -> Option<String> {
+    endpoint.service.as_ref().map(|service| service.name.to_lowercase())
 }
 
 fn instances<'a>(endpoint: &'a Endpoint, owner: Option<&Member>) -> Option<impl Iterator<Item = Instance> + use<'a>> {
@@ -70,35 +136,99 @@ fn instances<'a>(endpoint: &'a Endpoint, owner: Option<&Member>) -> Option<impl 
 }
 
 impl Catalog {
-    pub(super) fn of<'a>(
-        members: impl Iterator<Item = &'a Member>,
-        endpoints: impl Iterator<Item = &'a Endpoint>,
-        datacenter: &str,
-    ) -> Self {
-        let mut members: Vec<_> = members.filter(|member| member.status != Status::Left).collect();
-        members.sort_by_key(|member| Reverse((member.status.is_up(), &member.joined_at)));
-        let own = members.iter().find(|member| member.is_self).map(|member| member.id);
-        let (mut nodes, mut taken, mut all) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
-        for member in members {
-            let mut name = member.hostname.clone().unwrap_or_else(|| member.id.to_string());
-            while !taken.insert(name.to_lowercase()) {
-                name = format!("{name}-{}", member.id);
+    pub(super) fn of(all: Changes, datacenter: &str) -> Self {
+        let mut catalog = Self { datacenter: datacenter.to_owned(), ..Self::default() };
+        catalog.change(all);
+        catalog
+    }
+
+    pub(super) fn change(&mut self, Changes { members, mut endpoints }: Changes) -> Touched {
+        let nodes = self.change_nodes(members);
+        let own = self.own.is_some_and(|own| nodes.contains(&own));
+        for node in &nodes {
+            let of_node = self.endpoints.range((*node, EndpointId::from_bytes([0; 16]))..);
+            for (key, endpoint) in of_node.take_while(|(key, _)| key.0 == *node) {
+                endpoints.entry(*key).or_insert_with(|| Some(endpoint.clone()));
             }
+        }
+        let versions = endpoints.iter().flat_map(|(key, new)| self.endpoints.get(key).into_iter().chain(new));
+        let services: BTreeSet<_> = versions.filter_map(service_of).collect();
+        let before: Vec<_> = services.iter().map(|service| self.tags_of(service)).collect();
+        endpoints.into_iter().for_each(|(key, new)| self.change_endpoint(key, new));
+        let tags = services.iter().zip(before).any(|(service, before)| self.tags_of(service) != before);
+        Touched { own, nodes: !nodes.is_empty(), services, tags }
+    }
+
+    /// Returns the nodes that have changed, also by their names.
+    fn change_nodes(&mut self, members: BTreeMap<NodeId, Option<Member>>) -> BTreeSet<NodeId> {
+        let (mut changed, mut names): (BTreeSet<_>, _) = (members.keys().copied().collect(), BTreeSet::new());
+        for (id, member) in members {
+            if let Some(name) = self.nodes.remove(&id).map(|old| wanted_name(&old.member).to_lowercase()) {
+                self.namesakes.entry(name.clone()).or_default().remove(&id);
+                names.insert(name);
+            }
+            let Some(member) = member.filter(|member| member.status != Status::Left) else { continue };
+            let name = wanted_name(&member).to_lowercase();
+            self.namesakes.entry(name.clone()).or_default().insert(id);
+            names.insert(name);
+            self.own = if member.is_self { Some(id) } else { self.own };
             let meta = member.daemon_labels.clone().into_iter().chain(member.labels.clone()).collect();
-            nodes.insert(member.id, Node { member: member.clone(), name, meta });
+            self.nodes.insert(id, Node { member, name: String::new(), meta });
         }
-        for instance in
-            endpoints.filter_map(|one| instances(one, nodes.get(&one.node).map(|node| &node.member))).flatten()
+        for name in names {
+            changed.extend(self.give_name(&name));
+        }
+        changed
+    }
+
+    /// Of the nodes that want a name, the running node that has joined last gets it. The others add their ids. Returns all of them.
+    fn give_name(&mut self, name: &str) -> BTreeSet<NodeId> {
+        let ids = self.namesakes.remove(name).unwrap_or_default();
+        let members = ids.iter().filter_map(|id| self.nodes.get(id)).map(|node| &node.member);
+        let first = members.min_by_key(|member| Reverse((member.status.is_up(), &member.joined_at))).map(|one| one.id);
+        let last_word = name.rsplit_once('-').and_then(|(_, word)| word.parse().ok());
+        // Such a name belongs to the node with that id.
+        let first = first.filter(|_| last_word.is_none_or(|id| !self.nodes.contains_key(&id)));
+        for id in &ids {
+            self.nodes.entry(*id).and_modify(|node| {
+                let wanted = wanted_name(&node.member);
+                node.name = if Some(*id) == first { wanted } else { format!("{wanted}-{id}") };
+            });
+        }
+        self.namesakes.extend((!ids.is_empty()).then(|| (name.to_owned(), ids.clone())));
+        ids
+    }
+
+    fn change_endpoint(&mut self, key: Key, new: Option<Endpoint>) {
+        if let Some(service) = self.endpoints.remove(&key).as_ref().and_then(service_of)
+            && self.instances.get_mut(&service).is_some_and(|all| all.remove(&key).is_some() && all.is_empty())
         {
-            all.entry(instance.service.to_lowercase()).or_default().push(instance);
+            self.instances.remove(&service);
         }
-        Self { datacenter: datacenter.to_owned(), own, nodes, instances: all }
+        let Some(new) = new else { return };
+        let owner = self.nodes.get(&new.node).map(|node| &node.member);
+        if let Some((service, instances)) = service_of(&new).zip(owner.and_then(|owner| instances(&new, Some(owner)))) {
+            self.instances.entry(service).or_default().insert(key, instances.collect());
+        }
+        self.endpoints.insert(key, new);
+    }
+
+    fn instances_of(&self, service: &str) -> impl Iterator<Item = &Instance> + use<'_> {
+        self.instances.get(service).into_iter().flat_map(BTreeMap::values).flatten()
+    }
+
+    /// What the list of all services says about one of them: its spellings, alone and with each tag.
+    fn tags_of(&self, service: &str) -> BTreeSet<(String, Option<String>)> {
+        let tags = self
+            .instances_of(service)
+            .flat_map(|one| one.tags.iter().map(Some).chain([None]).map(|tag| (&one.service, tag)));
+        BTreeSet::from_iter(tags).into_iter().map(|(name, tag)| (name.clone(), tag.cloned())).collect()
     }
 
     pub(super) fn answer(&self, query: &Query) -> Value {
         let (datacenter, own) = (self.datacenter.as_str(), self.own());
-        let of_service = |name: &String| self.select(query, self.instances.get(name).into_iter().flatten());
-        let all = || self.select(query, self.instances.values().flatten());
+        let of_service = |name: &String| self.select(query, self.instances_of(name));
+        let all = || self.select(query, self.instances.values().flat_map(BTreeMap::values).flatten());
         let nodes = || {
             let mut nodes: Vec<_> = self.nodes.values().filter(|node| node.fits(query)).collect();
             nodes.sort_by_key(|node| self.rank(query, node));

@@ -26,10 +26,10 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::answers::{Answers, index_at};
-use self::catalog::Catalog;
+use self::catalog::{Catalog, Changes, key};
 use self::query::{Refusal, Route};
-use crate::api::watch::Topic;
-use crate::client::{Client, MemberTable, NetworkTable, Standing, WatchOptions};
+use crate::api::watch::{Topic, Values};
+use crate::client::{Client, Notice, Standing, Update, WatchOptions};
 use crate::follow::next_notice;
 use crate::output::{Exit, Failure, Outcome};
 use crate::record::network::HOST_NETWORK;
@@ -37,7 +37,7 @@ use crate::record::network::HOST_NETWORK;
 /// Prometheus keeps one request waiting for each service.
 const WAITING_MAX: usize = 4_096;
 const CONNECTIONS_MAX: usize = WAITING_MAX + 512;
-/// After a new catalog, changes gather this many times as long as the catalog took.
+/// After a change of the catalog, further changes gather this many times as long as that change took.
 const PAUSE_FACTOR: u32 = 4;
 /// Consul keeps an idle connection. A request fails if it meets the end of one, so this is no round time at which clients ask.
 const IDLE_MAX: Duration = Duration::from_secs(677);
@@ -66,6 +66,41 @@ struct State {
     answers: Answers,
     /// Since when the node is isolated, or the daemon is away.
     stale_since: Option<Instant>,
+}
+
+/// What the daemon has told, and the catalog does not have yet.
+#[derive(Default)]
+struct News {
+    changes: Changes,
+    /// The changes are those of an empty catalog.
+    is_snapshot: bool,
+}
+
+impl News {
+    fn is_empty(&self) -> bool {
+        self.changes.members.is_empty() && self.changes.endpoints.is_empty()
+    }
+
+    fn add(&mut self, update: Update) {
+        let Changes { members, endpoints } = &mut self.changes;
+        match update {
+            Update::Snapshot { members, endpoints, .. } => {
+                *self = Self { changes: Changes::of(members.iter(), endpoints.iter()), is_snapshot: true };
+            }
+            Update::Change(change) => match change.values {
+                Values::Members { old, new } => {
+                    members.extend(old.map(|old| (old.id, None)));
+                    members.extend(new.map(|new| (new.id, Some(*new))));
+                }
+                Values::Endpoints { old, new } => {
+                    endpoints.extend(old.map(|old| (key(&old), None)));
+                    endpoints.extend(new.map(|new| (key(&new), Some(*new))));
+                }
+                _ => {}
+            },
+            Update::Resumed { .. } | Update::Resync { .. } => {}
+        }
+    }
 }
 
 struct Server {
@@ -117,29 +152,39 @@ impl Server {
 
     async fn follow(&self, client: &Client) -> Result<Outcome, Failure> {
         let (topics, networks) = (vec![Topic::Members, Topic::Endpoints], vec![self.args.network.clone()]);
-        let mut updates = client.watch(WatchOptions { topics, networks, ..WatchOptions::default() });
-        let (mut members, mut network) = (MemberTable::default(), NetworkTable::default());
-        let (mut shown, mut pause_ends) = (0, Instant::now());
+        let options = WatchOptions { topics, networks, ..WatchOptions::default() };
+        let watch = || client.watch(options.clone());
+        let mut updates = watch();
+        let (mut news, mut standing) = (News::default(), Standing::Disconnected);
+        let (mut has_catalog, mut pause_ends) = (false, Instant::now());
         loop {
-            let is_whole = matches!(members.standing(), Standing::Current | Standing::Isolated);
+            let is_whole = matches!(standing, Standing::Current | Standing::Isolated);
             tokio::select! {
                 biased;
-                () = sleep_until(pause_ends), if is_whole && shown != members.revision() => {
-                    let begun = Instant::now();
-                    shown = members.revision();
-                    let catalog = Catalog::of(members.iter(), network.endpoints(), &self.args.datacenter);
-                    self.state().answers.set(index_at(SystemTime::now()), catalog);
-                    pause_ends = Instant::now() + begun.elapsed() * PAUSE_FACTOR;
+                () = sleep_until(pause_ends), if is_whole && (news.is_snapshot || has_catalog && !news.is_empty()) => {
+                    let (begun, index) = (Instant::now(), index_at(SystemTime::now()));
+                    let News { changes, is_snapshot } = std::mem::take(&mut news);
+                    if is_snapshot {
+                        self.state().answers.set(index, Catalog::of(changes, &self.args.datacenter));
+                    } else {
+                        self.state().answers.change(index, changes);
+                    }
+                    (has_catalog, pause_ends) = (true, Instant::now() + begun.elapsed() * PAUSE_FACTOR);
                 }
-                () = outside_cluster(client), if shown != 0 && members.standing() == Standing::Disconnected => {
-                    shown = 0;
+                () = outside_cluster(client), if has_catalog && standing == Standing::Disconnected => {
+                    has_catalog = false;
                     self.state().answers.clear();
+                    // The next membership begins with a snapshot.
+                    (updates, news) = (watch(), News::default());
                 }
                 notice = next_notice(&mut updates) => if let Some(notice) = notice? {
-                    members.follow(&notice);
-                    network.follow(&notice);
+                    match notice {
+                        Notice::Update(update) => news.add(update),
+                        Notice::Standing(told) => standing = told,
+                        _ => {}
+                    }
                     let stale_since = &mut self.state().stale_since;
-                    *stale_since = stale_since.or(Some(Instant::now())).filter(|_| members.standing() != Standing::Current);
+                    *stale_since = stale_since.or(Some(Instant::now())).filter(|_| standing != Standing::Current);
                 }
             }
         }
