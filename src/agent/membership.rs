@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use gossipd_client::api::watch::CloseReason;
 use gossipd_client::api::{ManagerStatus, Member, Members};
-use gossipd_core::node::{self, Command, Degraded, Health, Node};
+use gossipd_core::node::{self, Command, Degraded, Node};
 use gossipd_core::record::Status;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -94,10 +94,12 @@ impl Membership {
     /// # Errors
     /// [`Stopped`].
     pub(super) async fn members(&self) -> Result<Members, Stopped> {
-        let read = |node: &Node| (node.revision(), node.identity().id, node.members(), node.health());
-        let (revision, me, listed, health) = self.core.query(read).await?;
-        let now = self.core.clock.now().mono;
-        let isolated_ms = isolated_ms(&health, &listed, now);
+        let clock = self.core.clock;
+        let read = move |node: &Node| {
+            (node.revision(), node.identity().id, node.members(), node.health(), isolated_ms(node, clock.now().mono))
+        };
+        let (revision, me, listed, health, isolated_ms) = self.core.query(read).await?;
+        let now = clock.now().mono;
         let mut members: Vec<_> = listed.into_iter().map(|member| api_member(member, me, &health, now)).collect();
         keep_latest_leader(&mut members);
         estimate_distances(&mut members);
@@ -107,9 +109,9 @@ impl Membership {
 }
 
 /// Milliseconds since this node last heard another one, if it is isolated.
-pub(super) fn isolated_ms(health: &Health, listed: &[node::Member], now: node::Instant) -> Option<u64> {
-    health.reasons.contains(&Degraded::Isolated).then(|| {
-        let heard = listed.iter().map(|member| member.heard).max().unwrap_or_default();
+pub(super) fn isolated_ms(node: &Node, now: node::Instant) -> Option<u64> {
+    node.health().reasons.contains(&Degraded::Isolated).then(|| {
+        let heard = node.members().iter().map(|member| member.heard).max().unwrap_or_default();
         node::micros(now - heard) / 1_000
     })
 }

@@ -14,6 +14,7 @@
 //! | `event_log` | recent changes, for the event stream |
 //! | `protocol_task` | the task that owns the `Node`; write-behind to the database |
 //! | `security` | keys, certificates, join tokens, CA rotation; join and renewal between nodes |
+//! | `directory` | endpoints and nodes by name |
 //! | `leases` | endpoints that are tied to connections |
 //! | `membership` | handles of a running membership |
 //! | `endpoints` | which endpoints can take traffic; writes to those of this node, and their health checks |
@@ -37,6 +38,7 @@ pub mod config;
 mod convert;
 mod daemon;
 mod daemon_tasks;
+mod directory;
 mod dns;
 mod endpoints;
 mod event_log;

@@ -1,33 +1,39 @@
 //! DNS server for the names of nodes and services (`dns.listen`), over UDP and TCP. `zone` describes the names,
 //! `udp` is the socket for datagrams.
 //!
-//! The zone is built at the first query after a change, at most once in [`REBUILD_INTERVAL`]. The server has no
-//! authentication: it belongs on a loopback address.
+//! Each name has a zone of its own, from the `part` of the cluster that concerns it. That zone is built at the first query after a change of
+//! the part, at most once in [`REBUILD_INTERVAL`]. The server has no authentication: it belongs on a loopback address.
 
+mod part;
 mod udp;
 mod zone;
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use gossipd_core::dns::Transport;
+use gossipd_core::dns::{Query, Transport};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
+use self::part::Part;
 use self::udp::Udp;
 use self::zone::Zone;
 use super::daemon::Daemon;
-use super::endpoints::listing;
-use super::event_log::EventLog;
+use super::directory::{SharedDirectory, Watched};
 use super::mutex::lock;
 
-/// Shortest time between two builds of the zone. Building takes about 1 µs for each node and endpoint.
+/// Shortest time between two builds of the zone of a name. Building takes some µs for each of its endpoints.
 const REBUILD_INTERVAL: Duration = Duration::from_millis(5);
+/// The zones that are kept have so many endpoints at most. Each zone counts as [`ZONE_WEIGHT`] further endpoints.
+const KEPT_MAX: usize = 16_384;
+const ZONE_WEIGHT: usize = 16;
 /// TCP connections at the same time, at most. Clients use them for long answers only.
 pub(super) const CONNECTIONS_MAX: usize = 64;
 /// A TCP connection without a query is closed after this time.
@@ -62,23 +68,58 @@ impl Sockets {
     }
 }
 
-/// A zone, and the state of the event log from which it was built.
+/// The zone of one name.
 struct Built {
     zone: Arc<Zone>,
-    log: Arc<EventLog>,
-    changes: u64,
+    /// See [`Part::stamp`].
+    stamp: (u64, Watched),
     at: Instant,
+    weight: usize,
+}
+
+/// The zones of the names that clients have asked for.
+struct Kept {
+    /// That of the membership to which the zones belong.
+    directory: SharedDirectory,
+    is_partial: bool,
+    zones: BTreeMap<String, Built>,
+    weight: usize,
+}
+
+impl Kept {
+    fn is_of(&self, directory: &SharedDirectory, is_partial: bool) -> bool {
+        Arc::ptr_eq(&self.directory, directory) && self.is_partial == is_partial
+    }
+
+    fn get(&self, name: &str) -> Option<Arc<Zone>> {
+        let Built { zone, stamp: (stamp, names), at, .. } = self.zones.get(name)?;
+        (lock(&self.directory).stamp(names) == *stamp || at.elapsed() < REBUILD_INTERVAL).then(|| Arc::clone(zone))
+    }
+
+    fn insert(&mut self, name: &str, built: Built) {
+        self.weight -= self.zones.remove(name).map_or(0, |old| old.weight);
+        // To free all zones at once would take a long step. The names that follow this one are as good as random ones.
+        while self.weight + built.weight > KEPT_MAX {
+            let mut later = self.zones.range::<str, _>((Bound::Excluded(name), Bound::Unbounded)).chain(&self.zones);
+            let Some(next) = later.next().map(|(next, _)| next.clone()) else { break };
+            self.weight -= self.zones.remove(&next).map_or(0, |old| old.weight);
+        }
+        self.weight += built.weight;
+        self.zones.insert(name.to_owned(), built);
+    }
 }
 
 struct Server {
     daemon: Arc<Daemon>,
-    built: Mutex<Option<Built>>,
+    /// In lower case.
+    domain: String,
+    kept: Mutex<Option<Kept>>,
 }
 
 /// Serves until `stop`.
 pub(super) async fn serve(sockets: Sockets, daemon: Arc<Daemon>, mut stop: watch::Receiver<bool>) {
     let Sockets { udp, tcp } = sockets;
-    let server = Arc::new(Server { daemon, built: Mutex::default() });
+    let server = Arc::new(Server { domain: daemon.settings.dns_domain.to_lowercase(), daemon, kept: Mutex::default() });
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
@@ -145,34 +186,40 @@ fn random() -> u64 {
 
 impl Server {
     async fn answer(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        match self.zone().await {
+        let parsed = Query::parse(query)?;
+        let name = parsed.question().ok().and_then(|question| zone::relative(&question.name, &self.domain));
+        match self.zone(name.unwrap_or_default()).await {
             Some(zone) => zone.answer(query, transport, random()),
             None => zone::server_failure(query),
         }
     }
 
-    /// The current zone; `None` if this node is in no cluster.
-    async fn zone(&self) -> Option<Arc<Zone>> {
+    /// The current zone for a name without the domain; `None` if this node is in no cluster.
+    async fn zone(&self, name: &str) -> Option<Arc<Zone>> {
         let membership = self.daemon.membership()?;
-        let log = &membership.event_log;
-        // Read before the lists, so that no change is missed.
-        let changes = *log.changes().borrow();
-        if let Some(built) = &*lock(&self.built)
-            && Arc::ptr_eq(&built.log, log)
-            && (built.changes == changes || built.at.elapsed() < REBUILD_INTERVAL)
-        {
-            return Some(Arc::clone(&built.zone));
+        // Read before the lists, so that a part from before the first sync never counts as complete.
+        let (directory, is_partial) = (&membership.core.directory, !membership.is_joined());
+        let is_current = |kept: &Kept| kept.is_of(directory, is_partial);
+        // The serial number of the zone follows each change.
+        let kept = lock(&self.kept)
+            .as_ref()
+            .filter(|kept| is_current(kept) && !name.is_empty())
+            .and_then(|kept| kept.get(name));
+        if kept.is_some() {
+            return kept;
         }
-        let is_partial = !membership.is_joined();
-        let members = membership.members().await.ok()?.members;
-        let usable = listing::usable(&membership, Vec::new()).await.ok()?;
-        let usable = usable.iter().map(|listed| (listed.name.owner, &listed.endpoint));
+        let changes = *membership.event_log.changes().borrow();
+        let (shared, asked) = (Arc::clone(directory), name.to_owned());
+        let Part { members, endpoints, stamp } =
+            membership.core.query(move |node| Part::of(node, &lock(&shared), &asked)).await.ok()?;
         let serial = u32::try_from(changes & u64::from(u32::MAX)).unwrap_or_default();
-        let settings = &self.daemon.settings;
-        let zone = Zone::new(&settings.dns_domain, serial, &members, usable);
-        let zone = Arc::new(zone.with_address_limit(settings.dns_address_limit).partial(is_partial));
-        let built = Built { zone: Arc::clone(&zone), log: Arc::clone(log), changes, at: Instant::now() };
-        *lock(&self.built) = Some(built);
+        let zone = Zone::new(&self.domain, serial, &members, endpoints.iter().map(|(name, one)| (name.owner, one)));
+        let zone = Arc::new(zone.with_address_limit(self.daemon.settings.dns_address_limit).partial(is_partial));
+        let built = Built { zone: Arc::clone(&zone), stamp, at: Instant::now(), weight: ZONE_WEIGHT + endpoints.len() };
+        let mut kept = lock(&self.kept);
+        kept.take_if(|kept| !is_current(kept));
+        let empty = || Kept { directory: Arc::clone(directory), is_partial, zones: BTreeMap::new(), weight: 0 };
+        kept.get_or_insert_with(empty).insert(name, built);
         Some(zone)
     }
 }

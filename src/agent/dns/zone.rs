@@ -1,4 +1,4 @@
-//! The DNS zone of the cluster, and answers from it. Pure: the server in `dns` gives it the lists and the time.
+//! The DNS zone of the cluster, and answers from it. Pure: the server in `dns` gives it the time, and the [part](super::part) of the lists that a name needs.
 //!
 //! | name | records |
 //! |---|---|
@@ -125,12 +125,6 @@ impl Zone {
         Self { is_partial, ..self }
     }
 
-    /// The part of `name` before the domain; `None` if the name is outside of the zone.
-    fn relative<'a>(&self, name: &'a str) -> Option<&'a str> {
-        let before = name.strip_suffix(self.domain.as_str())?;
-        if before.is_empty() { Some("") } else { before.strip_suffix('.') }
-    }
-
     fn find(&self, relative: &str) -> Found {
         match self.find_records(relative) {
             Found::Nothing if self.empty.contains(relative) => {
@@ -145,7 +139,10 @@ impl Zone {
             let addresses = addresses.iter().map(|addr| (*addr, 1)).collect();
             Found::Records { addresses, targets: Vec::new() }
         };
-        if matches!(relative, "" | "node" | "service" | "addr") {
+        let is_protocol = |name: &str| name.strip_prefix('_').is_some_and(|word| word.parse::<Protocol>().is_ok());
+        if matches!(relative, "" | "node" | "service" | "addr")
+            || relative.strip_suffix(".service").is_some_and(is_protocol)
+        {
             return addresses(&[]);
         }
         let Some((name, kind)) = relative.rsplit_once('.') else { return Found::Nothing };
@@ -190,7 +187,7 @@ impl Zone {
             Ok(question) => question,
             Err(code) => return Some(fail(&query, code)),
         };
-        let relative = self.relative(&question.name);
+        let relative = relative(&question.name, &self.domain);
         let Some(relative) = relative.filter(|_| matches!(question.class, kind::CLASS_IN | kind::CLASS_ANY)) else {
             return Some(fail(&query, Code::Refused));
         };
@@ -258,6 +255,12 @@ impl Zone {
         let data = Data::Zone { domain: self.domain.clone(), serial: self.serial, negative_ttl_s: NEGATIVE_TTL_S };
         Record { owner: self.domain.clone(), ttl_s: NEGATIVE_TTL_S, data }
     }
+}
+
+/// The part of `name` before the domain; `None` if the name is outside of the zone.
+pub(super) fn relative<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
+    let before = name.strip_suffix(domain)?;
+    if before.is_empty() { Some("") } else { before.strip_suffix('.') }
 }
 
 /// The endpoints of each name of a service, tags included.
@@ -360,7 +363,9 @@ mod tests {
     use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, ResourceRecord, TYPE};
     use testkit::fake;
 
+    use super::super::part::Needs;
     use super::*;
+    use crate::agent::directory::{Names, names_of};
 
     const ME: NodeId = NodeId::from_bytes([1; 16]);
 
@@ -452,7 +457,7 @@ mod tests {
             ("_web._udp.service.gossip.internal", TYPE::SRV, Ok(&[])),
             ("0a000002.addr.gossip.internal", TYPE::A, Ok(&["10.0.0.2"])),
             ("_tcp.service.gossip.internal", TYPE::A, Ok(&[])),
-            ("_udp.service.gossip.internal", TYPE::A, Err(RCODE::NameError)),
+            ("_other.service.gossip.internal", TYPE::A, Err(RCODE::NameError)),
             ("db.service.gossip.internal", TYPE::A, Err(RCODE::NameError)),
             ("service.gossip.internal", TYPE::A, Ok(&[])),
             ("example.org", TYPE::A, Err(RCODE::Refused)),
@@ -651,6 +656,34 @@ mod tests {
     }
 
     proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn part_for_a_name_answers_as_the_whole_zone(
+            told in proptest::collection::vec(("(_?[ab]\\.){0,2}[abA]", "[abc]", "[ab]?", "tcp|udp"), 0..6),
+            asked in proptest::collection::vec("(_?[abc]\\.){0,3}(_tcp\\.|_udp\\.)?service", 40),
+        ) {
+            let (members, mut names) = ([Member { id: ME, ..member("swarm1", "10.0.0.1", Status::Ready) }], Names::default());
+            let endpoints = Vec::from_iter(told.iter().zip(1..).map(|((service, alias, tag, protocol), n)| {
+                let mut endpoint = endpoint(service, &format!("10.0.9.{n}/24"), 80);
+                (endpoint.aliases, endpoint.ports[0].protocol) = (vec![alias.clone()], protocol.parse().unwrap());
+                Endpoint { labels: [(TAGS_LABEL.to_owned(), tag.clone())].into(), ..endpoint }
+            }));
+            for (at, endpoint) in endpoints.iter().enumerate() {
+                names_of(endpoint).for_each(|name| names.insert(name, at));
+            }
+            let zone = |endpoints: Vec<&Endpoint>| Zone::new("gossip.internal", 7, &members, endpoints.into_iter().map(|one| (ME, one)));
+            let whole = zone(endpoints.iter().collect());
+            for name in asked {
+                let part = Needs::of(&name).endpoints(&names, |at| Some(endpoints[at].clone()));
+                let (found, expected) = (zone(part.values().collect()).find(&name), whole.find(&name));
+                // `b._udp` is above `_a.b._udp` for the tag `a` of `b`. The part may lack a service `a.b` that hides this tag.
+                let is_empty = found == Found::Records { addresses: Vec::new(), targets: Vec::new() };
+                let may_differ = is_empty && expected == Found::Nothing && name.ends_with("p.service");
+                proptest::prop_assert!(found == expected || may_differ, "{name}: {found:?}, not {expected:?}");
+            }
+        }
+
         #[test]
         fn any_bytes_are_answered_or_ignored(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..100)) {
             let _ = zone(1).answer(&bytes, Transport::Datagram, 1);

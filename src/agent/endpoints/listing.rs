@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
+use std::sync::Arc;
 
 use gossipd_client::api::{Problem, ProblemKind, nearness};
 use gossipd_core::node::{Instant, Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState, Protocol, PublishedPort};
-use gossipd_core::record::{NodeId, RecordError};
+use gossipd_core::record::{NodeId, RecordError, Status};
 
 use super::references::{find_network, not_attached};
 use crate::agent::convert::streamed_member;
+use crate::agent::directory::{Directory, Watched};
 use crate::agent::membership::{Membership, isolated_ms};
-use crate::session::DownNodes;
+use crate::agent::mutex::lock;
 
 /// Which endpoints to list. An empty field selects all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -76,6 +78,8 @@ pub(crate) struct Listing {
     pub isolated_ms: Option<u64>,
     /// The endpoints, by network, service and task.
     pub endpoints: Vec<ListedEndpoint>,
+    /// For a selection of services: the endpoints stay the same while this is the [stamp](Directory::stamp) of these names.
+    pub stamp: Option<(u64, Watched)>,
 }
 
 /// The nodes that a value of the `node` filter names: all with this host name, and all whose id begins with it.
@@ -109,60 +113,97 @@ pub(crate) async fn usable(membership: &Membership, services: Vec<String>) -> Re
 /// `not-found` for an unknown node or network, `ambiguous` for a network, `conflict` if this node is not attached to it.
 pub(crate) async fn list(membership: &Membership, selection: Selection) -> Result<Listing, Problem> {
     let now = membership.core.clock.now().mono;
-    membership.core.query(move |node| select(node, &selection, now)).await?
+    let directory = Arc::clone(&membership.core.directory);
+    membership.core.query(move |node| select(node, &lock(&directory), &selection, now)).await?
 }
 
-/// Those of the usable endpoints that take the traffic of this node.
-fn near(node: &Node, now: Instant) -> Result<BTreeSet<EndpointName>, Problem> {
-    let usable = select(node, &Selection { usable: true, ..Selection::default() }, now)?.endpoints;
+/// Whether an endpoint of this node can take traffic.
+pub(crate) fn is_usable(owner: &Member, endpoint: &Endpoint) -> bool {
+    owner.status.takes_traffic(owner.availability())
+        && endpoint.state == EndpointState::Enabled
+        && !endpoint.addresses.is_empty()
+}
+
+/// The endpoints of these services, or of all services if none is named.
+fn of_services<'a>(
+    node: &'a Node,
+    directory: &Directory,
+    services: &'a [String],
+) -> impl Iterator<Item = (EndpointName, Endpoint)> + use<'a> {
+    let tables = node.endpoints();
+    let all = tables.networks().filter(|_| services.is_empty()).flat_map(|network| tables.endpoints(network));
+    let all = all.filter_map(|(name, body)| Some((name, body.endpoint().ok()?)));
+    let named: BTreeSet<_> = services.iter().flat_map(|service| directory.endpoints.at(service)).collect();
+    let named = named.into_iter().filter_map(|name| Some((name, tables.endpoint(name)?)));
+    all.chain(named.filter(|(_, endpoint)| {
+        endpoint.service.as_ref().is_some_and(|one| services.contains(&one.id) || services.contains(&one.name))
+    }))
+}
+
+/// Those of the usable endpoints of these services that take the traffic of this node.
+fn near(node: &Node, directory: &Directory, services: &[String]) -> BTreeSet<EndpointName> {
     let me = node.identity().id;
-    let members: Vec<_> = node.members().into_iter().map(|member| streamed_member(member, me)).collect();
-    let nearness = nearness(members.iter());
+    let mut members: BTreeMap<_, _> = node.member(me).map(|own| (me, own)).into_iter().collect();
     let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for ListedEndpoint { name, endpoint, .. } in &usable {
-        let service = endpoint.service.as_ref().map(|service| &service.name);
-        by_service.entry(service).or_default().push((*name, &endpoint.labels));
+    for (name, endpoint) in of_services(node, directory, services) {
+        if let Some(owner) = node.member(name.owner).filter(|owner| is_usable(owner, &endpoint)) {
+            members.insert(name.owner, owner);
+            by_service.entry(endpoint.service.map(|service| service.name)).or_default().push((name, endpoint.labels));
+        }
     }
+    let members: Vec<_> = members.into_values().map(|member| streamed_member(member, me)).collect();
+    let nearness = nearness(members.iter());
     let first = |endpoints: Vec<(EndpointName, _)>| {
-        let priorities = nearness.priorities(endpoints.iter().map(|(name, labels)| (name.owner, *labels)));
+        let priorities = nearness.priorities(endpoints.iter().map(|(name, labels)| (name.owner, labels)));
         endpoints.into_iter().zip(priorities).filter(|(_, priority)| *priority == 0).map(|((name, _), _)| name)
     };
-    Ok(by_service.into_values().flat_map(first).collect())
+    by_service.into_values().flat_map(first).collect()
 }
 
-fn select(node: &Node, selection: &Selection, now: Instant) -> Result<Listing, Problem> {
-    let near = selection.near.then(|| near(node, now)).transpose()?;
-    let Selection { networks, services, nodes, states, ports, usable, near: _ } = selection;
-    let (me, members, tables) = (node.identity().id, node.members(), node.endpoints());
+/// These services, and the names of those that are given by id. Endpoints with one name compete for the traffic, whatever their ids.
+fn with_names(node: &Node, directory: &Directory, services: &[String]) -> Vec<String> {
+    let found = of_services(node, directory, services).take_while(|_| !services.is_empty());
+    let names: BTreeSet<_> = found.filter_map(|(_, endpoint)| Some(endpoint.service?.name)).collect();
+    services.iter().cloned().chain(names).collect()
+}
+
+fn select(node: &Node, directory: &Directory, selection: &Selection, now: Instant) -> Result<Listing, Problem> {
+    let Selection { networks, services, nodes, states, ports, usable, near: is_near } = selection;
+    let read = if *is_near { with_names(node, directory, services) } else { services.clone() };
+    let near = is_near.then(|| near(node, directory, &read));
+    let (me, tables) = (node.identity().id, node.endpoints());
+    let members = if nodes.is_empty() { Vec::new() } else { node.members() };
     let owners = nodes.iter().map(|reference| owners(me, &members, reference)).collect::<Result<Vec<_>, _>>()?;
     let owners: BTreeSet<NodeId> = owners.into_iter().flatten().collect();
-    let wanted: Result<BTreeSet<_>, _> = networks.iter().map(|name| find_network(node, name)).collect();
-    let (wanted, downs) = (wanted?, DownNodes::of(&members));
+    let wanted = networks.iter().map(|name| find_network(node, name)).collect::<Result<BTreeSet<_>, _>>()?;
     if let Some(other) = wanted.iter().find(|network| !tables.is_attached(**network, me)) {
         return Err(ProblemKind::Conflict.problem(not_attached(node, *other)));
     }
-    let serving = members.iter().filter(|member| *usable && member.status.takes_traffic(member.availability()));
-    let serving: BTreeSet<NodeId> = serving.map(|member| member.swim.identity.id).collect();
-    let matches = |endpoint: &Endpoint| {
-        let service = endpoint.service.as_ref();
-        (!usable || endpoint.state == EndpointState::Enabled && !endpoint.addresses.is_empty())
+    let listed = |(name, endpoint): (EndpointName, Endpoint)| {
+        let owner = node.member(name.owner);
+        let matches = (!usable || owner.as_ref().is_some_and(|owner| is_usable(owner, &endpoint)))
             && (states.is_empty() || states.contains(&endpoint.state))
-            && (services.is_empty() || service.is_some_and(|s| services.contains(&s.id) || services.contains(&s.name)))
-            && (ports.is_empty() || endpoint.ports.iter().any(|has| ports.iter().any(|port| port.matches(has))))
+            && (ports.is_empty() || endpoint.ports.iter().any(|has| ports.iter().any(|port| port.matches(has))));
+        let owner_down_since_ms = owner.filter(|owner| owner.status == Status::Down).map(|owner| owner.since_ms);
+        matches.then_some(ListedEndpoint { name, endpoint, owner_down_since_ms })
     };
-    let networks = tables.networks().filter(|network| wanted.is_empty() || wanted.contains(network));
-    let all = networks.flat_map(|network| tables.endpoints(network));
-    let mut endpoints: Vec<_> = all
+    let found: Box<dyn Iterator<Item = _>> = if services.is_empty() && !nodes.is_empty() {
+        let own = owners.iter().flat_map(|owner| tables.endpoints_of(*owner));
+        Box::new(own.filter_map(|(name, body)| Some((name, body.endpoint().ok()?))))
+    } else {
+        Box::new(of_services(node, directory, services))
+    };
+    let mut endpoints: Vec<_> = found
+        .filter(|(name, _)| wanted.is_empty() || wanted.contains(&name.network))
         .filter(|(name, _)| nodes.is_empty() || owners.contains(&name.owner))
-        .filter(|(name, _)| !usable || serving.contains(&name.owner))
         .filter(|(name, _)| near.as_ref().is_none_or(|near| near.contains(name)))
-        .filter_map(|(name, body)| Some((name, body.endpoint().ok().filter(|endpoint| matches(endpoint))?)))
-        .map(|(name, endpoint)| ListedEndpoint { name, endpoint, owner_down_since_ms: downs.since(name.owner) })
+        .filter_map(listed)
         .collect();
     endpoints.sort_by_cached_key(|ListedEndpoint { name, endpoint, .. }| {
         let service = endpoint.service.as_ref().map(|service| service.name.clone());
         (name.network, service, endpoint.task.clone(), name.owner, name.id)
     });
-    let isolated_ms = isolated_ms(&node.health(), &members, now);
-    Ok(Listing { revision: node.revision(), isolated_ms, endpoints })
+    let watched = (!services.is_empty()).then(|| read.iter().map(String::as_str).collect::<Watched>());
+    let stamp = watched.map(|watched| (directory.stamp(&watched), watched));
+    Ok(Listing { revision: node.revision(), isolated_ms: isolated_ms(node, now), endpoints, stamp })
 }

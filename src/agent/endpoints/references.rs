@@ -99,7 +99,7 @@ pub(in crate::agent) fn network_id(node: &Node, cluster: ClusterId, reference: &
 
 /// The host name of a node, or its id if the name is unknown.
 pub(in crate::agent) fn hostname(node: &Node, id: NodeId) -> String {
-    let member = node.members().into_iter().find(|member| member.swim.identity.id == id);
+    let member = node.member(id);
     member.and_then(|member| member.meta).map_or_else(|| id.to_string(), |record| record.hostname.clone())
 }
 

@@ -26,7 +26,7 @@ pub(super) fn routes() -> Routes {
     responses((status = 200, description = "The endpoints that match.", body = Endpoints), openapi::OfEndpoints)))]
 async fn list_endpoints(State(daemon): App, Params(filter): Params<EndpointFilter>) -> Answer<Endpoints> {
     let membership = daemon.member()?;
-    let Listing { revision, isolated_ms, endpoints } = list(&membership, selection(&filter)?).await?;
+    let Listing { revision, isolated_ms, endpoints, .. } = list(&membership, selection(&filter)?).await?;
     let view = |ListedEndpoint { name, endpoint, owner_down_since_ms }: &ListedEndpoint| {
         api_endpoint(*name, endpoint, *owner_down_since_ms)
     };
@@ -56,7 +56,7 @@ async fn get_endpoint(
 ) -> Answer<Endpoint> {
     let read = move |node: &Node| {
         let (name, endpoint) = find_endpoint(node, &reference, network.as_deref(), Prefer::None)?;
-        Ok(Json(api_endpoint(name, &endpoint, DownNodes::of(&node.members()).since(name.owner))))
+        Ok(Json(api_endpoint(name, &endpoint, DownNodes::of(node.member(name.owner).as_slice()).since(name.owner))))
     };
     daemon.member()?.core.query(read).await?
 }

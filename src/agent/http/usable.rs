@@ -22,9 +22,11 @@ use super::routes::{Routes, routes};
 use super::stream_body::{self, Source};
 use super::watch::{enter, parse_heartbeat};
 use crate::agent::convert::api_endpoint;
+use crate::agent::directory::Watched;
 use crate::agent::endpoints::listing::{Listing, Selection, list};
 use crate::agent::event_log::ReaderSlot;
 use crate::agent::membership::Membership;
+use crate::agent::mutex::lock;
 
 /// After a listing, a reader pauses this many times as long as the listing took. Listings run in the protocol task.
 const PAUSE_FACTOR: u32 = 20;
@@ -83,6 +85,7 @@ async fn watch_usable(State(daemon): App, Params(query): Params<UsableQuery>) ->
         changes,
         heartbeat,
         told: None,
+        stamp: None,
         pause_ends: Instant::now(),
         _slot: enter(&membership.event_log)?,
     };
@@ -96,6 +99,8 @@ struct Reader {
     changes: watch::Receiver<u64>,
     heartbeat: Duration,
     told: Option<(View, Vec<Endpoint>)>,
+    /// See [`Listing::stamp`].
+    stamp: Option<(u64, Watched)>,
     pause_ends: Instant,
     _slot: ReaderSlot,
 }
@@ -109,7 +114,15 @@ impl Source for Reader {
             let (membership, began) = (self.membership.upgrade()?, Instant::now());
             // Before the list, so that a list from before the first sync never counts as complete.
             let view = membership.event_log.view();
-            let Listing { revision, endpoints, .. } = list(&membership, self.selection.clone()).await.ok()?;
+            let holds = |(stamp, names): &(u64, Watched)| lock(&membership.core.directory).stamp(names) == *stamp;
+            if self.stamp.as_ref().is_some_and(holds)
+                && self.told.as_ref().is_some_and(|told| told.0 == view)
+                && !*membership.stop.borrow()
+            {
+                continue;
+            }
+            let Listing { revision, endpoints, stamp, .. } = list(&membership, self.selection.clone()).await.ok()?;
+            self.stamp = stamp;
             let endpoints: Vec<_> =
                 endpoints.iter().map(|listed| api_endpoint(listed.name, &listed.endpoint, None)).collect();
             self.pause_ends = Instant::now() + (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);

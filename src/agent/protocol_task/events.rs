@@ -1,5 +1,6 @@
 //! Passes on the protocol core's events: to the log, to waiting tasks, and to the event stream.
 
+use gossipd_core::node::endpoints::store::RecordChange;
 use gossipd_core::node::{Cause, Degraded, Event, Health, Member};
 use gossipd_core::record::Status;
 use gossipd_core::record::spec::SpecText;
@@ -7,6 +8,7 @@ use gossipd_core::record::spec::SpecText;
 use super::Task;
 use super::messages::IdentityConflict;
 use crate::agent::convert::{self, ChangeHead};
+use crate::agent::mutex::lock;
 
 impl Task {
     pub(super) fn handle_event(&self, event: Event) {
@@ -23,6 +25,9 @@ impl Task {
             }
             Event::Endpoints { revision, cause, change, down_since_ms } => {
                 tracing::trace!(revision, cause = cause.as_str(), ?change, "endpoints changed");
+                if let RecordChange::Endpoint { name, old, new } = &change {
+                    lock(&self.directory).endpoint_changed(*name, old.as_deref(), new.as_deref());
+                }
                 let (was_down, is_down) = down_since_ms;
                 let what = convert::record_change(&change, was_down, is_down);
                 self.event_log.publish(convert::change(ChangeHead { revision, time_ms, cause }, what));
@@ -81,6 +86,7 @@ impl Task {
 
     fn member_changed(&self, revision: u64, cause: Cause, old: Option<Box<Member>>, new: Option<Box<Member>>) {
         let Some(member) = new.as_deref().or(old.as_deref()) else { return };
+        lock(&self.directory).member_changed(&self.node, old.as_deref(), new.as_deref());
         let hostname = member.meta.as_ref().map_or("-", |record| record.hostname.as_str());
         let place = |member: &Member| (member.status, member.swim.identity);
         if old.as_deref().map(place) != new.as_deref().map(place) {

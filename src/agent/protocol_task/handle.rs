@@ -12,6 +12,7 @@ use super::clock::Clock;
 use super::errors::{SpecError, Stopped, WriteRefused};
 use super::messages::{AckTarget, CoreProgress, Input, SpecReceipt};
 use super::rpc_client::Untrusted;
+use crate::agent::directory::SharedDirectory;
 use crate::agent::net::udp::Udp;
 
 /// Handle to the protocol task. Cheap to clone.
@@ -19,6 +20,8 @@ use crate::agent::net::udp::Udp;
 pub(crate) struct CoreHandle {
     /// The clock that drives the node.
     pub clock: Clock,
+    /// In a [query](Self::query), it has the state of the node.
+    pub(in crate::agent) directory: SharedDirectory,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) progress: watch::Receiver<CoreProgress>,
     /// Addresses whose nodes and this one refuse each other's certificates.

@@ -24,7 +24,7 @@ pub(super) mod write_behind;
 use std::collections::VecDeque;
 use std::future::pending;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use gossipd_core::node::{Command, Effect, Node, Now, RpcError, RpcId, Write};
@@ -39,6 +39,7 @@ use self::handle::CoreHandle;
 use self::messages::{AckTarget, CoreProgress, Input, WriteReceipt};
 use self::rpc_client::{RpcClient, Untrusted};
 use self::write_behind::{Finished, PendingSpecs, PendingWrite, StoreError, WriteBehind, WriteOutcome};
+use super::directory::{Directory, SharedDirectory};
 use super::event_log::EventLog;
 use super::metrics;
 use super::mutex::lock;
@@ -93,8 +94,9 @@ pub(super) fn spawn(
     let clock = env.clock;
     let untrusted = Untrusted::default();
     let task = Task::new(node, env, receiver, inputs.downgrade(), progress_sender, untrusted.clone());
+    let directory = Arc::clone(&task.directory);
     let handle = tokio::spawn(task.run(stop));
-    (CoreHandle { clock, inputs, progress, untrusted, callers: callers::Callers::default() }, handle)
+    (CoreHandle { clock, directory, inputs, progress, untrusted, callers: callers::Callers::default() }, handle)
 }
 
 /// Defers due timers while datagrams wait: an answer that a timer waits for may be among them.
@@ -119,6 +121,7 @@ struct Task {
     rpc_client: Arc<RpcClient>,
     state: SharedState,
     event_log: Arc<EventLog>,
+    directory: SharedDirectory,
     inputs: mpsc::Receiver<Input>,
     /// For replies to RPCs. Weak, so that the channel closes when the last [`CoreHandle`] is dropped.
     sender: mpsc::WeakSender<Input>,
@@ -146,6 +149,7 @@ impl Task {
         let database = lock(&state).database();
         Self {
             rpc_client: Arc::new(RpcClient::new(cluster, node.identity().id, tls, untrusted)),
+            directory: Arc::new(Mutex::new(Directory::of(&node))),
             write_behind: WriteBehind::new(database),
             timer_deferral: TimerDeferral::default(),
             unpersisted: None,
@@ -241,7 +245,11 @@ impl Task {
         let now = self.clock.now();
         // A requester may have gone: replies that cannot be delivered are dropped.
         match input {
-            Input::Query(read) => read(&self.node),
+            Input::Query(read) => {
+                // The directory follows the events.
+                self.carry_out_effects();
+                read(&self.node);
+            }
             Input::Request { peer, body, reply } => {
                 let answer = self.node.handle_request(now, peer, &body);
                 // The answer may contain a generation that must be stored first. Without an answer the requester
@@ -329,11 +337,15 @@ impl Task {
             self.node.handle_command(self.clock.now(), Command::CannotStore(is_failing));
         }
         loop {
-            while let Some(effect) = self.node.poll_effect() {
-                self.carry_out(effect);
-            }
+            self.carry_out_effects();
             let Some(id) = self.unsent_rpcs.pop_front() else { return self.write_behind.start_write() };
             self.node.handle_reply(self.clock.now(), id, Err(RpcError::NotSent));
+        }
+    }
+
+    fn carry_out_effects(&mut self) {
+        while let Some(effect) = self.node.poll_effect() {
+            self.carry_out(effect);
         }
     }
 

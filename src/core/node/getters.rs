@@ -103,6 +103,15 @@ impl Node {
         members
     }
 
+    /// One member, which may be this node.
+    pub fn member(&self, id: NodeId) -> Option<Member> {
+        if id == self.core.me.id {
+            Some(self.members.own_member(&self.core))
+        } else {
+            self.members.list().get(id).map(Member::from)
+        }
+    }
+
     /// How many members have each status, this node among them.
     pub fn count_by_status(&self) -> BTreeMap<Status, usize> {
         let mut counts: BTreeMap<_, _> = Status::ALL.iter().map(|status| (*status, 0)).collect();
