@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::audience::audience;
+use super::audience::Audience;
 use super::store::{EndpointStore, TableId};
 use crate::node::context::{Context, RpcPurpose};
 use crate::node::counters::PacketKind;
@@ -119,7 +119,7 @@ impl LazyRepair {
     }
 
     /// Sends the announcements that are due.
-    pub(super) fn send_ihave(&mut self, core: &mut Context, store: &EndpointStore, members: &MemberList, now: Now) {
+    pub(super) fn send_ihave(&mut self, core: &mut Context, audience: &mut Audience<'_>, now: Now) {
         let announced = &mut self.announced;
         let mut by_scope: BTreeMap<Scope, Vec<NodeId>> = BTreeMap::new();
         for (TableId { scope, owner }, announcement) in announced.iter_mut() {
@@ -136,11 +136,11 @@ impl LazyRepair {
         }
         for (scope, owners) in by_scope.into_iter().filter(|(_, owners)| !owners.is_empty()) {
             let announce = |owner: &NodeId| {
-                let version = store.version(scope, *owner);
+                let version = audience.store.version(scope, *owner);
                 IHave { scope, owner: *owner, version, is_large: false, range: None }
             };
             let announcements: Vec<_> = owners.iter().map(announce).collect();
-            for to in core.choose_of(audience(store, members, scope), FANOUT) {
+            for to in audience.choose(core, scope, FANOUT) {
                 let mut writer = core.writer();
                 writer.ihave(&announcements);
                 core.send(to, PacketKind::Endpoints, writer);

@@ -50,6 +50,7 @@ use std::time::Duration;
 
 use self::anti_entropy::AntiEntropy;
 use self::applied::AppliedChanges;
+use self::audience::{Audience, Rings};
 use self::draft::Draft;
 use self::lazy_repair::LazyRepair;
 use self::listeners::Listeners;
@@ -78,6 +79,7 @@ pub(super) struct Endpoints {
     store: EndpointStore,
     draft: Draft,
     listeners: Listeners,
+    rings: Rings,
     queue: SendQueue,
     repair: LazyRepair,
     anti_entropy: AntiEntropy,
@@ -90,6 +92,7 @@ impl Endpoints {
             store: EndpointStore::new(me),
             draft: Draft::new(me),
             listeners: Listeners::default(),
+            rings: Rings::default(),
             queue: SendQueue::default(),
             repair: LazyRepair::default(),
             anti_entropy: AntiEntropy::default(),
@@ -224,6 +227,7 @@ impl Endpoints {
                 self.settle(core, members, now, cause, outcome);
             }
         }
+        self.rings.update(&self.store, members, owner);
         if matches!(new, Some(status) if status != Status::Left) {
             listeners::mark_down(core, &self.store, cause, owner, (was_down, is_down));
         }
@@ -323,6 +327,9 @@ impl Endpoints {
         self.listeners.records_changed(core, &self.store, members, cause, changes, contested);
         for delta in deltas {
             let table = TableId::of(&delta);
+            if table.scope == Scope::Attachments {
+                self.rings.update(&self.store, members, table.owner);
+            }
             for range in self.repair.found(table.at(delta.version())) {
                 self.queue.push(core, now, table, range, Version::NONE);
             }
@@ -357,7 +364,8 @@ impl Endpoints {
                 }
                 // This node cannot use the delta, but the members in the range may.
                 Ok(_) | Err(DeltaRefused::UnknownOwner | DeltaRefused::NotAttached) => {
-                    self.queue.forward(core, &self.store, members, now, &delta, range);
+                    let audience = &mut Audience { store: &self.store, members, rings: &mut self.rings };
+                    self.queue.forward(core, audience, now, &delta, range);
                 }
                 Err(_) => {}
             }
@@ -366,7 +374,7 @@ impl Endpoints {
 
     /// Sends queued deltas, as far as the budget goes.
     pub(super) fn send_queued(&mut self, core: &mut Context, members: &MemberList, now: Now) {
-        self.queue.send_due(core, &self.store, members, now);
+        self.queue.send_due(core, &mut Audience { store: &self.store, members, rings: &mut self.rings }, now);
     }
 
     // ---- lazy repair ---------------------------------------------------------------------------------------------
@@ -405,7 +413,7 @@ impl Endpoints {
 
     /// Sends the announcements that are due.
     pub(super) fn send_ihave(&mut self, core: &mut Context, members: &MemberList, now: Now) {
-        self.repair.send_ihave(core, &self.store, members, now);
+        self.repair.send_ihave(core, &mut Audience { store: &self.store, members, rings: &mut self.rings }, now);
     }
 
     /// Asks for missing deltas that are due.

@@ -17,11 +17,10 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::audience::audience;
-use super::store::{EndpointStore, TableId};
+use super::audience::Audience;
+use super::store::TableId;
 use crate::node::context::Context;
 use crate::node::counters::PacketKind;
-use crate::node::members::member_list::MemberList;
 use crate::node::mutants::Mutant;
 use crate::node::timer_table::Alarm;
 use crate::node::{Identity, Instant, Now, micros};
@@ -111,7 +110,7 @@ impl SendQueue {
     }
 
     /// Sends queued deltas, as far as the budget goes.
-    pub(super) fn send_due(&mut self, core: &mut Context, store: &EndpointStore, members: &MemberList, now: Now) {
+    pub(super) fn send_due(&mut self, core: &mut Context, audience: &mut Audience<'_>, now: Now) {
         self.sent = now.mono;
         self.refill(now);
         let mut batches = BTreeMap::new();
@@ -121,8 +120,8 @@ impl SendQueue {
             }
             self.served = Some(owner);
             let Some(since) = self.queue.remove(&(owner, scope, range)) else { continue };
-            if let Some(delta) = store.delta_since(scope, owner, since) {
-                self.add_to_batches(core, store, members, &delta, range, &mut batches);
+            if let Some(delta) = audience.store.delta_since(scope, owner, since) {
+                self.add_to_batches(core, audience, &delta, range, &mut batches);
             }
         }
         for batch in batches.into_values() {
@@ -137,8 +136,7 @@ impl SendQueue {
     pub(super) fn forward(
         &mut self,
         core: &mut Context,
-        store: &EndpointStore,
-        members: &MemberList,
+        audience: &mut Audience<'_>,
         now: Now,
         delta: &Delta,
         range: RingRange,
@@ -146,7 +144,7 @@ impl SendQueue {
         self.refill(now);
         let mut batches = BTreeMap::new();
         if self.credit_bytes > 0 {
-            self.add_to_batches(core, store, members, delta, range, &mut batches);
+            self.add_to_batches(core, audience, delta, range, &mut batches);
         }
         for batch in batches.into_values() {
             self.send_batch(core, batch);
@@ -157,14 +155,13 @@ impl SendQueue {
     fn add_to_batches(
         &mut self,
         core: &mut Context,
-        store: &EndpointStore,
-        members: &MemberList,
+        audience: &mut Audience<'_>,
         delta: &Delta,
         range: RingRange,
         batches: &mut BTreeMap<NodeId, Batch>,
     ) {
         let bytes = encode(core, delta);
-        for (to, range) in delegates(core, store, members, TableId::of(delta), range) {
+        for (to, range) in audience.split(delta.scope, [core.me.id, delta.owner], range, BRANCHES) {
             let batch = batches.entry(to.id).or_insert_with(|| Batch::new(to));
             let Some(bytes) = &bytes else {
                 batch.announcements.push(announce_large(delta, range));
@@ -220,30 +217,6 @@ impl SendQueue {
             self.send_batch(core, batch);
         }
     }
-}
-
-/// Splits a range: the first member of each part, and the rest of the part for it to cover.
-fn delegates(
-    core: &Context,
-    store: &EndpointStore,
-    members: &MemberList,
-    table: TableId,
-    range: RingRange,
-) -> Vec<(Identity, Option<RingRange>)> {
-    let others = audience(store, members, table.scope).into_iter().filter(|peer| peer.id != table.owner);
-    let mut inside: Vec<_> = others.filter_map(|peer| Some((range.distance(core.me.id, peer.id)?, peer))).collect();
-    inside.sort_unstable_by_key(|(distance, peer)| (*distance, peer.id));
-    let size = inside.len().div_ceil(BRANCHES).max(1);
-    let mut parts = inside.chunks(size).peekable();
-    let mut delegates = Vec::with_capacity(BRANCHES);
-    while let Some(part) = parts.next() {
-        let next = parts.peek().and_then(|next| next.first());
-        let until = next.map_or(range, |(_, peer)| RingRange::up_to(peer.id));
-        if let Some((_, first)) = part.first() {
-            delegates.push((*first, (part.len() > 1).then_some(until)));
-        }
-    }
-    delegates
 }
 
 /// Encodes a delta; none: it does not fit into a datagram.
