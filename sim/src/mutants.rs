@@ -37,6 +37,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::NeedlessGossip => ("S1@16-2min", "wire_bytes_per_node_s"),
         Mutant::IgnoreLeave => ("S3@25", "M10"),
         Mutant::NoLostMemberSearch => ("S4@16", "Recovery"),
+        Mutant::SkipBucket => ("S32@200-one", "formed_us"),
         Mutant::TrustForged => ("S39", "M8"),
         Mutant::NoSuspicion => ("S2@25", "D1"),
         Mutant::TrustUnsigned => ("S43b", "A3"),

@@ -164,12 +164,13 @@ async fn join(trust: &Arc<Trust>, core: &CoreHandle, request: &Joiner) -> Reply 
     if let Some(deadline) = trust.admits_from {
         let _ = timeout_at(deadline, core.wait(|progress| progress.joined)).await;
     }
-    let now = core.clock.now();
+    let (now, random) = (core.clock.now(), joiner.as_bytes().first_chunk().copied().map_or(0, u64::from_be_bytes));
     let asked = core.query(move |node| {
         let is_managers_id = node.node_spec(joiner).role() == Some(Role::Manager);
-        (node.member_entries(now), node.removal(joiner), token_spec(node, role), is_managers_id)
+        let known = (node.member_entry(now, joiner), node.join_contacts(now, random));
+        (known, node.removal(joiner), token_spec(node, role), is_managers_id)
     });
-    let Ok((members, removed, decided, is_managers_id)) = asked.await else {
+    let Ok(((member, contacts), removed, decided, is_managers_id)) = asked.await else {
         return Reply::Refused("the manager is shutting down; try another one".to_owned());
     };
     // Another manager has rotated the token, and this one does not have the new secret yet.
@@ -182,11 +183,11 @@ async fn join(trust: &Arc<Trust>, core: &CoreHandle, request: &Joiner) -> Reply 
         );
         return refused(joiner, TrustError::Refused(reason));
     }
-    let is_running = match members.iter().find(|member| member.id() == joiner) {
+    let is_running = match member {
         Some(member) if member.liveness != Liveness::Down => answers_as(trust, member.meta.head.addr, joiner).await,
         _ => false,
     };
-    match trust.admit(request, &members, is_running, SystemTime::now()) {
+    match trust.admit(request, contacts, is_running, SystemTime::now()) {
         Ok(admission) => {
             if role == Role::Worker && is_managers_id {
                 // The token decides. Otherwise the node would get the CA's key with its next certificate.

@@ -16,6 +16,7 @@ pub(super) mod token_rotation;
 pub(super) mod unlock_key;
 
 use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -28,7 +29,6 @@ use gossipd_core::wire::certificate::{Anchor, Anchors, Certified, Credential, Cr
 use gossipd_core::wire::join_rpc::{
     Admission, CaSecret, FormerMember, Joiner, ManagerSecrets, TokenRecord, key_proof_text, rejoin_text,
 };
-use gossipd_core::wire::rpc::MemberEntry;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
@@ -45,8 +45,6 @@ use super::storage::state_dir::{
 };
 use super::time::unix_ms;
 
-/// Addresses of members that a joiner gets, at most.
-const CONTACTS_MAX: usize = 64;
 const NO_CA_KEY: &str = "this manager does not have the CA's key yet; ask another one";
 
 /// Keys or certificates could not be created, loaded or changed. Nothing was changed.
@@ -541,7 +539,7 @@ impl Trust {
     pub(super) fn admit(
         &self,
         asked: &Joiner,
-        members: &[MemberEntry],
+        contacts: Vec<SocketAddr>,
         is_running: bool,
         now: SystemTime,
     ) -> Result<Admission, TrustError> {
@@ -581,7 +579,7 @@ impl Trust {
             certificate,
             expires_at_ms,
             trusted: inner.stored.trusted.iter().map(|anchor| anchor.certificate.clone()).collect(),
-            contacts: members.iter().map(|member| member.meta.head.addr).take(CONTACTS_MAX).collect(),
+            contacts,
             manager: secrets,
         })
     }

@@ -55,6 +55,8 @@ pub(super) struct SpecComparison {
 pub(super) enum RpcPurpose {
     /// Full-state sync.
     Sync,
+    /// A page of the comparison of member lists with this number.
+    CompareMembers(u32),
     /// Members that the peer lacked.
     PushState,
     /// This node's own leave.
@@ -137,6 +139,8 @@ pub(super) struct Context {
     /// The number of the last visible change.
     pub(super) revision: u64,
     pub(super) phase: Phase,
+    /// This node has heard of a longer member list than it has, so it cannot join yet.
+    pub(super) lacks_members: bool,
     /// The last member that does not speak this node's protocol, and what it says.
     pub(super) refusal: Option<(NodeId, String)>,
     effects: VecDeque<Effect>,
@@ -167,6 +171,7 @@ impl Context {
             incarnation: 0,
             revision,
             phase: Phase::Joining,
+            lacks_members: false,
             refusal: None,
             effects: VecDeque::new(),
             rpcs: BTreeMap::new(),
@@ -284,7 +289,7 @@ impl Context {
 
     /// This node has everything that `peer` had.
     pub(super) fn joined_with(&mut self, peer: Peer) {
-        if self.phase == Phase::Joining {
+        if self.phase == Phase::Joining && !self.lacks_members {
             self.phase = Phase::Active;
             self.effect(Event::Joined { with: peer.id });
         }

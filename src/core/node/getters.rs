@@ -182,6 +182,16 @@ impl Node {
         self.members.member_entries(&self.core, now)
     }
 
+    /// What this node tells others about one member.
+    pub fn member_entry(&self, now: Now, id: NodeId) -> Option<MemberEntry> {
+        self.members.member_entry(&self.core, now, id)
+    }
+
+    /// The addresses that a manager gives to a new node. `random` chooses them.
+    pub fn join_contacts(&self, now: Now, random: u64) -> Vec<SocketAddr> {
+        self.members.join_contacts(&self.core, now, random)
+    }
+
     /// A request whose reply tells [`Node::has_state_of`] whether another node knows the same.
     pub fn comparison(&self) -> Request {
         self.members.comparison(&self.core, &self.spec)

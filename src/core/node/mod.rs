@@ -89,6 +89,7 @@ use self::failure_detector::{Answer, Detector};
 pub use self::members::member::{Identity, KnownMember, Member, SwimState};
 pub use self::members::shared_cache::SharedCache;
 use self::membership::Members;
+use self::membership::list_merge::Responder;
 pub use self::membership::preformed_cluster::PreformedCluster;
 use self::membership::push_pull::Digests;
 pub use self::mutants::Mutant;
@@ -352,8 +353,11 @@ impl Node {
                 return members.serve_sync(parts, now, peer, *sender, digest);
             }
             Request::PushMembers { members: entries } => {
-                entries.into_iter().for_each(|entry| members.merge(parts, now, entry, true));
+                members.members_pushed(parts, now, entries);
                 Reply::Done
+            }
+            Request::CompareMembers { bucket_count, buckets, versions } => {
+                Reply::MemberDifferences(members.compare_members(parts.core, now, (bucket_count, &buckets), &versions))
             }
             Request::FetchMeta { owners } => Reply::Meta(members.metas_of(parts.core, &owners)),
             Request::CompareSpecs { from, to, versions } => {
@@ -403,8 +407,10 @@ impl Node {
             Ok((_, Some(Reply::Removed(batch)))) => {
                 batch.into_specs().take(1).for_each(|signed| _ = self.handle_spec(now, signed, false));
             }
-            // The manager has gone back to an earlier version, and its new metadata is on its way.
-            Ok((_, Some(Reply::Refused(_)))) if matches!(purpose, RpcPurpose::FetchDeletions(..)) => {
+            // The member has gone back to an earlier version, and its new metadata is on its way.
+            Ok((_, Some(Reply::Refused(_))))
+                if matches!(purpose, RpcPurpose::FetchDeletions(..) | RpcPurpose::CompareMembers(_)) =>
+            {
                 self.handle_failed_rpc(now, purpose);
             }
             Ok((peer, Some(Reply::Refused(why)))) if !is_probe => {
@@ -456,9 +462,18 @@ impl Node {
         let parts = &mut Parts { core, detector, spec, endpoints };
         match (purpose, reply) {
             (RpcPurpose::Sync, Reply::State { members: entries, specs, endpoints }) => {
-                members.state_received(parts, now, peer, entries, specs, endpoints);
+                members.list_received(parts, now, Responder { peer, specs, endpoints }, entries);
                 parts.spec.fetch_deletions_soon(parts.core, now);
             }
+            (RpcPurpose::Sync, Reply::MemberBuckets { members: entries, buckets, specs, endpoints }) => {
+                members.buckets_received(parts, now, Responder { peer, specs, endpoints }, (entries, buckets));
+                parts.spec.fetch_deletions_soon(parts.core, now);
+            }
+            (RpcPurpose::CompareMembers(number), Reply::MemberDifferences(page)) => {
+                members.page_received(parts, now, number, Some(page));
+                parts.spec.fetch_deletions_soon(parts.core, now);
+            }
+            (RpcPurpose::CompareMembers(number), _) => members.page_received(parts, now, number, None),
             (RpcPurpose::FetchDeletions(manager, from), Reply::Deletions(deletions)) => {
                 let outcome =
                     parts.spec.deletions_fetched(parts.core, members.list(), now, peer, (manager, from), deletions);
@@ -503,6 +518,10 @@ impl Node {
         self.core.stats.rpcs_failed += 1;
         match purpose {
             RpcPurpose::Leave => self.members.push_leave_again(&mut self.core),
+            RpcPurpose::CompareMembers(number) => {
+                let (members, mut parts) = self.split();
+                members.page_received(&mut parts, now, number, None);
+            }
             RpcPurpose::FetchDeltas(peer) => self.endpoints.fetch_ended(&mut self.core, now, peer),
             _ => {}
         }
@@ -662,6 +681,7 @@ impl Node {
                     members.update_own_meta(parts.core, now, |_| {});
                 }
             }
+            Alarm::MergeLists => members.merge_lists(parts, now),
             Alarm::ReceivedSpecs => self.handle_received_specs(now),
             Alarm::FetchDeletions => parts.spec.fetch_deletions(parts.core, members.list(), now),
             Alarm::ReturnedValues => parts.spec.report_returned_values(parts.core, members.list()),

@@ -52,6 +52,8 @@ mutants! {
     IgnoreLeave = "ignore-leave",
     /// The node does not search for lost members.
     NoLostMemberSearch = "no-lost-member-search",
+    /// A comparison of member lists leaves out the first bucket.
+    SkipBucket = "skip-bucket",
     /// After a forged datagram, the node declares a member down.
     TrustForged = "trust-forged",
     /// The node suspects no member, and does not answer requests for indirect probes.

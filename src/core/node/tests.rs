@@ -4,6 +4,7 @@
 mod address_reuse;
 mod ca_rotation;
 mod digests;
+mod member_buckets;
 mod member_sync;
 mod own_generation;
 mod probes;
@@ -146,7 +147,7 @@ impl Node {
 
     fn start_sync(&mut self, to: SocketAddr, peer: Option<NodeId>) {
         let (members, mut parts) = self.split();
-        members.start_sync(&mut parts, to, peer);
+        members.start_sync(&mut parts, NOW, to, peer);
     }
 
     fn apply(&mut self, now: Now, swim: SwimState, broadcast: bool, cause: Cause) {
@@ -192,6 +193,7 @@ impl Harness {
         let members = Some([vec![member_entry(2, Liveness::Alive)], others].concat());
         let reply = Reply::State { members, specs: [0; 16], endpoints: [0; 16] }.to_bytes();
         node.handle_reply(NOW, sync, Ok((worker(2), &reply)));
+        merge_rest(&mut node, NOW);
         drain(&mut node);
         assert!(node.is_joined());
         let mut peer = channel(2);
@@ -225,6 +227,7 @@ impl Harness {
     fn receive_push(&mut self, now: Now, members: Vec<MemberEntry>) {
         let push = Request::PushMembers { members }.to_bytes();
         self.node.handle_request(now, worker(2), &push).unwrap();
+        merge_rest(&mut self.node, now);
     }
 
     fn drop_count(&self, cause: DropCause) -> u64 {
@@ -233,6 +236,14 @@ impl Harness {
 
     fn status(&self, n: u8) -> Option<Status> {
         self.node.members().iter().find(|member| member.swim.identity.id == id(n)).map(|member| member.status)
+    }
+}
+
+/// Lets a node merge all members that wait, without other timers.
+pub(super) fn merge_rest(node: &mut Node, now: Now) {
+    while node.core.timers.due(Alarm::MergeLists).is_some_and(|due| due <= now.mono + Duration::from_micros(1)) {
+        node.core.timers.stop(Alarm::MergeLists);
+        node.handle_alarm(now, Alarm::MergeLists);
     }
 }
 

@@ -22,6 +22,8 @@ pub(super) enum Alarm {
     Broadcast,
     /// Next step of a change of this node's session key.
     SessionKey,
+    /// Merge more of the received members, or compare with the next list.
+    MergeLists,
     /// Handle more of the received spec entries.
     ReceivedSpecs,
     /// Ask a manager for deletions.

@@ -17,7 +17,7 @@ use super::packet::tests::sample;
 use super::packet::{ProbeMessage, ProbeResult, Section, SpecAck, StateDigest, Suspicion, Writer, sections};
 use super::program_call::ProgramCall;
 use super::reachability::{Callback, PeerView, ReachabilityMessage};
-use super::rpc::{Deletions, Liveness, MemberEntry, Reply, Request};
+use super::rpc::{Deletions, Liveness, MemberBuckets, MemberDifferences, MemberEntry, Reply, Request};
 use super::signed_meta::{Head, SignedMeta};
 use super::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash, version_hash};
 use super::{join_rpc, sealed_packet};
@@ -355,6 +355,10 @@ fn requests_to_members() {
         ("RPC reachability", Request::TestReachability { nonce: 7, timeout_ms: 300 }),
         ("RPC comparison of buckets", Request::CompareSpecBuckets { digests: vec![300, 5] }),
         ("RPC request for deletions", Request::FetchDeletions { from: 300 }),
+        (
+            "RPC comparison of members",
+            Request::CompareMembers { bucket_count: 512, buckets: vec![300], versions: vec![(&suspect()).into()] },
+        ),
     ];
     for (name, request) in requests {
         assert_eq!(Request::from_bytes(&golden(name, &request.to_bytes())), Ok(request), "{name}");
@@ -406,6 +410,23 @@ fn replies_of_members() {
         (
             "RPC deletions",
             Reply::Deletions(Deletions { signed: Vec::new(), collected: vec![(300, AT)], next: Some(301) }),
+        ),
+        (
+            "RPC buckets of members",
+            Reply::MemberBuckets {
+                members: Vec::new(),
+                buckets: MemberBuckets { count: 300, salt: 7, digests: vec![[5; 4]] },
+                specs: [2; 16],
+                endpoints: [3; 16],
+            },
+        ),
+        (
+            "RPC different members",
+            Reply::MemberDifferences(MemberDifferences {
+                members: Vec::new(),
+                outdated: vec![id(3)],
+                unlisted: vec![owner],
+            }),
         ),
     ];
     for (name, reply) in replies {

@@ -5,7 +5,7 @@
 //! | 1 | 0.1.0 (commit 69ae928) | |
 //! | 2 | 0.2.0 | node metadata of format 2: the node's protocols, and the number of its services agent; [`rpc::Reply::Refused`](super::rpc::Reply::Refused); [`rpc::Request::CompareSpecBuckets`](super::rpc::Request::CompareSpecBuckets); digests of spec entries leave deletions out; [`join_rpc::Request::Reach`](super::join_rpc::Request::Reach); [`packet::ProbeMessage::Heartbeat`](super::packet::ProbeMessage::Heartbeat) |
 //! | 3 | 0.3.0 | [`join_rpc::Request::Diagnose`](super::join_rpc::Request::Diagnose); [`join_rpc::Request::Settings`](super::join_rpc::Request::Settings); [`packet::ProbeMessage::MeasuredHeartbeat`](super::packet::ProbeMessage::MeasuredHeartbeat) |
-//! | 4 | 0.5.0 | [`join_rpc::Request::Standing`](super::join_rpc::Request::Standing); [`rpc::Request::FetchDeletions`](super::rpc::Request::FetchDeletions) |
+//! | 4 | 0.5.0 | [`join_rpc::Request::Standing`](super::join_rpc::Request::Standing); [`rpc::Request::FetchDeletions`](super::rpc::Request::FetchDeletions); [`rpc::Request::CompareMembers`](super::rpc::Request::CompareMembers); [`rpc::Reply::MemberBuckets`](super::rpc::Reply::MemberBuckets); [`packet::Section::MetaReminders`](super::packet::Section::MetaReminders) |
 //!
 //! Node metadata of format 3 (0.4.0) needs no protocol: earlier versions ignore its last field.
 //!
@@ -15,6 +15,7 @@
 //! # Rules
 //! * A node accepts requests of all protocols that it speaks, and answers in the protocol of the request. A request of any
 //!   other protocol is refused with a sentence that names the version which is needed.
+//!   A sync tells the requester's protocols, so its reply may be of a later protocol than its request.
 //! * A request is sent in the oldest protocol that has it. So a node that has gone back to an earlier version understands it
 //!   before its new metadata has arrived.
 //! * A message that a later protocol has added goes only to members that speak this protocol. Data that all nodes store is

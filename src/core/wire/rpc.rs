@@ -4,6 +4,8 @@
 //! A connection carries one request and one reply. The first byte of each is its [protocol](super::protocol), the rest is
 //! bincode. Variants are only appended.
 
+use std::net::SocketAddr;
+
 use bincode::{Decode, Encode};
 
 use super::certificate::SIGNATURE_BYTES;
@@ -15,11 +17,14 @@ use super::protocol::Protocol;
 use super::reachability::PeerView;
 use super::signed_meta::SignedMeta;
 use super::signed_spec::{Batch, SpecVersion};
-use crate::record::NodeId;
 use crate::record::spec::Hlc;
+use crate::record::{NodeId, Version};
 
 /// Members in one message, at most.
 pub const MEMBERS_MAX: usize = 65_536;
+
+/// Buckets of a member list, at most.
+pub const MEMBER_BUCKETS_MAX: usize = 1_024;
 
 /// A digest over members, spec entries or endpoint tables.
 pub type Digest = [u8; 16];
@@ -62,6 +67,50 @@ impl MemberEntry {
     }
 }
 
+/// What tells whether two nodes have the same [`MemberEntry`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct MemberVersion {
+    /// The member's id.
+    pub id: NodeId,
+    /// The version of its metadata, with its generation.
+    pub version: Version,
+    /// Its address.
+    pub addr: SocketAddr,
+    /// See [`MemberEntry::incarnation`].
+    pub incarnation: u16,
+    /// See [`MemberEntry::liveness`].
+    pub liveness: Liveness,
+}
+
+impl From<&MemberEntry> for MemberVersion {
+    fn from(MemberEntry { meta, incarnation, liveness, .. }: &MemberEntry) -> Self {
+        let (id, version, addr) = (meta.head.owner, meta.head.version, meta.head.addr);
+        Self { id, version, addr, incarnation: *incarnation, liveness: *liveness }
+    }
+}
+
+/// A member list in brief. The first two bytes of an id, modulo the number of digests, select its bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct MemberBuckets {
+    /// The members in the list.
+    pub count: u32,
+    /// A random number in each digest, so that no difference stays hidden in the next comparison.
+    pub salt: u64,
+    /// The digest of each bucket.
+    pub digests: Vec<[u8; 4]>,
+}
+
+/// How the responder's members in some buckets differ from the requester's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct MemberDifferences {
+    /// Those that the requester lacks, or has in an earlier state.
+    pub members: Vec<MemberEntry>,
+    /// Those that the responder has in an earlier state.
+    pub outdated: Vec<NodeId>,
+    /// Those that the responder lacks.
+    pub unlisted: Vec<NodeId>,
+}
+
 /// The deletions of labels and registers that a node knows, in one range of slot hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Deletions {
@@ -76,8 +125,8 @@ pub struct Deletions {
 /// A request to a member.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Request {
-    /// Full-state sync: sends the requester's own entry and digests. The responder returns its members if the digests
-    /// differ.
+    /// Full-state sync: sends the requester's own entry and digests. If the digests differ, the responder returns its members,
+    /// or [`Reply::MemberBuckets`].
     Sync {
         /// The requester's own entry.
         sender: Box<MemberEntry>,
@@ -143,6 +192,15 @@ pub enum Request {
         /// The first slot hash.
         from: u64,
     },
+    /// Requests the differences in some buckets of [`Reply::MemberBuckets`]. Since protocol 4.
+    CompareMembers {
+        /// The number of all buckets.
+        bucket_count: u16,
+        /// The buckets in question.
+        buckets: Vec<u16>,
+        /// All members that the requester has in them.
+        versions: Vec<MemberVersion>,
+    },
 }
 
 /// The answer to a [`Request`].
@@ -159,8 +217,8 @@ pub enum Reply {
     },
     /// The data was merged.
     Done,
-    /// The request was refused, because the responder is leaving or has lost a conflict of node ids. The requester
-    /// should ask another member.
+    /// The request was refused, because the responder is leaving, has lost a conflict of node ids, or has only a part of
+    /// the member list yet. The requester should ask another member.
     Leaving,
     /// Answers [`Request::Alive`].
     Alive {
@@ -200,16 +258,33 @@ pub enum Reply {
     },
     /// Answers [`Request::FetchDeletions`].
     Deletions(Deletions),
+    /// Answers [`Request::Sync`] in the place of a long list, if the requester's own entry says that it speaks protocol 4.
+    MemberBuckets {
+        /// The responder, and the requester if the responder has other metadata of it.
+        members: Vec<MemberEntry>,
+        /// The whole list.
+        buckets: MemberBuckets,
+        /// As in [`Reply::State`].
+        specs: Digest,
+        /// As in [`Reply::State`].
+        endpoints: Digest,
+    },
+    /// Answers [`Request::CompareMembers`].
+    MemberDifferences(MemberDifferences),
 }
 
 impl Request {
     /// The first protocol that has [`Request::FetchDeletions`].
     pub const DELETIONS_PROTOCOL: Protocol = Protocol(4);
 
+    /// The first protocol that has [`Request::CompareMembers`].
+    pub const BUCKETS_PROTOCOL: Protocol = Protocol(4);
+
     /// Encodes the request.
     pub fn to_bytes(&self) -> Vec<u8> {
         let protocol = match self {
             Self::FetchDeletions { .. } => Self::DELETIONS_PROTOCOL,
+            Self::CompareMembers { .. } => Self::BUCKETS_PROTOCOL,
             _ => Protocol::OLDEST,
         };
         codec::encode_message(protocol, self)
@@ -269,6 +344,7 @@ impl Request {
             | Self::TestReachability { .. }
             | Self::FetchMeta { .. } => 0,
             Self::PushMembers { members } => members.len(),
+            Self::CompareMembers { versions, buckets, .. } => versions.len().max(buckets.len()),
         }
     }
 }
@@ -277,6 +353,10 @@ impl Reply {
     fn member_count(&self) -> usize {
         match self {
             Self::State { members, .. } => members.as_ref().map_or(0, Vec::len),
+            Self::MemberBuckets { members, .. } => members.len(),
+            Self::MemberDifferences(MemberDifferences { members, outdated, unlisted }) => {
+                members.len().max(outdated.len() + unlisted.len())
+            }
             Self::Done
             | Self::Leaving
             | Self::Alive { .. }

@@ -61,6 +61,21 @@ use crate::wire::signed_meta::{Head, SignedMeta};
 /// Pending entries, at most. More metadata of unknown nodes is dropped.
 const PENDING_METAS_MAX: usize = 4_096;
 
+/// `count` different random numbers below `end`, or all if there are fewer.
+pub(in crate::node) fn draw(rng: &mut ChaCha12Rng, end: usize, count: usize) -> Vec<usize> {
+    let mut chosen: Vec<usize> = Vec::with_capacity(count.min(end));
+    if end <= count {
+        chosen.extend(0..end);
+    }
+    while chosen.len() < count.min(end) {
+        let at = rng.random_range(0..end);
+        if !chosen.contains(&at) {
+            chosen.push(at);
+        }
+    }
+    chosen
+}
+
 /// A listed member, borrowed from the list. [`Member`] is the owned form.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::node) struct MemberRef<'a> {
@@ -163,6 +178,12 @@ impl MemberList {
     /// Members that are alive or suspect, in no particular order.
     pub(in crate::node) fn iter_active(&self) -> impl Iterator<Item = MemberRef<'_>> {
         self.entries.iter().filter(|entry| entry.is_active()).filter_map(|entry| self.member_ref(entry))
+    }
+
+    /// The members that have signed their listed identities, with that metadata. This node can tell others of them.
+    pub(in crate::node) fn iter_signed(&self) -> impl Iterator<Item = (SwimState, &StoredMeta)> {
+        let listed = self.entries.iter().filter_map(|entry| entry.swim().zip(entry.meta.as_deref()));
+        listed.filter(|(swim, meta)| Identity::from(&meta.signed.head) == swim.identity)
     }
 
     pub(in crate::node) fn get(&self, id: NodeId) -> Option<MemberRef<'_>> {
@@ -274,17 +295,7 @@ impl MemberList {
 
     /// `count` random active members, or all if there are fewer.
     pub(in crate::node) fn choose(&self, rng: &mut ChaCha12Rng, count: usize) -> Vec<Identity> {
-        let active = self.active_count();
-        let mut chosen: Vec<usize> = Vec::with_capacity(count.min(active));
-        if active <= count {
-            chosen.extend(0..active);
-        }
-        while chosen.len() < count.min(active) {
-            let at = rng.random_range(0..active);
-            if !chosen.contains(&at) {
-                chosen.push(at);
-            }
-        }
+        let chosen = draw(rng, self.active_count(), count);
         chosen.into_iter().filter_map(|at| self.active_at(at)).map(|member| member.swim.identity).collect()
     }
 

@@ -11,7 +11,6 @@
 //! * Time alone removes no such entry: after an outage of months, the machine that starts first still knows the others. It goes
 //!   when a running member does not know the node any more, or when this node has run for the tombstone timeout with others.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::seq::IndexedRandom as _;
@@ -30,7 +29,7 @@ use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
 use crate::record::{NodeId, Status};
 use crate::wire::protocol::Protocol;
-use crate::wire::rpc::{Liveness, MemberEntry, Request};
+use crate::wire::rpc::{Liveness, Request};
 use crate::wire::signed_meta::{Head, SignedMeta};
 
 /// Members that are stored, at most.
@@ -61,7 +60,11 @@ impl Members {
     /// Members to be stored for the next start, by id: those that have not left, 1,024 at most.
     pub(in crate::node) fn known_members(&self, core: &Context, spec: &Spec) -> Vec<KnownMember> {
         let list = &self.list;
-        let listed = list.iter().filter(|member| member.status != Status::Left).filter_map(|member| {
+        let mut listed: Vec<_> = list.iter().filter(|member| member.status != Status::Left).collect();
+        if listed.len() > KNOWN_MAX {
+            listed.select_nth_unstable_by_key(KNOWN_MAX, |member| member.swim.identity.id);
+        }
+        let listed = listed.into_iter().take(KNOWN_MAX).filter_map(|member| {
             let meta = list.signed_meta(member.swim.identity.id)?.clone();
             let down_since_ms = (member.status == Status::Down).then_some(member.since_ms);
             Some(KnownMember { meta, down_since_ms })
@@ -159,26 +162,26 @@ impl Members {
         }
     }
 
-    /// Compares the known members with all members that `peer` lists. A known member that `peer` does not list has left
-    /// or was reaped, provided that `peer` was running before that member went down: its process has to be the one that
+    /// Compares the known members with all members that a peer with this metadata lists. A known member that the peer does not list has left
+    /// or was reaped, provided that the peer was running before that member went down: its process has to be the one that
     /// this node's last process knew.
     pub(super) fn compare_known_members(
         &mut self,
         parts: &mut Parts<'_>,
         now: Now,
-        peer: NodeId,
-        theirs: &[MemberEntry],
+        peer: &SignedMeta,
+        is_listed: impl Fn(&Self, NodeId) -> bool,
     ) {
         let started = |meta: &SignedMeta| meta.meta().map(|meta| meta.started_generation).ok();
         let known = &self.known;
-        let before = known.iter().find(|member| member.id() == peer).and_then(|member| started(&member.meta));
-        let present = theirs.iter().find(|entry| entry.id() == peer).and_then(|entry| started(&entry.meta));
+        let before =
+            known.iter().find(|member| member.id() == peer.head.owner).and_then(|member| started(&member.meta));
+        let present = started(peer);
         let Some(started_s) = present.filter(|_| before == present) else { return };
-        let listed: BTreeSet<_> = theirs.iter().map(MemberEntry::id).collect();
         let was_running = |member: &KnownMember| {
             member.down_since_ms.is_none_or(|since_ms| started_s.saturating_mul(1_000) <= since_ms)
         };
-        let unlisted = known.iter().filter(|member| !listed.contains(&member.id()) && was_running(member));
+        let unlisted = known.iter().filter(|member| !is_listed(self, member.id()) && was_running(member));
         for id in unlisted.map(KnownMember::id).collect::<Vec<_>>() {
             self.known.retain(|member| member.id() != id);
             if self.list.swim(id).is_some_and(|swim| is_known_only(&swim.identity)) {

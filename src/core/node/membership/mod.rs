@@ -15,6 +15,7 @@
 //! | `foca_adapter`, `foca_config` | foca with its timers; its constants |
 //! | `node_meta`, `meta_exchange` | what each node says about itself, and how it spreads |
 //! | `push_pull`, `sync_schedule` | join, full-state sync, search for lost members; when and where |
+//! | `buckets`, `list_merge` | how two lists find their differences; how the requester of a sync gets and merges them |
 //! | `refutation`, `leave_reap` | this node's identity; leaving, and removing old members |
 //! | `forgotten` | members that have left the list |
 //! | `known_members` | members of the last process, from the disk |
@@ -22,6 +23,7 @@
 //! | `suspicion_limit` | how often one member may suspect another |
 //! | `preformed_cluster` | clusters that are formed at their start, for the simulator |
 
+mod buckets;
 mod clocks;
 mod foca_adapter;
 mod foca_config;
@@ -31,6 +33,7 @@ mod golden;
 mod gossip;
 mod known_members;
 mod leave_reap;
+pub(in crate::node) mod list_merge;
 mod meta_exchange;
 pub(in crate::node) mod node_meta;
 pub(in crate::node) mod preformed_cluster;
@@ -50,6 +53,7 @@ use self::clocks::Clocks;
 use self::foca_adapter::FocaAdapter;
 use self::forgotten::Forgotten;
 use self::known_members::Question;
+use self::list_merge::ListMerge;
 use self::meta_exchange::MetaExchange;
 use self::refutation::OwnGenerations;
 use self::suspicion_limit::SuspicionLimit;
@@ -80,6 +84,7 @@ pub(in crate::node) struct Members {
 
     metas: MetaExchange,
     sync: SyncSchedule,
+    lists: ListMerge,
     forgotten: Forgotten,
     /// Members that the last process of this node knew.
     known: Vec<KnownMember>,
@@ -110,6 +115,7 @@ impl Members {
             leave_pushes: 0,
             metas: MetaExchange::default(),
             sync: SyncSchedule::new(config, now, me.addr, contacts),
+            lists: ListMerge::default(),
             forgotten: Forgotten::default(),
             known: Vec::new(),
             question: Question::default(),

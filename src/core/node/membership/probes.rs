@@ -159,7 +159,7 @@ impl Members {
             }
             Some(Verdict::Down(target, report)) => self.declare_down(parts, now, target, report),
             Some(Verdict::Alive(state)) => _ = self.apply(parts, now, state, true, Cause::Contact),
-            Some(Verdict::UnknownGeneration(teller)) => self.start_sync(parts, teller.addr, Some(teller.id)),
+            Some(Verdict::UnknownGeneration(teller)) => self.start_sync(parts, now, teller.addr, Some(teller.id)),
         }
     }
 

@@ -1,28 +1,33 @@
 //! Push-pull: full-state sync over TLS, for joining, for periodic comparison, and after a partition.
 //!
 //! The requester sends its own entry and a digest of what it knows. If the digests differ, the responder sends all
-//! members; the requester merges them, and pushes back what the responder lacks. So both nodes know the same after two
-//! RPCs, and nodes that already agree exchange a few bytes.
+//! members if they are few, or if the requester is of an earlier protocol. Otherwise it sends the digests of its `buckets`. The requester merges
+//! what it lacks, and pushes back what the responder lacks (`list_merge`). So both nodes know the same afterwards, and nodes that already agree
+//! exchange a few bytes.
 //!
 //! Between syncs, digest messages beside probes show differences without a connection. `sync_schedule` says when to sync.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use rand::rngs::ChaCha12Rng;
 use rand::seq::SliceRandom;
+use rand::{Rng as _, SeedableRng as _};
 
 use super::Members;
+use super::buckets::state_of;
 use super::known_members::KNOWN_ONLY;
+use super::list_merge::{Responder, TIMEOUT};
 use super::sync_schedule::CONTACTS_MAX;
-use super::updates::should_be_known;
 use crate::node::cause::Cause;
 use crate::node::context::{Context, RpcPurpose};
 use crate::node::counters::PacketKind;
 use crate::node::events::Peer;
 use crate::node::failure_detector::{self, Trigger};
 use crate::node::members::member::{Identity, SwimState};
-use crate::node::members::member_list::MemberRef;
+use crate::node::members::member_list::draw;
+use crate::node::members::protocols::known_to;
 use crate::node::members::stored_meta::digest_part;
 use crate::node::mutants::Mutant;
 use crate::node::parts::Parts;
@@ -37,12 +42,16 @@ use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Digest, Liveness, MemberEntry, Reply, Request};
 use crate::wire::signed_meta::Head;
 
-/// Largest push, in bytes: some 5,000 members with usual metadata. Receivers accept four times as much.
-const PUSH_BYTES_MAX: usize = 1024 * 1024;
-/// Time-out of a sync.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// A list of up to so many members costs less than the connection for a comparison.
+const WHOLE_LIST_MAX: usize = 16;
+/// The same for a node that starts, and lacks all members.
+const FIRST_LIST_MAX: usize = 128;
 /// Time-out of a sync with a node that is probably down.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Addresses that a new node gets, at most.
+const JOIN_CONTACTS_MAX: usize = 64;
+/// A member that has been listed for so long has synced, most likely.
+const SYNCED_AFTER: Duration = Duration::from_secs(1);
 /// Addresses tried at once while no member is reached.
 const REJOIN_FANOUT: usize = 8;
 
@@ -65,6 +74,20 @@ impl Members {
         addresses.into_iter().chain(self.sync.contacts().iter().copied()).take(CONTACTS_MAX).collect()
     }
 
+    /// The addresses for a new node: all of a small cluster. Otherwise random ones, so that new nodes spread over the members. Members that have
+    /// run for a while come first: they have synced.
+    pub(in crate::node) fn join_contacts(&self, core: &Context, now: Now, random: u64) -> Vec<SocketAddr> {
+        if self.list.len() < JOIN_CONTACTS_MAX {
+            return self.list.iter_signed().map(|(swim, _)| swim.identity.addr).chain([core.me.addr]).collect();
+        }
+        let drawn = draw(&mut ChaCha12Rng::seed_from_u64(random), self.list.active_count(), 4 * JOIN_CONTACTS_MAX);
+        let drawn = drawn.into_iter().filter_map(|at| self.list.active_at(at));
+        let (settled, new): (Vec<_>, Vec<_>) = drawn.partition(|member| now.since(member.since_ms) > SYNCED_AFTER);
+        let lacking = REJOIN_FANOUT.saturating_sub(settled.len());
+        let chosen = settled.iter().chain(new.iter().take(lacking)).map(|member| member.swim.identity.addr);
+        chosen.take(JOIN_CONTACTS_MAX - 1).chain([core.me.addr]).collect()
+    }
+
     /// Adds addresses to find members at.
     pub(in crate::node) fn add_contacts(&mut self, me: SocketAddr, addresses: Vec<SocketAddr>) {
         self.sync.add_contacts(me, addresses);
@@ -85,7 +108,7 @@ impl Members {
         if self.sync.schedule_sync(parts.core, now, is_udp_blocked)
             && let Some(Identity { id, addr, .. }) = self.list.choose(&mut parts.core.rng, 1).first().copied()
         {
-            self.start_sync(parts, addr, Some(id));
+            self.start_sync(parts, now, addr, Some(id));
         }
     }
 
@@ -113,7 +136,7 @@ impl Members {
         let count = if is_alone { REJOIN_FANOUT } else { 1 };
         let (chosen, _) = candidates.partial_shuffle(&mut parts.core.rng, count);
         for addr in chosen {
-            self.start_sync_within(parts, *addr, None, REJOIN_TIMEOUT);
+            self.start_sync_within(parts, now, *addr, None, REJOIN_TIMEOUT);
         }
     }
 
@@ -122,7 +145,7 @@ impl Members {
     pub(super) fn sync_session_keys(&mut self, parts: &mut Parts<'_>, now: Now, peer: NodeId) {
         let Some(Identity { addr, .. }) = self.list.identity(peer) else { return };
         if self.sync.takes_key_sync(now) {
-            self.start_sync(parts, addr, Some(peer));
+            self.start_sync(parts, now, addr, Some(peer));
         }
     }
 
@@ -154,7 +177,7 @@ impl Members {
         if self.sync.compared(now, is_equal)
             && let Some(swim) = swim
         {
-            self.start_sync(parts, swim.identity.addr, Some(sender));
+            self.start_sync(parts, now, swim.identity.addr, Some(sender));
         }
         let endpoints = endpoints.unwrap_or_default();
         let are_equal = parts.endpoints.handle_digest(parts.core, &self.list, now, sender, endpoints);
@@ -192,19 +215,37 @@ impl Members {
 
     // ---- requester -----------------------------------------------------------------------------------------------
 
-    pub(in crate::node) fn start_sync(&self, parts: &mut Parts<'_>, to: SocketAddr, peer: Option<NodeId>) {
-        self.start_sync_within(parts, to, peer, TIMEOUT);
+    pub(in crate::node) fn start_sync(
+        &mut self,
+        parts: &mut Parts<'_>,
+        now: Now,
+        to: SocketAddr,
+        peer: Option<NodeId>,
+    ) {
+        self.start_sync_within(parts, now, to, peer, TIMEOUT);
     }
 
     /// Another member says that a node runs which this node has forgotten. If it answers a sync, it is listed again.
     pub(super) fn ask_forgotten_node(&mut self, parts: &mut Parts<'_>, now: Now, id: NodeId) {
         if let Some(addr) = self.forgotten.take_question(now, id) {
-            self.start_sync_within(parts, addr, Some(id), REJOIN_TIMEOUT);
+            self.start_sync_within(parts, now, addr, Some(id), REJOIN_TIMEOUT);
         }
     }
 
-    fn start_sync_within(&self, parts: &mut Parts<'_>, to: SocketAddr, peer: Option<NodeId>, timeout: Duration) {
-        let members = parts.core.phase.is_joined().then(|| self.digest(parts.core).to_be_bytes());
+    fn start_sync_within(
+        &mut self,
+        parts: &mut Parts<'_>,
+        now: Now,
+        to: SocketAddr,
+        peer: Option<NodeId>,
+        timeout: Duration,
+    ) {
+        let members = if parts.core.phase.is_joined() {
+            Some(self.digest(parts.core).to_be_bytes())
+        } else {
+            // No list has that digest. Members that are down are in no digest, and this node needs them, too.
+            (!self.lists.takes_whole_list(now)).then_some(Digest::default())
+        };
         let request = self.sync_request(parts.core, parts.spec, members);
         parts.core.rpc(to, peer, RpcPurpose::Sync, &request, timeout);
     }
@@ -229,20 +270,15 @@ impl Members {
         }
     }
 
-    /// The responder has sent its state. Members are merged first, then spec entries and endpoints are compared.
-    pub(in crate::node) fn state_received(
-        &mut self,
+    /// This node has the members of a responder at `addr`. Spec entries are compared next, then endpoints.
+    pub(super) fn compare_rest(
+        &self,
         parts: &mut Parts<'_>,
         now: Now,
-        peer: Peer,
-        members: Option<Vec<MemberEntry>>,
-        specs: Digest,
-        endpoints: Digest,
+        responder: &Responder,
+        addr: Option<SocketAddr>,
     ) {
-        let addr = match members {
-            Some(theirs) => self.merge_all(parts, now, peer, theirs),
-            None => self.list.identity(peer.id).map(|identity| identity.addr),
-        };
+        let Responder { peer, specs, endpoints } = *responder;
         let differs = specs != parts.spec.digest(self.list.protocol_of(peer.id)).to_be_bytes();
         match addr.filter(|_| differs) {
             Some(_) if parts.core.config.has(Mutant::NoSpecSync) => parts.core.joined_with(peer),
@@ -256,62 +292,9 @@ impl Members {
         }
     }
 
-    /// Merges all members that `peer` lists, and pushes back what it lacks. Returns the peer's address.
-    fn merge_all(
-        &mut self,
-        parts: &mut Parts<'_>,
-        now: Now,
-        peer: Peer,
-        theirs: Vec<MemberEntry>,
-    ) -> Option<SocketAddr> {
-        let revision = parts.core.revision;
-        self.forgotten.heard(peer.id);
-        self.compare_known_members(parts, now, peer.id, &theirs);
-        let listed: BTreeMap<_, _> = theirs.iter().map(|entry| (entry.id(), entry)).collect();
-        let lacking = self.lacking(parts.core, now, &listed);
-        let is_doubted = |entry: &&MemberEntry| {
-            should_be_known(now, entry.meta.head.version.generation) && !listed.contains_key(&entry.id())
-        };
-        let doubted: Vec<_> = lacking.iter().filter(is_doubted).map(MemberEntry::id).collect();
-        let addr = theirs.iter().find(|entry| entry.id() == peer.id).map(|entry| entry.meta.head.addr);
-        for entry in theirs {
-            // What a joining node learns is not new to the cluster, so it broadcasts none of it.
-            let broadcast = parts.core.phase.is_joined();
-            self.merge(parts, now, entry, broadcast);
-        }
-        let changes = parts.core.revision - revision;
-        self.sync.synced(parts.core, now, changes);
-        // They may be gone, and this node was cut off.
-        for id in doubted {
-            parts.detector.start(parts.core, &self.list, now, id, Trigger::Doubt);
-        }
-        if let Some(addr) = addr {
-            for members in in_pushes(lacking) {
-                let request = Request::PushMembers { members };
-                parts.core.rpc(addr, Some(peer.id), RpcPurpose::PushState, &request, TIMEOUT);
-            }
-        }
-        // foca's announcement makes the peer gossip about this node. A peer that holds this node to be down says so. That must not
-        // depend on the peer's state here: two nodes that hold each other to be down would stay apart.
-        if let Some(swim) = self.list.swim(peer.id) {
-            self.drive_foca(parts, now, |foca, out| foca.announce(swim.identity.into(), out));
-        }
-        addr
-    }
-
-    /// Entries that the other node does not have, or has in an older version.
-    fn lacking(&self, core: &Context, now: Now, theirs: &BTreeMap<NodeId, &MemberEntry>) -> Vec<MemberEntry> {
-        let version = |entry: &MemberEntry| entry.meta.head.version;
-        let is_lacking = |ours: &MemberEntry| match theirs.get(&ours.id()) {
-            None => ours.liveness != Liveness::Down,
-            Some(their) => state_of(their).is_superseded_by(&state_of(ours)) || version(their) < version(ours),
-        };
-        self.member_entries(core, now).into_iter().filter(is_lacking).collect()
-    }
-
     // ---- responder -----------------------------------------------------------------------------------------------
 
-    /// Serves [`Request::Sync`]: merges the requester, and sends all members if the digests differ.
+    /// Serves [`Request::Sync`]: merges the requester, and tells its own members if the digests differ.
     pub(in crate::node) fn serve_sync(
         &mut self,
         parts: &mut Parts<'_>,
@@ -324,23 +307,35 @@ impl Members {
             return Err(DecodeError::Invalid("requester"));
         }
         self.forgotten.heard(peer.id);
+        let (signature, protocol) = (requester.meta.signature, known_to(requester.meta.meta().ok().as_ref()));
         self.merge(parts, now, requester, true);
+        if self.lists.is_partial() {
+            // The requester would take this part for the whole list.
+            return Ok(Reply::Leaving);
+        }
         if !parts.core.phase.is_joined() {
             // This node was alone. It need not wait for its next search: now a member is there.
             self.sync.first_member(parts.core, now);
         }
-        let own = self.digest(parts.core).to_be_bytes();
-        let members = (digest != Some(own)).then(|| self.member_entries(parts.core, now));
+        let differs = digest != Some(self.digest(parts.core).to_be_bytes());
         let endpoints = parts.endpoints.digest(peer.id);
         let specs = parts.spec.digest(self.list.protocol_of(peer.id)).to_be_bytes();
-        Ok(Reply::State { members, specs, endpoints })
+        let is_long = self.list.len() >= if digest.is_some() { WHOLE_LIST_MAX } else { FIRST_LIST_MAX };
+        if differs && is_long && protocol >= Request::BUCKETS_PROTOCOL {
+            // Another process may have had the requester's id and version.
+            let other = self.member_entry(parts.core, now, peer.id).filter(|known| known.meta.signature != signature);
+            let members = [self.own_entry(parts.core)].into_iter().chain(other).collect();
+            let salt = parts.core.rng.next_u64();
+            return Ok(Reply::MemberBuckets { members, buckets: self.buckets(parts.core, salt), specs, endpoints });
+        }
+        Ok(Reply::State { members: differs.then(|| self.member_entries(parts.core, now)), specs, endpoints })
     }
 
     // ---- entries -------------------------------------------------------------------------------------------------
 
     /// Merges what another node knows about a member.
     pub(in crate::node) fn merge(&mut self, parts: &mut Parts<'_>, now: Now, entry: MemberEntry, broadcast: bool) {
-        let theirs = state_of(&entry);
+        let theirs = state_of(&(&entry).into());
         let MemberEntry { meta, evidence, maintenance_ms, .. } = entry;
         let Head { owner: id, version, .. } = meta.head;
         if !self.is_acceptable(parts, now, &theirs.identity) {
@@ -407,19 +402,24 @@ impl Members {
 
     /// Everything that this node tells a joining node about members.
     pub(in crate::node) fn member_entries(&self, core: &Context, now: Now) -> Vec<MemberEntry> {
-        let list = &self.list;
-        let entry = |MemberRef { swim, .. }: MemberRef<'_>| {
-            // Without proof of its present identity, a member is only known from this node's disk.
-            let meta = list.signed_meta(swim.identity.id).filter(|_| list.is_signed(&swim.identity))?;
-            Some(MemberEntry {
-                meta: meta.clone(),
-                incarnation: swim.incarnation,
-                liveness: swim.liveness,
-                evidence: list.evidence(&swim).unwrap_or_default(),
-                maintenance_ms: self.maintenance_ms(now, swim.identity.id),
-            })
-        };
-        list.iter().filter_map(entry).chain([self.own_entry(core)]).collect()
+        let ids = self.list.iter_signed().map(|(swim, _)| swim.identity.id).chain([core.me.id]);
+        ids.filter_map(|id| self.member_entry(core, now, id)).collect()
+    }
+
+    /// What this node tells others about a member.
+    pub(in crate::node) fn member_entry(&self, core: &Context, now: Now, id: NodeId) -> Option<MemberEntry> {
+        if id == core.me.id {
+            return Some(self.own_entry(core));
+        }
+        // Without proof of its present identity, a member is only known from this node's disk.
+        let swim = self.list.swim(id).filter(|swim| self.list.is_signed(&swim.identity))?;
+        Some(MemberEntry {
+            meta: self.list.signed_meta(id)?.clone(),
+            incarnation: swim.incarnation,
+            liveness: swim.liveness,
+            evidence: self.list.evidence(&swim).unwrap_or_default(),
+            maintenance_ms: self.maintenance_ms(now, id),
+        })
     }
 
     /// What this node tells others about itself.
@@ -434,27 +434,4 @@ impl Members {
             maintenance_ms: u32::from(self.meta.maintenance_s) * 1_000,
         }
     }
-}
-
-/// Splits members into pushes that every receiver accepts.
-fn in_pushes(members: Vec<MemberEntry>) -> Vec<Vec<MemberEntry>> {
-    let mut pushes: Vec<Vec<MemberEntry>> = Vec::new();
-    let mut room = 0;
-    for member in members {
-        let bytes = member.encoded_len_max();
-        match pushes.last_mut().filter(|_| bytes <= room) {
-            Some(push) => push.push(member),
-            None => {
-                pushes.push(vec![member]);
-                room = PUSH_BYTES_MAX;
-            }
-        }
-        room = room.saturating_sub(bytes);
-    }
-    pushes
-}
-
-fn state_of(entry: &MemberEntry) -> SwimState {
-    let MemberEntry { meta, incarnation, liveness, .. } = entry;
-    SwimState { identity: Identity::from(&meta.head), incarnation: *incarnation, liveness: *liveness }
 }

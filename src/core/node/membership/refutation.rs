@@ -278,7 +278,7 @@ impl Members {
         // generation, because the sync ends in an announcement, which the other node would reject again, as fast as
         // packets travel.
         if parts.core.me != me {
-            self.start_sync(parts, by.addr, Some(by.id));
+            self.start_sync(parts, now, by.addr, Some(by.id));
         } else {
             // There were too many lately. It is believed as soon as one is allowed.
             self.generations.told.remove(&by.id);

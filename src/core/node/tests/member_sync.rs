@@ -295,6 +295,7 @@ fn syncs_again_soon(harness: &mut Harness, at_ms: u64, members: Option<std::ops:
     let members = members.map(|members| members.map(|n| member_entry(n, Liveness::Alive)).collect());
     let reply = Reply::State { members, specs: [0; 16], endpoints: [0; 16] }.to_bytes();
     harness.node.handle_reply(after(at_ms), sync, Ok((worker(2), &reply)));
+    merge_rest(&mut harness.node, after(at_ms));
     drain(&mut harness.node);
     harness.node.core.timers.due(Alarm::Sync).is_some_and(|due| due < after(at_ms + 333).mono)
 }
