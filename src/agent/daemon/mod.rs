@@ -753,7 +753,7 @@ impl Daemon {
 
     /// Stops the running membership. The stored one stays.
     async fn stop_membership(&self, membership: &Membership) {
-        save_contacts(&membership.core, &self.state, &mut SavedContacts::default()).await;
+        save_contacts(&membership.core, &self.state, &mut SavedContacts::default(), true).await;
         membership.stop(CloseReason::Shutdown).await;
         self.set_membership(None);
     }

@@ -4,7 +4,7 @@
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use gossipd_core::node::{KnownMember, Node};
 use gossipd_core::record::spec::SpecValue;
@@ -27,6 +27,10 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const CA_ROTATION_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a change, so that one run handles further changes too.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
+/// Pause between two writes of the member list, for each of its members. So a change costs the same in a cluster of any size.
+const SAVE_PAUSE: Duration = Duration::from_millis(5);
+/// The same if members have only restarted.
+const RESTARTS_PAUSE: Duration = Duration::from_millis(200);
 /// Managers exchange secrets every so many runs, even without a change.
 const MANAGER_SYNC_EVERY: u32 = 6;
 
@@ -45,7 +49,7 @@ pub(in crate::agent) async fn maintain(
 }
 
 async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
-    let mut saved = SavedContacts::default();
+    let (mut saved, mut saved_at) = (SavedContacts::default(), Instant::now());
     // The managers with which secrets were exchanged since the last change of a spec entry.
     let mut synced_managers = Vec::new();
     let mut specs = 0;
@@ -66,7 +70,10 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
         // A change or the end of the interval starts a run.
         let _ = timeout(interval, changed).await;
         changes = core.progress().changes + core.progress().specs;
-        save_contacts(core, state, &mut saved).await;
+        let since_save = saved_at.elapsed() / u32::try_from(saved.members.len().max(1)).unwrap_or(u32::MAX);
+        if since_save >= SAVE_PAUSE && save_contacts(core, state, &mut saved, since_save >= RESTARTS_PAUSE).await {
+            saved_at = Instant::now();
+        }
         move_attachments(trust, core).await;
         if specs != core.progress().specs {
             // The new entry may be about a token whose secret this manager does not have.
@@ -148,7 +155,7 @@ fn log_failed_renewal(trust: &Trust, error: &str) {
 }
 
 /// What was stored last.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(in crate::agent) struct SavedContacts {
     /// The addresses of other members.
     contacts: Vec<SocketAddr>,
@@ -158,20 +165,34 @@ pub(in crate::agent) struct SavedContacts {
     is_only_member: bool,
 }
 
+impl SavedContacts {
+    fn is_like(&self, other: &Self, with_restarts: bool) -> bool {
+        let key = |&(id, generation, down_since_ms): &_| (id, with_restarts.then_some(generation), down_since_ms);
+        (&self.contacts, self.is_only_member) == (&other.contacts, other.is_only_member)
+            && self.members.iter().map(key).eq(other.members.iter().map(key))
+    }
+}
+
 /// Stores the addresses of other members and the member list, unless `saved` is the same. Other changes of node
-/// metadata do not cause a write: they are stored with the next one.
-pub(in crate::agent) async fn save_contacts(core: &CoreHandle, state: &SharedState, saved: &mut SavedContacts) {
+/// metadata do not cause a write: they are stored with the next one. Without `with_restarts`, nor do new generations. Returns whether it has
+/// written.
+pub(in crate::agent) async fn save_contacts(
+    core: &CoreHandle,
+    state: &SharedState,
+    saved: &mut SavedContacts,
+    with_restarts: bool,
+) -> bool {
     let known = |node: &Node| (node.contacts(), node.known_members());
     let is_complete = core.progress().is_complete;
-    let Ok((contacts, members)) = core.query(known).await else { return };
+    let Ok((contacts, members)) = core.query(known).await else { return false };
     let key =
         |member: &KnownMember| (member.meta.head.owner, member.meta.head.version.generation, member.down_since_ms);
     let is_only_member = is_complete && members.is_empty();
     let to_save = SavedContacts { contacts, members: members.iter().map(key).collect(), is_only_member };
     let members = Some(members).filter(|members| is_only_member || !members.is_empty());
     let replaces_members = is_only_member && lock(state).had_contacts();
-    if to_save.contacts.is_empty() && !replaces_members || to_save == *saved {
-        return;
+    if to_save.contacts.is_empty() && !replaces_members || to_save.is_like(saved, with_restarts) {
+        return false;
     }
     let (state, contacts) = (Arc::clone(state), to_save.contacts.clone());
     // On another thread: the disk may be slow, and the protocol task runs on this one.
@@ -186,4 +207,5 @@ pub(in crate::agent) async fn save_contacts(core: &CoreHandle, state: &SharedSta
         Ok(Err(error)) => tracing::warn!(%error, "contacts not saved"),
         Err(error) => tracing::warn!(%error, "contacts not saved"),
     }
+    true
 }
