@@ -299,6 +299,10 @@ impl Node {
                 members.fetch_meta(parts.core, now, sender, &notices);
                 return Ok(None);
             }
+            Section::MetaReminders(reminders) => {
+                members.handle_reminders(parts.core, sender, &reminders);
+                return Ok(None);
+            }
             Section::Maintenance(windows) => {
                 members.shorten_maintenance(now, windows);
                 return Ok(None);

@@ -235,6 +235,11 @@ fn digests_metadata_and_specs_in_datagrams() {
         &|writer| writer.meta_notices(&notices) == 1,
         Section::MetaNotices(notices.clone()),
     );
+    check_section(
+        "metadata reminder",
+        &|writer| writer.meta_reminders(&notices) == 1,
+        Section::MetaReminders(notices.clone()),
+    );
     let windows = vec![(id(3), VERSION, 9_000)];
     check_section(
         "maintenance window",

@@ -46,7 +46,8 @@ const KIND_ENDPOINT_ACK: u8 = 12;
 const KIND_ENDPOINTS_DIGEST: u8 = 13;
 const KIND_REACHABILITY: u8 = 14;
 const KIND_MAINTENANCE: u8 = 15;
-const KIND_LAST: u8 = KIND_MAINTENANCE;
+const KIND_META_REMINDERS: u8 = 16;
+const KIND_LAST: u8 = KIND_META_REMINDERS;
 
 /// A suspicion about a node. The node gets it with a probe, so that it can refute it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -198,6 +199,9 @@ pub enum Section<'a> {
     /// Owner and version of metadata that is too large for a datagram. The receiver can fetch it from the sender by
     /// TCP.
     MetaNotices(Vec<(NodeId, Version)>),
+    /// Owner and version of metadata that most members have by now. A receiver that lacks it asks the sender with [`Section::MetaWanted`]. Since
+    /// protocol 4.
+    MetaReminders(Vec<(NodeId, Version)>),
     /// Deltas of endpoint tables.
     Deltas(Vec<Broadcast>),
     /// Versions of endpoint tables that the sender has.
@@ -228,6 +232,7 @@ impl Section<'_> {
             Self::Specs(_) => KIND_SPECS,
             Self::SpecAck(_) => KIND_SPEC_ACK,
             Self::MetaNotices(_) => KIND_META_NOTICES,
+            Self::MetaReminders(_) => KIND_META_REMINDERS,
             Self::Deltas(_) => KIND_DELTAS,
             Self::IHave(_) => KIND_IHAVE,
             Self::IWant(_) => KIND_IWANT,
@@ -297,6 +302,11 @@ impl Writer {
     /// Adds as many notices as fit, and returns their number.
     pub fn meta_notices(&mut self, notices: &[(NodeId, Version)]) -> usize {
         self.write_list(KIND_META_NOTICES, notices)
+    }
+
+    /// Adds as many reminders as fit, and returns their number.
+    pub fn meta_reminders(&mut self, reminders: &[(NodeId, Version)]) -> usize {
+        self.write_list(KIND_META_REMINDERS, reminders)
     }
 
     /// Adds deltas that [`Broadcast::append`] has encoded. Returns `false` if they do not fit.
@@ -432,6 +442,7 @@ pub fn sections(mut payload: &[u8]) -> Result<Vec<Section<'_>>, DecodeError> {
             KIND_SPEC_ACK => codec::decode_prefix::<SpecAck, DATAGRAM_LIMIT>("spec ack", body)
                 .map_or(Section::Unknown(KIND_SPEC_ACK), |(ack, _)| Section::SpecAck(ack)),
             KIND_META_NOTICES => Section::MetaNotices(decode_list("metadata notice", body)?),
+            KIND_META_REMINDERS => Section::MetaReminders(decode_list("metadata reminder", body)?),
             KIND_DELTAS => Section::Deltas(decode_broadcasts(body)?),
             KIND_IHAVE => Section::IHave(decode_list("IHAVE", body)?),
             KIND_IWANT => Section::IWant(decode_list("IWANT", body)?),

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Queued items by key. The one that was sent least is next.
 #[derive(Debug)]
 pub(in crate::node) struct BroadcastQueue<K> {
-    /// Sends left.
-    left: BTreeMap<K, u32>,
+    /// Sends left, and sends so far.
+    left: BTreeMap<K, (u32, u32)>,
     order: BTreeSet<(Reverse<u32>, K)>,
 }
 
@@ -27,7 +27,7 @@ impl<K: Ord + Clone> BroadcastQueue<K> {
     pub(in crate::node) fn add(&mut self, key: K, cluster_size: usize, is_urgent: bool) {
         let sends = (cluster_size.max(1).ilog2() / 2 + 4) * if is_urgent { 2 } else { 1 };
         self.remove(&key);
-        self.left.insert(key.clone(), sends);
+        self.left.insert(key.clone(), (sends, 0));
         self.order.insert((Reverse(sends), key));
     }
 
@@ -39,19 +39,24 @@ impl<K: Ord + Clone> BroadcastQueue<K> {
     /// These items were sent.
     pub(in crate::node) fn sent_of(&mut self, keys: &[K]) {
         for key in keys {
-            let Some(left) = self.left.get(key).copied() else { continue };
+            let Some((left, sent)) = self.left.get(key).copied() else { continue };
             self.remove(key);
             if left > 1 {
-                self.left.insert(key.clone(), left - 1);
+                self.left.insert(key.clone(), (left - 1, sent + 1));
                 self.order.insert((Reverse(left - 1), key.clone()));
             }
         }
     }
 
     pub(in crate::node) fn remove(&mut self, key: &K) {
-        if let Some((key, left)) = self.left.remove_entry(key) {
+        if let Some((key, (left, _))) = self.left.remove_entry(key) {
             self.order.remove(&(Reverse(left), key));
         }
+    }
+
+    /// How often an item was sent.
+    pub(in crate::node) fn sends(&self, key: &K) -> u32 {
+        self.left.get(key).map_or(0, |(_, sent)| *sent)
     }
 
     pub(in crate::node) fn contains(&self, key: &K) -> bool {

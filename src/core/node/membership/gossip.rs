@@ -156,7 +156,7 @@ impl Members {
             // The receiver of an announcement may not know this node's present generation.
             Self::write_metas(parts.core, &mut writer, std::iter::once(self.signed_meta.clone()));
         } else {
-            self.piggyback(parts, &mut writer);
+            self.piggyback(parts, to.id, &mut writer);
         }
         parts.core.send(to, kind, writer);
         // With their evidence, not all updates of foca's may fit into one datagram.

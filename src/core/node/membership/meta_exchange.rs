@@ -18,6 +18,8 @@ use crate::wire::rpc::Request;
 const WANT_INTERVAL: Duration = Duration::from_millis(500);
 /// Up to so many queued broadcasts are sent in rounds four times as frequent. More are a backlog.
 const FAST_ROUNDS_MAX: usize = 32;
+/// A node sends metadata so often. Its further sends are reminders: all but one in twenty members have the metadata by then.
+const WHOLE_SENDS: u32 = 3;
 /// Large metadata fetched at once, at most.
 pub(super) const FETCHES_MAX: usize = 64;
 /// Time-out of a fetch. After it, another node may be asked.
@@ -97,6 +99,11 @@ impl MetaExchange {
     /// Owners of the metadata to be sent, in order.
     pub(super) fn next(&self) -> impl Iterator<Item = NodeId> {
         self.broadcasts.next().copied()
+    }
+
+    /// Whether a reminder is enough for the next send of a node's metadata.
+    pub(super) fn has_spread(&self, id: NodeId) -> bool {
+        self.broadcasts.sends(&id) >= WHOLE_SENDS
     }
 
     /// The metadata of the first `count` owners was sent.

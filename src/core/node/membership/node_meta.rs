@@ -2,7 +2,7 @@
 //!
 //! Only the owner writes and signs its metadata, and numbers each change ([`Version`]). A node keeps the newest version of
 //! each owner and broadcasts it ([`MetaExchange`]). Metadata that is too large for a datagram is announced and fetched over
-//! TLS.
+//! TLS. After its first sends, a node only reminds others of the version, and sends the metadata to those that ask.
 //!
 //! The metadata of a new generation announces the generation: it is the only proof of a node's identity and address, so
 //! nodes list an identity only after they have verified it. When SWIM's updates name an identity without such a proof,
@@ -33,8 +33,14 @@ use crate::node::time::{Instant, Now};
 use crate::record::spec::Slot;
 use crate::record::{Details, NodeId, NodeMeta, Status, Version};
 use crate::wire::packet::{META_NOTICE_BYTES_MAX, SECTION_HEADER_BYTES, Writer};
+use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Liveness, MEMBERS_MAX};
 use crate::wire::signed_meta::{Head, SignedMeta};
+
+/// Nodes whose metadata is asked for after one datagram with reminders, at most. A sync brings many at a lower cost.
+const ASKED_AT_ONCE: usize = 2;
+/// The first protocol that has reminders of metadata.
+const REMINDERS_PROTOCOL: Protocol = Protocol(4);
 
 impl Members {
     /// The date for this node's metadata, in seconds since the Unix epoch. If the clock is behind, the date comes from
@@ -320,7 +326,7 @@ impl Members {
         self.metas.begin_round(now);
         for to in self.list.choose(&mut parts.core.rng, parts.core.config.fanout) {
             let mut writer = parts.core.writer();
-            let rest = self.piggyback(parts, &mut writer);
+            let rest = self.piggyback(parts, to.id, &mut writer);
             parts.core.send(to, PacketKind::Metadata, writer);
             parts.spec.send(parts.core, to, &rest);
         }
@@ -329,12 +335,12 @@ impl Members {
 
     /// Adds queued broadcasts to a datagram, as many as fit: node metadata, then spec entries. Returns the
     /// next spec entries, which did not fit.
-    pub(super) fn piggyback(&mut self, parts: &mut Parts<'_>, writer: &mut Writer) -> Vec<Slot> {
-        self.piggyback_meta(parts.core, writer);
+    pub(super) fn piggyback(&mut self, parts: &mut Parts<'_>, to: NodeId, writer: &mut Writer) -> Vec<Slot> {
+        self.piggyback_meta(parts.core, to, writer);
         parts.spec.piggyback(writer)
     }
 
-    fn piggyback_meta(&mut self, core: &Context, writer: &mut Writer) {
+    fn piggyback_meta(&mut self, core: &Context, to: NodeId, writer: &mut Writer) {
         // An entry whose metadata was removed would block the queue.
         loop {
             let first = self.metas.next().next();
@@ -346,8 +352,29 @@ impl Members {
         if !self.metas.has_broadcasts() {
             return;
         }
-        let metas = self.metas.next().map_while(|owner| self.short_meta(core, owner));
-        let sent = Self::write_metas(core, writer, metas);
+        // For a far member, the question after a reminder would take long.
+        let takes_reminders = self.list.protocol_of(to) >= REMINDERS_PROTOCOL && self.list.trip(to).is_zero();
+        let (mut whole, mut reminders) = (Vec::new(), Vec::new());
+        let mut room = writer.room().saturating_sub(3 * SECTION_HEADER_BYTES);
+        for owner in self.metas.next() {
+            // The sender's metadata has its session key, and the receiver's shows a copy of its disk.
+            let is_brief = takes_reminders && self.metas.has_spread(owner) && owner != core.me.id && owner != to;
+            let Some(version) = self.envelope(core, owner).map(|meta| meta.head.version) else { break };
+            let meta = (!is_brief).then(|| self.short_meta(core, owner)).flatten();
+            let len =
+                meta.as_ref().map(SignedMeta::encoded_len_max).filter(|len| *len <= core.config.section_bytes_max());
+            let Some(left) = room.checked_sub(len.unwrap_or(META_NOTICE_BYTES_MAX)) else {
+                // It may fit without the headers of other sections.
+                whole.extend(meta.filter(|_| whole.is_empty() && reminders.is_empty()));
+                break;
+            };
+            room = left;
+            match meta {
+                Some(meta) => whole.push(meta),
+                None => reminders.push((owner, version)),
+            }
+        }
+        let sent = Self::write_metas(core, writer, whole.into_iter()) + writer.meta_reminders(&reminders);
         self.metas.sent(sent);
     }
 
@@ -389,6 +416,20 @@ impl Members {
         notices: &[(NodeId, Version)],
     ) {
         self.metas.fetch(core, &self.list, now, from, notices);
+    }
+
+    /// A member reminds of metadata: asks it for what is new.
+    pub(in crate::node) fn handle_reminders(&self, core: &mut Context, from: NodeId, reminders: &[(NodeId, Version)]) {
+        let is_new = |(owner, version): &&(NodeId, Version)| {
+            self.envelope(core, *owner).is_none_or(|known| known.head.version < *version)
+        };
+        let wanted: Vec<_> = reminders.iter().filter(is_new).map(|(owner, _)| *owner).take(ASKED_AT_ONCE).collect();
+        // An answer has room for the metadata of one node with its certificate.
+        for (owner, to) in wanted.into_iter().zip(self.list.identity(from).into_iter().cycle()) {
+            let mut writer = core.writer();
+            writer.meta_wanted(std::iter::once(owner));
+            core.send(to, PacketKind::Metadata, writer);
+        }
     }
 
     /// Makes sure that missing metadata is asked for.
