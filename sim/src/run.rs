@@ -156,6 +156,7 @@ impl<'a> Run<'a> {
             ..Setup::new(plan.seed)
         };
         let mut world = World::new(setup);
+        world.charge(plan.costs);
         world.checks_mut().enable(&plan.checks);
         for host in &plan.hosts {
             world.add(host.region);
@@ -260,6 +261,7 @@ impl<'a> Run<'a> {
                 self.measured.measured_from = self.world.sent();
                 self.measured.totals_from = self.world.all_totals();
                 self.world.observations_mut().reset();
+                self.world.reset_spent();
             }
             Step::Matrix => self.record_matrix(),
             Step::Sample => self.measure_requests(),

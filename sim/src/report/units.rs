@@ -128,11 +128,11 @@ pub(crate) fn unit_of(name: &str) -> &'static str {
     let endings = [
         ("bytes_per_node_s", "bytes/s"),
         ("_per_node_s", "count/s"),
+        ("_bytes_per_s", "bytes/s"),
         ("_us", "us"),
         ("_ms", "ms"),
         ("_s", "s"),
         ("_ppm", "ppm"),
-        ("_bytes_per_s", "bytes/s"),
         ("bytes_per_node_per_s", "bytes/s"),
         ("bytes/s", "bytes/s"),
         ("bytes", "bytes"),

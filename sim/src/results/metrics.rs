@@ -11,6 +11,8 @@
 //! | `wire_bytes_per_node_s`, `datagrams_per_node_s` | traffic since `measure_from_s`: datagrams with 28 bytes of headers, and RPCs |
 //! | `tail_bytes_per_node_s` | the same over the last ten seconds |
 //! | `max_host_bytes` | bytes that the busiest host sent |
+//! | `sent_median_bytes_per_s`, `sent_max_…`, `received_median_…`, `received_max_…` | of the hosts, since `measure_from_s`; with `[costs]` only |
+//! | `busy_median_ppm`, `busy_max_ppm`, `step_median_us`, `step_max_us` | the same for the share of a core, and for the longest step |
 //! | `suspicions` … `downs_per_pair_max` | [`Counts`], since `measure_from_s` |
 //! | `specs`, `specs_refused` | specs set, and spec changes that the signer's own node refused |
 //! | `spec_median_us`, `_p99_us` | from a spec change until a connected node has it, over all such nodes |
@@ -35,7 +37,7 @@ use super::percentile::percentile;
 use super::requests::Summary;
 use crate::report::units;
 use crate::scenario::plan::{Bound, Plan};
-use crate::world::host::Totals;
+use crate::world::host::{Spent, Totals};
 use crate::world::oracle::observations::{Counts, StatusWatch};
 use crate::world::oracle::specs::{AcceptedSpec, AckRequest};
 use crate::world::{HEADER_BYTES, Sent, WatcherCounts, World};
@@ -43,7 +45,7 @@ use crate::world::{HEADER_BYTES, Sent, WatcherCounts, World};
 type Figures = BTreeMap<String, u64>;
 
 /// The names of all figures.
-pub const FIGURES: [&str; 68] = [
+pub const FIGURES: [&str; 76] = [
     "detect_first_us",
     "detect_median_us",
     "detect_p99_us",
@@ -59,6 +61,14 @@ pub const FIGURES: [&str; 68] = [
     "tail_bytes_per_node_s",
     "max_host_bytes",
     "payload_bytes",
+    "sent_median_bytes_per_s",
+    "sent_max_bytes_per_s",
+    "received_median_bytes_per_s",
+    "received_max_bytes_per_s",
+    "busy_median_ppm",
+    "busy_max_ppm",
+    "step_median_us",
+    "step_max_us",
     "suspicions",
     "healthy_suspected",
     "collateral_suspicions",
@@ -290,6 +300,9 @@ fn figures(plan: &Plan, world: &World, measured: &Measurements) -> Figures {
     formed_us.into_iter().for_each(|us| put("formed_us", us));
     measured.recovered_us.into_iter().for_each(|us| put("heal_us", us));
     traffic_figures(world, measured, &mut put);
+    if plan.costs.is_some() {
+        cost_figures(world, plan.span_us.saturating_sub(plan.measure_from_us).max(1), &mut put);
+    }
     count_figures(world.observations().counts(), &mut put);
     spec_figures(world, &mut put);
     endpoint_figures(world, measured.totals_from, &mut put);
@@ -393,6 +406,20 @@ fn traffic_figures(world: &World, measured: &Measurements, put: &mut impl FnMut(
     put("max_host_bytes", world.hosts().map(|host| world.sent_by(host)).max().unwrap_or_default());
     let headers = now.datagrams * HEADER_BYTES;
     put("payload_bytes", now.datagram_bytes - headers);
+}
+
+fn cost_figures(world: &World, span_us: u64, put: &mut impl FnMut(&str, u64)) {
+    let mut of_hosts = |name: &str, unit: &str, value: &dyn Fn(Spent) -> u64| {
+        let mut all: Vec<_> = world.hosts().map(|host| value(world.spent(host))).collect();
+        all.sort_unstable();
+        for (which, permille) in [("median", 500), ("max", 1_000)] {
+            percentile(&all, permille).into_iter().for_each(|value| put(&format!("{name}_{which}_{unit}"), value));
+        }
+    };
+    of_hosts("sent", "bytes_per_s", &|spent| spent.sent_bytes.saturating_mul(1_000_000) / span_us);
+    of_hosts("received", "bytes_per_s", &|spent| spent.received_bytes.saturating_mul(1_000_000) / span_us);
+    of_hosts("busy", "ppm", &|spent| spent.busy_ns.saturating_mul(1_000) / span_us);
+    of_hosts("step", "us", &|spent| spent.step_max_ns / 1_000);
 }
 
 fn count_figures(counts: &Counts, put: &mut impl FnMut(&str, u64)) {

@@ -120,6 +120,7 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         prefers_zone: false,
         sample_us: 0,
         network: Network::lan(),
+        costs: None,
         recovery: Recovery { at_us: BACK_US, within_us: 5 * SECOND_US, ..Recovery::default() },
         bounds: vec![Bound { name: "conflicts".to_owned(), at_least: None, at_most: Some(0) }],
         faults,

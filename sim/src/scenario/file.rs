@@ -9,7 +9,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
-use super::plan::{Disk, Mode, Profile};
+use super::plan::{Costs, Disk, Mode, Profile};
 
 /// Selects hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -382,6 +382,8 @@ pub struct File {
     /// Paths without faults.
     #[serde(default)]
     pub network: NetworkFile,
+    /// Work and bytes take time.
+    pub costs: Option<Costs>,
     /// Groups of hosts. The name of a group seeds its random choices.
     #[serde(default)]
     pub groups: BTreeMap<String, Selector>,

@@ -2,6 +2,7 @@
 //!
 //! `resolve` makes a plan from a scenario and a seed; `run` carries it out.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use gossipd::node::Config;
@@ -61,6 +62,20 @@ impl Network {
 impl Default for Network {
     fn default() -> Self {
         Self::lan()
+    }
+}
+
+/// Work and bytes take time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Costs {
+    /// The uplink of each host.
+    pub megabits_per_s: NonZeroU64,
+}
+
+impl Default for Costs {
+    fn default() -> Self {
+        Self { megabits_per_s: NonZeroU64::MIN.saturating_add(999) }
     }
 }
 
@@ -491,6 +506,9 @@ pub struct Plan {
     pub sample_us: u64,
     /// Paths without faults.
     pub network: Network,
+    /// None: work and bytes take no time.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub costs: Option<Costs>,
     /// The end of the faults.
     pub recovery: Recovery,
     /// Bounds on figures.

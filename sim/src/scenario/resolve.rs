@@ -59,7 +59,6 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
             _ => faults.extend(event_faults(event, &context, n as u64).map_err(wrong)?),
         }
     }
-    let watchers = file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<Vec<_>, _>>()?;
     if is_random {
         let founders = if file.founders { file.start.managers } else { 0 };
         faults.extend(random_faults::faults(rng, regions.hosts(), founders));
@@ -69,8 +68,8 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         operator_actions.extend(random_faults::operator_actions(rng, regions.hosts(), file.start.managers));
     }
     let written_us = write_loads.iter().map(|load| load.until_us.unwrap_or(load.at_us));
-    let set_us = operator_actions.iter().map(|action| action.at_us);
-    let last_us = set_us.chain(written_us).chain(hosts.iter().map(|host| host.start_us)).max();
+    let set_us = operator_actions.iter().map(|action| action.at_us).chain(written_us);
+    let last_us = set_us.chain(hosts.iter().map(|host| host.start_us)).max();
     let recovery = recovery(file, &context, &faults, last_us.unwrap_or_default())?;
     let span_us = span_us(file, &recovery, has_names)?;
     let mut plan = Plan {
@@ -86,6 +85,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         checks: file.checks.clone(),
         matrices_us: matrices(&file.matrices_s, &faults, &recovery, span_us),
         network: regions.network(&file.network),
+        costs: file.costs,
         regions: regions.names().to_vec(),
         prefers_region: file.prefer == Some(Prefer::Region),
         prefers_zone: file.prefer == Some(Prefer::Zone),
@@ -95,8 +95,8 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         faults,
         operator_actions,
         write_loads,
-        history: if watchers.is_empty() { 0 } else { file.history },
-        watchers,
+        history: if file.watcher.is_empty() { 0 } else { file.history },
+        watchers: file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<_, _>>()?,
         hosts,
     };
     if is_random {

@@ -111,6 +111,19 @@ impl Totals {
     }
 }
 
+/// What a host has spent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Spent {
+    /// Wire bytes.
+    pub sent_bytes: u64,
+    /// Wire bytes.
+    pub received_bytes: u64,
+    /// CPU time, in nanoseconds.
+    pub busy_ns: u64,
+    /// The most for one input, or for the timers that were due together.
+    pub step_max_ns: u64,
+}
+
 /// An input for the process on a host.
 pub(crate) enum Input {
     /// A datagram. `is_altered`: it differs from what its sender sent.
@@ -172,6 +185,9 @@ struct InputQueue {
     waiting_bytes: usize,
     /// Inputs taken since it looked at its timers.
     taken: u32,
+    /// When its work so far is done, and what the present step has cost, in nanoseconds.
+    free_ns: u64,
+    step_ns: u64,
 }
 
 /// The connection of a host to the network.
@@ -180,6 +196,8 @@ struct Uplink {
     /// Bandwidth limit; none: unlimited.
     bytes_per_s: Option<u64>,
     free_us: u64,
+    /// The same for the bandwidth of a world with costs, in nanoseconds.
+    free_ns: u64,
     sent_bytes: u64,
     /// Datagram bytes since they were asked for last.
     recent_bytes: u64,
@@ -261,6 +279,7 @@ pub(crate) struct Host {
     has_left: bool,
     inputs: InputQueue,
     uplink: Uplink,
+    pub(super) spent: Spent,
     faults: Faults,
     /// Counters of earlier processes.
     past: Totals,
@@ -298,8 +317,11 @@ impl Host {
                 waiting: VecDeque::new(),
                 waiting_bytes: 0,
                 taken: 0,
+                free_ns: 0,
+                step_ns: 0,
             },
             uplink: Uplink::default(),
+            spent: Spent::default(),
             faults: Faults::default(),
             past: Totals::default(),
             tap: None,
@@ -325,6 +347,10 @@ impl Host {
         self.role
     }
 
+    pub(super) fn is_manager(&self) -> bool {
+        self.role == Role::Manager
+    }
+
     pub(super) const fn role_set_at(&self) -> Hlc {
         self.role_set_at
     }
@@ -347,6 +373,11 @@ impl Host {
 
     pub(super) fn set_contacts(&mut self, contacts: Vec<SocketAddr>) {
         self.contacts = contacts;
+    }
+
+    /// Stores addresses that a manager has named.
+    pub(super) fn add_contacts(&mut self, contacts: Vec<SocketAddr>) {
+        self.disk.contacts.extend(contacts);
     }
 
     // ---- clocks --------------------------------------------------------------------------------------------------
@@ -591,9 +622,9 @@ impl Host {
     // ---- inputs --------------------------------------------------------------------------------------------------
 
     /// Decides what becomes of an input that arrives now.
-    pub(super) fn admit(&mut self, input: Input) -> Admission {
+    pub(super) fn admit(&mut self, now_us: u64, input: Input) -> Admission {
         let inputs = &mut self.inputs;
-        if !inputs.is_paused && !inputs.is_busy && inputs.service_us == 0 {
+        if !inputs.is_paused && !inputs.is_busy && inputs.service_us == 0 && inputs.free_ns / 1_000 <= now_us {
             return Admission::Handle(input);
         }
         let bytes = input.buffer_bytes();
@@ -610,9 +641,20 @@ impl Host {
     }
 
     /// Makes the process busy. Returns when it takes its next input.
-    pub(super) const fn begin_turn(&mut self, now_us: u64) -> u64 {
+    pub(super) fn begin_turn(&mut self, now_us: u64) -> u64 {
         self.inputs.is_busy = true;
-        now_us + self.inputs.service_us
+        now_us.max(self.inputs.free_ns / 1_000) + self.inputs.service_us
+    }
+
+    pub(super) const fn begin_step(&mut self) {
+        self.inputs.step_ns = 0;
+    }
+
+    /// The process needs so long for something, after its earlier work.
+    pub(super) fn work(&mut self, now_us: u64, time_ns: u64) {
+        let Self { inputs, spent, .. } = self;
+        (inputs.free_ns, inputs.step_ns) = (inputs.free_ns.max(now_us * 1_000) + time_ns, inputs.step_ns + time_ns);
+        (spent.busy_ns, spent.step_max_ns) = (spent.busy_ns + time_ns, spent.step_max_ns.max(inputs.step_ns));
     }
 
     /// Whether the turn of `process` takes place: the process still runs, and is not stopped.
@@ -690,7 +732,7 @@ impl Host {
         if self.inputs.is_paused || self.inputs.is_busy {
             return None;
         }
-        let due_us = self.node.as_ref()?.next_timeout_us()?.max(now_us);
+        let due_us = self.node.as_ref()?.next_timeout_us()?.max(now_us).max(self.inputs.free_ns / 1_000);
         let is_earlier = self.wake_us.is_none_or(|wake_us| due_us < wake_us);
         is_earlier.then(|| *self.wake_us.insert(due_us))
     }
@@ -710,6 +752,13 @@ impl Host {
         let Some(rate) = uplink.bytes_per_s else { return (now_us, false) };
         uplink.free_us = now_us.max(uplink.free_us) + wire_bytes * 1_000_000 / rate.max(1);
         (uplink.free_us, true)
+    }
+
+    /// Sends bytes that take so long, after the earlier work and the earlier bytes. Returns when they have left.
+    pub(super) fn transmit(&mut self, now_us: u64, bytes: u64, time_ns: u64) -> u64 {
+        self.spent.sent_bytes += bytes;
+        self.uplink.free_ns = self.uplink.free_ns.max(self.inputs.free_ns).max(now_us * 1_000) + time_ns;
+        self.uplink.free_ns / 1_000
     }
 
     pub(super) const fn count_rpc_bytes(&mut self, bytes: usize) {

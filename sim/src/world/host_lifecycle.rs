@@ -160,6 +160,7 @@ impl World {
 
     /// Starts the node on `host`.
     pub fn start(&mut self, host: HostId) {
+        self.admit(host);
         let node = self.new_node(host);
         self.run_node(host, node);
     }

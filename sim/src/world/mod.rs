@@ -13,6 +13,7 @@
 //! | `node_driver`, `node_under_test` | feeds a node its inputs and carries out its effects; gossipd or plain foca |
 //! | `network` | delay, loss and faults of paths |
 //! | `connections`, `tcp` | open connections; RPCs over them, segment by segment |
+//! | `costs` | the time that work and bytes take |
 //! | `operators`, `endpoint_writes` | spec changes; writes of endpoints |
 //! | `event_streams`, `watchers` | event streams of nodes; local subscribers that read them |
 //! | `hostile_packets`, `forged_specs` | input that nodes must refuse |
@@ -24,6 +25,7 @@
 
 mod cluster;
 mod connections;
+mod costs;
 mod counters;
 mod endpoint_writes;
 mod event_queue;
@@ -71,7 +73,7 @@ use self::sim_event::SimEvent;
 use crate::checks::Checks;
 use crate::results::outcome::Protocol;
 use crate::run_hash::RunHash;
-use crate::scenario::plan::Network;
+use crate::scenario::plan::{Costs, Network};
 
 /// Precision of [`World::run_until`], in microseconds.
 pub const STEP_US: u64 = 1_000;
@@ -124,6 +126,7 @@ pub struct World {
     events: EventQueue<SimEvent>,
     hosts: Hosts,
     net: Net,
+    costs: Option<Costs>,
     connections: Connections,
     watchers: Watchers,
     oracle: Oracle,
@@ -143,6 +146,7 @@ impl World {
             events: EventQueue::new(),
             hosts: Hosts::default(),
             net: Net::new(network),
+            costs: None,
             connections: Connections::default(),
             watchers: Watchers::default(),
             oracle: Oracle::default(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use gossipd::node::{Command, Effect, Event, Now, Peer, RpcError, RpcId};
 
 use super::connections::Segment;
+use super::costs::{HANDSHAKE_NS, INPUT_NS, SEND_NS};
 use super::host::{Admission, HostFault, HostId, Input};
 use super::node_under_test::NodeUnderTest;
 use super::sim_event::SimEvent;
@@ -77,7 +78,8 @@ impl World {
 
     /// Delivers an input to the process on `host`, or to its receive buffer.
     pub(super) fn arrive(&mut self, host: HostId, input: Input) {
-        match self.host_mut(host).admit(input) {
+        let now_us = self.now_us();
+        match self.host_mut(host).admit(now_us, input) {
             Admission::Handle(input) => self.process(host, input),
             Admission::Wake => {
                 self.hit(host, &[HostFault::Slow]);
@@ -131,7 +133,11 @@ impl World {
                     self.with_node(host, |node, now| node.handle_datagram(now, &mut bytes));
                 }
             }
-            Input::Handshake { connection } => self.send_segment(connection, Segment::ServerHello, 0),
+            Input::Handshake { connection } => {
+                self.host_mut(host).begin_step();
+                self.work(host, HANDSHAKE_NS);
+                self.send_segment(connection, Segment::ServerHello, 0);
+            }
             Input::Request { connection } => self.answer(host, connection),
             Input::Write { load, write } => self.handle_write(host, load, write),
             Input::RpcResult { id, result } => self.handle_rpc_result(host, id, &result),
@@ -149,6 +155,9 @@ impl World {
             Ok((peer, reply)) => node.handle_reply(now, id, Ok((*peer, reply))),
             Err(error) => node.handle_reply(now, id, Err(*error)),
         });
+        if let Ok((_, reply)) = result {
+            self.work_on_message(host, reply.len());
+        }
     }
 
     /// Delivers a datagram that no member sent in this form, and checks that it changes nothing but a drop counter.
@@ -167,10 +176,13 @@ impl World {
 
     /// Gives the node on `host` one input, carries out all effects, and schedules its next timer.
     pub(super) fn with_node<T>(&mut self, host: HostId, input: impl FnOnce(&mut NodeUnderTest, Now) -> T) -> Option<T> {
-        let now_us = self.now_us();
+        let (now_us, deltas) = (self.now_us(), self.deltas_applied(host));
         let target = self.host_mut(host);
         let now = target.now(now_us);
         let result = input(target.node_mut()?, now);
+        target.begin_step();
+        self.work(host, INPUT_NS);
+        self.work_on_deltas(host, deltas);
         self.counters.count_input();
         self.hit(host, &[HostFault::Clock]);
         while let Some(effect) = self.host_mut(host).node_mut().and_then(NodeUnderTest::poll_effect) {
@@ -231,6 +243,7 @@ impl World {
                 self.acknowledge(host, Command::DeltaStored(delta));
             }
             Effect::Event(event) => {
+                self.work_on_event(host, &event);
                 match event {
                     Event::LeaveDone { .. } => self.host_mut(host).set_left(),
                     Event::Removed(_) => self.host_mut(host).set_removed(),
@@ -247,6 +260,8 @@ impl World {
         self.counters.count_datagram(wire_bytes);
         let now_us = self.now_us();
         let (leaves_us, is_throttled) = self.host_mut(from).send(now_us, wire_bytes);
+        self.work(from, SEND_NS);
+        let leaves_us = leaves_us.max(self.transmit(from, wire_bytes).unwrap_or(0));
         if is_throttled {
             self.hit(from, &[HostFault::Throttled]);
         }
@@ -271,6 +286,7 @@ impl World {
             return;
         }
         if self.is_running(host) {
+            self.host_mut(host).spent.received_bytes += bytes.len() as u64 + HEADER_BYTES;
             return self.arrive(host, Input::Datagram { from, bytes, is_altered });
         }
         self.hit(host, &[HostFault::Dead]);

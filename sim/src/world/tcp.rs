@@ -2,7 +2,7 @@
 //! and are retransmitted.
 //!
 //! The kernel of a host accepts and refuses connections; handshakes and replies need its process. Windows and slow start
-//! are not modelled, so long replies take no longer.
+//! are not modelled. Long replies take longer only in a world with `costs`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use gossipd::record::NodeId;
 
 use super::World;
 use super::connections::{Connection, Segment};
+use super::costs::HANDSHAKE_NS;
 use super::host::{HostFault, HostId, Input};
 use super::sim_event::SimEvent;
 
@@ -49,7 +50,7 @@ impl World {
         self.send_segment(connection, Segment::Syn, 0);
     }
 
-    fn count_rpc_bytes(&mut self, host: HostId, bytes: usize) {
+    pub(super) fn count_rpc_bytes(&mut self, host: HostId, bytes: usize) {
         self.counters.count_rpc_bytes(bytes);
         self.host_mut(host).count_rpc_bytes(bytes);
     }
@@ -66,9 +67,12 @@ impl World {
 
     /// Sends a segment, for the first time or again.
     pub(super) fn send_segment(&mut self, connection: u64, segment: Segment, attempt: u32) {
-        if !self.connections.open.contains_key(&connection) {
-            return;
-        }
+        let Some(state) = self.connections.open.get(&connection) else { return };
+        let payload = match segment {
+            Segment::Request => state.request.len(),
+            Segment::Reply => state.reply.as_ref().map_or(0, |(_, reply)| reply.len()),
+            _ => 0,
+        };
         let now_us = self.now_us();
         let Some((from, to)) = self.ends(connection, segment) else {
             // No host has this address yet.
@@ -77,10 +81,11 @@ impl World {
         if !self.host(from).is_up() {
             return;
         }
+        let left_us = self.transmit_segment([from, to], segment, payload);
         match self.net.segment_us(from, to) {
             Some(delay_us) => {
                 let event = SimEvent::Segment { connection, segment, attempt, sent_us: now_us };
-                self.schedule(now_us + delay_us, event);
+                self.schedule(left_us + delay_us, event);
             }
             None => self.retransmit(connection, segment, attempt, now_us),
         }
@@ -123,7 +128,11 @@ impl World {
                 self.send_segment(connection, Segment::ClientHello, 0);
             }
             Segment::ClientHello => self.arrive_at_server(to, connection, Input::Handshake { connection }),
-            Segment::ServerHello => self.verify_server(connection, from),
+            Segment::ServerHello => {
+                self.host_mut(to).begin_step();
+                self.work(to, HANDSHAKE_NS);
+                self.verify_server(connection, from);
+            }
             Segment::Request => self.arrive_at_server(to, connection, Input::Request { connection }),
             Segment::Reply => {
                 let reply = self.connections.open.get_mut(&connection).and_then(|state| state.reply.take());
@@ -159,6 +168,7 @@ impl World {
         let reply = self.with_node(host, |node, now| node.handle_request(now, peer, &request));
         let Some(bytes) = reply.flatten() else { return self.finish_rpc(connection, Err(RpcError::Broken)) };
         self.count_rpc_bytes(host, bytes.len());
+        self.work_on_message(host, request.len() + bytes.len());
         let server = self.host(host).peer();
         if let Some(state) = self.connections.open.get_mut(&connection) {
             state.reply = Some((server, bytes));
