@@ -14,6 +14,7 @@ use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 use super::autolock::Autolock;
 use super::autoscaling::{self, Autoscaling};
 use super::broken_links;
+use super::neighbours::Neighbours;
 use super::refusals::{Refusals, name};
 use super::versions::Versions;
 use crate::agent::convert::manager_status;
@@ -105,6 +106,7 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) false_reporters: Vec<String>,
     /// Links to members that only other members reach.
     pub(super) broken_links: Vec<String>,
+    pub(super) neighbours: Option<Neighbours>,
     pub(super) autolock: Autolock,
     pub(super) autoscaling: Autoscaling,
     /// Another machine has this node's identity.
@@ -290,6 +292,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         false_reporters: others().filter(is_false_reporter).map(name).collect(),
         conflict: membership.core.progress().conflict,
         broken_links: broken_links::links(&members, me),
+        neighbours: Neighbours::of(advertise.ip(), &members),
         autolock: Autolock::of(trust, &facts.registers, &members, token_file),
         autoscaling: Autoscaling { seeds, lost_token, is_lone_founder, ..facts.autoscaling },
         spec_store_percent: facts.spec_store_percent,

@@ -10,6 +10,7 @@ mod autolock;
 mod autoscaling;
 mod broken_links;
 mod facts;
+mod neighbours;
 mod programs;
 pub(super) mod refusals;
 #[cfg(test)]
@@ -67,6 +68,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::BackupOutdated
         | Code::SettingsLost
         | Code::LinkBroken
+        | Code::NeighbourTable
         | Code::FounderAlone
         | Code::ManagerForgotten
         | Code::TokenLost

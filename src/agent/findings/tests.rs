@@ -50,6 +50,7 @@ fn well() -> MemberFacts {
         restore: None,
         false_reporters: Vec::new(),
         broken_links: Vec::new(),
+        neighbours: None,
         autolock: Autolock::default(),
         autoscaling: Autoscaling::default(),
         conflict: None,
@@ -171,6 +172,12 @@ fn cases() -> Vec<(FindingCode, Facts)> {
         (Code::TokenLost, only_manager(|known| known.lost_token = Some(Role::Worker))),
         (Code::AutolockTokenFile, facts(|known| known.autolock.token_file = Some("/x/token".into()))),
         (Code::GroupsMerged, facts(|known| known.autoscaling.merged = Some("10.0.0.1:1 10.0.0.2:1".to_owned()))),
+        (
+            Code::NeighbourTable,
+            facts(|known| {
+                known.neighbours = Some(neighbours::Neighbours { members: 2_000, entries_max: 1_024, is_ipv6: false })
+            }),
+        ),
     ]
 }
 

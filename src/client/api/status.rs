@@ -266,6 +266,8 @@ finding_codes! {
     AutolockTokenFile = "autolock-token-file" by "status",
     /// Two groups with the same tokens and different seeds have merged within the last day.
     GroupsMerged = "groups-merged" by "status",
+    /// More members are in the subnet of this node than the kernel's table of neighbours holds.
+    NeighbourTable = "neighbour-table" by "status",
     /// No manager has the data of a secret, a login or a large config.
     DataLost = "data-lost" by "status",
     /// A manager lacks the data of secrets or configs, or cannot seal it.
