@@ -14,12 +14,14 @@
 //! | `anti_entropy` | comparison with another node |
 //! | `deletions` | when deletions are collected |
 //! | `handover` | how new nodes get the deletions |
+//! | `replaced` | earlier values, for entries that turn out to be void |
 //! | `ca_rotation` | trusted CAs, and signatures under a new one |
 
 mod anti_entropy;
 pub(in crate::node) mod ca_rotation;
 mod deletions;
 mod handover;
+mod replaced;
 pub(in crate::node) mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +33,7 @@ pub(super) use self::anti_entropy::Received;
 use self::anti_entropy::ReceivedSpecs;
 use self::deletions::{Collection, are_left_out};
 use self::handover::Handover;
+use self::replaced::Replaced;
 use self::store::{EntryChange, Outcome, SPECS_MAX, SpecStore, StoredSpec};
 use super::cause::Cause;
 use super::config::Config;
@@ -157,6 +160,7 @@ pub(super) struct Spec {
     anchors: Anchors,
     credential: Credential,
     store: SpecStore,
+    replaced: Replaced,
     /// Entries that are not on the disk yet, by slot.
     unstored: BTreeMap<u64, Arc<SignedSpec>>,
     /// The first slot whose entry turned out to be void during the present step of anti-entropy.
@@ -180,6 +184,7 @@ impl Spec {
             anchors,
             credential,
             store: SpecStore::default(),
+            replaced: Replaced::default(),
             unstored: BTreeMap::new(),
             emptied: None,
             received: ReceivedSpecs::default(),
@@ -533,7 +538,9 @@ impl Spec {
         }
         let held = self.resign_if_older(held);
         let (slot, signed) = (held.spec.slot(), Arc::clone(&held.signed));
-        let outcome = self.store.insert(held);
+        self.replaced.note(slot_hash(&slot), self.store.in_slot(&slot));
+        let mut outcome = self.store.insert(held);
+        self.undo_void_entries(core, &mut outcome);
         if !core.config.has(Mutant::SkipStore) {
             self.store_entry(core, slot_hash(&slot), signed);
         }
@@ -586,10 +593,15 @@ impl Spec {
             self.broadcasts.remove(&slot);
             self.unstored.remove(&hash);
             if deleted_at.is_none() {
-                self.emptied = Some(self.emptied.map_or(hash, |first| first.min(hash)));
+                self.compare_again(hash);
             }
             core.effect(Effect::DeleteSpec { slot: hash, deleted_at });
         }
+    }
+
+    /// The entry in this slot was void: the present comparison goes back to it.
+    fn compare_again(&mut self, slot: u64) {
+        self.emptied = Some(self.emptied.map_or(slot, |first| first.min(slot)));
     }
 }
 

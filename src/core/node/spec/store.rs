@@ -13,8 +13,8 @@
 //! * After a demotion, the node's earlier certificates count as those of a worker. A certificate of a later promotion
 //!   counts as that of a manager again. After a removal, no certificate of the node permits anything.
 //! * A removed node has no registers.
-//! * When a demotion or removal arrives late, registers that its subject has signed after it are deleted. Anti-entropy
-//!   brings back the entries that they had replaced, from nodes that still have them.
+//! * When a demotion or removal arrives late, registers that its subject has signed after it are deleted. The entries
+//!   that they had replaced come back from this node's memory (`replaced`), or from nodes that still have them.
 //!
 //! # Clocks
 //! A new entry is later than all entries that its signer knows ([`SpecStore::next_time`]). The signer's clock only

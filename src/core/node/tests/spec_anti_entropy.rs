@@ -99,6 +99,51 @@ fn entry_whose_successor_is_void_comes_back_before_the_comparison_ends() {
 }
 
 #[test]
+fn change_of_a_manager_whose_demotion_arrives_later_gives_way_to_the_last_valid_value() {
+    let [second, third] = [2, 3].map(manager_credential);
+    let sign = |by, ms, about, value| sign_spec(by, Hlc::from_ms(NOW.unix_ms + ms), Subject::Node(id(about)), value);
+    let zone = |value: Option<&str>| SpecValue::Label("zone".to_owned(), value.map(str::to_owned));
+    let valid = sign(&third, 2, 4, zone(Some("b")));
+    let mut harness = Harness::new();
+    let changes = [sign(&third, 4, 4, zone(Some("void"))), sign(&third, 5, 4, zone(None))];
+    for entry in [sign(&second, 1, 4, zone(Some("a"))), valid.clone()].into_iter().chain(changes) {
+        assert!(harness.node.handle_spec(NOW, entry, false));
+    }
+    while harness.node.poll_effect().is_some() {}
+
+    assert!(harness.node.handle_spec(NOW, sign(&second, 3, 3, SpecValue::Role(Role::Worker)), false));
+    let (mut seen, mut on_disk) = (Vec::new(), None);
+    while let Some(effect) = harness.node.poll_effect() {
+        match effect {
+            Effect::Event(Event::Spec { new, .. }) => seen.push(new.map(|entry| entry.value.clone())),
+            Effect::StoreSpec { slot, spec } if Some(slot) == valid.slot() => on_disk = Some((*spec).clone()),
+            Effect::DeleteSpec { .. } => on_disk = None,
+            _ => {}
+        }
+    }
+    assert_eq!(seen, [Some(SpecValue::Role(Role::Worker)), Some(zone(Some("b")))]);
+    assert_eq!(on_disk, Some(valid));
+}
+
+#[test]
+fn value_whose_deletion_was_collected_does_not_return_for_a_void_change() {
+    let [second, third] = [2, 3].map(manager_credential);
+    let sign = |by, ms, about, value| sign_spec(by, Hlc::from_ms(NOW.unix_ms + ms), Subject::Node(id(about)), value);
+    let zone = |value: Option<&str>| SpecValue::Label("zone".to_owned(), value.map(str::to_owned));
+    let mut harness = Harness::new();
+    let later = sign(&second, 3, 5, zone(Some("other")));
+    for entry in [sign(&second, 1, 4, zone(Some("a"))), sign(&second, 2, 4, zone(None)), later] {
+        assert!(harness.node.handle_spec(NOW, entry, false));
+    }
+    let deletions: Vec<_> = harness.node.spec.store().deletions().collect();
+    assert_eq!(harness.node.spec.store_mut().collect(&deletions).0.removed.len(), 1);
+    for entry in [sign(&third, 5, 4, zone(Some("void"))), sign(&second, 4, 3, SpecValue::Role(Role::Worker))] {
+        assert!(harness.node.handle_spec(NOW, entry, false));
+    }
+    assert!(harness.node.spec.store().node_spec(id(4)).labels.is_empty());
+}
+
+#[test]
 fn anti_entropy_exchanges_spec_entries_in_both_directions() {
     let credential = manager_credential(2);
     let (mut one, mut other) = (Harness::new(), Harness::new());
