@@ -59,6 +59,16 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The header line of a JSON body.
 const JSON: &str = "Content-Type: application/json\r\n";
 
+/// The context of an error: the engine has taken a request, and has not answered within this time.
+#[derive(Debug)]
+pub(crate) struct Unanswered(pub(crate) Duration);
+
+impl std::fmt::Display for Unanswered {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Docker has not answered within {} s", self.0.as_secs())
+    }
+}
+
 /// The engine's socket.
 #[derive(Debug, Clone)]
 pub(crate) struct Docker {
@@ -156,7 +166,7 @@ impl Docker {
             stream.take(ANSWER_BYTES_MAX).read_to_end(&mut body).await?;
             Ok(Answer { status, body })
         });
-        answered.await.with_context(|| format!("Docker has not answered within {} s", limit.as_secs()))?
+        answered.await.context(Unanswered(limit))?
     }
 
     /// Sends a request.

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::data::Disk;
 use super::{Shared, World};
+use crate::engine::Unanswered;
 use crate::engine::api::{Engine, Image};
 use crate::engine::containers::{Connection, Container, Health, Listed, Phase};
 use crate::engine::request::NewContainer;
@@ -209,7 +210,8 @@ impl Socket {
         ask: impl FnOnce(&mut Dockerd) -> Result<T> + Send + 'a,
     ) -> Pending<'a, Result<T>> {
         Box::pin(async move {
-            timeout(QUESTION_TIMEOUT, self.change(|world| ask(&mut world.machines[self.machine].dockerd))).await?
+            let answer = self.change(|world| ask(&mut world.machines[self.machine].dockerd));
+            timeout(QUESTION_TIMEOUT, answer).await.context(Unanswered(QUESTION_TIMEOUT))?
         })
     }
 

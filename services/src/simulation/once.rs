@@ -7,6 +7,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::Shared;
+use super::engine::Condition;
 use super::life::Fault;
 use super::operator::{Operator, spec};
 use super::story::{tell, wait};
@@ -71,6 +72,17 @@ fn one_shot_task_whose_container_cannot_be_created_on_a_full_disk_runs_on_anothe
             assert!(world.within(20, |world| completed(world) == 2).await);
         });
     }
+}
+
+#[test]
+fn one_shot_task_runs_if_its_engine_hangs_for_longer_than_a_request_may_take() {
+    tell([1, 1], async |world, first| {
+        world.begin(0, Fault::Engine(Condition::Hangs));
+        first.deploy(&spec("once", 1, 1)).await.unwrap();
+        wait(22).await;
+        world.end(0, Fault::Engine(Condition::Hangs));
+        assert!(world.within(90, |world| completed(world) == 1).await, "{:?}", first.ps("once").await);
+    });
 }
 
 #[test]

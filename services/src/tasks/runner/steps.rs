@@ -15,6 +15,7 @@ use super::listing::Doubts;
 use super::own_tasks::{OwnTask, OwnTasks};
 use crate::blobs::NotArrived;
 use crate::blobs::exchange::has_sender;
+use crate::engine::Unanswered;
 use crate::engine::containers::Listed;
 use crate::host::listeners;
 use crate::model::document::Document;
@@ -301,7 +302,9 @@ async fn conclude(task: &TaskContainer, done: Result<Done>) -> Done {
         Err(error) => (task.name.clone(), task.access.classify(error).await),
     };
     let exit = |state| Exit { state, error: Some(format!("{error:#}")), code: None };
-    if error.is::<Deferred>() {
+    // An engine that has hung may answer again by now. A failure would be the result of the run.
+    let has_hung = task.is_only_run && error.is::<Unanswered>() && !error.is::<Interrupted>();
+    if error.is::<Deferred>() || has_hung {
         Done::Deferred { id, reason: format!("{error:#}") }
     } else if error.is::<Interrupted>() {
         Done::Ended { id, exit: exit(State::Shutdown) }
