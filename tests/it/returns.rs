@@ -14,6 +14,7 @@ use crate::harness::{
     Node, form_cluster, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_contacts_stored, wait_for,
     wait_for_status, wait_not_listed, with_fixed_port,
 };
+use crate::standing::lines;
 
 /// What a finding of a node says, and its remedy. `Err`: there is none with this code.
 pub(crate) fn finding(node: &Node, code: FindingCode) -> Result<(String, String), String> {
@@ -175,6 +176,9 @@ fn copy_of_a_disk_is_reported_on_both_machines_and_joins_with_an_identity_of_its
     assert!(conflict(&nodes[1]).starts_with("run 'gossipctl leave --force' there"));
     assert!(conflict(&clone).starts_with("run 'gossipctl leave --force' here"));
     assert_eq!(nodes[0].member(&id).unwrap().address, nodes[1].addr());
+    // A scheduler on the copy must not do the work of the original.
+    let is_isolated = |node| lines(node, "/v1/watch?topics=specs").find_map(|line| line["isolated"].as_bool()).unwrap();
+    assert_eq!([&nodes[1], &clone].map(is_isolated), [false, true]);
 
     clone.ctl(&["leave", "--force"]);
     clone.try_join(&nodes[0].token("worker"), &[&nodes[0].addr().to_string()]).ok();

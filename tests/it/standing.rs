@@ -17,7 +17,7 @@ use crate::harness::{
 use crate::sandbox::has_programs;
 
 /// The lines of a stream, for a minute at most; a problem is its only line.
-fn lines(node: &Node, target: &str) -> impl Iterator<Item = Value> + use<> {
+pub(crate) fn lines(node: &Node, target: &str) -> impl Iterator<Item = Value> + use<> {
     let (mut stream, began) = (UnixStream::connect(node.socket()).unwrap(), Instant::now());
     // With HTTP/1.0 the body is not chunked.
     write!(stream, "GET {target} HTTP/1.0\r\nHost: gossipd\r\n\r\n").unwrap();

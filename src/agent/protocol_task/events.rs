@@ -1,5 +1,7 @@
 //! Passes on the protocol core's events: to the log, to waiting tasks, and to the event stream.
 
+use std::time::Instant;
+
 use gossipd_core::node::endpoints::store::RecordChange;
 use gossipd_core::node::{Cause, Degraded, Event, Health, Member};
 use gossipd_core::record::Status;
@@ -11,7 +13,7 @@ use crate::agent::convert::{self, ChangeHead};
 use crate::agent::mutex::lock;
 
 impl Task {
-    pub(super) fn handle_event(&self, event: Event) {
+    pub(super) fn handle_event(&mut self, event: Event) {
         let time_ms = self.clock.now().unix_ms;
         match event {
             Event::Member { revision, cause, old, new } => self.member_changed(revision, cause, old, new),
@@ -62,7 +64,8 @@ impl Task {
             }
             Event::Health(health) => {
                 log_health(&health);
-                self.event_log.change_view(|view| view.isolated = health.reasons.contains(&Degraded::Isolated));
+                self.isolation.hears_nobody = health.reasons.contains(&Degraded::Isolated);
+                self.show_isolation();
             }
             Event::IdentityConflict { addr, generation, yields } => {
                 let shown = addr.map(tracing::field::display);
@@ -75,6 +78,12 @@ impl Task {
                 let conflict = IdentityConflict { addr, yields, at_ms: self.clock.now().unix_ms };
                 self.progress.send_modify(|progress| progress.conflict = Some(conflict));
             }
+        }
+    }
+
+    pub(super) fn show_isolation(&mut self) {
+        if let Some(is_isolated) = self.isolation.change(Instant::now(), self.node.is_muted()) {
+            self.event_log.change_view(|view| view.isolated = is_isolated);
         }
     }
 

@@ -17,6 +17,7 @@ pub(super) mod clock;
 pub(super) mod errors;
 mod events;
 pub(super) mod handle;
+mod isolation;
 pub(super) mod messages;
 pub(super) mod rpc_client;
 pub(super) mod write_behind;
@@ -36,6 +37,7 @@ use tokio::time::sleep_until;
 use self::clock::Clock;
 use self::errors::WriteRefused;
 use self::handle::CoreHandle;
+use self::isolation::Isolation;
 use self::messages::{AckTarget, CoreProgress, Input, WriteReceipt};
 use self::rpc_client::{RpcClient, Untrusted};
 use self::write_behind::{Finished, PendingSpecs, PendingWrite, StoreError, WriteBehind, WriteOutcome};
@@ -127,6 +129,7 @@ struct Task {
     sender: mpsc::WeakSender<Input>,
     progress: watch::Sender<CoreProgress>,
     timer_deferral: TimerDeferral,
+    isolation: Isolation,
     write_behind: WriteBehind,
     removed: mpsc::Sender<Arc<SpecEntry>>,
     /// A generation that is not stored yet, and when to try again. Until it is stored the node sends nothing: after a
@@ -152,6 +155,7 @@ impl Task {
             directory: Arc::new(Mutex::new(Directory::of(&node))),
             write_behind: WriteBehind::new(database),
             timer_deferral: TimerDeferral::default(),
+            isolation: Isolation::default(),
             unpersisted: None,
             unsent_rpcs: VecDeque::new(),
             node,
@@ -203,6 +207,7 @@ impl Task {
                 self.node.handle_timeout(now);
             }
             self.flush();
+            self.show_isolation();
             // All tasks share one thread. The API, TCP and signals get their turn however many datagrams wait.
             tokio::task::yield_now().await;
         }

@@ -65,6 +65,11 @@ impl Node {
         self.detector.health().report()
     }
 
+    /// Whether this node is silent, because another process has its id.
+    pub const fn is_muted(&self) -> bool {
+        self.core.phase.is_muted()
+    }
+
     /// Counters since the start.
     pub const fn stats(&self) -> &Stats {
         &self.core.stats
