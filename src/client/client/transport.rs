@@ -23,6 +23,8 @@ use tokio::net::UnixStream;
 use super::{BODY_BYTES_MAX, CLUSTER_DEADLINE, ClientError, LINE_BYTES_MAX, REQUEST_DEADLINE, SILENCE_MARGIN};
 use crate::api::{CALLER_HEADER, Problem};
 
+/// 10,000 members with 170,000 endpoints take some 100 MB.
+const SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 /// Characters of an invalid response that an error message quotes.
 const EXCERPT_CHARS: usize = 120;
 
@@ -33,8 +35,10 @@ pub(super) struct Limits {
     pub(super) request: Duration,
     /// Deadline of requests for which the daemon contacts other nodes.
     pub(super) cluster: Duration,
-    /// Largest response or snapshot.
+    /// Largest response.
     pub(super) body_bytes: usize,
+    /// Largest snapshot of an event stream.
+    pub(super) snapshot_bytes: usize,
     /// Longest line of a stream.
     pub(super) line_bytes: usize,
     /// Added to two heartbeat intervals before a silent stream is dead.
@@ -55,6 +59,7 @@ impl Default for Limits {
             request: REQUEST_DEADLINE,
             cluster: CLUSTER_DEADLINE,
             body_bytes: BODY_BYTES_MAX,
+            snapshot_bytes: SNAPSHOT_BYTES_MAX,
             line_bytes: LINE_BYTES_MAX,
             silence_margin: SILENCE_MARGIN,
         }

@@ -277,8 +277,8 @@ impl Feed {
             },
             Line::Item(_) => {
                 self.snapshot_bytes += text.len();
-                if self.snapshot_bytes > self.limits.body_bytes {
-                    let limit = self.limits.body_bytes;
+                if self.snapshot_bytes > self.limits.snapshot_bytes {
+                    let limit = self.limits.snapshot_bytes;
                     return Err(ClientError::Protocol(format!("the daemon's snapshot is larger than {limit} bytes")));
                 }
             }
@@ -787,7 +787,7 @@ mod tests {
 
     #[tokio::test]
     async fn lines_and_snapshots_above_the_limits_are_errors() {
-        let limits = Limits { line_bytes: 1_000, body_bytes: 2_000, ..Limits::default() };
+        let limits = Limits { line_bytes: 1_000, snapshot_bytes: 2_000, ..Limits::default() };
         let endless = FakeDaemon::serve(|_| stream(&"x".repeat(5_000)));
         let mut updates = Subscription::new(server(&endless), limits, WatchOptions::default());
         assert_eq!(next(&mut updates).await, "error: a line from the daemon is longer than 1000 bytes");
