@@ -243,6 +243,7 @@ fn openapi_document_lists_all_routes() {
         "/v1/ca",
         "/v1/ca/rotate",
         "/v1/members/{reference}/call",
+        "/v1/members/{reference}/two-way-call",
         "/v1/members/{reference}/update",
         "/v1/members/{reference}/remove",
         "/v1/leader",

@@ -60,6 +60,7 @@ mod status;
 mod systemd;
 mod takeover;
 mod tokens;
+mod two_way_calls;
 mod ufw;
 mod undisturbed;
 mod watch;

@@ -45,7 +45,7 @@ fn set(node: &Node, task: &str, address: &str) -> String {
     node.ctl(&[&arguments[..], &more].concat()).ok().trim_end().to_owned()
 }
 
-fn attach(nodes: &[&Node]) {
+pub(crate) fn attach(nodes: &[&Node]) {
     for node in nodes {
         node.ctl(&["network", "attach", "web"]).ok();
     }

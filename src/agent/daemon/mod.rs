@@ -30,7 +30,7 @@ use gossipd_core::record::spec::{Hlc, SpecEntry};
 use gossipd_core::record::{ClusterId, NodeId, Role, mistyped};
 use gossipd_core::wire::certificate::ca_tag;
 use tokio::net::TcpListener;
-use tokio::sync::{Mutex as AsyncMutex, Semaphore, mpsc, watch};
+use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -54,7 +54,7 @@ use super::net::addresses::{
 use super::net::seeds;
 use super::net::sockets::{BindError, Sockets};
 use super::net::tcp::Connection;
-use super::programs::calls::{self, CALLS_MAX};
+use super::programs::calls;
 use super::programs::reports::ProgramReports;
 use super::programs::services_data;
 use super::protocol_task::clock::Clock;
@@ -624,7 +624,7 @@ impl Daemon {
             core: core.clone(),
             surroundings: Arc::clone(&surroundings),
             addresses: Arc::clone(&shared),
-            calls: Semaphore::new(CALLS_MAX),
+            calls: calls::Slots::default(),
         });
         let (listeners, moved) = mpsc::channel(1);
         let server = tokio::spawn(rpc_server::serve(tcp, moved, Arc::clone(&service), stopped.clone()));

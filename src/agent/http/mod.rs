@@ -190,12 +190,15 @@ mod tests {
             paths.iter().flat_map(|(path, methods)| methods.as_object().unwrap().iter().map(move |one| (path, one)));
         for (path, (method, operation)) in operations {
             let responses = operation["responses"].as_object().unwrap();
-            assert!(responses.contains_key("200"), "{method} {path}");
+            assert!(
+                responses.contains_key(if path.ends_with("/two-way-call") { "101" } else { "200" }),
+                "{method} {path}"
+            );
             // Each problem is listed by its status. The paths outside /v1 have none.
             let may_fail = responses.keys().any(|status| status.starts_with('4') || status == "500");
             assert_eq!(may_fail, path.starts_with("/v1/"), "{method} {path}");
             assert!(!responses.contains_key("default"), "{method} {path}");
-            for (status, response) in responses {
+            for (status, response) in responses.iter().filter(|(status, _)| *status != "101") {
                 let shared = response["$ref"].as_str().and_then(|path| document.pointer(path.trim_start_matches('#')));
                 let response = shared.unwrap_or(response);
                 let description = response["description"].as_str().unwrap_or_default();

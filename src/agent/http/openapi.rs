@@ -131,6 +131,8 @@ problems! {
     OfChange(false) = [BadRequest, Forbidden, NotFound, Ambiguous, NotInCluster, Conflict, Busy, Internal];
     /// Call to a program.
     OfCall(true) = [BadRequest, Forbidden, NotFound, Ambiguous, NotInCluster, Refused, Unreachable, Internal];
+    /// The same, both ways.
+    OfTwoWayCall(true) = [BadRequest, Forbidden, NotFound, Ambiguous, NotInCluster, NotManager, Conflict, Refused, Unreachable, Internal];
     /// Change of a node's spec.
     OfSpec(true) = [BadRequest, Forbidden, NotFound, Ambiguous, NotInCluster, NotManager, Conflict, Busy, Internal];
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::agent::metrics;
@@ -39,7 +39,7 @@ pub(in crate::agent) struct Service {
     /// This node's addresses.
     pub addresses: SharedAddresses,
     /// Limits calls to programs.
-    pub calls: Semaphore,
+    pub calls: calls::Slots,
 }
 
 /// Serves until `stop` becomes true or its sender is dropped. A listener from `moved` replaces the current one.
@@ -201,7 +201,7 @@ async fn handle(tcp: TcpStream, from: SocketAddr, service: &Service) -> bool {
             }
             Err(_) => return false,
         },
-        (Topic::Call, _) => return calls::answer(&service.core, &service.calls, request).await,
+        (Topic::Call | Topic::TwoWayCall, _) => return calls::answer(&service.core, &service.calls, request).await,
         (Topic::Rpc, None) => {
             tracing::debug!(%from, "RPC without a member's certificate refused");
             return false;

@@ -47,6 +47,8 @@ pub(crate) enum Topic {
     Join,
     /// `wire::program_call`, for `programs::calls`.
     Call,
+    /// The same, for a call that carries data both ways.
+    TwoWayCall,
 }
 
 impl Topic {
@@ -55,6 +57,7 @@ impl Topic {
             Self::Rpc => 1,
             Self::Join => 2,
             Self::Call => 3,
+            Self::TwoWayCall => 4,
         }
     }
 
@@ -63,6 +66,7 @@ impl Topic {
             1 => Some(Self::Rpc),
             2 => Some(Self::Join),
             3 => Some(Self::Call),
+            4 => Some(Self::TwoWayCall),
             _ => None,
         }
     }
@@ -337,8 +341,12 @@ impl Connection {
     ///
     /// # Errors
     /// [`StreamError`].
-    pub(crate) async fn call(mut self, request: &[u8]) -> Result<(Vec<u8>, client::TlsStream<TcpStream>), StreamError> {
-        self.send(Topic::Call, request).await?;
+    pub(crate) async fn call(
+        mut self,
+        topic: Topic,
+        request: &[u8],
+    ) -> Result<(Vec<u8>, client::TlsStream<TcpStream>), StreamError> {
+        self.send(topic, request).await?;
         let (_, reply) = read_message(&mut self.stream, REQUEST_BYTES_MAX, MESSAGE_DEADLINE).await?;
         Ok((reply, self.stream))
     }

@@ -77,6 +77,10 @@ pub const DEFAULT_SOCKET: &str = "/run/gossipd/gossipd.sock";
 /// The header with which a program that serves other users names the one it acts for, as `UID:GID`. The request then has the rights
 /// of that user. Only callers that may write can use it.
 pub const CALLER_HEADER: &str = "gossipd-caller";
+/// The value of the header `Upgrade` in a two-way call.
+pub const TWO_WAY_UPGRADE: &str = "gossipd-call";
+/// The byte that a program gets before the request of a two-way call. No text has it, so it proves that a manager calls.
+pub const TWO_WAY_MARK: u8 = 0xFF;
 
 /// The header with which the response to `GET /v1/backup` says what the backup lacks, and what to do. A complete backup has none.
 pub const BACKUP_LACKS_HEADER: &str = "gossipd-backup-lacks";

@@ -20,6 +20,7 @@ mod standing;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod two_way;
 mod watch;
 
 use std::path::Path;
@@ -37,6 +38,7 @@ pub use self::lead::Leadership;
 pub use self::networks::{EndpointAction, EndpointLease, NetworkTable, ProgramAnswer};
 pub use self::standing::Standing;
 use self::transport::{Limits, LineStream, RawResponse, Server};
+pub use self::two_way::ProgramConnection;
 pub use self::watch::{Feed, FeedEvent};
 pub use self::watch::{MemberTable, Notice, ResyncReason, Subscription, Update, WatchOptions};
 use crate::api::{

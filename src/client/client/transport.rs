@@ -14,6 +14,8 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::HeaderValue;
+use hyper::upgrade::Upgraded;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
@@ -21,7 +23,7 @@ use tokio::io::ReadBuf;
 use tokio::net::UnixStream;
 
 use super::{BODY_BYTES_MAX, CLUSTER_DEADLINE, ClientError, LINE_BYTES_MAX, REQUEST_DEADLINE, SILENCE_MARGIN};
-use crate::api::{CALLER_HEADER, Problem};
+use crate::api::{CALLER_HEADER, Problem, TWO_WAY_UPGRADE};
 
 /// 10,000 members with 170,000 endpoints take some 100 MB.
 const SNAPSHOT_BYTES_MAX: usize = 512 << 20;
@@ -129,6 +131,34 @@ pub(super) async fn send_request(
         biased;
         response = &mut response => response,
         _ = connection => response.await,
+    }
+}
+
+/// Sends a request that takes the connection over. An error response may have at most `limit` bytes.
+pub(super) async fn upgrade(
+    server: &Server,
+    target: &str,
+    body: Vec<u8>,
+    limit: usize,
+) -> Result<TokioIo<Upgraded>, ClientError> {
+    let mut request = server.build_request(Method::POST, target, Some(body))?;
+    request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    request.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(TWO_WAY_UPGRADE));
+    let stream = connect(&server.path).await?;
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(stream)).await.map_err(|error| connection_error(&error))?;
+    let mut upgraded = pin!(async {
+        let response = sender.send_request(request).await.map_err(|error| connection_error(&error))?;
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return hyper::upgrade::on(response).await.map(TokioIo::new).map_err(|error| connection_error(&error));
+        }
+        read_response(response, limit).await?.success(target)?;
+        Err(ClientError::Protocol(format!("unexpected response to {target}: no upgrade")))
+    });
+    tokio::select! {
+        biased;
+        upgraded = &mut upgraded => upgraded,
+        _ = connection.with_upgrades() => upgraded.await,
     }
 }
 

@@ -5,7 +5,7 @@
 //! | 1 | 0.1.0 (commit 69ae928) | |
 //! | 2 | 0.2.0 | node metadata of format 2: the node's protocols, and the number of its services agent; [`rpc::Reply::Refused`](super::rpc::Reply::Refused); [`rpc::Request::CompareSpecBuckets`](super::rpc::Request::CompareSpecBuckets); digests of spec entries leave deletions out; [`join_rpc::Request::Reach`](super::join_rpc::Request::Reach); [`packet::ProbeMessage::Heartbeat`](super::packet::ProbeMessage::Heartbeat) |
 //! | 3 | 0.3.0 | [`join_rpc::Request::Diagnose`](super::join_rpc::Request::Diagnose); [`join_rpc::Request::Settings`](super::join_rpc::Request::Settings); [`packet::ProbeMessage::MeasuredHeartbeat`](super::packet::ProbeMessage::MeasuredHeartbeat) |
-//! | 4 | 0.5.0 | [`join_rpc::Request::Standing`](super::join_rpc::Request::Standing); [`rpc::Request::FetchDeletions`](super::rpc::Request::FetchDeletions); [`rpc::Request::CompareMembers`](super::rpc::Request::CompareMembers); [`rpc::Reply::MemberBuckets`](super::rpc::Reply::MemberBuckets); [`packet::Section::MetaReminders`](super::packet::Section::MetaReminders) |
+//! | 4 | 0.5.0 | [`join_rpc::Request::Standing`](super::join_rpc::Request::Standing); [`rpc::Request::FetchDeletions`](super::rpc::Request::FetchDeletions); [`rpc::Request::CompareMembers`](super::rpc::Request::CompareMembers); [`rpc::Reply::MemberBuckets`](super::rpc::Reply::MemberBuckets); [`packet::Section::MetaReminders`](super::packet::Section::MetaReminders); two-way [`program_call`](super::program_call) |
 //!
 //! Node metadata of format 3 (0.4.0) needs no protocol: earlier versions ignore its last field.
 //!
