@@ -10,6 +10,7 @@ use crate::dns::answer::answer;
 use crate::engine::exports::Mounts;
 use crate::engine::settings::Settings;
 use crate::engine::unix_sockets;
+use crate::host::archive::entry::Entry;
 use crate::host::http::Head;
 use crate::host::listeners::Listening;
 use crate::host::resolv_conf::{NameServer, ResolvConf};
@@ -33,6 +34,10 @@ pub fn parse_any(data: &[u8]) {
         let records = vec![Data::Name("web.1.x.back".to_owned()), Data::Address([10, 0, 0, 1].into())];
         let answer = answer(&query, Code::Ok, records, true);
         assert!(answer.len() <= query.answer_bytes_max(Transport::Bridge) && outcome(data, &answer) == Outcome::Answer);
+    }
+    if let Ok(entry) = Entry::read(&mut &*data) {
+        let mut again = Vec::new();
+        assert!(entry.write(&mut again).is_ok() && data.starts_with(&again));
     }
     let mut rest = data;
     if let Some(Ok(head)) = at_once(Head::read(&mut rest)) {

@@ -8,12 +8,15 @@
 //! | [`names_link`] | the namespace of the name server of containers |
 //! | [`clock`], [`files`] | the time and new ids; files that are whole or absent |
 //! | [`http`] | heads and bodies of HTTP/1 |
+//! | [`link`], [`archive`] | messages and data on one connection; a tree of files as a stream |
 //! | [`logging`], [`metrics`] | what the agent tells about itself |
 
 pub(crate) mod addresses;
+pub(crate) mod archive;
 pub(crate) mod clock;
 pub(crate) mod files;
 pub(crate) mod http;
+pub(crate) mod link;
 pub(crate) mod listeners;
 pub(crate) mod local;
 pub(crate) mod logging;
