@@ -7,11 +7,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::addresses::OwnAddresses;
+use super::holds::Holds;
 
 /// Its clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Local {
     pub(crate) addresses: OwnAddresses,
+    pub(crate) holds: Holds,
     /// The virtual addresses to which containers can connect. None: those of the last process.
     in_force: watch::Sender<Option<BTreeSet<Ipv4Addr>>>,
     leaves_until: watch::Sender<Option<Instant>>,

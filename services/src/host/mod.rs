@@ -2,7 +2,7 @@
 //!
 //! | module | part |
 //! |---|---|
-//! | [`local`], [`addresses`] | what only this agent knows, and several of its parts need |
+//! | [`local`], [`addresses`], [`holds`] | what only this agent knows, and several of its parts need |
 //! | [`tools`], [`netns`] | the network tools of the system; work in another network namespace |
 //! | [`listeners`], [`resolv_conf`] | the ports of other processes; the name servers |
 //! | [`names_link`] | the namespace of the name server of containers |
@@ -15,6 +15,7 @@ pub(crate) mod addresses;
 pub(crate) mod archive;
 pub(crate) mod clock;
 pub(crate) mod files;
+pub(crate) mod holds;
 pub(crate) mod http;
 pub(crate) mod link;
 pub(crate) mod listeners;

@@ -50,6 +50,8 @@ pub(crate) enum Mutant {
     WaitsForItsTurn,
     /// The agents know of the past only what the present records say.
     ForgetsThePast,
+    /// A sealed copy starts tasks.
+    IgnoresSeal,
     /// The simulated agents plan by the rules of 0.4.0.
     #[cfg(test)]
     Rules4,

@@ -110,6 +110,9 @@ pub(crate) struct TaskRecord {
     /// Its agent has begun to stop it, so its exit code is no result of its work.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_stopping: bool,
+    /// A move of its volume has stopped its container, which starts again if the volume stays.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_held: bool,
     /// Why it has ended, or what it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
@@ -147,6 +150,7 @@ impl TaskRecord {
             container,
             engine: None,
             is_stopping: false,
+            is_held: false,
             error,
             exit_code: None,
             is_unreadable,
@@ -157,7 +161,8 @@ impl TaskRecord {
     pub(crate) fn with_state(self, state: State, error: Option<String>, at_ms: u64, stable_run_ms: u64) -> Self {
         let has_run = self.state == State::Running && at_ms.saturating_sub(self.at_ms) > stable_run_ms;
         let failures = if has_run { 0 } else { self.failures } + u32::from(state == State::Failed);
-        Self { state, error, at_ms, failures, is_move: self.is_move && state != State::Running, ..self }
+        let is_held = self.is_held && state == State::Starting;
+        Self { state, error, at_ms, failures, is_held, is_move: self.is_move && state != State::Running, ..self }
     }
 
     /// The exit code of its program, 0 while it runs; none: it is unknown. gossipd 0.2.0 writes it into the error only.

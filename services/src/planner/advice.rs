@@ -252,6 +252,30 @@ pub(crate) fn of_earlier_agents(rules: Rules, nodes: &[String]) -> Problem {
     problem(what, "upgrade them, or remove those that are gone".to_owned())
 }
 
+/// The moves that were interrupted shortly before their decision.
+pub(crate) fn of_seals(machines: &Machines, now_ms: u64) -> Vec<Problem> {
+    /// A move that goes on decides within this time, in milliseconds.
+    const DECISION_MS: u64 = 5_000;
+    let of_copy = |node: NodeId, name: &String| {
+        let seal = machines.seal(node, name).filter(|seal| seal.stamp.abs_diff(now_ms) > DECISION_MS)?;
+        let ((service, slot), from, to) =
+            (machines.undecided(node, name, seal)?, machines.name(node), machines.name(seal.to));
+        let stay = Advice { machines, service, slot: *slot }.choose(&from, std::slice::from_ref(name));
+        Some(problem(
+            format!(
+                "task {service}.{slot} waits: the move of volume {name} from {from} to {to} was interrupted, and both copies are sealed"
+            ),
+            format!(
+                "to finish it: 'gossipctl service volume move --from {from} --to {to} {name}'. To keep the data on {from}: '{stay}'"
+            ),
+        ))
+    };
+    let sealed = machines.iter().flat_map(|(node, machine)| {
+        machine.volumes.iter().filter(|(_, volume)| volume.seal.is_some()).map(move |(name, _)| (node, name))
+    });
+    sealed.filter_map(|(node, name)| of_copy(node, name)).take(NAMED_MAX).collect()
+}
+
 /// The warning for the removal of a node; none: no service has data there.
 pub(crate) fn of_removal(machines: &Machines, node: NodeId) -> Option<String> {
     let is_used =

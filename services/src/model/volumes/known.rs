@@ -132,7 +132,8 @@ impl Machines {
     pub(crate) fn next_stamp(&self, name: &str, now_ms: u64) -> u64 {
         let removed = self.iter().filter_map(|(_, machine)| machine.removed.get(name)).flatten();
         let chosen = self.choices().filter(|choice| choice.volume == name).map(|choice| &choice.used);
-        let known = self.iter().map(|(node, _)| self.stamp(node, name));
+        let sealed = self.iter().filter_map(|(node, _)| Some(self.volume(node, name)?.seal.as_ref()?.stamp));
+        let known = self.iter().map(|(node, _)| self.stamp(node, name)).chain(sealed);
         known.chain(removed.chain(chosen).map(|one| one.stamp)).map(|one| one.saturating_add(1)).fold(now_ms, u64::max)
     }
 

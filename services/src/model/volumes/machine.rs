@@ -13,6 +13,7 @@ use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::inventory::{Inventory, Listed, Mark};
+use super::seal::Seal;
 use crate::model::json::is_zero;
 
 /// Slots that a volume remembers, at most. A job can have thousands.
@@ -90,6 +91,9 @@ pub(crate) struct Volume {
     pub(crate) is_unmounted: bool,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_of_plugin: bool,
+    /// See [`Machines::seal`](super::known::Machines::seal).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) seal: Option<Seal>,
 }
 
 impl Volume {
@@ -187,6 +191,7 @@ impl Machine {
         let present = self.volumes.values_mut().map(|volume| &mut volume.uses);
         present.chain(self.removed.values_mut()).for_each(|uses| _ = uses.drain(..uses.len().saturating_sub(USES_MAX)));
         self.former.drain(..self.former.len().saturating_sub(FORMER_MAX));
+        self.volumes.values_mut().flat_map(|one| &mut one.seal).for_each(|seal| seal.slots.truncate(2 * USES_MAX));
     }
 
     /// Takes the list of the engine. `is_coming`: whether a task is about to create a volume that the list lacks.
@@ -349,7 +354,7 @@ impl Machine {
     pub(crate) fn disown(&mut self) {
         self.former.clear();
         self.removed.clear();
-        self.volumes.values_mut().for_each(|volume| volume.uses.clear());
+        self.volumes.values_mut().for_each(|volume| (volume.uses, volume.seal) = (Vec::new(), None));
     }
 
     /// What gossipd 0.4.0 announces of this machine.

@@ -7,6 +7,7 @@
 //! | [`announcement`] | what an agent tells the others, as endpoints |
 //! | [`known`] | all machines, from announcements and from memory; what operators have given up or chosen |
 //! | [`lines`] | which copy a slot has used last |
+//! | [`seal`], [`orders`] | a copy whose move waits for its decision; what the command tells the agents of a move |
 //!
 //! No manager is needed: each agent announces the volumes of its own engine. gossipd forgets the endpoints of a node that has left, and does
 //! not store those of other nodes. So each agent keeps what it has heard, and repeats it for machines that are away.
@@ -16,3 +17,5 @@ pub(crate) mod inventory;
 pub(crate) mod known;
 pub(crate) mod lines;
 pub(crate) mod machine;
+pub(crate) mod orders;
+pub(crate) mod seal;

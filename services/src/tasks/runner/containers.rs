@@ -167,7 +167,7 @@ impl Containers {
             }
         }
         let (mut left, mut ended, mut starting) = (Vec::new(), Vec::new(), Vec::new());
-        for (id, task) in own.iter().filter(|(_, task)| !task.is_busy && task.changed < asked) {
+        for (id, task) in own.iter().filter(|(_, task)| !task.is_busy && !task.record.is_held && task.changed < asked) {
             let container = containers.get(id);
             let phase = container.map(|one| one.state);
             let is_alive = phase.is_some_and(Phase::lives);

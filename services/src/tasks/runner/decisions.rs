@@ -221,7 +221,8 @@ impl Decisions {
         }
         self.turns.wait_for(now_ms, turns);
         if let Some(Problems { waiting, remarks, .. }) = problems {
-            self.problems = unprotected(&tables).into_iter().chain(waiting).chain(remarks).collect();
+            let sealed = advice::of_seals(&storage.machines, now_unix_ms());
+            self.problems = unprotected(&tables).into_iter().chain(sealed).chain(waiting).chain(remarks).collect();
         }
         if view.is_complete {
             let exists =

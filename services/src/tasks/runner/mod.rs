@@ -9,6 +9,7 @@
 //! | [`containers`] | what the Docker Engine has, and whether it answers |
 //! | [`listing`] | which containers the engine's list may have wrongly |
 //! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
+//! | [`holds`] | none: it stops and starts the containers whose volumes move |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
 //! | [`uses`] | none: it records which slots use which volumes |
 //! | [`decisions`] | what the planner needs from one pass to the next |
@@ -66,6 +67,7 @@ use crate::planner::service::runs_once;
 pub(crate) mod bench;
 mod containers;
 mod decisions;
+mod holds;
 mod listing;
 mod memory;
 mod own_tasks;
@@ -115,6 +117,7 @@ struct Runner {
 /// Runs the tasks of this node until the future is dropped. `state_dir`: where the agent stores what it has heard.
 pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
     let (mut changes, engine) = (access.tables.changes(), Arc::clone(&access.engine));
+    let mut holds = access.local.holds.changes();
     let (results, mut done) = mpsc::channel(RESULTS_MAX);
     let mut runner = Runner::new(access, state_dir, results);
     let (mut polled, mut last_error) = (Instant::now(), LastError::default());
@@ -137,6 +140,7 @@ pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
                 true
             }
             Ok(()) = changes.changed() => true,
+            Ok(()) = holds.changed() => true,
             () = sleep(interval) => false,
         };
         if is_changed {
@@ -291,6 +295,7 @@ impl Runner {
         for (document, action) in actions.into_iter().take(ACTIONS_MAX) {
             self.act(document, action).await?;
         }
+        self.follow_holds(me);
         if self.containers.are_known() {
             self.own.outdated(is_complete).iter().for_each(|id| self.containers.remove(id, false));
         }
@@ -351,6 +356,10 @@ impl Runner {
             // A container from before this node joined again may write there. The other nodes have to know the volumes first.
             (_, Action::Start { task } | Action::Update { task })
                 if self.own.has_data(&task) && (self.containers.has_strays || !self.volumes.is_published()) => {}
+            (_, Action::Start { task } | Action::Update { task }) if self.is_held_back(&task) => {}
+            // The update waits, as the next task may not be able to start here.
+            (_, Action::Stop { task, reason: Reason::Outdated })
+                if self.own.get(&task).is_some_and(|own| own.record.is_held) => {}
             (Some(document), Action::Start { task }) => {
                 self.own.set_state(&task, State::Starting, None);
                 self.own.set_runs(&task, &document);
@@ -463,6 +472,10 @@ impl Runner {
             }
             Done::Stopped { id, how } => {
                 self.own.set_stopped(&id, how);
+                id
+            }
+            Done::Suspended { id } => {
+                self.own.set_suspended(&id, true);
                 id
             }
             Done::Kept { id } => id,

@@ -42,6 +42,8 @@ pub(super) struct OwnTask {
     held: Option<Arc<Held>>,
     /// A step works on it.
     pub(super) is_busy: bool,
+    /// It [is held](TaskRecord::is_held), and this process has seen the end of its container.
+    pub(super) is_suspended: bool,
     /// See [`TaskContainer::cancelled`].
     pub(super) cancelled: Arc<Notify>,
     /// gossipd has not got its last state.
@@ -53,7 +55,17 @@ pub(super) struct OwnTask {
 impl OwnTask {
     fn new(record: TaskRecord, service: ServiceRef, address: Option<IpAddr>) -> Self {
         let (cancelled, changed) = (Arc::default(), Instant::now());
-        Self { record, service, address, held: None, is_busy: false, cancelled, is_unpublished: false, changed }
+        Self {
+            record,
+            service,
+            address,
+            held: None,
+            is_busy: false,
+            is_suspended: false,
+            cancelled,
+            is_unpublished: false,
+            changed,
+        }
     }
 }
 
@@ -402,6 +414,20 @@ impl OwnTasks {
     pub(super) fn set_busy(&mut self, id: &str) {
         if let Some(own) = self.tasks.get_mut(id) {
             own.is_busy = true;
+        }
+    }
+
+    /// See [`TaskRecord::is_held`].
+    pub(super) fn set_held(&mut self, id: &str) {
+        self.set_state(id, State::Starting, Some("stopped while its volume moves".to_owned()));
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.record.is_held = true;
+        }
+    }
+
+    pub(super) fn set_suspended(&mut self, id: &str, is_suspended: bool) {
+        if let Some(own) = self.tasks.get_mut(id) {
+            own.is_suspended = is_suspended;
         }
     }
 

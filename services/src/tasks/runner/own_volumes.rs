@@ -25,6 +25,7 @@ use crate::model::volumes::announcement::Announcement;
 use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
+use crate::model::volumes::seal::Seal;
 use crate::planner::advice;
 use crate::tasks::volumes_file::Memory;
 
@@ -184,6 +185,16 @@ impl OwnVolumes {
         }
     }
 
+    /// Seals a volume. Returns whether the file has the seal: the next pass stores it.
+    pub(super) fn seal(&mut self, name: &str, seal: Seal) -> bool {
+        let stored = self.stored.as_ref().and_then(|memory| memory.machines.get(&memory.node)?.volumes.get(name));
+        let is_stored = stored.is_some_and(|volume| volume.seal.as_ref() == Some(&seal));
+        if let Some(volume) = self.machine.volumes.get_mut(name) {
+            volume.seal = Some(seal);
+        }
+        is_stored
+    }
+
     // ---- others ------------------------------------------------------------------------------------------------------
 
     /// Tells the other nodes, and the next process, what has changed.
@@ -225,6 +236,9 @@ impl OwnVolumes {
         }
         if (Recorder { machine: &mut self.machine, own, tables, me }).note_all() {
             self.survey.set_old();
+        }
+        for (name, volume) in &mut self.machine.volumes {
+            volume.seal.take_if(|seal| tables.volumes.machines.undecided(me, name, seal).is_none());
         }
         if let Some(member) = tables.members.get(me) {
             self.machine.hostname = member.hostname.clone().unwrap_or_default();
