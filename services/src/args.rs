@@ -56,7 +56,7 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
-    /// See which machines have named volumes, choose a copy, or give a volume up
+    /// See which machines have named volumes, move them, choose a copy, or give a volume up
     #[command(subcommand)]
     Volume(VolumeCommand),
 }
@@ -66,6 +66,8 @@ pub(crate) enum VolumeCommand {
     /// List the named volumes of all machines, also of those that are away
     #[command(visible_alias = "list")]
     Ls,
+    /// Move data to another machine. Its tasks stop meanwhile, and then start there. Deletes nothing
+    Move(MoveArgs),
     /// Say which machine has the data of a slot. Undoes 'forget', and deletes nothing
     Use(UseArgs),
     /// Give up volumes of a machine, and print where their tasks start then. Deletes nothing
@@ -77,6 +79,20 @@ pub(crate) enum VolumeCommand {
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
     },
+}
+
+/// Options of `volume move`.
+#[derive(clap::Args, Debug, Clone, Default)]
+pub(crate) struct MoveArgs {
+    /// The node that has the data, by host name or id
+    #[arg(long, value_name = "NODE")]
+    pub(crate) from: String,
+    /// The node that gets the data
+    #[arg(long, value_name = "NODE")]
+    pub(crate) to: String,
+    /// Volumes, by name. The other volumes of their tasks move, too. Default: all in which slots have their data
+    #[arg(value_name = "VOLUME")]
+    pub(crate) volumes: Vec<String>,
 }
 
 /// Options of `volume use`.

@@ -20,6 +20,7 @@ mod golden;
 mod host;
 mod mesh;
 mod model;
+mod moves;
 mod planner;
 #[cfg(test)]
 mod random;

@@ -3,7 +3,7 @@
 use super::{code_without_tests, name, rust_files, segments, without_comments};
 
 /// A room may use those before it.
-const ROOMS: [&str; 16] = [
+const ROOMS: [&str; 17] = [
     "model",
     "host",
     "args",
@@ -16,6 +16,7 @@ const ROOMS: [&str; 16] = [
     "mesh",
     "attached",
     "tasks",
+    "moves",
     "status",
     "docker_api",
     "agent",

@@ -16,6 +16,7 @@ use gossipd::client::{Client, Update, WatchOptions};
 use gossipd::record::NodeId;
 use tokio::time::timeout;
 
+use self::volumes::moving::links::Links;
 use crate::args::{Cli, Command, VolumeCommand};
 use crate::cluster::{ListedTask, SharedTables};
 use crate::host::clock::now_unix_ms;
@@ -51,6 +52,11 @@ pub async fn run() -> ExitCode {
             Command::Volume(VolumeCommand::Forget { node, volumes }) => {
                 let writes = connect().await?;
                 print_lines(&volumes::forget::run(&*writes.daemon, &writes.tables.snapshot(), &node, &volumes).await?);
+            }
+            Command::Volume(VolumeCommand::Move(args)) => {
+                let (writes, mut links) = (connect().await?, Links::new(Client::connect(&socket).await?));
+                writes.manager().await?;
+                print_lines(&volumes::moving::run((&*writes.daemon, &writes.tables), &mut links, &args).await?);
             }
             Command::Volume(VolumeCommand::Use(args)) => {
                 let writes = connect().await?;

@@ -1,5 +1,5 @@
 //! The socket on which an agent answers those of other nodes. They call through gossipd, which encrypts the connections, and lets only managers
-//! call. A request is an [`AgentRequest`], or a request for [logs](crate::docker_api::logs).
+//! call. A request is an [`AgentRequest`], a [`TwoWayCall`], or a request for [logs](crate::docker_api::logs).
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use gossipd::api::EndpointsRequest;
+use gossipd::api::{EndpointsRequest, TWO_WAY_MARK};
 use gossipd::record::Role;
 use gossipd_core::reserved::{AgentRequest, Kept, Offer, Verdict};
 use serde::Serialize;
@@ -23,7 +23,9 @@ use super::logs;
 use super::sockets::{accept, bind};
 use crate::blobs::exchange::{self, Arriving};
 use crate::blobs::{backup, inventory, keepers, names};
-use crate::model::protocol::{self, NETWORK, SOCKETS_DIR, socket_path};
+use crate::host::link::Link;
+use crate::model::protocol::{self, NETWORK, SOCKETS_DIR, TwoWayCall, socket_path};
+use crate::moves;
 
 /// Longest request in bytes.
 const REQUEST_BYTES_MAX: u64 = 512 * 1024;
@@ -82,8 +84,17 @@ async fn end_tasks(mut stream: BufReader<UnixStream>, api: &Api) -> Result<()> {
 }
 
 async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Arriving>) -> Result<()> {
-    let mut line = String::new();
-    timeout(TIMEOUT, (&mut stream).take(REQUEST_BYTES_MAX).read_line(&mut line)).await??;
+    let mut line = Vec::new();
+    timeout(TIMEOUT, (&mut stream).take(REQUEST_BYTES_MAX).read_until(b'\n', &mut line)).await??;
+    if let Some(call) = line.strip_prefix(&[TWO_WAY_MARK]) {
+        match serde_json::from_slice(call)? {
+            // A client that hangs up ends its request.
+            TwoWayCall::Container { .. } => {}
+            TwoWayCall::Move(()) => moves::serve(Link::new(stream), api.docker, api.tables, api.local.holds).await,
+        }
+        return Ok(());
+    }
+    let line = String::from_utf8(line)?;
     let Ok(request) = serde_json::from_str(&line) else {
         return logs::answer(stream, &line, api.docker, api.tables).await;
     };

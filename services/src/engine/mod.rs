@@ -27,7 +27,7 @@ mod processes;
 pub(crate) mod request;
 pub(crate) mod settings;
 pub(crate) mod unix_sockets;
-mod volumes;
+pub(crate) mod volumes;
 pub(crate) mod watcher;
 
 use std::io;

@@ -8,15 +8,17 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use gossipd_core::reserved::TASK_LABEL;
 use serde::Deserialize;
+use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::exports::{Driver, Mounts};
 use super::{Docker, escape, typed};
 use crate::host::files::write_file;
 use crate::model::crypto::random;
-use crate::model::json::{field, text};
+use crate::model::json::{field, list, text};
 use crate::model::volumes::inventory::{Found, Inventory, Listed, Mark, Questions};
 
 const MARK: &str = ".gossipd-mark";
@@ -38,6 +40,7 @@ struct Described {
     scope: String,
     mountpoint: PathBuf,
     options: BTreeMap<String, String>,
+    labels: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -127,7 +130,7 @@ impl Docker {
         let List { volumes } = self.read("/volumes").await?;
         let folder = match volumes.iter().find_map(Described::folder) {
             Some(folder) => folder.to_owned(),
-            None => Path::new(text(field(&self.get("/info").await?, "DockerRootDir"))).join("volumes"),
+            None => self.volumes_folder().await?,
         };
         spawn_blocking(move || survey(&folder, &volumes, &questions)).await?
     }
@@ -144,6 +147,67 @@ impl Docker {
             Ok(Some(Found { folder, export: volume.driver().export(&mounts()) }))
         };
         spawn_blocking(look).await?
+    }
+}
+
+/// A volume that is a folder of the engine.
+#[derive(Debug, Clone)]
+pub(crate) struct PlainVolume {
+    /// The folder with its files.
+    pub(crate) data: PathBuf,
+    pub(crate) labels: BTreeMap<String, String>,
+}
+
+/// A running container that mounts a volume.
+#[derive(Debug, Clone)]
+pub(crate) struct Mounter {
+    pub(crate) name: String,
+    pub(crate) may_write: bool,
+    pub(crate) is_task: bool,
+}
+
+fn plain(answer: &Value) -> Result<PlainVolume> {
+    let volume: Described = typed(answer)?;
+    ensure!(
+        volume.driver().setup() == 0,
+        "volume {} has a driver or options, and only plain volumes move",
+        volume.name
+    );
+    let is_visible = volume.folder().is_some_and(|folder| folder.join(ENGINE_FILE).exists());
+    ensure!(is_visible, "the agent does not see {}: run it on the host of the engine", volume.mountpoint.display());
+    Ok(PlainVolume { data: volume.mountpoint, labels: volume.labels })
+}
+
+impl Docker {
+    /// None: the engine has no volume of that name.
+    ///
+    /// # Errors
+    /// The volume is of another kind.
+    pub(crate) async fn plain_volume(&self, name: &str) -> Result<Option<PlainVolume>> {
+        let answer = self.send("GET", &format!("/volumes/{}", escape(name)), None).await?;
+        if answer.status == 404 { Ok(None) } else { plain(&answer.json()?).map(Some) }
+    }
+
+    /// Creates a volume, unless it exists.
+    pub(crate) async fn create_volume(&self, name: &str, labels: &BTreeMap<String, String>) -> Result<PlainVolume> {
+        plain(&self.post("/volumes/create", &json!({ "Name": name, "Labels": labels })).await?)
+    }
+
+    /// The folder in which the engine creates volumes.
+    pub(crate) async fn volumes_folder(&self) -> Result<PathBuf> {
+        Ok(Path::new(text(field(&self.get("/info").await?, "DockerRootDir"))).join("volumes"))
+    }
+
+    pub(crate) async fn mounters(&self, volume: &str) -> Result<Vec<Mounter>> {
+        let filters = escape(&json!({ "volume": [volume] }).to_string());
+        let mounter = |one: &Value| Mounter {
+            name: list(field(one, "Names")).first().map(text).unwrap_or_default().trim_start_matches('/').to_owned(),
+            may_write: list(field(one, "Mounts"))
+                .iter()
+                .any(|mount| text(field(mount, "Name")) == volume && *field(mount, "RW") != false),
+            is_task: field(one, "Labels").get(TASK_LABEL).is_some(),
+        };
+        Ok(list(&self.get(&format!("/containers/json?filters={filters}")).await?).iter().map(mounter).collect())
     }
 }
 

@@ -3,9 +3,9 @@
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use gossipd::api::Member;
-use gossipd_core::reserved::Programs;
-use serde::Serialize;
+use gossipd::api::{CallRequest, Member};
+use gossipd_core::reserved::{Programs, WORKER};
+use serde::{Deserialize, Serialize};
 
 use super::ids::fnv1a;
 
@@ -85,6 +85,22 @@ pub(crate) const AGENT_NUMBER: u16 = Rules::V5 as u16;
 
 /// The network in which agents have their endpoints.
 pub(crate) const NETWORK: &str = "ingress";
+
+/// The first line of a two-way call to an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TwoWayCall {
+    /// A request of Docker's API follows, about the container with this id. `user`: who asks on which node, for the log.
+    Container { id: String, user: String },
+    /// The [orders](super::volumes::orders) of a move follow.
+    Move(()),
+}
+
+impl TwoWayCall {
+    pub(crate) fn request(&self) -> CallRequest {
+        CallRequest { task: WORKER.to_owned(), request: line(self) + "\n" }
+    }
+}
 
 /// A request or an answer as it is on the socket of an agent, without the end of its line.
 pub(crate) fn line(message: &impl Serialize) -> String {

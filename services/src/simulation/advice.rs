@@ -30,7 +30,7 @@ impl Shared {
         reports.filter(|(name, _)| name.starts_with("volumes")).map(|(_, report)| report.clone()).collect()
     }
 
-    /// Runs `gossipctl service volume use` or `forget` on a machine. Returns what it prints, or its error.
+    /// Runs `gossipctl service volume use`, `move` or `forget` on a machine. Returns what it prints, or its error.
     pub(super) async fn run_command(&self, machine: usize, line: &str) -> Result<String, String> {
         let api = self.operator(machine).unwrap().api;
         let (before, chosen) = {
@@ -53,11 +53,12 @@ impl Shared {
                         );
                     }
                 }
-                VolumeCommand::Ls => {}
+                VolumeCommand::Ls | VolumeCommand::Move(_) => {}
             }
             (before, row)
         };
         let printed = match parse(line) {
+            VolumeCommand::Move(args) => return self.move_volumes(machine, &args, usize::MAX).await,
             VolumeCommand::Use(args) => choose::run(&*api.writes.daemon, &api.tables, &args).await,
             VolumeCommand::Forget { node, volumes } => {
                 forget::run(&*api.writes.daemon, &api.tables.snapshot(), &node, &volumes).await
@@ -84,6 +85,12 @@ impl Shared {
             reader["Labels"]["gossipd.volumes"] = "cache".into();
             return operator.deploy(&reader).await.unwrap();
         }
+        // The move may be refused by now, for example because its target has other data.
+        if let Some(line) = command_in(remedy, "move").filter(|_| what.contains("sealed") && self.lock().below(2) == 0)
+            && self.run_command(0, line).await.is_ok()
+        {
+            return;
+        }
         let Some(line) =
             command_in(remedy, "use").filter(|_| what.starts_with("task ") && !what.contains("its writer"))
         else {
@@ -97,7 +104,10 @@ impl Shared {
             let mut world = self.lock();
             world.note(&format!("finding: {what}: {remedy}"));
             let with_row = world.machine_with_row(&writer);
-            if args.node != "NODE" {
+            if what.contains("sealed") {
+                world.write_by_hand(machine_of(&args.node), &writer.volume, []);
+                line.to_owned()
+            } else if args.node != "NODE" {
                 // The volumes of the task are on two machines.
                 let to = machine_of(&args.node);
                 match with_row {

@@ -168,7 +168,9 @@ impl Shared {
             let mut waits = self.volume_findings(0);
             let lacks_disk = |(what, _): &(String, String)| what.contains("no longer has that copy");
             let of_reader = waits.iter().find(|one| lacks_disk(one)).cloned();
-            waits.retain(|(what, _)| what.contains(" waits ") && !what.contains("its writer"));
+            waits.retain(|(what, _)| {
+                (what.contains(" waits ") || what.contains(" waits:")) && !what.contains("its writer")
+            });
             waits.extend(of_reader.filter(|_| waits.is_empty()));
             if waits != seen.0 {
                 seen = (waits, Instant::now());

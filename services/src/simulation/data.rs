@@ -15,6 +15,8 @@ pub(super) struct Files {
     /// The names of the tasks that have written, or other words.
     pub(super) rows: BTreeSet<String>,
     changed: u64,
+    /// The stamp of the move that has brought them.
+    pub(super) committed: Option<u64>,
     /// The data is on a volume of a plugin that all machines reach. Its rows are not compared.
     pub(super) is_global: bool,
 }
@@ -87,7 +89,12 @@ impl World {
     /// An operator does without the rows in a copy.
     pub(super) fn release(&mut self, machine: usize, volume: &str, is_meant: impl Fn(&Writer) -> bool) {
         let disk = &self.machines[machine].dockerd.disk;
-        self.rows.retain(|writer, row| writer.volume != volume || !disk.has(volume, row) || !is_meant(writer));
+        // The copy of an interrupted move has the rows of tasks that run on at its source.
+        let others = self.machines.iter().enumerate().filter(|(other, _)| *other != machine);
+        let running = Vec::from_iter(others.flat_map(|(_, other)| other.dockerd.running()).map(|one| &one.name));
+        self.rows.retain(|writer, row| {
+            writer.volume != volume || !disk.has(volume, row) || !is_meant(writer) || running.contains(&&*row)
+        });
     }
 
     /// `docker volume rm`, which the engine refuses while a container needs the volume.

@@ -106,6 +106,8 @@ pub(super) struct Dockerd {
     pub(super) failed: BTreeSet<Run>,
     /// The disk with its containers is full.
     pub(super) is_full: bool,
+    /// The engine runs with `userns-remap`.
+    pub(super) is_remapped: bool,
     /// Grows with each start of the engine.
     pub(super) process: u64,
     /// That of the agent.

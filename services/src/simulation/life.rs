@@ -87,14 +87,15 @@ impl Shared {
     }
 
     pub(super) fn start_agent(&self, machine: usize) {
-        let (tables, happened) = (SharedTables::new(), Arc::default());
+        let (tables, happened, local) = (SharedTables::new(), Arc::default(), Local::default());
         let daemon = Arc::new(gossip::Socket { world: self.clone(), machine });
         let engine = Arc::new(engine::Socket { world: self.clone(), machine, happened: Arc::clone(&happened) });
         let writes = self.api(machine, tables.clone()).writes;
         let state_dir = self.state_dir(machine);
         let mut world = self.lock();
-        let access = Access::new(daemon, engine, tables.clone(), Local::default(), Blobs::new(&state_dir));
+        let access = Access::new(daemon, engine, tables.clone(), local.clone(), Blobs::new(&state_dir));
         let own = &mut world.machines[machine];
+        own.holds = local.holds;
         own.gossipd.subscribe(Some(tables.clone()));
         own.dockerd.happened = happened;
         own.dockerd.happened.anything();
@@ -255,6 +256,8 @@ impl Shared {
                 if !std::mem::replace(&mut self.lock().machines[machine].is_busy, true) {
                     faults.spawn(self.clone().suffer(machine, *fault, FAULTS_S[length]));
                 }
+            } else if objects == WITH_VOLUMES && kind % 4 == 0 {
+                faults.spawn(self.clone().move_at_random(machine % managers));
             } else {
                 let [name, other] = [objects.len(), 4 * managers].map(|below| self.lock().below(below));
                 faults.spawn(self.clone().write(machine % managers, objects[name], step, 1 + length % 3));

@@ -9,6 +9,7 @@
 //! | [`checks`] | rules 3 to 6, 8 and 9 |
 //! | [`enduring`] | rule 10 |
 //! | [`copies`] | chosen stories about volumes |
+//! | [`moves`] | moves of volumes, in lives and in stories |
 //! | [`meetings`] | chosen writes that meet |
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
@@ -47,6 +48,7 @@ mod gossip;
 mod life;
 mod machines;
 mod meetings;
+mod moves;
 mod once;
 mod operator;
 mod restarts;
@@ -73,6 +75,7 @@ use self::engine::{Dockerd, Run};
 use self::gossip::{Gossipd, node_id};
 use crate::cluster::SharedTables;
 use crate::host::clock::SIMULATED;
+use crate::host::holds::Holds;
 use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::service::{MountKind, ServiceSpec};
 use crate::model::task::TaskName;
@@ -97,6 +100,8 @@ struct Machine {
     dockerd: Dockerd,
     /// While it runs: its runner and its tables.
     agent: Option<(AbortHandle, SharedTables)>,
+    /// Those of its last agent.
+    holds: Holds,
     is_cut_off: bool,
     /// The machine has a fault.
     is_busy: bool,
@@ -148,6 +153,7 @@ impl World {
             gossipd: Gossipd::new(n, shape),
             dockerd: Dockerd { disk: Disk { mark: 1, ..Disk::default() }, ..Dockerd::default() },
             agent: None,
+            holds: Holds::default(),
             is_cut_off: false,
             is_busy: false,
             hidden_until: None,
@@ -306,7 +312,7 @@ fn lives_keep_the_rules() {
     let (seeds, steps) = asked.unwrap_or((1..9, 30));
     let broken_by = |seed| {
         let (trace, broken) = live(seed, steps);
-        let end = trace.iter().rposition(|line| line.contains("BROKEN"))?;
+        let end = trace.iter().position(|line| line.contains("BROKEN"))?;
         eprintln!("seed {seed}: {}\n{}\n", broken?, trace[end.saturating_sub(TRACE_LINES)..=end].join("\n"));
         Some(seed)
     };

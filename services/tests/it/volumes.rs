@@ -282,21 +282,97 @@ fn data_moves_to_another_machine_with_the_commands_of_the_guide() {
         let creation = command(guide, "docker service create").replace("redis", &format!("{OPTIONS} {PROGRAM}"));
         machines[0].swarm.docker(creation.strip_prefix("docker ").unwrap());
         let mut db = Database::write(machines);
-        let steps: Vec<_> = guide.lines().filter_map(|line| line.strip_prefix("root@swarm2:~# ")).collect();
-        let first = db.home;
+        let steps: Vec<_> = guide.lines().filter_map(|line| line.strip_prefix("root@swarm1:~# gossipctl ")).collect();
+        let steps = &steps[steps.iter().position(|step| step.starts_with("node drain")).unwrap()..];
+        let [first, second] = [1, 2].map(|distance| (db.home + distance) % 3);
+        let run = |machine: &Machine<'_>, line: &str| machine.sh(&format!("gossipctl {line} 2>&1 && echo succeeded"));
+        let moved =
+            |from: usize, to: usize| format!("service volume move --from swarm{} --to swarm{}", from + 1, to + 1);
+
+        let home = db.home;
+        let kinds = "mkdir d; ln rows d/same; ln -s rows link; mkfifo pipe; mknod null c 1 3; truncate -s 1G holes; chown 5:6 . d; chmod 2750 d";
+        let in_volume = |machine: &Machine<'_>, script: &str| {
+            machine.sh(&format!(
+                "cd {} && {script}",
+                machine.engine.run("volume inspect --format {{.Mountpoint}} data").trim()
+            ))
+        };
+        in_volume(&machines[home], kinds);
+        let list = "find . -printf '%p %y %m %U:%G %n %T@ %l\\n' | sort; du -k holes";
+        let before = in_volume(&machines[home], list);
+
+        let writer = machines[home].engine.run("run --detach --network none -v data:/data small sleep 1000");
+        let refusal = run(&machines[0], &moved(home, first));
+        assert!(refusal.contains("can write to volume data: stop it first"), "{refusal}");
+        assert_eq!((task(machines, "db", "").1, with_volume(machines, "data")), (db.container.clone(), vec![home]));
+        machines[home].engine.run(&format!("rm --force {writer}"));
         // Away for a repair, and back.
-        for to in [(first + 1) % 3, first] {
-            let (old, new) = (&machines[db.home], &machines[to]);
-            for step in &steps {
-                let step = step.replace("ssh swarm3 docker", "REMOTE").replace("docker", &old.swarm.command());
-                let step = step.replace("swarm3", &new.name()).replace("REMOTE", &new.swarm.command());
-                let output = old.sh(&format!("{} && echo succeeded", step.replace("busybox", "small")));
-                assert!(output.contains("succeeded"), "{step}: {output}");
+        assert!(run(&machines[0], &moved(home, first)).contains("db.1 runs there.\nsucceeded"));
+        db.home = first;
+        db.assert_next_task_has_the_row(machines, "a move");
+        assert_eq!(in_volume(&machines[first], list), before);
+        let refusal = run(&machines[0], &moved(first, home));
+        let advice = refusal.split('\'').find(|part| part.starts_with("docker volume rm")).expect(&refusal);
+        machines[home].swarm.docker(advice.strip_prefix("docker ").unwrap());
+        assert!(run(&machines[0], &moved(first, home)).contains("succeeded"));
+        db.home = home;
+        db.assert_next_task_has_the_row(machines, "a move back");
+
+        for step in steps {
+            let step = step
+                .replace("swarm2", "OLD")
+                .replace("swarm4", &machines[second].name())
+                .replace("OLD", &machines[home].name());
+            if step.starts_with("node rm") {
+                machines[home].power_off();
+                machines[first].wait_for_text(&format!("gossipctl members | grep {}", machines[home].name()), "Down");
             }
-            db.home = to;
-            db.assert_next_task_has_the_row(machines, "a move of the data");
+            let output = run(&machines[first], &step);
+            assert!(output.contains("succeeded") && !output.contains("has the data"), "{step}: {output}");
         }
-        machines[0].wait_for_text(command(guide, "gossipctl service volume ls"), "given up");
+        db.home = second;
+        db.assert_next_task_has_the_row(machines, "the replacement of a machine");
+        machines[first].wait_for_text(command(guide, "gossipctl service volume ls"), "given up");
+    });
+}
+
+#[test]
+fn task_stays_on_the_source_if_the_target_has_no_room_or_a_partition_ends_the_hold() {
+    on_three_machines(present_programs(), |machines| {
+        create(machines, "db", "--mount source=data,target=/data");
+        let db = Database::write(machines);
+        let (to, fill) = ((db.home + 1) % 3, "/bin/busybox dd if=/dev/urandom of=/data/large bs=1M count=9");
+        machines[db.home].engine.run(&format!("exec {} {fill}", db.container));
+        let volumes = machines[to].host.dir.join("docker/root/volumes");
+        machines[to].engine.stop();
+        machines[to].host.namespace.sh(&format!("mount -t tmpfs -o size=4m small {}", volumes.display())).unwrap();
+        machines[to].engine.restart();
+        let moved = format!("gossipctl service volume move --from swarm{} --to swarm{} data", db.home + 1, to + 1);
+        machines[0].wait_for_text(&moved, "the data has 9.4 MB");
+        assert_eq!((task(machines, "db", "").1, with_volume(machines, "data")), (db.container.clone(), vec![db.home]));
+        machines[to].host.namespace.sh(&format!("mount -o remount,size=40m {}", volumes.display())).unwrap();
+
+        machines[to].swarm.docker("service update --detach --stop-signal URG --stop-grace-period 170s db");
+        let (home, container) = (&machines[db.home], task(machines, "db", &db.container).1);
+        wait_for_replicas(&home.swarm, "db", "1/1");
+        machines[to].swarm.docker(&format!("node update --availability drain {}", home.name()));
+        let log = machines[to].host.dir.join("move.log").display().to_string();
+        // The task ignores its stop signal, so the test decides when the copy begins.
+        let move_after = |script: &str, outcome: &str| {
+            let since = machines[to].sh(&format!("date +%s.%N; ({moved} >{log} 2>&1 &)"));
+            let events = format!("{} events --since {} --until $(date +%s.%N)", home.swarm.command(), since.trim());
+            home.wait_for_text(&format!("{events} --filter container={container}"), "container kill");
+            home.host.namespace.sh(script).unwrap();
+            home.engine.run(&format!("kill {container}"));
+            machines[to].wait_for_text(&format!("cat {log}"), outcome);
+        };
+        let cut = "nft 'add table ip cut; add chain ip cut out { type filter hook output priority 0; policy drop; }'";
+        move_after(cut, &format!("the data stays on {}", home.name()));
+        assert_eq!(task(machines, "db", ""), (db.home, container.clone()));
+        home.host.namespace.sh("nft delete table ip cut").unwrap();
+        machines[to].wait_for_no_text("gossipctl members", "Down");
+        machines[to].wait_for_no_text(TASKS, "stopped while its volume moves");
+        move_after("true", "db.1 runs there");
     });
 }
 
@@ -386,6 +462,14 @@ fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_h
         machines[0].wait_for_text(STATUS, "can start on another volume of the same name, until these nodes have");
         let refused = machines[0].sh(&format!("gossipctl service volume use --node {} data", machines[other].name()));
         assert!(refused.contains("needs gossipd-services 0.5.0 on all nodes: upgrade swarm"), "{refused}");
+        let refused = machines[0].sh("gossipctl service volume move --from swarm1 --to swarm2");
+        assert!(
+            refused.contains("'volume move' needs gossipd-services 0.5.0 on all nodes: upgrade swarm"),
+            "{refused}"
+        );
+        create(machines, "old", "--constraint node.hostname==swarm2");
+        let exec = format!("{} exec old.1 /bin/sh", machines[0].swarm.command());
+        machines[0].wait_for_text(&exec, "is on swarm2: upgrade that node to 0.5.0");
         deploy_through_both_versions(machines);
         machines[1..].iter_mut().for_each(|one| one.install(present_programs()));
         machines[0].wait_for_no_text(STATUS, "until these nodes have");

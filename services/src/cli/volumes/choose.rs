@@ -5,20 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use gossipd::record::NodeId;
-use tokio::time::{Instant, sleep};
 
-use super::{SLOTS_MAX, find, what_follows, write};
+use super::{SLOTS_MAX, becomes, check_agents, choice, find, what_follows, write};
 use crate::args::UseArgs;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::{ListedTask, SharedTables, Tables};
-use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::fields::check_name;
-use crate::model::protocol::Rules;
 use crate::model::service::Mode;
-use crate::model::volumes::known::{Choice, Presence, register_name};
+use crate::model::volumes::known::{Presence, register_name};
 use crate::model::volumes::lines::{Fate, Record};
 use crate::model::volumes::machine::Use;
+use crate::model::volumes::seal::Slot;
 use crate::planner::homes::Volumes;
 use crate::planner::service::{Version, slots, volumes};
 
@@ -26,12 +24,8 @@ use crate::planner::service::{Version, slots, volumes};
 const ANNOUNCEMENT_WAIT: Duration = Duration::from_secs(3);
 /// How long `--stop` waits for the end of a task, beside its grace period.
 const STOP_WAIT: Duration = Duration::from_secs(30);
-const INTERVAL: Duration = Duration::from_millis(100);
 /// Slots that an error names, at most.
 const NAMED_MAX: usize = 8;
-
-/// The name of a service, and a number.
-type Slot = (String, u32);
 
 /// The volumes that an operator has named.
 struct Chosen<'a> {
@@ -115,7 +109,11 @@ impl<'a> Chosen<'a> {
         };
         // The name of a service that does not exist is a mistake if another service waits for the choice.
         let is_known = |(other, _): &Slot| self.service(other).is_some();
-        if !self.service(service).map_or_else(|| !all.iter().any(is_known), exists) {
+        // The seal of a move waits for each of its slots, also if the slot is gone.
+        let (machines, named) = (&self.tables.volumes.machines, (service.to_owned(), slot));
+        let is_sealed = |name: &String| machines.seal(self.node, name).is_some_and(|seal| seal.slots.contains(&named));
+        if !self.names.iter().all(is_sealed) && !self.service(service).map_or_else(|| !all.iter().any(is_known), exists)
+        {
             let hint = if all.is_empty() {
                 "'gossipctl service inspect' shows the mounts".to_owned()
             } else {
@@ -123,7 +121,7 @@ impl<'a> Chosen<'a> {
             };
             bail!("--slot {text}: no such slot writes volume {names} on this node; {hint}");
         }
-        Ok((service.to_owned(), slot))
+        Ok(named)
     }
 
     /// The copy of one of the volumes that a slot has used last.
@@ -162,14 +160,11 @@ impl<'a> Chosen<'a> {
 
     /// The registers that make these volumes the copies of a slot, and what the command says of them. The choices come first: they decide.
     /// The other registers give up the former copies, and tell agents of gossipd 0.4.0 that the chosen copies count.
-    fn registers(&self, (service, slot): &Slot) -> (Vec<(String, String)>, Vec<String>) {
+    fn registers(&self, chosen @ (service, slot): &Slot) -> (Vec<(String, String)>, Vec<String>) {
         let (machines, node) = (&self.tables.volumes.machines, self.node);
         let (mut choices, mut others, mut lines) = (Vec::new(), Vec::new(), Vec::new());
-        let line = machines.line((service, *slot), now_unix_ms()).saturating_sub(1).max(1);
         for name in self.names {
-            let stamp = machines.next_stamp(name, now_unix_ms());
-            let used = Use { service: service.clone(), slot: *slot, stamp, line, ..Use::default() };
-            choices.push(Choice { node, volume: name.clone(), used }.register());
+            choices.push(choice(machines, (node, name), chosen));
             lines.push(format!("Slot {service}.{slot} has its data in volume {name} on {}.", machines.name(node)));
             if machines.is_given_up(node, name) {
                 others.extend(machines.ids(node).map(|id| (register_name(id, name), "0".to_owned())));
@@ -190,26 +185,13 @@ impl<'a> Chosen<'a> {
     }
 }
 
-/// Returns when a condition holds, or false after this time.
-async fn becomes(tables: &SharedTables, limit: Duration, holds: impl Fn(&Tables) -> bool) -> bool {
-    let begun = Instant::now();
-    while !holds(&tables.snapshot()) && begun.elapsed() < limit {
-        sleep(INTERVAL).await;
-    }
-    holds(&tables.snapshot())
-}
-
 /// Makes volumes of a node the copies of a slot. Returns what the command prints.
 ///
 /// # Errors
 /// Nothing is changed if an agent has earlier rules, the node lacks a volume, the slot is not clear, a task writes another copy, or this
 /// node is no manager. With `--stop`, the choice holds also if the task has not ended in time.
 pub(crate) async fn run(daemon: &dyn Daemon, shared: &SharedTables, args: &UseArgs) -> Result<Vec<String>> {
-    let earlier = shared.snapshot().nodes_before(Rules::V5).join(", ");
-    ensure!(
-        earlier.is_empty(),
-        "'volume use' needs gossipd-services 0.5.0 on all nodes: upgrade {earlier}, or remove those that are gone"
-    );
+    check_agents(&shared.snapshot(), "use")?;
     becomes(shared, ANNOUNCEMENT_WAIT, |tables| Chosen::find(tables, args).is_ok()).await;
     let tables = shared.snapshot();
     let chosen = Chosen::find(&tables, args)?;

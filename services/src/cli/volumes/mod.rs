@@ -1,21 +1,26 @@
-//! `gossipctl service volume`: `ls` here, [`choose`] for `use`, and [`forget`].
+//! `gossipctl service volume`: `ls` here, [`choose`] for `use`, [`forget`], and [`moving`].
 
 pub(crate) mod choose;
 pub(crate) mod forget;
+pub(crate) mod moving;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use gossipd::api::RegisterRequest;
 use gossipd::record::NodeId;
+use tokio::time::{Instant, sleep};
 
-use crate::cluster::Tables;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::view::ViewData;
+use crate::cluster::{SharedTables, Tables};
+use crate::host::clock::now_unix_ms;
 use crate::model::problem::{Problem, printable};
-use crate::model::volumes::known::{Machines, Presence};
+use crate::model::protocol::Rules;
+use crate::model::volumes::known::{Choice, Machines, Presence};
 use crate::model::volumes::machine::{Use, Volume};
+use crate::model::volumes::seal::Slot;
 use crate::planner::advice::{Advice, last_change};
 use crate::planner::homes::Home;
 use crate::planner::plan::homes;
@@ -23,6 +28,7 @@ use crate::planner::service::slots;
 
 /// How long a write waits until all nodes know.
 const WAIT: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_millis(20);
 /// Longest cell of the table, and longest line of a command, in characters.
 const CELL_CHARS_MAX: usize = 255;
 const LINE_CHARS_MAX: usize = 1_000;
@@ -35,6 +41,7 @@ fn counts_as(machines: &Machines, node: NodeId, name: &str, volume: &Volume) -> 
     match volume {
         _ if machines.is_given_up(node, name) && !volume.is_blank => "given up",
         Volume { missing: Some(_), .. } => "missing",
+        _ if machines.awaits_decision(node, name) => "sealed",
         Volume { export: 1.., .. } => "shared",
         _ if is_last(node) => "home",
         Volume { is_blank: true, .. } => "read or cache",
@@ -88,6 +95,33 @@ async fn write(daemon: &dyn Daemon, registers: &[(String, String)]) -> Result<()
         let (value, wait) = (Some(value.clone()), Some(format!("{}ms", WAIT.as_millis())));
         daemon.write_register(name, RegisterRequest { value, wait, ..RegisterRequest::default() }).await?;
     }
+    Ok(())
+}
+
+/// Returns when a condition holds, or false after this time.
+async fn becomes(tables: &SharedTables, limit: Duration, holds: impl Fn(&Tables) -> bool) -> bool {
+    let begun = Instant::now();
+    while !holds(&tables.snapshot()) && begun.elapsed() < limit {
+        sleep(INTERVAL).await;
+    }
+    holds(&tables.snapshot())
+}
+
+/// The register that makes a copy the home of a slot.
+fn choice(machines: &Machines, (node, volume): (NodeId, &str), (service, slot): &Slot) -> (String, String) {
+    let line = machines.line((service, *slot), now_unix_ms()).saturating_sub(1).max(1);
+    let stamp = machines.next_stamp(volume, now_unix_ms());
+    let used = Use { service: service.clone(), slot: *slot, stamp, line, ..Use::default() };
+    Choice { node, volume: volume.to_owned(), used }.register()
+}
+
+/// Refuses a command while an agent has earlier rules.
+fn check_agents(tables: &Tables, command: &str) -> Result<()> {
+    let earlier = tables.nodes_before(Rules::V5).join(", ");
+    ensure!(
+        earlier.is_empty(),
+        "'volume {command}' needs gossipd-services 0.5.0 on all nodes: upgrade {earlier}, or remove those that are gone"
+    );
     Ok(())
 }
 

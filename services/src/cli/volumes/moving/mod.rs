@@ -1,0 +1,223 @@
+//! `gossipctl service volume move`. The command decides each step, and the [agents](crate::model::volumes::orders) of both nodes carry it out.
+//!
+//! | step | if the command ends there |
+//! |---|---|
+//! | the [`plan`] and both agents check | nothing has changed |
+//! | both agents hold the volumes; the tasks stop | the tasks start again on the source |
+//! | the data is copied beside the volumes of the target | the same, and the target deletes that data |
+//! | the source seals its copies | no task starts until the same command, or `use`, decides |
+//! | the target puts the data into its volumes | the same; a second run copies nothing |
+//! | the new copies are chosen, and the old copies given up | the tasks start on the target |
+//!
+//! [`links`] has the connections to the agents, and [`progress`] what people see meanwhile.
+
+pub(crate) mod links;
+mod plan;
+mod progress;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use gossipd::record::NodeId;
+
+use self::plan::{Plan, is_of, slot_names};
+use self::progress::size;
+use super::{becomes, write};
+use crate::args::MoveArgs;
+use crate::cluster::daemon::Daemon;
+use crate::cluster::{SharedTables, Tables};
+use crate::host::clock::now_unix_ms;
+use crate::model::task::State;
+use crate::model::volumes::orders::{Content, Measure, Order, Report};
+use crate::model::volumes::seal::{Seal, Slot};
+
+/// How long the tasks may take to stop, beside their grace period, in seconds. A task that starts becomes healthy first.
+const STOP_WAIT_S: u64 = 300;
+/// How long the news of an agent may take.
+const NEWS_WAIT: Duration = Duration::from_secs(15);
+/// How long the command waits for the tasks on the target.
+const START_WAIT: Duration = Duration::from_secs(120);
+
+/// A node of the move, and its name for people.
+pub(crate) type Node<'a> = (NodeId, &'a str);
+
+/// The ways to the agents of both nodes. [`links::Links`] is the real one.
+pub(crate) trait Agents {
+    /// # Errors
+    /// The agent refuses, or its connection is lost.
+    async fn ask(&mut self, node: Node<'_>, order: Order) -> Result<Report>;
+
+    /// Brings the data of a volume from the first node to the second.
+    async fn copy(&mut self, nodes: [Node<'_>; 2], volume: &str, measure: Measure) -> Result<()>;
+
+    /// Ends the connections, and the holds with them.
+    fn close(&mut self);
+
+    /// Tells people what happens now.
+    fn tell(&mut self, what: &str);
+}
+
+struct Move<'a, A> {
+    shared: &'a SharedTables,
+    agents: &'a mut A,
+    args: &'a MoveArgs,
+    plan: Plan,
+}
+
+impl<'a, A: Agents> Move<'a, A> {
+    fn nodes(&self) -> [Node<'a>; 2] {
+        [(self.plan.from, &self.args.from), (self.plan.to, &self.args.to)]
+    }
+
+    /// The stamp of the seal that a volume has from an earlier run.
+    fn sealed(&self, name: &str) -> Option<u64> {
+        self.shared.snapshot().volumes.machines.seal(self.plan.from, name).map(|seal| seal.stamp)
+    }
+
+    /// The volumes that the target lacks.
+    async fn check(&mut self) -> Result<BTreeMap<String, Measure>> {
+        let [source, target @ (_, to)] = self.nodes();
+        let stamps = self.plan.volumes.keys().map(|name| (name.clone(), self.sealed(name))).collect();
+        let Report::Checked { mut volumes, free_bytes, root } = self.agents.ask(target, Order::Check(stamps)).await?
+        else {
+            bail!("{to} has not checked its volumes");
+        };
+        if let Some(name) = self.plan.held().iter().find(|name| volumes.get(*name) == Some(&Content::Other)) {
+            bail!(
+                "{to} has a volume {name} with other data, such as an old copy. If you don't need that data, run 'docker volume rm {name}' there"
+            );
+        }
+        volumes.retain(|_, content| *content == Content::Nothing);
+        let measured = self.agents.ask(source, Order::Measure(volumes.into_keys().collect())).await?;
+        let Report::Measured { volumes, root: own } = measured else {
+            bail!("{} has not measured its volumes", source.1)
+        };
+        ensure!(
+            own == root,
+            "the two Docker Engines map the users of containers differently (userns-remap): copy the data by hand"
+        );
+        let bytes = volumes.values().map(|one| one.bytes).fold(0, u64::saturating_add);
+        ensure!(
+            bytes <= free_bytes,
+            "the data has {}, and {to} has {} free: make room there",
+            size(bytes),
+            size(free_bytes)
+        );
+        Ok(volumes)
+    }
+
+    /// Refuses to go on if another command has changed what the move takes.
+    fn check_plan(&self) -> Result<()> {
+        let (now, _) = Plan::new(&self.shared.snapshot(), self.args)?;
+        ensure!(
+            now == self.plan,
+            "the volumes or their slots have changed meanwhile: see 'gossipctl service volume ls'"
+        );
+        Ok(())
+    }
+
+    async fn hold(&mut self, running: &[Slot]) -> Result<()> {
+        let (tables, [source, target]) = (self.shared.snapshot(), self.nodes());
+        let grace_s =
+            tables.tasks().iter().filter(|task| task.node == self.plan.from).map(|task| task.record.data.grace_s);
+        let order =
+            Order::Hold { volumes: self.plan.held(), limit_s: STOP_WAIT_S.saturating_add(grace_s.max().unwrap_or(0)) };
+        // The target first: if it refuses, no task has stopped.
+        self.agents.ask(target, order.clone()).await?;
+        if !running.is_empty() {
+            self.agents.tell(&format!("stopping {}", slot_names(running)));
+        }
+        self.agents.ask(source, order).await?;
+        self.check_plan()
+    }
+
+    /// Seals the source, and gives the target's volumes their data. `copied`: those that have arrived in this run.
+    async fn commit(&mut self, copied: Vec<String>) -> Result<()> {
+        let (tables, [source, target]) = (self.shared.snapshot(), self.nodes());
+        let seal = |name: String| {
+            let stamp = self.sealed(&name).unwrap_or_else(|| tables.volumes.machines.next_stamp(&name, now_unix_ms()));
+            let slots = self.plan.volumes.get(&name).cloned().unwrap_or_default();
+            (name, Seal { to: self.plan.to, stamp, slots })
+        };
+        let seals: BTreeMap<_, _> = self.plan.held().into_iter().map(seal).collect();
+        let stamps = copied.into_iter().map(|name| (name.clone(), seals.get(&name).map(|seal| seal.stamp))).collect();
+        self.agents.ask(source, Order::Seal(seals.clone())).await?;
+        self.agents.ask(target, Order::Commit(stamps)).await?;
+        // The stamps of the choices have to be later than these news.
+        let has_heard = |tables: &Tables| {
+            let machines = &tables.volumes.machines;
+            seals.iter().all(|(name, seal)| {
+                machines.seal(source.0, name) == Some(seal)
+                    && machines.volume(target.0, name).is_some_and(|one| one.missing.is_none())
+            })
+        };
+        ensure!(
+            becomes(self.shared, NEWS_WAIT, has_heard).await,
+            "this node has not heard of the seal and of the new copy"
+        );
+        self.check_plan()
+    }
+
+    async fn carry_out(&mut self, daemon: &dyn Daemon, running: &[Slot]) -> Result<()> {
+        let lacking = self.check().await?;
+        let copied = async {
+            self.hold(running).await?;
+            for (name, measure) in lacking.clone() {
+                self.agents.copy(self.nodes(), &name, measure).await?;
+            }
+            self.check_plan()
+        };
+        copied.await.with_context(|| format!("the data stays on {}", self.args.from))?;
+        let decided = async {
+            self.commit(lacking.into_keys().collect()).await?;
+            write(daemon, &self.plan.choices(&self.shared.snapshot().volumes.machines)).await
+        };
+        decided.await.context("the move is not finished, and its tasks may wait: run the same command again")
+    }
+}
+
+/// Moves volumes. Returns what the command prints at its end.
+///
+/// # Errors
+/// The move is refused or interrupted. The error says where the data is.
+pub(crate) async fn run(
+    (daemon, shared): (&dyn Daemon, &SharedTables),
+    agents: &mut impl Agents,
+    args: &MoveArgs,
+) -> Result<Vec<String>> {
+    let (MoveArgs { from, to, .. }, (plan, running)) = (args, Plan::new(&shared.snapshot(), args)?);
+    let names = plan.held();
+    if !names.is_empty() {
+        let done = Move { shared, agents, args, plan: plan.clone() }.carry_out(daemon, &running).await;
+        agents.close();
+        done?;
+        becomes(shared, NEWS_WAIT, |tables| names.iter().all(|name| tables.volumes.machines.is_left(plan.from, name)))
+            .await;
+    }
+    let given_up = write(daemon, &plan.left_copies(&shared.snapshot().volumes.machines)).await;
+    given_up.with_context(|| {
+        format!("the data is on {to}, but the old copy is not given up: run the same command again")
+    })?;
+    if names.is_empty() {
+        let named = args.volumes.iter().map(|name| format!("{name} is on {to} already."));
+        return Ok(named.chain(args.volumes.is_empty().then(|| format!("No slot has its data on {from}."))).collect());
+    }
+    // A reader may follow the copy of another slot.
+    let place = |tables: &Tables, slot: &Slot| {
+        let mut tasks = tables.tasks().iter().filter(|task| task.node != plan.from && is_of(task, slot));
+        tasks.find(|task| task.record.state == State::Running).map(|task| task.node)
+    };
+    if !running.is_empty() {
+        agents.tell(&format!("starting {}", slot_names(&running)));
+        becomes(shared, START_WAIT, |tables| running.iter().all(|slot| place(tables, slot).is_some())).await;
+    }
+    let tables = shared.snapshot();
+    let of_slot = |slot @ (service, number): &Slot| match place(&tables, slot) {
+        Some(node) if node == plan.to => format!("{service}.{number} runs there."),
+        Some(node) => format!("{service}.{number} runs on {}.", tables.host_name(node)),
+        None => format!("{service}.{number} does not run yet: see 'gossipctl service ps {service}'."),
+    };
+    let of_volumes = names.iter().map(|name| format!("{name} is on {to}. {from} keeps its old copy."));
+    Ok(of_volumes.chain(running.iter().map(of_slot)).collect())
+}

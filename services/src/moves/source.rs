@@ -1,0 +1,57 @@
+//! The source of a move.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::task::spawn_blocking;
+
+use super::{Session, stream};
+use crate::engine::api::Engine as _;
+use crate::engine::volumes::PlainVolume;
+use crate::host::archive::pack::{Survey, survey};
+use crate::host::link::Link;
+use crate::model::volumes::orders::{Measure, Report};
+use crate::model::volumes::seal::Seal;
+
+async fn survey_of(folder: PathBuf) -> Result<Survey> {
+    spawn_blocking(move || survey(&folder)).await?
+}
+
+impl Session {
+    /// A volume to which no container can write. `but_tasks`: the hold will stop tasks.
+    async fn unwritten(&self, name: &str, but_tasks: bool) -> Result<PlainVolume> {
+        let mounters = self.docker.mounters(name).await?;
+        if let Some(writer) = mounters.iter().find(|one| one.may_write && !(but_tasks && one.is_task)) {
+            bail!("container {0} can write to volume {name}: stop it first with 'docker stop {0}'", writer.name);
+        }
+        self.docker.plain_volume(name).await?.with_context(|| format!("the Docker Engine has no volume {name}"))
+    }
+
+    pub(super) async fn measure(&self, names: Vec<String>) -> Result<Report> {
+        let mut volumes = BTreeMap::new();
+        for name in names {
+            let PlainVolume { data, labels } = self.unwritten(&name, true).await?;
+            volumes.insert(name, Measure { bytes: survey_of(data).await?.bytes, labels });
+        }
+        Ok(Report::Measured { volumes, root: self.docker.root_of_containers().await? })
+    }
+
+    pub(super) async fn send(&mut self, name: String, link: &Link) -> Result<Report> {
+        self.hold()?;
+        let (data, frames) = (self.unwritten(&name, false).await?.data, link.outgoing.clone());
+        self.sent.insert(name, survey_of(data.clone()).await?.fingerprint);
+        Ok(Report::Sent(spawn_blocking(move || stream::send(&data, frames)).await??))
+    }
+
+    pub(super) async fn seal(&self, seals: BTreeMap<String, Seal>) -> Result<()> {
+        for (name, fingerprint) in &self.sent {
+            let now = survey_of(self.unwritten(name, false).await?.data).await?;
+            ensure!(
+                now.fingerprint == *fingerprint,
+                "a program has changed volume {name} during the copy: stop that program"
+            );
+        }
+        self.hold()?.seal(seals).await
+    }
+}

@@ -1,0 +1,126 @@
+//! Where the target of a move keeps data until all of it is there. No volume ever has a part of it.
+//!
+//! ```text
+//! volumes/NAME/_data               the volume, which is empty until `tree` takes its place
+//! volumes/NAME/gossipd-move/tree   what has arrived
+//! volumes/NAME/gossipd-move/seal   the stamp of the seal. Without `tree`, it says that `_data` has all data of the sealed copy
+//! ```
+//! The engine ignores the folder, and removes it with the volume. The kernel renames a folder only onto an empty folder.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::host::files::write_file;
+use crate::model::volumes::orders::Content;
+
+const FOLDER: &str = "gossipd-move";
+const TREE: &str = "tree";
+const SEAL: &str = "seal";
+
+/// What the volume with this folder has. `stamp`: that of the seal on the source.
+pub(super) fn content(data: &Path, stamp: Option<u64>) -> Result<Content> {
+    let (folder, shown) = (data.with_file_name(FOLDER), || format!("cannot read {}", data.display()));
+    let committed = fs::read_to_string(folder.join(SEAL)).ok().and_then(|text| text.parse().ok());
+    Ok(if stamp.is_some() && committed == stamp && !folder.join(TREE).try_exists().with_context(shown)? {
+        Content::Copy
+    } else if fs::read_dir(data).with_context(shown)?.next().is_some() {
+        Content::Other
+    } else {
+        Content::Nothing
+    })
+}
+
+/// Dropping it deletes the data that is not committed.
+#[derive(Debug)]
+pub(super) struct Staging {
+    data: PathBuf,
+    folder: PathBuf,
+}
+
+impl Staging {
+    /// Deletes what an earlier move has left beside the volume with this folder.
+    pub(super) fn begin(data: PathBuf) -> Result<Self> {
+        ensure!(content(&data, None)? == Content::Nothing, "it has data already");
+        let staging = Self { folder: data.with_file_name(FOLDER), data };
+        let created = staging.clear().and_then(|()| DirBuilder::new().mode(0o700).create(&staging.folder));
+        created.with_context(|| format!("cannot create {}", staging.folder.display()))?;
+        Ok(staging)
+    }
+
+    /// The stamp goes first: without the tree, it would speak for the volume.
+    fn clear(&self) -> io::Result<()> {
+        let done = |done: io::Result<()>| {
+            done.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+        };
+        done(fs::remove_file(self.folder.join(SEAL)).and_then(|()| File::open(&self.folder)?.sync_all()))?;
+        done(fs::remove_dir_all(&self.folder))
+    }
+
+    pub(super) fn tree(&self) -> PathBuf {
+        self.folder.join(TREE)
+    }
+
+    /// Returns when the tree is on the disk.
+    pub(super) fn sync(&self) -> Result<()> {
+        rustix::fs::syncfs(File::open(&self.folder)?).context("cannot sync the disk")
+    }
+
+    /// Makes the tree the content of the volume. `stamp`: that of the seal, if slots have their data there.
+    pub(super) fn commit(self, stamp: Option<u64>) -> Result<()> {
+        if let Some(stamp) = stamp {
+            write_file(&self.folder.join(SEAL), stamp.to_string().as_bytes())?;
+        }
+        fs::rename(self.tree(), &self.data).with_context(|| format!("cannot replace {}", self.data.display()))?;
+        self.sync()
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        if self.tree().exists()
+            && let Err(error) = self.clear()
+        {
+            tracing::warn!("cannot delete {}: {error}", self.folder.display());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+
+    fn with_row(data: &Path) -> Staging {
+        let staging = Staging::begin(data.to_owned()).unwrap();
+        fs::create_dir(staging.tree()).and_then(|()| fs::write(staging.tree().join("row"), "1")).unwrap();
+        staging
+    }
+
+    #[test]
+    fn volume_has_all_data_of_its_seal_or_nothing_and_other_data_is_never_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("_data");
+        fs::create_dir(&data).unwrap();
+        let found = || [Some(7), Some(8), None].map(|stamp| content(&data, stamp).unwrap());
+
+        // The agent is killed just before the rename.
+        let killed = with_row(&data);
+        fs::write(killed.folder.join(SEAL), "7").unwrap();
+        let _killed = std::mem::ManuallyDrop::new(killed);
+        assert_eq!(found(), [Content::Nothing; 3]);
+
+        let staging = with_row(&data);
+        fs::write(data.join("other"), "2").unwrap();
+        assert!(staging.commit(Some(7)).is_err() && Staging::begin(data.clone()).is_err());
+        assert_eq!((found(), dir.path().join(FOLDER).exists()), ([Content::Other; 3], false));
+
+        fs::remove_file(data.join("other")).unwrap();
+        with_row(&data).commit(Some(7)).unwrap();
+        assert_eq!((found(), data.join("row").exists()), ([Content::Copy, Content::Other, Content::Other], true));
+    }
+}

@@ -1,0 +1,96 @@
+//! The target of a move.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::staging::{Staging, content};
+use super::{Session, stream};
+use crate::cluster::Tables;
+use crate::engine::api::Engine as _;
+use crate::host::link::{Frame, Link};
+use crate::model::volumes::orders::{Content, Order, Report};
+
+/// How long the seal of the source may take to arrive.
+const SEAL_WAIT: Duration = Duration::from_secs(15);
+/// Frames that wait for the disk, at most.
+const FRAMES_MAX: usize = 4;
+
+impl Session {
+    /// A running container would keep the empty folder that the data replaces.
+    async fn check_unused(&self, name: &str) -> Result<()> {
+        match self.docker.mounters(name).await?.first() {
+            Some(user) => bail!("container {} uses the volume {name} of this machine: stop it first", user.name),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn check(&self, stamps: BTreeMap<String, Option<u64>>) -> Result<Report> {
+        let mut volumes = BTreeMap::new();
+        for (name, stamp) in stamps {
+            let volume = self.docker.plain_volume(&name).await?;
+            let found = volume.map_or(Ok(Content::Nothing), |volume| content(&volume.data, stamp))?;
+            if found == Content::Nothing {
+                self.check_unused(&name).await?;
+            }
+            volumes.insert(name, found);
+        }
+        let disk = rustix::fs::statvfs(self.docker.volumes_folder().await?).context("the folder of the volumes")?;
+        let (free_bytes, root) = (disk.f_bavail.saturating_mul(disk.f_frsize), self.docker.root_of_containers().await?);
+        Ok(Report::Checked { volumes, free_bytes, root })
+    }
+
+    pub(super) async fn receive(
+        &mut self,
+        name: String,
+        labels: &BTreeMap<String, String>,
+        link: &mut Link,
+    ) -> Result<()> {
+        let (hold, data) = (self.hold()?, self.docker.create_volume(&name, labels).await?.data);
+        let (frames, arriving) = mpsc::channel(FRAMES_MAX);
+        let unpacked = spawn_blocking(move || {
+            let _hold = hold;
+            let staging = Staging::begin(data)?;
+            let sum = stream::receive(arriving, &staging.tree())?;
+            staging.sync()?;
+            anyhow::Ok((staging, sum))
+        });
+        let last = loop {
+            match link.incoming.recv().await.context("the command has ended")? {
+                Frame::Message(order) => break serde_json::from_slice(&order).ok(),
+                Frame::Data(bytes) => {
+                    if frames.send(bytes).await.is_err() {
+                        break None;
+                    }
+                }
+            }
+        };
+        drop(frames);
+        let (staging, sum) = unpacked.await?.with_context(|| format!("volume {name}"))?;
+        self.received.insert(name.clone(), staging);
+        ensure!(last == Some(Order::End(sum)), "the data of volume {name} has changed on its way");
+        Ok(())
+    }
+
+    pub(super) async fn commit(&mut self, stamps: BTreeMap<String, Option<u64>>) -> Result<()> {
+        // The seal keeps tasks from the data, also when the hold has ended.
+        let is_sealed = |tables: &Tables| {
+            let is_sealed =
+                |name| tables.own().is_some_and(|own| tables.volumes.machines.awaits_decision(own.id, name));
+            stamps.iter().all(|(name, stamp)| stamp.is_none() || is_sealed(name))
+        };
+        let has_heard = timeout(SEAL_WAIT, self.tables.changes().wait_for(|tables| is_sealed(tables))).await.is_ok();
+        ensure!(has_heard, "this node does not hear the source");
+        for (name, stamp) in stamps {
+            self.check_unused(&name).await?;
+            let (staging, hold) = (self.received.remove(&name).context("a volume has not arrived")?, self.hold()?);
+            let committed = spawn_blocking(move || (staging.commit(stamp), hold).0).await?;
+            committed.with_context(|| format!("volume {name}"))?;
+        }
+        Ok(())
+    }
+}
