@@ -89,7 +89,7 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
     if let Some(call) = line.strip_prefix(&[TWO_WAY_MARK]) {
         match serde_json::from_slice(call)? {
             // A client that hangs up ends its request.
-            TwoWayCall::Container { .. } => {}
+            TwoWayCall::Container { id, user } => _ = api.serve_container(stream, &id, &user).await,
             TwoWayCall::Move(()) => moves::serve(Link::new(stream), api.docker, api.tables, api.local.holds).await,
         }
         return Ok(());

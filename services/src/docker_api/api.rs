@@ -8,6 +8,7 @@ use gossipd::record::Role;
 use super::events::Events;
 use super::http::Request;
 use super::refusal::{Refusal, refuse};
+use super::remote::manager::Execs;
 use crate::attached::OwnAttached;
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
@@ -29,6 +30,7 @@ pub(crate) struct Api {
     pub(crate) blobs: Blobs,
     pub(crate) events: Events,
     pub(crate) attached: OwnAttached,
+    pub(crate) execs: Execs,
     /// The options of this agent for the addresses of tasks, and for the tunnels.
     pub(crate) pool: Pool,
     pub(crate) data_path_port: u16,
@@ -65,6 +67,7 @@ impl Api {
             blobs,
             events,
             attached,
+            execs: Execs::default(),
             pool: Pool::TASKS,
             data_path_port: DATA_PATH_PORT,
             is_readonly,

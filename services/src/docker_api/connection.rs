@@ -69,6 +69,11 @@ pub(super) async fn serve(stream: UnixStream, api: Api) -> io::Result<()> {
     if request.path == "/events" && request.method == "GET" {
         return events::serve(stream, &request, api).await;
     }
+    match api.find_remote(&request).await {
+        Some(Ok(remote)) => return api.serve_remote(stream, (&head, &request), (remote, caller.uid())).await,
+        Some(Err(refusal)) => return reply_to(stream, &request, Err(refusal)).await,
+        None => {}
+    }
     if request.path.starts_with("/containers/") {
         return serve_containers(stream, &head, request, api).await;
     }
@@ -168,8 +173,7 @@ async fn forward(mut client: BufReader<UnixStream>, head: &Head, body: Vec<u8>, 
     }
     // A body that was read here goes on in one piece.
     if !body.is_empty() {
-        head.headers.remove("transfer-encoding");
-        head.headers.set("Content-Length", &body.len().to_string());
+        head.set_body_length(body.len());
     }
     let mut engine = BufReader::new(engine);
     engine.write_all(head.text().as_bytes()).await?;

@@ -56,6 +56,11 @@ impl Request {
         Self { query, ..Self::default() }
     }
 
+    /// `/v1.41`, or nothing.
+    pub(super) fn version_prefix(&self) -> &str {
+        self.target.strip_suffix(without_version(&self.target)).unwrap_or_default()
+    }
+
     /// A parameter of the query.
     pub(super) fn parameter(&self, name: &str) -> Option<&str> {
         self.query.get(name).map(String::as_str)
@@ -163,14 +168,18 @@ pub(super) fn has_dot_segment(path: &str) -> bool {
     path.split('/').any(|segment| matches!(segment, "." | ".."))
 }
 
+/// A whole answer.
+pub(super) fn answer_text(status: u16, body: &Value) -> String {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    format!(
+        "HTTP/1.1 {status} -\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    )
+}
+
 /// Answers a request, and closes the connection.
 pub(super) async fn answer(mut stream: BufReader<UnixStream>, status: u16, body: &Value) -> io::Result<()> {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let head = format!(
-        "HTTP/1.1 {status} -\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
-        body.len()
-    );
-    stream.write_all((head + &body).as_bytes()).await?;
+    stream.write_all(answer_text(status, body).as_bytes()).await?;
     stream.shutdown().await
 }
 

@@ -10,6 +10,7 @@
 //! | [`nodes`] | `/info`, `/swarm`, `/nodes` |
 //! | [`services`] | `/services`, `/tasks` |
 //! | [`logs`] | `service logs`, from all nodes |
+//! | [`remote`] | `exec`, `cp`, `top`, `stats` and `inspect` for tasks on other nodes |
 //! | [`agents`] | what agents ask each other |
 //! | [`attach`], [`containers`] | containers in overlay networks: requests for them, and how clients see them |
 //! | [`networks`], [`prune`], [`files`] | overlay networks; configs and secrets |
@@ -35,6 +36,7 @@ mod networks;
 pub(crate) mod nodes;
 mod prune;
 mod refusal;
+mod remote;
 mod routes;
 mod services;
 

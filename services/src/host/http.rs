@@ -139,6 +139,12 @@ impl Head {
         self.headers.after(&format!("{} {} HTTP/1.{}", self.method, self.target, self.version))
     }
 
+    /// The body follows in one piece.
+    pub(crate) fn set_body_length(&mut self, bytes: usize) {
+        self.headers.remove("transfer-encoding");
+        self.headers.set("Content-Length", &bytes.to_string());
+    }
+
     /// Reads the body, also one in chunks.
     ///
     /// # Errors

@@ -55,6 +55,7 @@ mod near;
 mod package;
 mod real_hosts;
 mod released;
+mod remote;
 mod rolling;
 mod secrets;
 mod separation;

@@ -1,0 +1,126 @@
+//! `docker exec`, `cp`, `top`, `stats` and `inspect` for a task on another node.
+
+use crate::cluster::{present_programs, wait_for};
+use crate::machines::Machine;
+use crate::three_hosts::{on_three_machines, wait_for_replicas};
+
+/// Starts the service `web` on the second machine. Returns the name of its task, and the id of its container.
+fn start_web(machines: &[Machine<'_>]) -> (String, String) {
+    let options = "--detach --name web --constraint node.hostname==swarm2 --stop-signal KILL";
+    machines[0].swarm.docker(&format!("service create {options} small sleep 1000"));
+    wait_for_replicas(&machines[0].swarm, "web", "1/1");
+    let listed = machines[1].engine.run("ps --no-trunc --format '{{.Names}} {{.ID}}'");
+    let (name, id) = listed.trim().split_once(' ').unwrap();
+    (name.to_owned(), id.to_owned())
+}
+
+/// The output and the exit code of a command, in which `docker` is the client on the agent's socket.
+fn run(machine: &Machine<'_>, line: &str) -> String {
+    machine.sh(&format!("({}; echo exit $?)", line.replace("docker ", &format!("{} ", machine.swarm.command()))))
+}
+
+#[test]
+fn commands_for_a_task_on_another_node_give_what_they_give_on_its_own_node() {
+    on_three_machines(present_programs(), |machines| {
+        let (name, id) = start_web(machines);
+        let copied = machines[0].host.dir.join("copied").display().to_string();
+        let cases = [
+            ("docker exec TASK /bin/sh -c 'echo out; exit 7'", "out\nexit 7"),
+            ("docker exec TASK /bin/sh -c 'echo error >&2' 2>&1 >/dev/null", "error\nexit 0"),
+            ("docker exec -e A=b -u 5:6 -w /bin TASK /bin/sh -c 'echo $A $PWD; /bin/busybox id -g'", "b /bin\n6\n"),
+            ("docker exec TASK /missing", "exit 12"),
+            ("head -c 100000000 /dev/zero | docker exec -i TASK /bin/busybox wc -c", "100000000\nexit 0"),
+            ("docker exec TASK /bin/busybox head -c 20000000 /dev/zero | (sleep 1; wc -c)", "20000000\nexit 0"),
+            (
+                r#"script -qec "stty rows 41 cols 97; docker exec -t TASK /bin/sh -c 'until /bin/busybox stty size 2>&1 | /bin/busybox grep 41; do :; done'" /dev/null"#,
+                "41 97",
+            ),
+            (
+                r#"(until docker top TASK | grep -q 'sleep 99'; do :; done; printf '\003') | script -qec "docker exec -it TASK /bin/sh -c 'trap \"exit 9\" INT; /bin/busybox sleep 99'" /dev/null >/dev/null"#,
+                "exit 9",
+            ),
+            (
+                &format!(
+                    "docker cp /etc/passwd TASK:/sent && docker cp TASK:/sent {copied} && cmp /etc/passwd {copied}"
+                ),
+                "exit 0",
+            ),
+            ("docker cp TASK:/missing - 2>&1 | grep -ci 'no such\\|not find'", "1\nexit 0"),
+            ("docker top TASK | grep -c 'sleep 1000'", "1\nexit 0"),
+            ("docker stats --no-stream --format '{{.Name}}' TASK", &name),
+            ("docker inspect --format '{{.Id}} {{.State.Status}}' TASK", &format!("{id} running")),
+        ];
+        let references = ["web.1", &name, &id, &id[..12]].into_iter().cycle();
+        for ((line, expected), reference) in cases.into_iter().zip(references) {
+            let local = run(&machines[1], &line.replace("TASK", &name));
+            assert!(local.contains(expected), "{line}: {local}");
+            assert_eq!(run(&machines[0], &line.replace("TASK", reference)), local, "{line} with {reference}");
+        }
+        assert_eq!(run(&machines[1], "docker exec web.1 /bin/busybox true"), "exit 0\n");
+        for machine in &machines[..2] {
+            let log = std::fs::read_to_string(machine.host.log("agent.log")).unwrap();
+            assert!(log.contains(&format!("runs \"/bin/sh\" in task {name}")) && !log.contains("echo out"), "{log}");
+        }
+    });
+}
+
+#[test]
+fn local_container_comes_first_and_a_lost_connection_or_a_missing_right_is_no_success() {
+    on_three_machines(present_programs(), |machines| {
+        let (name, id) = start_web(machines);
+        let refused = |machine: &Machine<'_>, line: &str, words: &str| {
+            let output = run(machine, line);
+            assert!(output.contains(words) && !output.contains("exit 0"), "{line}: {output}");
+        };
+        refused(&machines[0], &format!("docker exec {} /bin/sh", &id[..11]), "No such container");
+        refused(&machines[0], "docker exec --privileged web.1 /bin/sh", "--privileged works only");
+        refused(&machines[0], &format!("docker kill {name}"), "No such container");
+        machines[2].engine.run("run --detach --network none --name web.1 --env WHERE=local small sleep 1000");
+        assert_eq!(run(&machines[2], "docker exec web.1 /bin/sh -c 'echo $WHERE'"), "local\nexit 0\n");
+        machines[2].engine.run("rm --force web.1");
+
+        // Clients that are killed give their slots back, although their programs run on.
+        let pids = machines[0].host.dir.join("pids").display().to_string();
+        run(
+            &machines[0],
+            &format!(
+                "for n in $(seq 16); do docker exec web.1 /bin/busybox sleep 666 >/dev/null 2>&1 & echo $! >>{pids}; done"
+            ),
+        );
+        let attempt = format!("{} exec web.1 /bin/busybox echo admitted", machines[0].swarm.command());
+        wait_for("16 programs", || {
+            let count = machines[1].sh(&format!("{} top {name} | grep -c 'sleep 666'", machines[1].swarm.command()));
+            if count.trim() == "16" { Ok(()) } else { Err(count) }
+        });
+        assert!(machines[0].sh(&attempt).contains("16 terminals and transfers"));
+        machines[0].sh(&format!("kill -s KILL $(cat {pids})"));
+        machines[0].wait_for_text(&attempt, "admitted");
+
+        // The daemon is back when the client asks for the exit code, and the program still runs.
+        let result = machines[0].host.dir.join("result").display().to_string();
+        run(&machines[0], &format!("(docker exec web.1 /bin/busybox sleep 77 || echo exit $?) >{result} 2>&1 & true"));
+        machines[0].wait_for_text(&format!("{} top web.1", machines[0].swarm.command()), "sleep 77");
+        machines[1].restart_daemon();
+        machines[0].wait_for_text(&format!("cat {result}"), "exit 255");
+
+        machines[1].engine.run("volume create data");
+        machines[0].host.ctl("node demote swarm3");
+        wait_for("a worker's refusal", || {
+            let output = run(&machines[2], &format!("docker exec {name} /bin/busybox true"));
+            if output.contains("No such container") { Ok(()) } else { Err(output) }
+        });
+        machines[2]
+            .wait_for_text("gossipctl service volume move --from swarm2 --to swarm3 data", "not a swarm manager");
+
+        machines[0].wait_for_text(&format!("{} top web.1", machines[0].swarm.command()), "sleep 77");
+        run(&machines[0], &format!("(docker exec web.1 /bin/busybox sleep 88 || echo exit $?) >{result} 2>&1 & true"));
+        machines[0].wait_for_text(&format!("{} top web.1", machines[0].swarm.command()), "sleep 88");
+        machines[1]
+            .host
+            .namespace
+            .sh("nft 'add table ip gone; add chain ip gone out { type filter hook output priority 0; policy drop; }'")
+            .unwrap();
+        machines[0].wait_for_text(&format!("cat {result}"), "exit 255");
+        refused(&machines[0], "docker exec web.1 /bin/sh", "on swarm2, which is down");
+    });
+}
