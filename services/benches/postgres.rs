@@ -1,15 +1,17 @@
 //! Whether PostgreSQL keeps all rows that it has confirmed, while its service is updated, its node is drained, the agents and the
-//! engines are restarted, its container is killed, and its machine loses power.
+//! engines are restarted, its container is killed, and its machine loses power. And while its volume moves between two hosts, and a part of
+//! each move is killed.
 //!
 //! Hosts in network namespaces, each with a Docker Engine. The data is in a folder that all hosts share, or in a named volume. Two clients write
 //! without a pause, and keep their connections as long as they can. Prints the figures of `docs/benchmarks.md`:
 //!
 //! ```console
-//! # cargo test --workspace --bench postgres
+//! # cargo test --workspace --bench postgres [-- moves]
 //! ```
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "benchmark")]
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 use std::path::Path;
@@ -32,6 +34,9 @@ const PORT: u16 = 15432;
 const UPDATES: usize = 20;
 /// Rollbacks, drains, kills of the agent, restarts of Docker, crashes and reboots: so many of each.
 const OTHERS: usize = 5;
+/// Moves in each direction, and the latest moment of a kill in a move.
+const MOVES: usize = 10;
+const KILL_MS_MAX: u64 = 2_500;
 
 /// The rows that a client has got confirmed.
 #[derive(Default)]
@@ -112,6 +117,8 @@ enum Place {
     Bound,
     Folder,
     Volume,
+    /// A volume that moves.
+    Moving,
 }
 
 /// Creates the database on the second host, and the service. `data`: a folder for it.
@@ -122,7 +129,11 @@ fn create_service(machines: &[Machine<'_>], place: Place, data: &Path) {
     let read_only = |from: &str, to: &str| format!("--mount type=bind,src={from},dst={to},readonly");
     let mounts =
         [read_only("/usr", "/usr"), read_only("/usr/lib", "/lib"), read_only("/usr/lib64", "/lib64")].join(" ");
-    let source = if place == Place::Volume { "src=pg".to_owned() } else { format!("type=bind,src={}", data.display()) };
+    let source = match place {
+        Place::Volume => "src=pg".to_owned(),
+        Place::Moving => "src=moving".to_owned(),
+        Place::Bound | Place::Folder => format!("type=bind,src={}", data.display()),
+    };
     let mounts = format!("{mounts} --mount {source},dst=/data");
     let run =
         |user: u32, command: &str| machines[1].engine.run(&format!("run --rm --user {user} {mounts} base {command}"));
@@ -167,6 +178,44 @@ fn disturb(machines: &mut [Machine<'_>], writers: &[Arc<Confirmed>], place: Plac
     });
 }
 
+/// Moves the volume between the second and the third host. Each first attempt loses one of its parts.
+fn move_there_and_back(machines: &mut [Machine<'_>], writers: &[Arc<Confirmed>]) {
+    for round in 0..2 * MOVES {
+        let from = wait_until_written(machines, writers, &[]);
+        let (to, last) = (3 - from, containers(machines));
+        machines[to].sh(&format!("{} volume rm moving", machines[to].swarm.command()));
+        let line = format!(
+            "gossipctl service volume move --from {} --to {} moving",
+            machines[from].name(),
+            machines[to].name()
+        );
+        let (pid, log) = (machines[0].host.dir.join("move.pid"), machines[0].host.dir.join("move.log"));
+        machines[0].sh(&format!("({line} >{} 2>&1 & echo $! >{})", log.display(), pid.display()));
+        let pause = Duration::from_millis(RandomState::new().hash_one(round) % KILL_MS_MAX);
+        thread::sleep(pause);
+        let victim = ["command", "agent", "daemon", "machine"][round % 4];
+        let host = [from, to][round / 4 % 2];
+        match victim {
+            "command" => _ = machines[0].sh(&format!("kill -s KILL $(cat {})", pid.display())),
+            "agent" => machines[host].swarm.restart(),
+            "daemon" => machines[host].restart_daemon(),
+            _ => {
+                machines[host].power_off();
+                machines[host].boot();
+            }
+        }
+        let again = machines[0].wait_for_text(&format!("{line} 2>&1 && echo succeeded"), "succeeded");
+        assert_eq!(wait_until_written(machines, writers, &last), to);
+        let side = if host == from { "source" } else { "target" };
+        let first = fs::read_to_string(log).unwrap();
+        println!(
+            "{victim} ({side}) after {pause:?}: {:?}, then {:?}",
+            first.lines().last(),
+            again.lines().rev().nth(1)
+        );
+    }
+}
+
 /// Prints what happens to the rows of a server.
 fn run(dir: &Path, (name, place): (&str, Place), client: &Namespace, machines: &mut [Machine<'_>]) {
     let data = dir.join("data");
@@ -188,7 +237,11 @@ fn run(dir: &Path, (name, place): (&str, Place), client: &Namespace, machines: &
         for (number, writer) in (1..).zip(&writers) {
             scope.spawn(move || write(client, number, writer));
         }
-        disturb(machines, &writers, place);
+        if place == Place::Moving {
+            move_there_and_back(machines, &writers)
+        } else {
+            disturb(machines, &writers, place)
+        }
     });
     let text = wait_for("all rows", || ask("select i from t"));
     let found: BTreeSet<u64> = text.lines().map(|line| line.parse().unwrap()).collect();
@@ -228,7 +281,10 @@ fn main() {
         ("on a named volume", Place::Volume),
         ("on a folder that all nodes share", Place::Folder),
         ("bound to its node", Place::Bound),
+        ("on a volume that moves", Place::Moving),
     ] {
-        run(dir.path(), place, &cluster.client, &mut machines);
+        if place.1 == Place::Moving || !std::env::args().any(|word| word == "moves") {
+            run(dir.path(), place, &cluster.client, &mut machines);
+        }
     }
 }

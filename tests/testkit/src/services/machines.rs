@@ -10,7 +10,7 @@ pub struct Machine<'a> {
     pub swarm: Swarm<'a>,
     pub engine: Engine<'a>,
     pub host: &'a Host,
-    daemon: Option<Running>,
+    pub daemon: Option<Running>,
 }
 
 impl<'a> Machine<'a> {
