@@ -7,6 +7,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tempfile::TempDir;
 use testkit::web::Program;
 
@@ -85,9 +87,12 @@ pub(crate) struct Place {
 impl Node {
     /// Sends SIGKILL. Returns the node's name.
     pub(crate) fn kill(&self) -> String {
-        let pid = nix::unistd::Pid::from_raw(i32::try_from(self.pid()).unwrap());
-        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
+        self.signal(Signal::SIGKILL);
         self.name.clone()
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(i32::try_from(self.pid()).unwrap()), signal).unwrap();
     }
 
     /// Leaves the cluster. Returns the node's name.
@@ -203,6 +208,23 @@ impl Cluster {
     /// Starts one more node, which has not joined yet. Its reports are not read.
     pub(crate) fn start_another(&mut self) -> Node {
         self.start(None)
+    }
+
+    /// Stops a gossipd in order, and starts it again. Its reports are not read any more.
+    pub(crate) fn restart(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        node.signal(Signal::SIGTERM);
+        let child = node.child.as_mut().unwrap();
+        // `wait` would close the pipe.
+        let _input = child.stdin.take();
+        child.wait().unwrap();
+        *child = gossipd::daemon(&node.name, &node.place).spawn().unwrap();
+        gossipd::ready(child, &node.place);
+    }
+
+    /// Takes the reports, and counts those of failed nodes.
+    pub(crate) fn failures(&self) -> usize {
+        self.reports.try_iter().filter(|(.., event)| matches!(event, Event::Failed(_))).count()
     }
 
     /// Joins a node. Returns its name.

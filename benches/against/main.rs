@@ -9,6 +9,8 @@
 //! cargo bench --bench against -- --programs target/dist
 //! ```
 //!
+//! With `--restarts 20`, it measures only the traffic of gossipd's [`restarts`].
+//!
 //! # Setup
 //! - Real daemons, release builds, each with its own address in 127.0.0.0/8, in a separate network namespace.
 //! - Both use their profile `lan` and encryption.
@@ -50,6 +52,7 @@ mod cluster;
 mod figures;
 mod gossipd;
 mod machine;
+mod restarts;
 mod serf;
 
 use std::path::PathBuf;
@@ -76,6 +79,7 @@ struct Options {
     idle: Duration,
     systems: Vec<System>,
     programs: Option<PathBuf>,
+    restarts: Option<usize>,
 }
 
 impl Options {
@@ -87,6 +91,7 @@ impl Options {
             idle: Duration::from_secs(30),
             systems: vec![System::Gossipd, System::Serf],
             programs: None,
+            restarts: None,
         };
         let mut words = std::env::args().skip(1).filter(|word| word != "--bench");
         while let Some(word) = words.next() {
@@ -101,11 +106,19 @@ impl Options {
                         vec![System::named(&value).ok_or(format!("--only {value}: expected gossipd or serf"))?]
                 }
                 "--programs" => options.programs = Some(PathBuf::from(value)),
-                _ => return Err(format!("{word}: expected --nodes, --rounds, --idle, --only or --programs")),
+                "--restarts" => options.restarts = Some(number(&value)?),
+                _ => {
+                    return Err(format!(
+                        "{word}: expected --nodes, --rounds, --idle, --only, --programs or --restarts"
+                    ));
+                }
             }
         }
         if options.nodes.iter().any(|nodes| !(2..=100).contains(nodes)) {
             return Err("--nodes: expected 2 to 100".to_owned());
+        }
+        if options.restarts.is_some_and(|count| options.nodes.iter().any(|nodes| !(1..*nodes).contains(&count))) {
+            return Err("--restarts: expected at least 1, and fewer than --nodes".to_owned());
         }
         Ok(options)
     }
@@ -134,6 +147,10 @@ fn main() {
         println!("no network namespace, traffic is not measured: {why}");
     }
     for nodes in &options.nodes {
+        if let Some(count) = options.restarts {
+            restarts::measure(*nodes, count, &namespace);
+            continue;
+        }
         let rows = measure(*nodes, &options, &namespace);
         println!("\n{}", figures::table(*nodes, &options.systems, &rows));
     }
