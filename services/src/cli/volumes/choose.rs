@@ -15,7 +15,7 @@ use crate::model::fields::check_name;
 use crate::model::service::Mode;
 use crate::model::volumes::known::{Presence, register_name};
 use crate::model::volumes::lines::{Fate, Record};
-use crate::model::volumes::machine::Use;
+use crate::model::volumes::machine::{Use, Volume};
 use crate::model::volumes::seal::Slot;
 use crate::planner::homes::Volumes;
 use crate::planner::service::{Version, slots, volumes};
@@ -39,8 +39,10 @@ impl<'a> Chosen<'a> {
         let (machines, mut nodes) = (&tables.volumes.machines, BTreeSet::new());
         for name in names {
             let node = find(machines, reference, name)?;
+            // A copy that is missing may have been planned on another disk.
+            let is_there = |volume: &Volume| volume.missing.map_or(!volume.is_planned, |missing| missing.has_namesake);
             ensure!(
-                machines.volume(node, name).is_some_and(|volume| volume.is_listed() && !volume.is_planned),
+                machines.volume(node, name).is_some_and(is_there),
                 "the Docker Engine of {reference} has no volume {name} at present: mount its disk, or create the volume there"
             );
             nodes.insert(node);
