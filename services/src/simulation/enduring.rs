@@ -114,3 +114,21 @@ impl Shared {
         }
     }
 }
+
+/// Otherwise it would complete an update with a short monitor time.
+#[test]
+fn task_that_has_ended_while_its_start_waited_for_a_deaf_node_does_not_count_as_running() {
+    super::story::tell([2, 1], async |world, first| {
+        let mut broken = spec("global", 1, 0);
+        broken["TaskTemplate"]["ContainerSpec"]["Image"] = BROKEN_IMAGE.into();
+        world.begin(1, Fault::Deaf);
+        first.deploy(&broken).await.unwrap();
+        let mut running = 0;
+        for _ in 0..400 {
+            running += first.ps("global").await.iter().filter(|task| task.starts_with("running")).count();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(first.ps("global").await.iter().any(|task| task.starts_with("failed")));
+        assert!(running <= world.starts() as usize, "{running} tenths of a second");
+    });
+}

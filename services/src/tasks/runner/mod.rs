@@ -433,6 +433,8 @@ impl Runner {
             Done::Removed { id, result } => return self.container_removed(&id, result).await,
             Done::Started { id, container: Started { container, signal, address, now } } => {
                 self.own.set_container(&id, (container, signal), address);
+                // The container may have ended while the step waited for other nodes. Comparisons have left it out.
+                self.containers.set_old();
                 match now {
                     Outcome::Ended(exit) if exit.state == State::Failed => self.start_failed(&id, exit),
                     Outcome::Ended(exit) if exit.state == State::Shutdown => self.own.set_ended(&id, exit),
