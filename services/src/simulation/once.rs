@@ -179,3 +179,16 @@ fn global_one_shot_task_runs_to_its_end_in_a_drain_and_not_again_after_a_reboot(
         assert!(world.finding_with(0, "task once on node2 runs only once").is_some());
     });
 }
+
+#[test]
+fn one_shot_task_runs_if_its_disk_gets_room_just_after_the_engine_has_refused_it() {
+    for delay_ms in (0..600).step_by(10) {
+        tell([1, 1], async |world, first| {
+            world.begin(0, Fault::FullEngineDisk);
+            first.deploy(&spec("once", 1, 1)).await.unwrap();
+            sleep(Duration::from_millis(delay_ms)).await;
+            world.end(0, Fault::FullEngineDisk);
+            assert!(world.within(30, |world| world.starts() == 1).await, "{delay_ms}: {:?}", first.ps("once").await);
+        });
+    }
+}

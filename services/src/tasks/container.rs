@@ -345,7 +345,9 @@ impl TaskContainer {
         check_volumes(&*self.access.engine, self.volumes.iter().filter(|one| one.exists)).await?;
         let created = self.create(task, files, place, address).await;
         if let (true, Err(error)) = (self.is_only_run, &created)
-            && let Ok(Some(_)) = self.access.engine.full_disk().await
+            // The disk may have room again by now.
+            && (format!("{error:#}").contains("no space left on device")
+                || matches!(self.access.engine.full_disk().await, Ok(Some(_))))
         {
             // A failure would be the result of the run.
             sleep(FULL_DISK_PAUSE).await;
