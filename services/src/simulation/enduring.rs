@@ -132,3 +132,22 @@ fn task_that_has_ended_while_its_start_waited_for_a_deaf_node_does_not_count_as_
         assert!(running <= world.starts() as usize, "{running} tenths of a second");
     });
 }
+
+#[test]
+fn claim_that_is_being_stopped_starts_no_container_if_its_slot_is_wanted_again() {
+    for pause_ms in (500..10_000).step_by(500) {
+        super::story::tell([2, 1], async |world, first| {
+            (0..2).for_each(|machine| world.begin(machine, Fault::Engine(Condition::IsLate)));
+            first.deploy(&spec("volume", 1, 2)).await.unwrap();
+            // Both claims are being prepared then.
+            tokio::time::sleep(Duration::from_millis(700)).await;
+            first.scale("volume", 1).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            first.scale("volume", 2).await.unwrap();
+            wait(5).await;
+            (0..2).for_each(|machine| world.end(machine, Fault::Engine(Condition::IsLate)));
+            wait(15).await;
+            assert_eq!((world.places("volume").len(), world.starts()), (2, 2), "{pause_ms}");
+        });
+    }
+}

@@ -357,6 +357,8 @@ impl Runner {
             (_, Action::Start { task } | Action::Update { task })
                 if self.own.has_data(&task) && (self.containers.has_strays || !self.volumes.is_published()) => {}
             (_, Action::Start { task } | Action::Update { task }) if self.is_held_back(&task) => {}
+            // A step stops it: its slot was not wanted for a moment.
+            (_, Action::Start { task }) if self.own.get(&task).is_some_and(|own| own.is_busy) => {}
             // The update waits, as the next task may not be able to start here.
             (_, Action::Stop { task, reason: Reason::Outdated })
                 if self.own.get(&task).is_some_and(|own| own.record.is_held) => {}
