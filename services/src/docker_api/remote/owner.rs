@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, copy, split};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, copy, sink, split};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
@@ -31,6 +31,8 @@ const EXEC_FIELDS: [&str; 10] = [
     "WorkingDir",
 ];
 const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the manager may take to read the rest of an answer, and to hang up.
+const CLOSE_WAIT: Duration = Duration::from_secs(30);
 /// Characters of a program or a user in the log.
 const LOGGED_CHARS_MAX: usize = 200;
 
@@ -84,14 +86,21 @@ impl Api {
         id: &str,
         user: &str,
     ) -> io::Result<()> {
-        let engine = match self.pass_on(&mut manager, id, user).await {
+        self.answer_manager(&mut manager, id, user).await?;
+        // Input that meets a closed connection would reset it, and the end of the answer could be lost on its way.
+        let _ = timeout(CLOSE_WAIT, copy(&mut manager, &mut sink())).await;
+        Ok(())
+    }
+
+    async fn answer_manager(&self, manager: &mut BufReader<UnixStream>, id: &str, user: &str) -> io::Result<()> {
+        let engine = match self.pass_on(manager, id, user).await {
             Ok(Passed::Open(engine)) => engine,
             Ok(Passed::Answered(status, body)) => {
-                return send_answer(&mut answer_text(status, &body).as_bytes(), &mut manager).await;
+                return send_answer(&mut answer_text(status, &body).as_bytes(), manager).await;
             }
             Err(Refusal { status, message }) => {
                 let answer = answer_text(status, &json!({ "message": message }));
-                return send_answer(&mut answer.as_bytes(), &mut manager).await;
+                return send_answer(&mut answer.as_bytes(), manager).await;
             }
         };
         let ((mut from_engine, mut to_engine), (mut from_manager, mut to_manager)) = (split(engine), split(manager));
