@@ -273,9 +273,7 @@ async fn untrusted(trust: &Trust, addr: SocketAddr, cluster: ClusterId) -> Probl
 async fn heard(core: &CoreHandle, member: NodeId) -> Result<(), Stopped> {
     loop {
         let changes = core.progress().changes;
-        let is_up = move |node: &Node| {
-            node.members().iter().any(|listed| listed.swim.identity.id == member && listed.status.is_up())
-        };
+        let is_up = move |node: &Node| node.member(member).is_some_and(|listed| listed.status.is_up());
         if core.query(is_up).await? {
             return Ok(());
         }

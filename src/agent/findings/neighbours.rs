@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use gossipd_core::node::Member;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use nix::sys::socket::SockaddrStorage;
+
+use crate::agent::net::addresses::socket_ip;
 
 /// No machine has a smaller table by default.
 const DEFAULT_ENTRIES: usize = 1_024;
@@ -25,16 +26,11 @@ fn bits(ip: IpAddr) -> u128 {
     }
 }
 
-fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
-    let v4 = address.as_sockaddr_in().map(|v4| v4.ip().into());
-    v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
-}
-
 /// The mask of the subnet of an address of this machine. `None`: its interface has no neighbours, as a tunnel.
 fn mask(own: IpAddr) -> Option<IpAddr> {
-    let interface = getifaddrs().ok()?.find(|one| one.address.as_ref().and_then(ip_of) == Some(own))?;
+    let interface = getifaddrs().ok()?.find(|one| one.address.as_ref().and_then(socket_ip) == Some(own))?;
     let has_neighbours = !interface.flags.intersects(InterfaceFlags::IFF_LOOPBACK | InterfaceFlags::IFF_NOARP);
-    interface.netmask.as_ref().and_then(ip_of).filter(|_| has_neighbours)
+    interface.netmask.as_ref().and_then(socket_ip).filter(|_| has_neighbours)
 }
 
 fn count_in(own: IpAddr, mask: IpAddr, addresses: impl Iterator<Item = IpAddr>) -> usize {

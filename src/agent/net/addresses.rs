@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
+use nix::sys::socket::SockaddrStorage;
 use serde::{Deserialize, Serialize};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -276,17 +277,18 @@ fn is_link_local(ip: IpAddr) -> bool {
     }
 }
 
+/// `None`: the address is of another family than IPv4 and IPv6.
+pub(crate) fn socket_ip(address: &SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|v4| v4.ip().into());
+    v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
+}
+
 /// The addresses of all interfaces that are up, without link-local addresses.
 pub(crate) fn interface_addrs() -> Vec<InterfaceAddr> {
     let Ok(all) = getifaddrs() else { return Vec::new() };
     all.filter(|interface| interface.flags.contains(InterfaceFlags::IFF_UP))
         .filter_map(|interface| {
-            let address = interface.address?;
-            let ip: IpAddr = match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
-                (Some(v4), _) => v4.ip().into(),
-                (None, Some(v6)) => v6.ip().into(),
-                (None, None) => return None,
-            };
+            let ip = socket_ip(&interface.address?)?;
             (!is_link_local(ip)).then_some(InterfaceAddr { name: interface.interface_name, ip })
         })
         .collect()
@@ -305,9 +307,7 @@ struct Link {
 /// Why no other node reaches this address of this machine; `None` if its interface works.
 pub(crate) fn address_problem(ip: IpAddr) -> Option<String> {
     let links = getifaddrs().into_iter().flatten().filter_map(|interface| {
-        let address = interface.address?;
-        let ip = address.as_sockaddr_in().map(|v4| v4.ip().into());
-        let ip = ip.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))?;
+        let ip = socket_ip(&interface.address?)?;
         Some(Link {
             address: InterfaceAddr { name: interface.interface_name, ip },
             is_up: interface.flags.contains(InterfaceFlags::IFF_UP),
