@@ -11,7 +11,11 @@ pub(crate) const KEY_BYTES: usize = 32;
 
 /// SHA-256 as hexadecimal.
 pub(crate) fn sha256(data: &[u8]) -> String {
-    digest(&SHA256, data).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hexadecimal(digest(&SHA256, data))
+}
+
+pub(crate) fn hexadecimal(sum: impl AsRef<[u8]>) -> String {
+    sum.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Random bytes of the system.

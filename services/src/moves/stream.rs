@@ -10,10 +10,7 @@ use tokio::sync::mpsc;
 use crate::host::archive::pack::pack;
 use crate::host::archive::unpack::unpack;
 use crate::host::link::{DATA_BYTES, Frame};
-
-fn hexadecimal(sum: Context) -> String {
-    sum.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
-}
+use crate::model::crypto::hexadecimal;
 
 struct Sending {
     frames: mpsc::Sender<Frame>,
@@ -39,7 +36,7 @@ impl Write for Sending {
 pub(super) fn send(folder: &Path, frames: mpsc::Sender<Frame>) -> Result<String> {
     let mut to = BufWriter::with_capacity(DATA_BYTES, Sending { frames, sum: Context::new(&SHA256) });
     pack(folder, &mut to)?;
-    Ok(hexadecimal(to.into_inner().map_err(io::IntoInnerError::into_error)?.sum))
+    Ok(hexadecimal(to.into_inner().map_err(io::IntoInnerError::into_error)?.sum.finish()))
 }
 
 struct Receiving {
@@ -76,7 +73,7 @@ pub(super) fn receive(frames: mpsc::Receiver<Vec<u8>>, folder: &Path) -> Result<
     let mut from = Receiving { frames, present: io::Cursor::default(), sum: Context::new(&SHA256) };
     unpack(&mut from, folder)?;
     ensure!(from.fill_buf()?.is_empty(), "the archive goes on after its end");
-    Ok(hexadecimal(from.sum))
+    Ok(hexadecimal(from.sum.finish()))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use gossipd::record::NodeId;
 
-use super::{SLOTS_MAX, becomes, check_agents, choice, find, what_follows, write};
+use super::{SLOTS_MAX, becomes, check_agents, choice, find, is_of, what_follows, write};
 use crate::args::UseArgs;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::{ListedTask, SharedTables, Tables};
@@ -136,12 +136,11 @@ impl<'a> Chosen<'a> {
     }
 
     /// The task of a slot that writes another copy, on a node that is up.
-    fn writer(&self, (service, slot): &Slot) -> Option<&'a ListedTask> {
+    fn writer(&self, chosen @ (service, slot): &Slot) -> Option<&'a ListedTask> {
         let former: Vec<_> =
             self.names.iter().filter_map(|name| Some(self.last((service, *slot), name)?.name)).collect();
         self.tables.tasks().iter().find(|task| {
-            let is_of_slot =
-                task.service_name == *service && task.record.slot == *slot && task.record.state.has_begun();
+            let is_of_slot = is_of(task, chosen) && task.record.state.has_begun();
             let writes = task.record.data.volumes.iter().any(|name| self.names.contains(name) || former.contains(name));
             is_of_slot
                 && writes

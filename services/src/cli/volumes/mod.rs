@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::daemon::Daemon;
 use crate::cluster::view::ViewData;
-use crate::cluster::{SharedTables, Tables};
+use crate::cluster::{ListedTask, SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::problem::{Problem, printable};
 use crate::model::protocol::Rules;
@@ -105,6 +105,10 @@ async fn becomes(tables: &SharedTables, limit: Duration, holds: impl Fn(&Tables)
         sleep(INTERVAL).await;
     }
     holds(&tables.snapshot())
+}
+
+fn is_of(task: &ListedTask, (service, slot): &Slot) -> bool {
+    task.service_name == *service && task.record.slot == *slot
 }
 
 /// The register that makes a copy the home of a slot.

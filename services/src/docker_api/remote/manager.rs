@@ -151,7 +151,7 @@ impl Api {
         (head, request): (&Head, &Request),
         (remote, uid): (Remote, u32),
     ) -> io::Result<()> {
-        let subject = Subject::of(&request.method, &request.path);
+        let (subject, node) = (Subject::of(&request.method, &request.path), remote.node);
         let done = match subject {
             Some(Subject::Exec(id, "json")) if self.execs.with(id, |exec| exec.is_broken) == Some(true) => {
                 let lost = json!({ "ID": id, "ContainerID": remote.container, "Running": false, "ExitCode": LOST });
@@ -161,10 +161,10 @@ impl Api {
                 Ok((status, created)) => return answer(client, status, &created).await,
                 Err(refusal) => Err(refusal),
             },
-            _ => self.call_owner(&remote, uid, head.text().as_bytes()).await.map(|owner| (owner, remote.node)),
+            _ => self.call_owner(&remote, uid, head.text().as_bytes()).await,
         };
-        let (owner, node) = match done {
-            Ok(called) => called,
+        let owner = match done {
+            Ok(owner) => owner,
             Err(Refusal { status, message }) => return answer(client, status, &json!({ "message": message })).await,
         };
         let ((mut from_owner, mut to_owner), (mut from_client, mut to_client)) = (split(owner), split(client));

@@ -21,9 +21,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use gossipd::record::NodeId;
 
-use self::plan::{Plan, is_of, slot_names};
+use self::plan::{Plan, slot_names};
 use self::progress::size;
-use super::{becomes, write};
+use super::{becomes, is_of, write};
 use crate::args::MoveArgs;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::{SharedTables, Tables};

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use gossipd::record::{NodeId, Status};
 
 use crate::args::MoveArgs;
-use crate::cli::volumes::{SLOTS_MAX, check_agents, choice};
+use crate::cli::volumes::{SLOTS_MAX, check_agents, choice, is_of};
 use crate::cluster::view::ViewData;
 use crate::cluster::{ListedTask, Tables};
 use crate::model::service::Mode;
@@ -76,10 +76,6 @@ fn users(tables: &Tables, data: &ViewData, from: NodeId) -> Vec<User> {
 
 fn live_tasks(tables: &Tables, node: NodeId) -> impl Iterator<Item = &ListedTask> {
     tables.tasks().iter().filter(move |task| task.node == node && task.record.state.has_begun())
-}
-
-pub(super) fn is_of(task: &ListedTask, (service, slot): &Slot) -> bool {
-    task.service_name == *service && task.record.slot == *slot
 }
 
 pub(super) fn slot_names<'a>(slots: impl IntoIterator<Item = &'a Slot>) -> String {
