@@ -75,6 +75,16 @@ fn local_container_comes_first_and_a_lost_connection_or_a_missing_right_is_no_su
         refused(&machines[0], &format!("docker exec {} /bin/sh", &id[..11]), "No such container");
         refused(&machines[0], "docker exec --privileged web.1 /bin/sh", "--privileged works only");
         refused(&machines[0], &format!("docker kill {name}"), "No such container");
+        let (dir, client) = (machines[0].host.dir.display(), machines[0].swarm.command());
+        machines[0].sh(&format!("chmod o+x {dir}/.. {dir} && chmod o+rw {dir}/api"));
+        let nobody = format!("setpriv --reuid 65534 --regid 65534 --clear-groups env HOME=/ {client}");
+        assert!(machines[0].sh(&format!("{nobody} service ls")).contains("web"));
+        for (client, words) in [(format!("{client}-readonly"), "this socket only lists"), (nobody, "65534")] {
+            for line in ["exec web.1 /bin/busybox echo admitted", "top web.1"] {
+                let output = machines[0].sh(&format!("{client} {line}"));
+                assert!(output.contains(words) && !output.contains("admitted"), "{client} {line}: {output}");
+            }
+        }
         machines[2].engine.run("run --detach --network none --name web.1 --env WHERE=local small sleep 1000");
         assert_eq!(run(&machines[2], "docker exec web.1 /bin/sh -c 'echo $WHERE'"), "local\nexit 0\n");
         machines[2].engine.run("rm --force web.1");
