@@ -1,4 +1,4 @@
-//! Templates of `gossipctl render`: written in Jinja (crate `minijinja`), built in or from a file. [`Context`] lists the
+//! Templates of `gossipctl render`: written for MiniJinja, built in or from a file. [`Context`] lists the
 //! variables.
 
 mod context;
@@ -54,6 +54,7 @@ impl Template {
         environment.set_syntax(syntax.map_err(|error| invalid(&error))?);
         environment.set_undefined_behavior(UndefinedBehavior::Strict);
         environment.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
+        environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
         environment.add_template_owned(name.to_owned(), text.clone()).map_err(parsed)?;
         Ok(Self { environment, name: name.to_owned() })
     }
@@ -171,6 +172,27 @@ mod tests {
         let context = Context::new(std::iter::once(&unnamed), std::iter::empty(), &[], "gossip.internal");
         let text = Template::load("hosts").unwrap().render(&context).unwrap();
         assert!(text.ends_with(&expected), "{text}");
+    }
+
+    #[test]
+    fn template_has_macros_and_the_methods_of_python() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("t.j2");
+        let node = Member { labels: [("zone".to_owned(), "fra-1".to_owned())].into(), ..crate::fake::member() };
+        let context = Context::new(std::iter::once(&node), std::iter::empty(), &[], "gossip.internal");
+        for (text, expected) in [
+            ("{% for key, value in nodes[0].labels.items() %}{{ key }}={{ value }}{% endfor %}", "zone=fra-1"),
+            ("{{ nodes[0].labels.get('rack', 'none') }} {{ ','.join(nodes[0].labels.keys()) }}", "none zone"),
+            ("{{ nodes[0].labels.zone.split('-')[0].upper() }} {{ 1 if 'web-1'.startswith('web') }}", "FRA 1"),
+            ("{% macro line(port, word='listen') %}{{ word }} {{ port }};{% endmacro %}{{ line(80) }}", "listen 80;"),
+            ("{% for n in [1, 2] %}{{ n }}{% break %}{% endfor %}", "1"),
+        ] {
+            fs::write(&path, text).unwrap();
+            assert_eq!(Template::load(path.to_str().unwrap()).unwrap().render(&context).unwrap(), expected);
+        }
+        fs::write(&path, "{% macro again() %}{{ again() }}{% endmacro %}{{ again() }}").unwrap();
+        let message = Template::load(path.to_str().unwrap()).unwrap().render(&context).unwrap_err().message;
+        assert!(message.contains("recursion limit"), "{message}");
     }
 
     #[test]

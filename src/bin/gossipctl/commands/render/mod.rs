@@ -49,13 +49,13 @@ Variables of a template:
              task, labels, weight, and priority: 0 if it takes the traffic of this machine. SERVERS are those over TCP, each
              address and port once. CONFIG_NAME is valid in configuration files
   nodes      nodes that have not left: hostname, ip, status, availability, role, labels, id, in_hosts
-Jinja's syntax: {% for service in services %}{{ service.name }}{% endfor %}";
+MiniJinja's syntax: {% for service in services %}{{ service.name }}{% endfor %}";
 
 /// Arguments of `render`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RenderArgs {
-    /// File with a Jinja template, or hosts, nginx, haproxy or prometheus for a built-in one
+    /// File with a MiniJinja template, or hosts, nginx, haproxy or prometheus for a built-in one
     #[arg(long, value_name = "FILE")]
     template: String,
     /// File to write; - for stdout. Devices and pipes are written to, not replaced
