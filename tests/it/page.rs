@@ -88,7 +88,10 @@ fn page_shows_findings_and_failed_nodes_first_and_keeps_the_focus() {
     page.browser.wait_until("/^Warning .*(node10.*node20|node20.*node10)/m.test($('findings').innerText)");
     assert!(page.browser.eval("$('findings').innerText").as_str().unwrap().contains("\nWhat to do: "));
     let events = page.browser.eval("$('timeline').innerText");
-    assert!(events.as_str().unwrap().contains("node10 is down: "), "{events}");
+    assert!(
+        ["node10 is down: ", "node10 are down: "].iter().any(|row| events.as_str().unwrap().contains(row)),
+        "{events}"
+    );
     assert!(!events.as_str().unwrap().contains("gossip"), "{events}");
 
     // By keyboard: the button filters, and a second press ends that.
@@ -218,6 +221,33 @@ fn change_of_one_node_among_a_thousand_changes_one_row() {
         })()"#,
     );
     assert_eq!(changed, "1000 other500 1");
+}
+
+#[test]
+fn partition_takes_one_row_for_its_nodes_in_both_lists() {
+    if !has_programs(&["chromium"]) {
+        return;
+    }
+    let nodes = start_cluster(&["node1"]);
+    let mut page = Page::of(&nodes[0]);
+    page.wait_until_live(1);
+    let rows = page.browser.eval(
+        r#"(() => {
+            $("timeline").replaceChildren();
+            const entries = [];
+            for (const [old, status, ms] of [["ready", "suspect", 0], ["suspect", "down", 300], ["down", "ready", 9300]]) {
+                for (const hostname of ["a", "b", "c"]) {
+                    const time = new Date(1e12 + ms).toISOString();
+                    note({ topic: "members", time, old: { hostname, status: old }, new: { hostname, status } });
+                    entries.push({ kind: "node", id: hostname, what: hostname, state: status, trouble: status !== "ready", time });
+                }
+            }
+            return [...$("timeline").children, ...historyRows(entries)].map(row => `${row.children[1].textContent}|${row.lastChild.textContent}`);
+        })()"#,
+    );
+    let expected =
+        ["a, b, c are ready|", "a, b, c are down|suspect for 300 ms", "a, b, c: down|suspect for 300 ms; lasted 9.0 s"];
+    assert_eq!(rows, Value::from(expected.to_vec()));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The web page of `gossipctl ui` and `gossipd dev`: one self-contained document, and a proxy to the local API.
 //!
-//! `stream.js` keeps what the page knows of the cluster, `page.js` shows it. They and `page.css` become part of `page.html`.
+//! `stream.js` keeps what the page knows of the cluster, `page.js` and `events.js` show it. They and `page.css` become part of `page.html`.
 //!
 //! Any web page that the user visits can send requests to a loopback address. So every request needs
 //! - the token from the printed address, in the query of the page and as `Authorization: Bearer` elsewhere;
@@ -27,9 +27,10 @@ use tokio::sync::{mpsc, oneshot};
 
 const PAGE: &str = include_str!("page.html");
 /// What replaces the placeholders of [`PAGE`].
-const PARTS: [(&str, &str); 3] = [
+const PARTS: [(&str, &str); 4] = [
     ("{{STYLE}}", include_str!("page.css")),
     ("{{STREAM}}", include_str!("stream.js")),
+    ("{{EVENTS}}", include_str!("events.js")),
     ("{{SCRIPT}}", include_str!("page.js")),
 ];
 /// Longest body of a request of the page, in bytes.

@@ -1,16 +1,10 @@
-// Shows `cluster`, which `stream.js` keeps, and sends what the buttons ask for.
+// Shows `cluster`, which `stream.js` keeps, and sends what the buttons ask for. `events.js` has the lists of events.
 "use strict";
 const isDev = {{DEV}};
-const EVENTS_MAX = 300;
 const POLL_MS = 3000;
 const SOON_MS = 100;
 const STATUSES = ["down", "suspect", "ready", "left"];
 const SEVERITIES = { problem: "Problem", warning: "Warning", none: "None" };
-const CAUSES = {
-  "probe-timeout": "it does not answer", refuted: "it answers after all", returned: "it is back", contact: "it has answered",
-  gossip: "another node reports it", sync: "another node reports it", reaped: "it was away for too long",
-  replaced: "another node has taken over its address", spec: "an operator has removed it",
-};
 const $ = id => document.getElementById(id);
 const natural = new Intl.Collator("en", { numeric: true }).compare;
 // The last answer of `/v1/status`, round-trip times by node, and the processes of `gossipd dev` by name.
@@ -245,51 +239,6 @@ function drawServices() {
   $("no-services").hidden = items.length > 0;
 }
 
-// ---- events ----
-
-function note({ topic, cause, time, old, new: now }) {
-  const value = now ?? old, sentence = [];
-  let state = now?.state ?? "left";
-  if (topic === "members") {
-    const name = quote(value.hostname ?? hostname(value.id)), why = CAUSES[cause] ? `: ${CAUSES[cause]}` : "";
-    state = old?.status === now?.status ? "" : now?.status ?? "left";
-    if (!now) sentence.push(name, ` is no longer listed${why}`);
-    else if (old?.status !== now.status) sentence.push(name, now.status === "left" ? " has left the cluster" : ` is ${now.status}${why}`);
-    else if (old.availability !== now.availability) {
-      const reason = reasonOf(now);
-      sentence.push(name, `: availability is now ${now.availability}${reason && ", reason: "}`, quote(reason));
-    }
-    refreshSoon();
-  } else if (value.service && old?.state !== now?.state) {
-    sentence.push(quote(value.service.name), " on ", quote(hostname(value.node)), now ? ` is ${now.state}` : " is removed");
-  }
-  if (!sentence.length) return;
-  const date = new Date(time), item = element("li"), stamp = element("time", `${clock(date)}.${String(date.getMilliseconds()).padStart(3, "0")}`);
-  const text = element("span", "", state);
-  stamp.dateTime = time;
-  stamp.title = date.toLocaleString();
-  text.append(...sentence);
-  item.append(stamp, text);
-  $("timeline").prepend(item);
-  $("no-events")?.remove();
-  if ($("timeline").children.length > EVENTS_MAX) $("timeline").lastChild.remove();
-}
-
-// What the daemon has recorded before this page was opened.
-async function showEarlier() {
-  const lines = (await (await request(`/v1/history?since=24h&limit=${EVENTS_MAX}`)).text()).split("\n").filter(Boolean);
-  const items = lines.map(line => JSON.parse(line)).map(({ time, kind, what, state, trouble, by, why }) => {
-    const item = element("li"), stamp = element("time", new Date(time).toLocaleString([], { hour12: false }));
-    const text = element("span", "", trouble ? "down" : ""), hasEnded = state === "gone" && ["gap", "finding"].includes(kind);
-    stamp.dateTime = time;
-    text.append(quote(what), ": ", hasEnded ? `the ${kind} ends` : quote(state), ...by ? [", by ", quote(by)] : [], ...why ? [" (", quote(why), ")"] : []);
-    item.append(stamp, text);
-    return item;
-  });
-  const rest = lines.length >= EVENTS_MAX ? "'gossipctl history' has earlier changes." : "This node has recorded no other change.";
-  $("earlier").append(...items.reverse(), element("li", rest, "dim"));
-}
-
 // ---- what the buttons do ----
 
 let undo = null, before = null;
@@ -338,6 +287,7 @@ function askToDrain(node) {
 }
 
 async function control(name, action) {
+  noteClick(name, action);
   try {
     await post(`/dev/${name}/${action}`);
   } catch (error) {
