@@ -111,10 +111,38 @@ limit_ssh() {
   for port in 22 22/tcp OpenSSH; do
     ! is_rule "allow $port" || change ufw limit "$port"
   done
-  # If the operator has any other rule for SSH, keep it and add none.
-  if ! rules | grep -Eq '^[a-z]+ (in )?(22|22/tcp|OpenSSH)( |$)|port 22( |$)|app OpenSSH( |$)'; then
-    change ufw limit 22
-  fi
+  connection=$(ssh_connection)
+  listening=$(ss -Htlnp 2>/dev/null | awk '/"sshd"/ && $4 !~ /^(127\.|\[::1\])/ { sub(/.*:/, "", $4); print $4 }')
+  # If the operator has any other rule for a port, keep it and add none.
+  for port in $(printf '%s\n' 22 "$listening" "${connection##* }" | sort -nu); do
+    if [ -z "$(rules_for_ssh "$port")" ]; then
+      if [ "$port" = 22 ]; then change ufw limit 22; else change ufw limit "$port/tcp"; fi
+    elif [ "$port" = "${connection##* }" ]; then
+      admit_client "${connection%% *}" "$port"
+    fi
+  done
+}
+
+# The SSH_CONNECTION of this process or of an ancestor: sudo drops the variable.
+ssh_connection() {
+  pid=$$
+  while [ "${pid:-0}" -gt 0 ]; do
+    tr '\0' '\n' 2>/dev/null <"/proc/$pid/environ" | sed -n 's/^SSH_CONNECTION=//p' | grep . && return
+    pid=$(sed -n 's/^PPid:[[:space:]]*//p' "/proc/$pid/status" 2>/dev/null) || pid=0
+  done
+}
+
+rules_for_ssh() {
+  names="$1|$1/tcp"
+  [ "$1" != 22 ] || names="$names|OpenSSH"
+  rules | grep -E "^[a-z]+ (in )?($names)( |\$)|(port|app) ($names)( |\$)" | grep -v 'proto udp' || true
+}
+
+# ADDRESS PORT. Rules that are not in force yet may shut out the operator who runs this script.
+admit_client() {
+  if is_active && [ "$(incoming)" != ACCEPT ]; then return; fi
+  rules_for_ssh "$2" | head -n 1 | grep -Eq "^(allow|limit) ((in )?[^ ]+( comment .*)?\$|from $1 to any )" ||
+    change ufw prepend allow from "$1" to any port "$2" proto tcp
 }
 
 close_docker_tcp() {

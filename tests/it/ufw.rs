@@ -254,3 +254,28 @@ fn deploy_scripts_pass_shellcheck() {
     let build = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/build-packages.sh");
     Output::of(command("shellcheck").args([SETUP, build])).ok();
 }
+
+#[test]
+fn operator_keeps_ssh_on_another_port_and_against_rules_that_were_not_in_force() {
+    if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
+        return;
+    }
+    let sandbox = droplet();
+    // As under sudo, only an ancestor of the script has the variable.
+    let over_ssh = |port: u16| {
+        let mut shell = sandbox.command("sh");
+        shell.args(["-c", "env -u SSH_CONNECTION sh \"$0\" --interface eth1; exit $?", SETUP]);
+        Output::of(shell.env("SSH_CONNECTION", format!("198.51.100.1 50000 198.51.100.2 {port}"))).ok()
+    };
+    sandbox.sh("ufw --force reset").ok();
+    over_ssh(2222);
+    assert_eq!(tcp(&sandbox, 2222), EVERYWHERE);
+    assert_eq!(over_ssh(2222), "nothing to change\n");
+
+    setup(&sandbox, &["--undo"]).ok();
+    sandbox.sh("ufw allow from 192.0.2.7 to any port 22").ok();
+    over_ssh(22);
+    assert_eq!(tcp(&sandbox, 22), Open { public: [true, false], private: [false; 2] });
+    setup(&sandbox, &["--undo"]).ok();
+    assert!(!sandbox.sh("ufw show added").ok().contains("198.51.100.1"));
+}
