@@ -95,7 +95,7 @@ impl Pace {
                 if progress.tick + 1 < FIRST_PINGS { left.min(near_tick) } else { left }
             }
             // Several pings at once, so that one answer at least is not lost.
-            Stage::Probing if progress.tick < PINGS_PER_ROUND.into() => near_tick,
+            Stage::Probing if progress.tick < u64::from(PINGS_PER_ROUND) => near_tick,
             Stage::Probing => length / PINGS_PER_ROUND,
             Stage::Suspected => {
                 decided = decided.max(late.saturating_sub(progress.silent));
