@@ -21,7 +21,7 @@ pub(crate) mod units;
 
 pub use self::figures::argument;
 pub use self::page::html;
-pub use self::text::{idle_checks, table, text};
+pub use self::text::{down_rows, idle_checks, request_rows, table, text};
 use crate::results::outcome::Outcome;
 
 /// A run, and the run to compare it with.

@@ -241,6 +241,8 @@ pub(super) struct DownReport {
     pub(super) subjects: Vec<usize>,
     /// When the first observer listed the first of them as down.
     pub(super) from_us: u64,
+    /// When the last observer listed the last of them as down.
+    all_us: u64,
     /// When the last observer no longer did; none: it lasted until the end of the run.
     pub(super) to_us: Option<u64>,
 }
@@ -254,12 +256,30 @@ impl DownReport {
 
     fn merge(&mut self, other: &Self) {
         self.from_us = self.from_us.min(other.from_us);
+        self.all_us = self.all_us.max(other.all_us);
         self.to_us = self.to_us.zip(other.to_us).map(|(one, other)| one.max(other));
         for (all, more) in [(&mut self.observers, &other.observers), (&mut self.subjects, &other.subjects)] {
             all.extend(more);
             all.sort_unstable();
             all.dedup();
         }
+    }
+
+    /// "all of them 410 ms after the crash". The cause is the latest fault that lasted when the report began: of a subject if
+    /// there is one, else of an observer, else any.
+    pub(super) fn time_to_know(&self, faults: &[FaultLane]) -> Option<String> {
+        let lasts = |fault: &&FaultLane| (fault.from_us..fault.to_us.unwrap_or(u64::MAX)).contains(&self.from_us);
+        let has = |fault: &FaultLane, hosts: &[usize]| hosts.iter().any(|host| fault.hosts.contains(host));
+        let rank = |fault: &&FaultLane| {
+            (
+                stops(&fault.kind) && has(fault, &self.subjects),
+                has(fault, &self.subjects),
+                has(fault, &self.observers),
+                fault.from_us,
+            )
+        };
+        let cause = faults.iter().filter(lasts).max_by_key(rank)?;
+        Some(format!("all of them {} after the {}", units::span(self.all_us - cause.from_us), cause.kind))
     }
 
     /// "dublin, by all others".
@@ -313,6 +333,7 @@ fn single_reports(outcome: &Outcome) -> Vec<DownReport> {
         observers: vec![observer],
         subjects: vec![subject],
         from_us,
+        all_us: from_us,
         to_us,
     };
     let stopping = outcome.faults.iter().filter(|fault| stops(&fault.kind));
@@ -415,6 +436,7 @@ mod tests {
         let ready = pairs.iter().map(|(one, other)| (40, *one, *other, Status::Ready));
         let cut = outcome(&[("cut", &[3, 4], 19, Some(39))], &down.chain(ready).collect::<Vec<_>>());
         assert_eq!(words(&cut), ["b, by all other regions 20-40", "a, by all other regions 21-40"]);
+        assert_eq!(down_reports(&cut)[0].time_to_know(&cut.faults).unwrap(), "all of them 11.0 s after the cut");
         let states = History::of(&cut).states(3);
         assert_eq!(
             states,
@@ -430,6 +452,7 @@ mod tests {
         let faults: [(&str, &[usize], u64, Option<u64>); 2] = [("crash", &[4], 10, None), ("kill", &[1], 30, Some(32))];
         let crash = outcome(&faults, &changes);
         assert_eq!(words(&crash), ["n4, by all others 11-end"]);
+        assert_eq!(down_reports(&crash)[0].time_to_know(&crash.faults).unwrap(), "all of them 1.00 s after the crash");
         let states: Vec<_> = History::of(&crash).states(4).into_iter().map(|(state, ..)| state).collect();
         assert_eq!(states, [NodeState::Ready, NodeState::Stopped, NodeState::Down]);
     }

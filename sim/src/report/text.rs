@@ -17,7 +17,7 @@ pub fn text(outcome: &Outcome) -> String {
     let mut out = headline(outcome);
     let parts = [
         ("events", faults(&outcome.faults)),
-        ("requests", requests(outcome)),
+        ("requests", grid(&request_rows(outcome), &[], 2)),
         ("listed as down", downs(outcome)),
         ("expected", expected(&outcome.expectations)),
         ("checks", checks(outcome)),
@@ -80,28 +80,28 @@ fn not_shown(len: usize) -> String {
     }
 }
 
-fn requests(outcome: &Outcome) -> String {
+/// The rows under "requests": the clients of a region, and what they saw.
+pub fn request_rows(outcome: &Outcome) -> Vec<Vec<String>> {
     let row = |(n, region): (usize, &Region)| {
         vec![format!("clients in {}:", region.name), outage::requests_in_words(outcome, Some(n))]
     };
-    if outcome.requests.is_empty() {
-        return String::new();
-    }
-    grid(&outcome.regions.iter().enumerate().map(row).collect::<Vec<_>>(), &[], 2)
+    outcome.regions.iter().enumerate().filter(|_| !outcome.requests.is_empty()).map(row).collect()
+}
+
+/// The rows under "listed as down": who by whom, from, until, and the time since the fault. Also the number of further rows.
+pub fn down_rows(outcome: &Outcome) -> (Vec<Vec<String>>, usize) {
+    let row = |report: &DownReport| {
+        let to = report.to_us.map_or_else(|| "end".to_owned(), units::span);
+        let known = report.time_to_know(&outcome.faults).unwrap_or_default();
+        vec![report.words(&outcome.regions), units::span(report.from_us), format!("– {to}"), known]
+    };
+    let reports = if outcome.regions.is_empty() { Vec::new() } else { outage::down_reports(outcome) };
+    (reports.iter().take(LANES_MAX).map(row).collect(), reports.len().saturating_sub(LANES_MAX))
 }
 
 fn downs(outcome: &Outcome) -> String {
-    if outcome.regions.is_empty() {
-        return String::new();
-    }
-    let row = |report: &DownReport| {
-        let to = report.to_us.map_or_else(|| "end".to_owned(), units::span);
-        vec![report.words(&outcome.regions), units::span(report.from_us), format!("– {to}")]
-    };
-    let reports = outage::down_reports(outcome);
-    let mut out = grid(&reports.iter().take(LANES_MAX).map(row).collect::<Vec<_>>(), &[1], 2);
-    out.push_str(&not_shown(reports.len()));
-    out
+    let (rows, more) = down_rows(outcome);
+    grid(&rows, &[1], 2) + &not_shown(rows.len() + more)
 }
 
 fn expected(expectations: &[Expectation]) -> String {
