@@ -4,7 +4,7 @@
 //! a run ([`World::trace`]) proves it.
 //!
 //! * [`scenario`]: scenario files, and how a scenario and a seed make a [`Plan`];
-//! * [`run`]: carries out a plan;
+//! * [`run`]: carries out a plan; [`stepped`]: the same with pauses, for the playground;
 //! * [`world`]: hosts, network, virtual time, and the oracle that knows the true state;
 //! * [`checks`]: rules that must hold at every step;
 //! * [`results`]: outcomes, figures, comparisons; [`report`]: their presentation;
@@ -25,6 +25,7 @@ pub mod run;
 pub mod run_hash;
 pub mod scenario;
 pub mod shrink;
+pub mod stepped;
 pub mod world;
 
 pub use crate::checks::Checks;
@@ -32,3 +33,6 @@ pub use crate::run::run_plan;
 pub use crate::scenario::plan::Plan;
 pub use crate::world::host::HostId;
 pub use crate::world::{Setup, World};
+
+/// The version of gossipd that is simulated.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");

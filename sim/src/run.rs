@@ -1,5 +1,7 @@
 //! Carries out a plan: all steps in the order of their times, then the outcome.
 
+use std::rc::Rc;
+
 use gossipd::node::Config;
 use gossipd::record::Status;
 use rand::rngs::ChaCha12Rng;
@@ -29,7 +31,8 @@ const CLIENTS_MAX: usize = 100;
 const AUDITS_MAX: usize = 32;
 
 /// A step of a run. Numbers are indices into the lists of the plan.
-enum Step {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
     StartNode(usize),
     /// Starts all nodes that know each other from the start.
     StartPreformed,
@@ -53,16 +56,16 @@ enum Step {
 }
 
 /// A run and its measurements.
-struct Run<'a> {
-    plan: &'a Plan,
-    world: World,
+pub(crate) struct Run {
+    pub(crate) plan: Rc<Plan>,
+    pub(crate) world: World,
     /// Whether each fault is on.
-    active: Vec<bool>,
+    pub(crate) active: Vec<bool>,
     /// The random stream of each fault.
     rngs: Vec<ChaCha12Rng>,
     /// Traffic and inputs at the end of the last second.
     last_second: (Sent, u64),
-    request_meter: RequestMeter<'a>,
+    request_meter: RequestMeter,
     measured: Measurements,
     /// The faults are over.
     is_recovering: bool,
@@ -85,17 +88,17 @@ pub fn run_mutant(plan: &Plan, mutant: gossipd::node::Mutant) -> Outcome {
 }
 
 fn run_with(plan: &Plan, config: Config, logs: Logs) -> Outcome {
-    let mut run = Run::new(plan, config, logs);
+    let mut run = Run::new(plan.clone(), config, logs);
     for (at_us, step) in timeline(plan) {
-        run.advance(at_us);
+        run.advance(at_us, at_us);
         run.step(&step);
     }
-    run.advance(plan.span_us);
+    run.advance(plan.span_us, plan.span_us);
     run.finish()
 }
 
 /// All steps of a plan, by time.
-fn timeline(plan: &Plan) -> Vec<(u64, Step)> {
+pub(crate) fn timeline(plan: &Plan) -> Vec<(u64, Step)> {
     let mut steps: Vec<(u64, Step)> = Vec::new();
     if plan.hosts.iter().any(|host| host.warm) {
         steps.push((0, Step::StartPreformed));
@@ -146,8 +149,8 @@ pub(crate) fn ids(hosts: &[usize]) -> Vec<HostId> {
     hosts.iter().copied().map(HostId::new).collect()
 }
 
-impl<'a> Run<'a> {
-    fn new(plan: &'a Plan, config: Config, logs: Logs) -> Self {
+impl Run {
+    pub(crate) fn new(plan: Plan, config: Config, logs: Logs) -> Self {
         let setup = Setup {
             network: plan.network.clone(),
             protocol: plan.protocol,
@@ -177,23 +180,34 @@ impl<'a> Run<'a> {
                 world.attach_before_start(HostId::new(n));
             }
         }
-        let streams = RngStreams::new(plan.seed);
-        Self {
-            plan,
+        let mut run = Self {
+            plan: Rc::new(plan),
             world,
-            active: vec![false; plan.faults.len()],
-            rngs: plan.faults.iter().map(|fault| streams.for_fault(fault.id)).collect(),
+            active: Vec::new(),
+            rngs: Vec::new(),
             last_second: (Sent::default(), 0),
-            request_meter: RequestMeter::new(plan),
-            measured: Measurements::new(plan),
+            request_meter: RequestMeter::default(),
+            measured: Measurements::default(),
             is_recovering: false,
-        }
+        };
+        run.take_new_events();
+        run
+    }
+
+    /// Makes room for the faults and actions at the end of the plan's lists that the run does not know yet.
+    pub(crate) fn take_new_events(&mut self) {
+        let Plan { seed, faults, operator_actions, .. } = &*self.plan;
+        let streams = RngStreams::new(*seed);
+        self.rngs.extend(faults.iter().skip(self.active.len()).map(|fault| streams.for_fault(fault.id)));
+        self.active.resize(faults.len(), false);
+        self.measured.ended_us.resize(faults.len(), None);
+        self.measured.specs_set.resize(operator_actions.len(), 0);
     }
 
     // ---- time ----------------------------------------------------------------------------------------------------
 
-    /// Runs until `until_us`, and notes when all nodes agree.
-    fn advance(&mut self, until_us: u64) {
+    /// Runs towards the next step at `until_us`, and notes when all nodes agree. A pause at `stop_us` changes no result.
+    pub(crate) fn advance(&mut self, until_us: u64, stop_us: u64) {
         while let Some(poll_us) = self.agreement_poll_us() {
             if self.agrees() {
                 let now_us = self.world.now_us();
@@ -208,9 +222,12 @@ impl<'a> Run<'a> {
                 return;
             }
             let next_us = (self.world.now_us() + poll_us).min(until_us);
+            if next_us > stop_us {
+                return;
+            }
             self.world.run_to(next_us);
         }
-        self.world.run_to(until_us);
+        self.world.run_to(until_us.min(stop_us));
     }
 
     fn last_start_us(&self) -> u64 {
@@ -245,7 +262,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn step(&mut self, step: &Step) {
+    pub(crate) fn step(&mut self, step: &Step) {
         match *step {
             Step::StartNode(n) => self.start_node(n),
             Step::StartPreformed => self.start_preformed(),
@@ -291,7 +308,7 @@ impl<'a> Run<'a> {
     fn begin_recovery(&mut self) {
         self.is_recovering = true;
         let core = ids(&self.plan.recovery.core);
-        for (n, fault) in self.plan.faults.iter().enumerate() {
+        for (n, fault) in Rc::clone(&self.plan).faults.iter().enumerate() {
             let is_outside =
                 self.plan.recovery.mode == Mode::Core && ids(&fault.hosts).iter().all(|host| !core.contains(host));
             let is_done = matches!(fault.what, What::Leave | What::ChangeAddress);
@@ -346,7 +363,8 @@ impl<'a> Run<'a> {
     }
 
     fn end_fault(&mut self, n: usize) {
-        let Some(fault) = self.plan.faults.get(n) else { return };
+        let plan = Rc::clone(&self.plan);
+        let Some(fault) = plan.faults.get(n) else { return };
         let has_begun = self.world.now_us() >= fault.at_us;
         if !has_begun || self.measured.ended_us.get(n).copied().flatten().is_some() {
             return;
@@ -361,7 +379,8 @@ impl<'a> Run<'a> {
     }
 
     fn switch_fault(&mut self, n: usize, on: bool) {
-        let Some((fault, active)) = self.plan.faults.get(n).zip(self.active.get_mut(n)) else { return };
+        let plan = Rc::clone(&self.plan);
+        let Some((fault, active)) = plan.faults.get(n).zip(self.active.get_mut(n)) else { return };
         let has_ended = self.measured.ended_us.get(n).copied().flatten().is_some();
         if *active == on || has_ended {
             return;
@@ -525,7 +544,7 @@ impl<'a> Run<'a> {
         let Self { plan, world, request_meter, .. } = self;
         let every = plan.hosts.len().div_ceil(CLIENTS_MAX).max(1);
         let clients = (0..plan.hosts.len()).step_by(every);
-        let shares = clients.filter_map(|n| Some((n, request_meter.successful_ppm(world, HostId::new(n))?)));
+        let shares = clients.filter_map(|n| Some((n, request_meter.successful_ppm(plan, world, HostId::new(n))?)));
         self.measured.requests.push(Requests::of_clients(plan, world.now_us(), shares));
     }
 
@@ -539,7 +558,13 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn finish(mut self) -> Outcome {
+    /// The outcome up to now. Bounds and the agreement after the faults have a meaning at the end only.
+    pub(crate) fn outcome(&self) -> Outcome {
+        metrics::conclude(&self.plan, &self.world, self.measured.clone())
+    }
+
+    /// Makes the last checks.
+    pub(crate) fn finish(&mut self) -> Outcome {
         self.measured.agrees_at_end = self.agrees();
         self.world.check_all();
         let (hosts, are_all) = match self.plan.recovery.mode {
@@ -557,6 +582,6 @@ impl<'a> Run<'a> {
             self.world.checks_mut().crash_seen(subject, missed);
         }
         self.world.checks_mut().isolated(isolated, suspicions);
-        metrics::conclude(self.plan, self.world, self.measured)
+        self.outcome()
     }
 }

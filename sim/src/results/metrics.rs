@@ -125,7 +125,7 @@ pub const FIGURES: [&str; 76] = [
 ];
 
 /// What is measured during a run.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Measurements {
     /// When each fault ended.
     pub(crate) ended_us: Vec<Option<u64>>,
@@ -148,27 +148,16 @@ pub(crate) struct Measurements {
     pub(crate) agrees_at_end: bool,
 }
 
-impl Measurements {
-    /// The measurements of a run that begins.
-    pub(crate) fn new(plan: &Plan) -> Self {
-        Self {
-            ended_us: vec![None; plan.faults.len()],
-            specs_set: vec![0; plan.operator_actions.len()],
-            ..Self::default()
-        }
-    }
-}
-
-/// The outcome of a finished run.
-pub(crate) fn conclude(plan: &Plan, world: World, measured: Measurements) -> Outcome {
-    let mut figures = figures(plan, &world, &measured);
+/// The outcome of a run.
+pub(crate) fn conclude(plan: &Plan, world: &World, measured: Measurements) -> Outcome {
+    let mut figures = figures(plan, world, &measured);
     figures.extend(Summary::figures(&plan.named_regions(), &measured.requests));
     let expectations = expectations(&plan.bounds, &figures);
-    let faults = lanes(plan, &world, &measured);
+    let faults = lanes(plan, world, &measured);
     let mut checks = world.checks().results();
     checks.push(effective_faults(&faults, plan.idle_faults));
     let converged = measured.agrees_at_end && measured.recovered_us.is_some_and(|us| us <= plan.recovery.within_us);
-    checks.push(agreement(plan, &world, (measured.recovered_us, converged)));
+    checks.push(agreement(plan, world, (measured.recovered_us, converged)));
     let verdict = verdict(&checks, converged, &expectations);
     let Measurements { seconds, convergence, matrices, requests, .. } = measured;
     Outcome {
@@ -186,7 +175,7 @@ pub(crate) fn conclude(plan: &Plan, world: World, measured: Measurements) -> Out
         checks,
         faults,
         changes: world.observations().changes().to_vec(),
-        detections: detections(&world),
+        detections: detections(world),
         convergence,
         seconds,
         bytes_by_host: world.hosts().map(|host| world.sent_by(host)).collect(),
@@ -198,9 +187,7 @@ pub(crate) fn conclude(plan: &Plan, world: World, measured: Measurements) -> Out
 
 /// The worst result: a violated check, then missing agreement, then a figure out of its bounds.
 fn verdict(checks: &[CheckResult], converged: bool, expectations: &[Expectation]) -> Verdict {
-    // Checks that measure, and do not prove an error.
-    let is_measure = |name: &str| name.starts_with('D') || name == "Recovery";
-    if checks.iter().any(|check| check.failed > 0 && !is_measure(&check.name)) {
+    if checks.iter().any(|check| check.failed > 0 && !check.is_measure()) {
         Verdict::Violated
     } else if !converged {
         Verdict::NotConverged

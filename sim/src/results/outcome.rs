@@ -64,6 +64,13 @@ pub struct CheckResult {
     pub examples: Vec<String>,
 }
 
+impl CheckResult {
+    /// Whether it measures. Its failure then proves no error of the protocol.
+    pub fn is_measure(&self) -> bool {
+        self.name.starts_with('D') || self.name == "Recovery"
+    }
+}
+
 /// One fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultLane {

@@ -79,11 +79,19 @@ impl Scenario {
             format!("cannot read {shown}: {error}{hint}")
         })?;
         let text = decode_text(&bytes).map_err(|error| format!("cannot read {shown}: {error}"))?;
-        let scenario = Self::parse(&text).map_err(|error| {
+        Self::of_user(&shown.to_string(), &text)
+    }
+
+    /// Parses a file of the user. Errors and results have its path.
+    ///
+    /// # Errors
+    /// The text is no TOML.
+    pub fn of_user(path: &str, text: &str) -> Result<Self, String> {
+        let scenario = Self::parse(text).map_err(|error| {
             let lines = error.lines().map(|line| line.chars().take(LINE_MAX).collect::<String>());
-            format!("{shown}: {}", lines.collect::<Vec<_>>().join("\n"))
+            format!("{path}: {}", lines.collect::<Vec<_>>().join("\n"))
         })?;
-        Ok(Self { path: Some(shown.to_string()), ..scenario })
+        Ok(Self { path: Some(path.to_owned()), ..scenario })
     }
 
     /// The argument that stands for this scenario and a variant: `S10@64`, `mine.toml`.

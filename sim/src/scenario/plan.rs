@@ -17,6 +17,9 @@ use crate::results::outcome::{FaultLane, Protocol, Region, names};
 /// One million, the whole in parts per million.
 pub const PPM: u32 = 1_000_000;
 
+/// Ids reserved for the faults of one event of a file.
+pub const IDS_PER_EVENT: u64 = 100_000;
+
 /// A set of constants for the nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -8,7 +8,8 @@ use super::file::{Extra, File, Prefer, Range, RecoveryFile, ScenarioEvent, Selec
 use super::kinds::{self, EventClass};
 use super::mistake::{Mistake, unknown};
 use super::plan::{
-    Bound, Effect, Fault, Flap, HostPlan, Mode, OperatorAction, PPM, Path, Plan, Recovery, SpecSetting, What,
+    Bound, Effect, Fault, Flap, HostPlan, IDS_PER_EVENT, Mode, OperatorAction, PPM, Path, Plan, Recovery, SpecSetting,
+    What,
 };
 use super::regions::Regions;
 use super::select::SelectorContext;
@@ -23,8 +24,6 @@ const MS: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;
 /// Longest run, in seconds: a week. What it records has to fit into memory.
 const RUN_S_MAX: u64 = 604_800;
-/// Ids reserved for the faults of one event.
-const IDS_PER_EVENT: u64 = 100_000;
 
 /// In a file with `[[region]]`, events begin a little after the nodes have got their endpoints.
 const FIRST_EVENT_MS: u64 = 5_000;

@@ -24,9 +24,8 @@ struct Truth {
 }
 
 /// Measures the clients of a world. It keeps each result until the client's node, or the true state, has changed.
-#[derive(Debug)]
-pub(crate) struct RequestMeter<'a> {
-    plan: &'a Plan,
+#[derive(Debug, Default)]
+pub(crate) struct RequestMeter {
     truth: Truth,
     /// An endpoint exists, or existed. Before that, there is nothing to request.
     has_begun: bool,
@@ -34,11 +33,7 @@ pub(crate) struct RequestMeter<'a> {
     known: BTreeMap<HostId, (u64, u32)>,
 }
 
-impl<'a> RequestMeter<'a> {
-    pub(crate) fn new(plan: &'a Plan) -> Self {
-        Self { plan, truth: Truth::default(), has_begun: false, known: BTreeMap::new() }
-    }
-
+impl RequestMeter {
     /// Reads the true state. Returns whether there are requests.
     pub(crate) fn update(&mut self, world: &World) -> bool {
         let endpoints = world.running().filter_map(|host| Some((host, answering(world, host)?)));
@@ -55,19 +50,19 @@ impl<'a> RequestMeter<'a> {
     }
 
     /// The share of successful requests by the client on `host`, in parts per million; none: no node runs there.
-    pub(crate) fn successful_ppm(&mut self, world: &World, client: HostId) -> Option<u32> {
+    pub(crate) fn successful_ppm(&mut self, plan: &Plan, world: &World, client: HostId) -> Option<u32> {
         let node = answering(world, client)?;
         match self.known.get(&client) {
             Some((revision, ppm)) if *revision == node.revision() => Some(*ppm),
             _ => {
-                let ppm = self.share(world, client, node);
+                let ppm = self.share(plan, world, client, node);
                 self.known.insert(client, (node.revision(), ppm));
                 Some(ppm)
             }
         }
     }
 
-    fn share(&self, world: &World, client: HostId, node: &Node) -> u32 {
+    fn share(&self, plan: &Plan, world: &World, client: HostId, node: &Node) -> u32 {
         let members = node.members();
         let host = |id| world.oracle.members.find(id).and_then(|member| world.oracle.members.host(member));
         let hosts = |is_meant: fn(&Member) -> bool| {
@@ -81,7 +76,7 @@ impl<'a> RequestMeter<'a> {
             listed.filter(|(_, body)| body.endpoint().is_ok_and(|endpoint| endpoint.state == EndpointState::Enabled));
         let (usable, owners): (Vec<_>, Vec<usize>) =
             enabled.filter_map(|(name, _)| Some((name, *serving.get(&name.owner)?))).unzip();
-        let used = usable.iter().zip(are_used(self.plan, client.index(), &owners, &unreached));
+        let used = usable.iter().zip(are_used(plan, client.index(), &owners, &unreached));
         successful_ppm(used.filter(|(_, is_used)| *is_used).map(|(name, _)| {
             let owner = self.truth.endpoints.get(name);
             owner.is_some_and(|owner| *owner == client || world.net.is_open(client, *owner, false))

@@ -20,6 +20,7 @@ mod real;
 mod reference;
 mod scenarios;
 mod specs;
+mod stepped;
 mod storms;
 mod tables;
 
