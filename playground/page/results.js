@@ -1,0 +1,42 @@
+// The figures of the run. Their words are those of `gossip-sim run`.
+import { $, element, fill, setText } from "./dom.js";
+
+const BAR = { width: 900, height: 26 };
+
+function drawShares(canvas, shares, region, spanMs) {
+  const pen = canvas.getContext("2d"), colour = name => getComputedStyle(canvas).getPropertyValue(name);
+  const [good, bad] = [colour("--ready"), colour("--down")];
+  const x = us => Math.round(us / 1000 / spanMs * BAR.width), every = shares[1]?.at_us - shares[0]?.at_us || 0;
+  pen.clearRect(0, 0, BAR.width, BAR.height);
+  for (const { at_us: at, ppm } of shares) {
+    if (ppm[region] === null) continue;
+    const width = Math.max(1, x(at + every) - x(at)), lost = Math.ceil(BAR.height * (1 - ppm[region] / 1e6));
+    pen.fillStyle = good;
+    pen.fillRect(x(at), lost, width, BAR.height - lost);
+    // A short or small loss is drawn larger, so that it can be seen.
+    pen.fillStyle = bad;
+    if (lost) pen.fillRect(x(at), 0, width + 1, Math.max(lost, 4));
+  }
+}
+
+function downLines([[rows, more], hasEnded]) {
+  const times = (from, to) => element("span", `${from} ${hasEnded ? to : to.replace("end", "now")}`, "dim");
+  const line = ([who, from, to, known]) => element("li", "", "", element("b", who), " ", times(from, to), element("div", known));
+  return [...rows.map(line), ...more ? [element("li", `and ${more} more`)] : [], ...rows.length ? [] : [element("li", "no node", "dim")]];
+}
+
+export function drawResults({ requests, shares, downs, foca, end }, spanMs, withFoca) {
+  fill($("requests"), requests.map(([clients]) => clients), all => all.length
+    ? all.map(clients => element("div", "", "share", element("b", clients), " ", element("span"), Object.assign(element("canvas"), BAR)))
+    : [element("p", "Requests need a file with [[region]].", "dim")]);
+  requests.forEach(([, words], region) => {
+    const row = $("requests").children[region];
+    setText(row.querySelector("span"), words);
+    drawShares(row.lastChild, shares, region, spanMs);
+  });
+  fill($("downs"), [downs, Boolean(end)], downLines);
+  fill($("foca"), [foca ?? withFoca, Boolean(end)], data => foca ? downLines(data) : withFoca ? [element("li", "It has no counterpart of this file.", "dim")] : []);
+  setText($("trace"), end?.trace ?? "known at the end");
+  setText($("text"), end?.text ?? "");
+  $("printed").hidden = !end;
+}

@@ -1,0 +1,95 @@
+//! What the page shows, as JSON. Figures are the rows of the command line's report.
+
+use gossip_sim::scenario::plan::{Fault, IDS_PER_EVENT, SpecSetting, What};
+use gossip_sim::stepped::SteppedRun;
+use gossip_sim::{HostId, Plan, report};
+use serde_json::{Value, json};
+
+use crate::edit;
+
+fn hosts_of(plan: &Plan, region: usize) -> Vec<usize> {
+    plan.hosts.iter().enumerate().filter(|(_, host)| host.region == region).map(|(number, _)| number).collect()
+}
+
+/// The text, the events, and what does not change in a run. A `selector` is the TOML that names a node or a region in an event.
+pub(crate) fn file(text: &str, variant: &str, plan: &Plan) -> Value {
+    let node = |host: usize| match plan.hosts.get(host).filter(|host| !host.name.is_empty()) {
+        Some(named) => json!({"host": host, "name": named.name, "selector": format!("\"{}\"", named.name)}),
+        None => json!({"host": host, "name": format!("n{host}"), "selector": host.to_string()}),
+    };
+    let region = |(number, one_way_us): (usize, &Vec<u64>)| {
+        let (name, selector) = match plan.regions.get(number) {
+            Some(name) => (name.clone(), format!("\"{name}\"")),
+            None => (format!("region {number}"), format!("{{ region = {number} }}")),
+        };
+        let nodes: Vec<_> = hosts_of(plan, number).into_iter().map(node).collect();
+        let rtt_ms: Vec<_> = one_way_us.iter().map(|us| us / 500).collect();
+        json!({"name": name, "selector": selector, "nodes": nodes, "rtt_ms": rtt_ms})
+    };
+    let event = |event: &toml_edit::Table| {
+        let word = |(key, item): (&str, &toml_edit::Item)| {
+            let text = item.as_str().map_or_else(|| item.to_string().trim().to_owned(), str::to_owned);
+            if matches!(key, "kind" | "hosts") { text } else { format!("{key} {text}") }
+        };
+        let words: Vec<_> = event.iter().filter(|(key, _)| !matches!(*key, "at_ms" | "for_ms")).map(word).collect();
+        let time = |key| event.get(key).and_then(toml_edit::Item::as_integer);
+        json!({"words": words.join(", "), "at_ms": time("at_ms"), "for_ms": time("for_ms")})
+    };
+    json!({
+        "text": text,
+        "variant": variant,
+        "about": plan.about,
+        "regions": plan.network.latency_us.iter().take(plan.hosts.len()).enumerate().map(region).collect::<Vec<_>>(),
+        "events": edit::events(text).iter().map(event).collect::<Vec<_>>(),
+    })
+}
+
+/// Whether the last availability that an operator has set for a node is `drain`.
+fn is_drained(run: &SteppedRun, host: usize) -> bool {
+    let done = run.plan().operator_actions.iter().filter(|action| action.at_us <= run.now_us());
+    let set = done.filter(|action| action.subjects.contains(&host) && matches!(action.setting, SpecSetting::Availability { .. }));
+    set.max_by_key(|action| action.at_us).is_some_and(|action| action.setting.word() == "drain")
+}
+
+pub(crate) fn picture(run: &SteppedRun, observer: HostId) -> Value {
+    let (plan, world) = (run.plan(), run.world());
+    let node = |host: HostId| {
+        let row = world.row(observer, host).filter(|_| world.is_running(observer));
+        let listed = row.map(|row| {
+            json!({"status": row.status, "availability": row.specs.availability(), "is_unreached": row.is_unreached})
+        });
+        json!({"runs": world.is_running(host), "is_drained": is_drained(run, host.index()), "listed": listed})
+    };
+    let regions: Vec<_> = (0..plan.network.latency_us.len().min(plan.hosts.len())).map(|n| hosts_of(plan, n)).collect();
+    let fault = |fault: &Fault| {
+        // The directions between two regions in which the fault affects all packets.
+        let mut ways = Vec::new();
+        if let What::Net { path, .. } = &fault.what {
+            for (from, senders) in regions.iter().enumerate() {
+                let is_hit = |(to, receivers): &(usize, &Vec<usize>)| {
+                    *to != from && senders.iter().all(|one| receivers.iter().all(|other| path.affects(*one, *other)))
+                };
+                ways.extend(regions.iter().enumerate().filter(is_hit).map(|(to, _)| [from, to]));
+            }
+        }
+        json!({"event": fault.id / IDS_PER_EVENT, "kind": fault.what.word(), "hosts": fault.hosts, "ways": ways})
+    };
+    json!({
+        "nodes": world.hosts().map(node).collect::<Vec<_>>(),
+        "faults": run.active_faults().map(fault).collect::<Vec<_>>(),
+    })
+}
+
+pub(crate) fn report(ours: &SteppedRun, foca: Option<&SteppedRun>) -> Value {
+    let outcome = ours.outcome();
+
+    let broken = outcome.checks.iter().filter(|check| check.failed > 0 && !check.is_measure());
+    json!({
+        "requests": report::request_rows(&outcome),
+        "shares": outcome.requests,
+        "downs": report::down_rows(&outcome),
+        "foca": foca.map(|run| report::down_rows(&run.outcome())),
+        "broken": broken.map(|check| format!("{}: {}", check.name, check.what)).collect::<Vec<_>>(),
+        "end": ours.has_ended().then(|| json!({"trace": outcome.trace, "text": report::text(&outcome)})),
+    })
+}

@@ -1,0 +1,174 @@
+// The playground in Chromium, beside the native gossip-sim. playground/README.md says how to run these tests.
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, readFileSync, readdirSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, test } from "node:test";
+import { launch, programs, root, servePlayground } from "./browser.js";
+
+const [browser, address, work] = [await launch(), await servePlayground(), mkdtempSync(join(tmpdir(), "playground-"))];
+after(() => browser.close().then(() => rmSync(work, { recursive: true })));
+const STORIES = { "A machine vanishes": "loses power", "A region is cut off": "Tokyo is cut off", "A node is deaf": "receives none", "A member lies": "false claims" };
+const SMALL = 'seconds = 20\n[[region]]\nname = "a"\nnodes = 3\n';
+
+const linkOf = (file, more = {}) => `#${new URLSearchParams({ version: "0", seed: 1, length: file.length, file, ...more })}`;
+const named = (page, name) => page.getByRole("button", { name, exact: typeof name === "string" });
+const squeezed = text => text.replace(/\s+/g, " ").trim();
+
+// Each test fails if the page has an error, or asks another address.
+async function visit(context, link = "", width = 1280) {
+  const page = await browser.newPage({ viewport: { width, height: 900 } }), faults = [];
+  page.setDefaultTimeout(180_000);
+  page.on("pageerror", error => faults.push(error.message));
+  page.on("console", message => message.type() === "error" && faults.push(message.text()));
+  page.on("request", request => request.url().replace(/^blob:/, "").startsWith(address) || faults.push(request.url()));
+  context.after(() => page.close().then(() => assert.deepEqual(faults, [])));
+  await page.goto(address + link);
+  return page;
+}
+
+const byClick = target => target.click();
+
+// With the tab key up to the target or to its region, then with arrow keys.
+async function byKeyboard(target) {
+  await target.waitFor();
+  for (let presses = 0; presses < 200; presses++) {
+    const key = await target.evaluate(wanted => {
+      const held = document.activeElement;
+      if (held === wanted) return "Enter";
+      if (!wanted.matches(".node") || held.parentNode !== wanted.parentNode) return "Tab";
+      return held.compareDocumentPosition(wanted) & Node.DOCUMENT_POSITION_FOLLOWING ? "ArrowRight" : "ArrowLeft";
+    });
+    await target.page().keyboard.press(key);
+    if (key === "Enter") return;
+  }
+  assert.fail(`the keyboard does not reach ${target}`);
+}
+
+async function choose(page, use, what, action) {
+  await use(named(page, what));
+  await use(page.locator("#menu").getByRole("button", { name: action, exact: true }));
+  await page.locator("#menu").waitFor({ state: "hidden" });
+}
+
+const timeIsPast = (page, seconds) => page.waitForFunction(wanted => parseFloat(document.getElementById("now").value) >= wanted, seconds);
+
+async function traceAtTheEnd(page, use = byClick) {
+  await use(named(page, "To the end"));
+  await page.locator("#printed").waitFor();
+  return page.locator("#trace").innerText();
+}
+
+// Downloads the file, and compares the page with the commands that it shows.
+async function compareWithNative(page, use = byClick) {
+  const trace = await traceAtTheEnd(page, use);
+  const [download] = await Promise.all([page.waitForEvent("download"), use(named(page, "Download mine.toml"))]);
+  await download.saveAs(join(work, download.suggestedFilename()));
+  const commands = (await page.locator("#command").innerText()).split("\n").map(line => line.split(" ").slice(2));
+  const [ours, foca] = commands.map(words => spawnSync(join(programs, "gossip-sim"), words, { cwd: work, encoding: "utf8" }).stdout);
+  assert.equal(ours.match(/^trace +(\w+)/m)[1], trace);
+  assert.equal(await page.locator("#text").textContent(), ours);
+  for (const [rows, printed] of [["#downs li:has(b), .share", ours], ["#foca li:has(b)", foca]]) {
+    for (const row of await page.locator(rows).allInnerTexts()) assert.ok(squeezed(printed).includes(squeezed(row)), `${row} in ${printed}`);
+  }
+  return trace;
+}
+
+for (const [story, sentence] of Object.entries(STORIES)) {
+  for (const [way, use] of [["clicks", byClick], ["keyboard", byKeyboard]]) {
+    test(`story "${story}" with further faults by ${way} has the native hash and figures`, async context => {
+      const page = await visit(context);
+      await timeIsPast(page, 5);
+      await use(named(page, story));
+      await page.getByRole("heading", { name: sentence }).waitFor();
+      await page.locator("#downs b").first().waitFor();
+      await choose(page, use, /^paris-3:/, "Kill the process");
+      await named(page, /^paris-3: listed as down; in truth: killed/).waitFor();
+      await choose(page, use, /^paris-3:/, "Start the process");
+      await choose(page, use, /^new-york-2:/, "Drain");
+      await choose(page, use, /^paris – new-york:/, "Delay by 200 ms");
+      await use(named(page, "5 s back"));
+      await compareWithNative(page, use);
+      assert.match(readFileSync(join(work, "mine.toml"), "utf8"), /kind = "kill"\nhosts = "paris-3"\nat_ms = \d+\nfor_ms = \d+\n/);
+      assert.equal(await page.locator("#foca b").count() > 0, story !== "A member lies");
+    });
+  }
+}
+
+test("each action of an own cluster is an event, and the link repeats the run", async context => {
+  const page = await visit(context);
+  await named(page, "Your own cluster…").click();
+  await page.getByLabel("Nodes in each").selectOption("5");
+  await named(page, "Start").click();
+  await page.getByRole("heading", { name: "Your own cluster", exact: true }).waitFor();
+  await timeIsPast(page, 5);
+  const ofNodes = ["Power off", "Pause the process", "Cut", "Delay by 200 ms", "Lose 30 % of the packets", "Make it deaf", "Let it lie"];
+  for (const [place, action] of ofNodes.entries()) await choose(page, byClick, new RegExp(`^${place < 4 ? `paris-${place + 2}` : `tokyo-${place - 2}`}:`), action);
+  await choose(page, byClick, /^paris – tokyo:/, "Cut from paris to tokyo only");
+  await named(page, "paris – tokyo: ✕ cut →").waitFor();
+  await choose(page, byClick, "new-york", "Lose 30 % of the packets");
+  await named(page, /^Remove pause/).click();
+  await page.locator("#events li").nth(8).waitFor({ state: "detached" });
+  const trace = await compareWithNative(page);
+  await named(page, "Copy link").click();
+  assert.equal(await traceAtTheEnd(await visit(context, new URL(page.url()).hash)), trace);
+});
+
+test("the reference runs have their reference hashes", async context => {
+  const references = [...readFileSync(join(root, "sim/tests/it/snapshots/it__reference__runs_have_their_reference_traces.snap"), "utf8").matchAll(/^(S\w+)@?(\S*) (\w{32})$/gm)];
+  const files = readdirSync(join(root, "sim/scenarios")).map(name => readFileSync(join(root, "sim/scenarios", name), "utf8"));
+  assert.equal(references.length, 16);
+  for (const [, number, variant, trace] of references) {
+    const page = await visit(context, linkOf(files.find(text => text.includes(`number = "${number}"`)), { variant }));
+    await timeIsPast(page, 1);
+    assert.equal(await traceAtTheEnd(page), trace, `${number}@${variant}`);
+  }
+});
+
+test("the example of gossip-sim opens as a file, takes a click, and has the native hash", async context => {
+  const page = await visit(context);
+  await page.locator("#chosen").setInputFiles(join(root, "sim/scenarios/example.toml"));
+  await page.getByRole("heading", { name: "Dublin" }).waitFor();
+  await timeIsPast(page, 5);
+  await choose(page, byClick, /^dublin-2:/, "Power off");
+  await compareWithNative(page);
+});
+
+test("damaged, oversized and foreign links give a sentence, and a story still plays", async context => {
+  for (const [link, sentence] of [
+    ["#nonsense", /damaged or was cut off/],
+    [linkOf(SMALL).slice(0, -4), /damaged or was cut off/],
+    [linkOf("#".repeat(70_000)), /too long/],
+    [linkOf(`#${"a".repeat(70_000)}`), /this page takes 65536/],
+    [linkOf(SMALL.replace("3", "201")), /201 nodes, and this page runs 200. 'gossip-sim run/],
+    [linkOf(SMALL.replace("20", "600_000")), /lasts 600000 s/],
+    [linkOf(`${SMALL}[[event]]\nkind = "crsh"`), /mine.toml:6: .*did you mean `crash`/],
+    [linkOf(SMALL, { seed: "-1" }), /whole number/],
+    [linkOf(`${SMALL}[[event]]\nkind = "crash"\nat_ms = 6000\nhosts = { range = [0, 4_000_000_000] }`), /simulator has stopped|no host/],
+    [linkOf(SMALL), /link is of gossipd 0, .* can differ/],
+  ]) {
+    const page = await visit(context, link);
+    await page.getByRole("alert").filter({ hasText: sentence }).waitFor();
+    await named(page, "A machine vanishes").click();
+    await page.getByRole("heading", { name: "loses power" }).waitFor();
+    await page.close();
+  }
+});
+
+test("text of a link becomes no markup, and endless work leaves the page usable", async context => {
+  const markup = "<img src=x onerror=alert(1)>";
+  const page = await visit(context, linkOf(`about = "${markup}"\n${SMALL}[[event]]\nkind = "lies"\nhosts = "all"\nat_ms = 5000\nfor_ms = 9000\nevery_us = 1`, { version: markup }));
+  await page.getByRole("heading", { name: markup }).waitFor();
+  assert.equal(await page.locator("img").count(), 0);
+  await named(page, "A node is deaf").click();
+  await page.getByRole("heading", { name: "receives none" }).waitFor();
+  await page.locator("#downs b").first().waitFor();
+});
+
+test("page on a phone has large targets and no sideways scrolling", async context => {
+  const page = await visit(context, "", 390);
+  await page.locator("#downs b").first().waitFor();
+  const small = await page.locator("button:visible, select:visible").evaluateAll(all => all.filter(one => Math.min(one.offsetWidth, one.offsetHeight) < 44).map(one => one.outerHTML));
+  assert.deepEqual([small, await page.evaluate(() => document.documentElement.scrollWidth)], [[], 390]);
+});
