@@ -11,7 +11,13 @@ write_files:
   - path: /root/gossipd.env
     permissions: "0600"
     content: |
-      # The Debian package: a path or an https URL. The checksum is optional.
+      # A release: the address of its site, its version, and the checksum of its key. The copy on the site has all three.
+      GOSSIPD_SITE=
+      GOSSIPD_VERSION=
+      GOSSIPD_SITE_KEY_SHA256=
+      # "yes": also install the services agent from the site.
+      GOSSIPD_SERVICES=
+      # In place of a site, the Debian package: a path or an https URL. The checksum is optional.
       GOSSIPD_PACKAGE=
       GOSSIPD_PACKAGE_SHA256=
       # The same for the services agent, if the node is to run containers, and its options.
@@ -39,190 +45,15 @@ write_files:
       # A file for services.d, such as 'service = [{ name = "web", port = 80 }]'.
       GOSSIPD_SERVICES_LINES=''
 
+  # The scripts deploy/install.sh and deploy/cloud-init/gossipd-droplet, compressed and without comments: AWS takes 16 KB.
+  - path: /usr/local/sbin/gossipd-install
+    permissions: "0755"
+    encoding: gz+b64
+    content: H4sIAAAAAAACA6U8a3PbRpLf+SvGMB2KikBKSuLLkaFrfbbs6NaxXZGytbeSzYLIoYgVCdB46BGJ//36NYMZAHJcd6qyRQI9PTM9/e4ePX0yvIiTYb7sPO3kulChLjudPC70pNej39NrneVxmuD3K303zZfR4U/P8Vtnk6WXWbSexEleRKvVAJBEl1EMoMUyztUsXa+jZK7oWa8Tzed6PhleR9lwFV8ML9M8jzfzUAYP6TXOkMXJ5WSoi9kw2hRDeZAb+MHl5rKTp2U203kFJQ8GqzgvBnMLi19hSToppummgE3IkLleROWqsGvIdXYdw/jObFXmhc6meTq70sVkmJWJBZrjs2yArzrl4mYK1Co3k2GZZ0C9KNMGcAgvh/QSCbJIV3OdAbnUPLubAj78OFtGySWsf7/TKXNY305f3XeUmkWF+uWX3tH7173OH/h8pCrSqrMPH0+PP7w/+QSQ9DMrs5UKF/nJO3VyfHo0dGAfFPwX5ioMnWGdYwbIlaxU3cTFUgH99lSaqUWWrlWx1KqIsgsAU2miUvieqfwOiLLOGZy/zAfqI5xLkSsdzeBhoTcD9VLlepbCicM2zR5VAjjgAAedzgc+ghGsP7QkV/YnWuWp2S+tw4LQCe4p5KVZpqNC0+vXdB7AZUmhbwvVk031xirReg6jDMRRchknmmYtcx2aAfyzjq4QHVDePEfcwiAqXXhTrWJYCCFaxJm+wYUev3n56ggREXHg6EcwOLmDjQD7w75VkUWLRTzbU/p2pjeFOjn5lXZilpurTZoBHYHaJDWbLL7GLQJxdbaIZrzwTXmximfK+YlmhC5KKkjexxI4Lvd2kaVlwWjiJC7Uy9evfz86OREmYoJGSlifyRzNQeqLONe8JpDNTOc5com/rH+ncaJ+/XByapdFT3BywcckBBxrvb7QGY0q0iudqNMPfz96L6NwAI/EV2OcCB+Broiji5VWbz+cnBx/fD397w/H76c0sEIEZwEQb47f4TFEir7RYfhIaYDoMvXPwf8M/kUzVwwHa5TXJA7lBnTbHAgATFmoizsFpF2nOfBEohWcLIAIOB9QNLuKkN/ffHj3+uh33BNzllb2FUkYrJBUAhLmooxXczuUhNycGe4Ajg3AUQmPWCBmWbwpgGMYwyeaGNRKiPJW/WxQMHkAiGVuUQGrI0NGIposEIkhgPnJ9Dq9BgoiKxFReFa1jIgP9HxMqJN0rmElMBa5ByUzTRbxZZlFKOT4/A4nWO7BJEu92jSXF+edztFtjII31/lI7as5khboKioDST9P99QBrGkBkjsnLRXB+c731KG6yVKAIf3ZAZXZ2YLdiu5QlfIUC9V7Bmif5edJTwVdMVYBfNwNxmrbAfncrMAy0QgYSS9Qc8JEvXz49vXp39+H5ztn++F/fjrvh2cvw39F4Z/wLfx0fv/z3vnWgByEg8FgeNlTL747RMS4REJqZpApNW72ACHWcQ77acCMYW4t9DLwhBFob4DJoobXAH4QqBdgya6HSQnHd/jiO0LdwTM39kTMTHdnx2jj79VBvw+veL/3YpNG39+k5WqutoAUXy7jBaq5MxXiugQoUJ/UwwN8/1uAtI7zKbEDLewy0xuwN19u36DJIUIGXXpNpKZPU9nEmXoCXoZ9z1iR6DhZPvzcPVDD4cZHAExJ6oMQmJnlwB7g0fpqHmcq3OCe6N2z4e42UN9957ACswGMePHCQU00QyMwvUmzqylLltAPnwDx1ldg8GB7cyQcqPON6mVrFWYLQIcgQU8d/fP41L7kc+6pX//4qI7fn6rTo99/o9NYp3P1Hz/9ZIYhFZGMIoFCyvnm6jL8UursDq0kiFeZ82EfOqf9IBT/onqfTwhmpAa7ymLq9mhfYNqnl7ow24lAk8zB6VCqTIp4xbSBJ92d10f/dfzy/fTN7x/en4IsTZI0IUUfzYoYlMG7V9OX795NXqGvEF6il/gFVpeq17DW0cjY9dEE7GIKfhiaWCQk8QpxZn8Mkkx+yywCo9KVmWHB4szsBq+IA0H0FU6wAosb7MI+dwP8CKCogRP2R0CUwS3Ig92+cYWAqYCotL9AhZcFKBNmK2RzfI7qZCFWBRGi9kVKo0qBTQVqPLYroec3oO6IBFm5Qay7fYYPQ6PoQFIjnKPISu0M7zdYTjYbsH7IwDPMElBqMkTn0azT2AJYgIOf92UXqFBUAMsE1gebkd/RVn7YRzMElj0fk8PVJT9brUAhZyNL4oBw5ysN7PIDfRY2AKXAn0An/EA6AdUv8iTIhnCM8I81knSeJHDmTbmZowEQMoxbRwArAgDNzTuZRQmes4FBxTdLs0zPCvJg2AWptsSCMk9vklUasZA4rm8YAkVBWH5ChmTJGnbvD54+3R1uUYmg+Ryi/FhCyvQGobIgomqnebkWTRV0dzjegUfqFxTDfqAm8PgQbBuoLtZNmxQwpJlve+b6Qp3l8WWi5+HF3eRZ/glM0fBZrgZDZosDszr8fS++xLMB6C2S3QUEKssphD9yFna5biBktMrzH380e3de49nLftrewrMqoHPow/RwIJHtkGIoPDDCunTsGYytvY7zSgPRofEejH8jG3F0NS0Jg7R8uInA34xWuOSKoK2rfiEP3ZgPh6FMJNFao6pRFMqGzLBBFx9PukLiEA+aTNyYWR75HGaX5SlHyX0hJRdno9FRMRuNTmjGdzDfpG0NbcAfAXE+Ce0rVNZ6NEIc+cQlQKDORYMY0FcQWGmBIdwvP56ORn+QwMEcWZZm4W/gOk2i5M6+PgHRuUhvAQ6ip0mWwqnhq9mXEgIWmBe8gBLPAjW8dqek0W91MRq9XK3Smz+SqITjBjMBQSloiwVEZ9pDRWAQUWqQRf27ObIYUDMskR40HkyxNSR21IXLah73k6OZpC4XcJgKjA+cjhIF9i7Tj7GdUjuzuTGx6AHwzFZ8cF392grMnCC5YPEqhx0Y3XDNX3K5RM3CRYgQuPW6moi+wYnOrjg4sxthdSciZjGPMOrAcBAXD+t4m5Qf37psDqDq5NeXILonf/x24nwcRPmMZMDZskvgIYlDYJmfFgZOZ7rWKJiW4UJJvTyiOuiZP2vL45rb4lqBlrN3Bpoj+dZDf3Szci4D+D24/JMOjE7BaPmmjmTNvBPdXKGjTbqDtHUPtP5kwsQXPa/AWd32WrbdD2qbPYAVcjYEprvmwJC5ASaG863GfoXTZunmbopRpO+nuppPXIkQD5KB5LxdVwK9KM0sp7qGmQScHQZjm8O12BYfl/Fgjd/CTycuQ9J0ltIGxnEzwEDWgrXpszw8gP8G8MqxkXKcdCjig9GYMMpmS+ChGXJG37WamV7pKDdpNeGAiUnkWUPQ3Slp8+G6H67AlboF4Hhhwh4hBxp51ISqTnzvyDSqPGuyx2oRM64nHDezRWFETN9vnyaos7A3m0nWgaJzid0YQgsiWgD5kjTMYeMhyAxMEN7+uVlY5q+NVOEr57T16tGFM7MDJ4r2JBXUspkddIzAKWaooF8pItwVY/HcBo44lSXpI3QjV98kNs0Rj6yM5aRJDO0eAbZ6xgDDnMBUm9I4ByYOVQGlmbqHuDArK69RXILuD4Hh3MNBom8QZA0admEf4IdAPO2p7z4CLMz2uLeGCjlAkaz7Sfbdi9pY4x61oGWvBRQxezGM16oZ2KBx2dCPmPj8MTTHA+pSVBCRBBUJG2AcRAZ4EYN9G6iwuNsA10JMN4OlhDN1GNbDQsEgXgml6iGeOuN0Ab4ULeZTnBUUTicwBtYLymj7LUDo4oNThgt6Fnkg/aAWowmfSgY8hN8leFkUng8wKgw6rA3h7J9MbJKdA1EZU6w3RFiMIznzag4DEVjks2Kl5pFeg5ICXQZmzXujE0qKhiG4YrqgCb33mYYdZdULzK3EKhh+NoovXYSYZZlXSRaPt30wq38p68OUN8Ip/CEiuSOQ03ShJFaizVeYZZjihYEwN7Qj5hitLhJdcUBaggS3Yk16biTULMtX/D5+ZEVY6J+u7uBnsHIsvTiC4DgtfTpMAGkVt76v/4QQ9+hRVPCjcGvSXAWE4QFuEe2/g7HNES7AONsV+aqCJvMnmdzp3GhJnsbG184ZqtoBMo8ABaujq4j3mPEy6bwap1gD4ea05JjsWD+9tUxv5BcokHVUTHrd+38wzq3Yf5uQDQe7w2GPt4gJARCfuSnryZpNxQhrbCCaUynp4Fdbt8AvXE3hxzG9xjoB/qZSgf1AnIbfqhqoshlzLIEqdbNEnXWmuk9N3qmm0w4qhRaGuxNQRbzmSff+4NmzCZzzdbQqNX59ujvZ2tDURrAMTo4QAgYcWdWzRy2T2RrVg6n8PJiSzYOtwjz4ZZQHp0jy4JQ1qkwbT3R/CEyNyh4ognCwLU5qk6trCnCy4PGY1vktazYn2K/OEvi60uReCa/vHXINzuy+7xx991DI6wIyM/QNU9TQIN36zCato5GcfWaf1vdE277w1eMQRP2+y3WtsHI0fcuQ7TsyhyaFonYoKRz1bWG6TmjD6H2H532YJZ09liv6XIiRosW+Z3oNY5TJVQIep4qyy3KtIXjqdQ96TU421QextqKy7RJEk8pjwyVdhxO69sC7eG5dPJxKAdJosyS3AHaJ8RmlGqqiWpqs7oJqEYjOnx9xN3CSrLF5z6vKKoX5In/4H5Z89UhdYoKdCl9Ua1470zl7qmZNnF03d+PUt1kIK5FyEDOr+zgt0RpIpfZs8BnBcvAR23Yr5vUxt9AoYk63OG0duY7Up3ZjBoOPA9oI/hU3KePOhbRG0aWZJ2vORD5rgPEyCtB55RHExgv6dgPRp0ZrnmmtkhK9nHxP5eVsqcA+7g9+GuzvUdDfM7h6pnom32sxsI17bYnn9kj1qAj5/fnA/01FHsDk1MbYm0QnkB/mWCNqKROSiZ4KZ5qqmnhpTG+t6q06QwEf/DsH4lDuuzNbpmmu3b1gqAEOKMj3xHMIBUnfBnHEiAwpnhglzcRrhq9PnEqfcVfktetRSIJlxymOmrmwYGrq7klqIlMSRDwT6XixmeyRKX6D+AKXS1o5rhxcVqeStOd8iijYnXmccS4BTfZ+0P9arMpqzu2tghiEC6Dg5wx2ldnAlMvPg0+75/3wYAoO0PnBcNOr0jGPJtrUErwjRHjQdx1Td1KX+FU6VOJ0yb4ZS2JlyQblbhvDXG9W6d2w0c1gyWe3afzbUdi9l+nho7uq7bYit79AKZztS5C10yyzCbQrtipPIRAK/wGfCtwgUYRLOJ7YO5xk0wKC0EvDcbLWjMVXRAXuz7iJ7tQFbF/UWtWBgTRKZ/mQe0qwG2pNIRe1kUwsKdDrh6cJejPde3qJjwbdnR35+nR3sLU1fPHE3JBBPKmgS9C4/6CbkPnATxYNwRKaAbCqscBgqr+ZAtIdg/JKxssQJMKOlSJeg2G7oOQxWlbsFckxnKl8S1rVYF/EjFcgHsCZezYUevl8gO/vXZYBDhKILZ+sB8/C5uV7zLawSSUfu6ty0SruiQAlvMLeKrD8Ve54Hc2WceKEv3NFvYIS5stvV7DkTZUFRveCG6MY14iaP4hN0IJH8CgDNiFq01Np4wkxQSH8wxxQZTHN+d/+/Hz6/Ec48whTpM9/dI+4rpLqWWE0oij53C6TU2bHmWLETUvkqrC39Kj0e6ea30TZGvUkt9JhvSEv0LG8HQ2HZGmQfk6PJexlgRzDgaHq3d8PThDH4F06i1bvgaWolraFONGN1inKprkoPKu5iTU3CuEa8u/0JrY2Eu6J/UjQkOQ3aGNhfW1bsO2bwDzUU4Zn3qvyNJyl4QG9wLMY1nF1khT3tN4RuJfclrEl8TDfGO6J8ix7w0w63Yy8G5Zt2CMRdw/jWfBdHEtsGhRHvHo5P1qKWunoWvdoa5Z5wYCC3IdoW0OCEl4lQ+CmY8h6ZqAW0hVlDe+tBzr6vlzcbOGJOYjR9/FGJQvq0UyKjFQsSrDOtjbaRtToIaYrt5TN2Gu1NVHi7oROtLx153WYYSt9A5iasj11cRF4oUqbJ+0YLtjGKk6uFCU+gGd96JqfVm2jWh0ZGlu7qTo/KzS2kVT0SuA7XNbz52wYpe1gVeGP3CVqVsZNiPUVjnED4fNvAa2l0D41ONHdk7P6R7pXwadOpSJKLZUckthhY0ob2lAF9nuXlmCPQckbrU90C2z6iLJHFA5USrw1xJDIfafIUMv31HlxnqHD8YsH22+0l+AEtRZUdjjdYVidYvz39Bv9omav6ygkr4i1PWMSRc8diLtWv/d6fUtemtcEWDRqz8/1gPC1zGUaqVFBIQoJnyCMQMYHRcXBSo6ngQYf+CwBjZ8FDTeitnlr+S40KB62Hbz+/++cZGLgTG8yNN9ev3+jbkNvQ3lLdRFxI6VNfhJKo38YbWLbPOrfC6AiizeNuAYUC9XaXcxXY48c96ThhVbAwrUwIl3wjlqjqSpf1rR1XTPS8ZuqR1+Z2xbn8sY0vpFyrSqrE2rr9AhjzJLpV8T46LOh9WDXpfaZmnxqULqOrxn4ee/JDJjPKamBDEwXaoeed7K1iXqsH8iUkVVzryiAAqoURy2Bnvvqwzw1jpVbjlb27dep+KSdjm7sSPl9YndVh2sRAlumr47/SfP8GampHTUvYAQtFabGBRqx804dmGy72TgVhWvFGqcYPHZ7EKfgBFBmolk+gjfc2gPHCp+571kX03IzNUbF6cMBiGp/xiMjFDKLW+0QYHsK9qZP2wmkG9BSLRc5PGu8uttTV9h+iTc/cAS7H1LEw3V0uO8evQRbweHsf770l4C5RYPZs7a+z5LCya6iO3Sh2CLiQ/6EhgQCmiShFlAqJVSpYKOg+D1zidOMz03kTa+GiZFTOygxjrXsQXV45pnH+1VruVT/GkG9LEXKf9xOyoLICVaTIK0renlMzpl3T8gvuyqjFFSAAclEApKmwn/MNRNr79xLMhlbXKOTwW12EEBgA8rIrIvrZ7XFYsLRrPSvlpCDRZ0tG0sQa+Muoz7LKvfiLDiewasyyzCg3kLY9R5CP/ygkzlGW9jqS64QnJAref4+a1OA2GGq9GubYS56/IKXSf0p/+A7dBEuYwtZ22z/67l0sOs8Es2hX66ntdDdsNi/EWZxOAgdRHQLBVXjlMv3fLmkFvGZqarewFonSi3hclEWlfdEKEbgJoH0RStEGpZOWhTmp8DIy+1W3hV3ZbodebUlNGdGLzJVNqD8aqc2zo8OnDd7XaYlsf+gvIWyq+g5qGE9RrPX0kK8keZpwK0pNBAJaMoprWRV5WnwIzBJq6/JjmYtiVolZT+rXX+YrSuc75x9VpighU8D+DUUz/v8sALBpG2/ChBxHW1JzbBQB/xYLiT1vrJU6xPTlU0OL8Dq8g0Jif3QXeIZxtSES7wzCZzuee47aL056lRIvGSRIAGw7r6bEXb6B2nxwMZ0N9Rb0YiaBMBTVgEavS4LhJOBM8lpx545rhjE5o7c0Sun5LX12MWtgFeMsq1Moo0XwU7SkbjuXeVC+CUOeuCkACsAx7lrFge9rAwfvIk/6ToOGs/WS471q0lVv5k7YaVh4jyUfJBpD3K0jRhqVwkFylVXbqnTT2LU3KtHU2u+MfhqTuuxTBVxD6UwMHFsE1S2jLpC2t2x7qEUbhXbu/2JUqxtOG31G69BTQ9R9bZV13Cyx51DdtOYo+0WrAC76rEqL4EF4Rt6zetLTQesIr5/Nc91ydoaHJGUAJ1g41JrUbumNqXNBktiNesuBRjf2Da73lq8GWysNu1DNQ9IKp4DHEkqQmxuv8394maiJn5jp6sRAPnk/+CO1EZk6xZgTiQRffyGuLbONnO3hO5HSaExaLuYJO+6B391LcryIqFxaO/yY9VPGOde2yC2Ad+42gFvcHFzsmQp5xCgWVd5v9bJb8Bt1+43zmR1OYbhA/avG++85VgjaF5zPIotlBBAJhBzVNAmuUdn4rawVkzHbU7ct3X85mTCmbqQ+1dtOhlveC64mmsydabZi9tz7vEXXjMd+82rxlGY0+3FwbwPqOjCk0XlEXI85oQZRjfSJ0VB8si2Rcsv7qvjcriXxKr1MNbSAX4aFuK51jxXI95xWShbN9AaxUX3YP1Lt1/pYcWAKGka2LPmdeB7xwjU75+718O9RLfv6zjdA1bBVEkOkrCvBRm+2vPxVY11jyQK3JnQishtD76CLX9TwrbRtAT5ZUJcWMuiNITEyC6lQOzVjyqdgvoY8xluzcu3GE+qq70IKNeN/+qmMTsYPbrgAfSJExHUtoaNajF16ldvfBXqbMDpua6fG3uV3AlcPPq3CixuAuxY36L29wvYiwAS11te5G5Wkdf+vAGCYne6YZcOXSKPTS3h48vTXydd/H/Efx/mIk5G9D86e+sov1L7h4eUDah6WM09B5LlGDRSSQLr3QHGbBJ144POSVTVuUarkApdXuL9xyX2tiouXQPH9eCBn7x1G+ok+eIJp2RcvCeLWP3iGb972/FsOlYWZTKj7UxxrVXn85r/xgHdBu78L7mC90B1SAAA
   - path: /usr/local/sbin/gossipd-droplet
     permissions: "0755"
-    content: |
-      #!/bin/sh
-      # Makes this host a node of a gossipd cluster. A second run finishes what is missing. Reads its variables from
-      # the file in the first argument, or from the environment. Checks all of them before it changes anything.
-      set -eu
-
-      say() { printf 'gossipd-droplet: %s\n' "$*"; }
-      fail() { printf 'gossipd-droplet: %s\n' "$*" >&2; exit 1; }
-
-      if [ $# -gt 0 ]; then
-        [ -r "$1" ] || fail "cannot read $1"
-        # shellcheck source=/dev/null
-        . "$1"
-      fi
-      variables=${1:-}
-      interface=${GOSSIPD_INTERFACE:-eth1}
-      seeds=${GOSSIPD_SEEDS:-}
-      package=${GOSSIPD_PACKAGE:-}
-      token=${GOSSIPD_JOIN_TOKEN:-}
-      token_file=${GOSSIPD_JOIN_TOKEN_FILE:-}
-      open_token=${GOSSIPD_FOUNDER_TOKEN_READABLE_BY_ALL_PROGRAMS:-}
-      seeds_command=${GOSSIPD_SEEDS_COMMAND:-}
-      services_package=${GOSSIPD_SERVICES_PACKAGE:-}
-      lines=${GOSSIPD_CONFIG_LINES:-}
-      # gossipctl and the daemon read these variables too.
-      unset GOSSIPD_JOIN_TOKEN GOSSIPD_JOIN_TOKEN_FILE GOSSIPD_SEEDS
-      [ -z "$seeds_command" ] || seeds="$seeds file:/run/gossipd-seeds/addresses"
-
-      download=$(mktemp -d)
-      trap 'rm -rf "$download"' EXIT
-      # apt reads packages as the unprivileged user _apt.
-      chmod 755 "$download"
-      export DEBIAN_FRONTEND=noninteractive
-
-      has() { command -v "$1" >/dev/null 2>&1; }
-      is_member() { gossipctl members -q >/dev/null 2>&1; }
-      is_installed() { dpkg-query --status "$1" 2>/dev/null | grep -q '^Status: .* installed$'; }
-      # At a first boot, another program often has a lock of dpkg or apt. apt's own option waits for dpkg's locks only.
-      apt_get() {
-        waited=0
-        until printed=$(LC_ALL=C apt-get -qy "$@" 2>&1); do
-          case $printed in
-            *"Could not get lock"* | *"locked by another process"*)
-              [ "$waited" -gt 0 ] || say "waiting for the lock of dpkg or apt" ;;
-            *"dpkg was interrupted"*) dpkg --configure -a || true ;;
-            *) printf '%s\n' "$printed" >&2; return 1 ;;
-          esac
-          [ "$waited" -lt 1800 ] || fail "apt is busy for 30 minutes; run 'gossipd-droplet${variables:+ $variables}' later: $printed"
-          sleep 3
-          waited=$((waited + 3))
-        done
-        printf '%s\n' "$printed"
-      }
-      # cloud-init gives up on a lock, so its `packages` may be missing, and the lists of packages may be old.
-      add() {
-        apt_get install "$@" || { apt_get update || true; apt_get install "$@"; } ||
-          fail "cannot install $*; correct that, and run 'gossipd-droplet${variables:+ $variables}'"
-      }
-      # NAME SOURCE CHECKSUM
-      fetch() {
-        [ ! -e "$download/$1.deb" ] || return 0
-        case $2 in
-          https://*) has curl || add curl ca-certificates; curl -fsSL --retry 5 -o "$download/$1.deb" "$2" ;;
-          *) cp -- "$2" "$download/$1.deb" ;;
-        esac
-        [ -z "$3" ] || echo "$3  $download/$1.deb" | sha256sum --check --quiet
-      }
-      add_more_packages() {
-        for name in ${GOSSIPD_MORE_PACKAGES:-}; do is_installed "$name" || add "$name"; done
-      }
-      fetch_services() { fetch gossipd-services "$services_package" "${GOSSIPD_SERVICES_PACKAGE_SHA256:-}"; }
-      add_services() {
-        if [ -z "$services_package" ] || is_installed gossipd-services; then return; fi
-        fetch_services
-        printf 'OPTIONS=%s\n' "${GOSSIPD_SERVICES_OPTIONS:-}" >/etc/default/gossipd-services
-        add "$download/gossipd-services.deb"
-      }
-      is_worker() { gossipctl members --format ndjson --filter role=worker | grep -q '"self":true'; }
-      # A worker keeps its token, to join again when its certificate has expired. Another token in that file is the operator's.
-      forget_token() {
-        given=${open_token:-${token:-$(cat "$token_file" 2>/dev/null || true)}}
-        if [ "$(cat /etc/gossipd/join-token 2>/dev/null)" = "$given" ]; then
-          case $given in
-            GDTKN-1-*) is_worker || rm -f /etc/gossipd/join-token ;;
-            *) rm -f /etc/gossipd/join-token ;;
-          esac
-        fi
-        [ -z "$variables" ] || sed -i -E 's/^(GOSSIPD_JOIN_TOKEN|GOSSIPD_FOUNDER_TOKEN[A-Z_]*)=.*/\1=/' "$variables"
-      }
-
-      if is_member; then
-        forget_token
-        add_more_packages
-        add_services
-        say "this node is in a cluster already"
-        exit 0
-      fi
-
-      case $token in
-        GDTKN-2-*) fail "a founder's token is the key of the CA, and containers can read user data:" \
-          "use GOSSIPD_JOIN_TOKEN_FILE, or GOSSIPD_FOUNDER_TOKEN_READABLE_BY_ALL_PROGRAMS" ;;
-      esac
-      has_line() { printf '%s\n' "$lines" | grep -qE "^ *($1)"; }
-      ! has_line 'advertise_addr|\[join' || fail "GOSSIPD_CONFIG_LINES: use GOSSIPD_INTERFACE and GOSSIPD_SEEDS instead"
-      if [ -n "$open_token" ]; then
-        [ -z "$token$token_file" ] || fail "there are two tokens: leave GOSSIPD_JOIN_TOKEN and GOSSIPD_JOIN_TOKEN_FILE out"
-        ! has_line availability || fail "a manager with its token in the user data is drained: leave availability out"
-        token=$open_token
-      elif [ -n "$token_file" ]; then
-        [ -r "$token_file" ] || fail "cannot read the join token from $token_file"
-        token=$(cat "$token_file")
-      fi
-      if [ "${GOSSIPD_FOUND:-}" = yes ]; then
-        [ -z "$seeds$token" ] || fail "GOSSIPD_FOUND=yes makes a new cluster: leave seeds and token out"
-      else
-        [ -n "$seeds" ] || fail "no member to join through: set GOSSIPD_SEEDS, or GOSSIPD_FOUND=yes on the first node"
-        [ -n "$token" ] || fail "no join token: set GOSSIPD_JOIN_TOKEN or GOSSIPD_JOIN_TOKEN_FILE;" \
-          "'gossipctl join-token -q worker' prints it on a manager"
-        case $token in
-          *[!A-Za-z0-9-]*) fail "the join token contains invalid characters" ;;
-          GDTKN-*) ;;
-          *) fail "the join token does not begin with GDTKN-" ;;
-        esac
-        case $seeds in
-          *[!][A-Za-z0-9.:/_\ -]*) fail "GOSSIPD_SEEDS: expected HOST, HOST:PORT or file:PATH, separated by spaces, not '$seeds'" ;;
-        esac
-      fi
-      ip link show dev "$interface" >/dev/null 2>&1 || fail "there is no interface $interface on this machine"
-
-      [ -z "$services_package" ] || fetch_services
-      if ! has gossipd || { [ -n "$package" ] && ! is_installed gossipd; }; then
-        [ -n "$package" ] || fail "gossipd is not installed, and GOSSIPD_PACKAGE does not say where the package is"
-        fetch gossipd "$package" "${GOSSIPD_PACKAGE_SHA256:-}"
-        add "$download/gossipd.deb"
-      fi
-      has ufw || add ufw
-      add_more_packages
-
-      # Split the options at spaces.
-      # shellcheck disable=SC2086
-      sh /usr/share/gossipd/ufw/setup.sh --interface "$interface" ${services_package:+--overlay} ${GOSSIPD_UFW_OPTIONS:-}
-
-      {
-        printf 'advertise_addr = "%s"\n' "$interface"
-        [ -z "$open_token" ] || echo 'availability = "drain"'
-        printf '%s\n' "$lines"
-        if [ -n "$seeds" ]; then
-          printf '\n[join]\nremotes = ['
-          for seed in $seeds; do printf '"%s", ' "$seed"; done
-          printf ']\ntoken_file = "/etc/gossipd/join-token"\n'
-        fi
-        # Names such as web.service.gossip.internal.
-        has_line '\[dns|dns[. =]' || printf '\n[dns]\nlisten = "127.0.0.1:8600"\n'
-      } >/etc/gossipd/gossipd.toml
-      if [ -n "$token" ]; then
-        install -m 0640 -g gossipd /dev/null /etc/gossipd/join-token
-        printf '%s\n' "$token" >/etc/gossipd/join-token
-      fi
-      if [ -n "${GOSSIPD_SERVICES_LINES:-}" ]; then
-        printf '%s\n' "$GOSSIPD_SERVICES_LINES" | install -D -m 0644 /dev/stdin /etc/gossipd/services.d/user-data.toml
-      fi
-      if [ -n "$seeds_command" ]; then
-        printf '%s\n' "$seeds_command" | install -m 0600 /dev/stdin /etc/gossipd/seeds-command
-        line='COMMAND=. /etc/gossipd/seeds-command'
-        grep -sqxF "$line" /etc/gossipd/seeds.env || (umask 077 && printf '\n%s\n' "$line" >>/etc/gossipd/seeds.env)
-        # Before the daemon starts, so that a founder finds the cluster.
-        systemctl start gossipd-seeds || say "the command for the seeds fails: journalctl -u gossipd-seeds"
-        systemctl enable --now gossipd-seeds.timer
-      fi
-      systemctl restart gossipd || fail "gossipd does not start, perhaps because of GOSSIPD_CONFIG_LINES: journalctl -u gossipd"
-      add_services
-
-      tries=0
-      until is_member; do
-        tries=$((tries + 1))
-        [ "$tries" -le 60 ] || fail "not in a cluster after a minute; the daemon keeps trying: gossipctl status"
-        [ -n "$seeds" ] || gossipctl init >/dev/null 2>&1 || true
-        sleep 1
-      done
-      forget_token
-      say "this node is in a cluster:"
-      gossipctl members
+    encoding: gz+b64
+    content: H4sIAAAAAAACA5VYbVPbSBL+rl/RaJ0YEoRtdje5M+VUecEQNgRTwO7VHrCqQRrbCvLI0UiwDvDfr3tmJI1kk8pVimDkmX59+ulu/bTRuY1ER84cyTPweO4400TKaBH6k1wEWZQI6SciXg6WXDo70Mll2omTgMUdSRfNYS8SMmNx7CzSZJqy+aB4HqbJIuaZw6YsEgO33Xjeeuz130Kr99x2HSeawBW0fgJvmkEXbvYgm3HhAD70UnBbPRdu4OkJJiyKwQ2YEEkGKWch3nfx2I4640wi556lEbuNuRyQfO/ZiUTG0wkLOD44Gl9cHJ8d+Menl6Pzw+H+qO/xbNZ7xgDwUFoHLkajgwu6vWDBHZvad8+G+5+GRyP6MkvuuLC++n18fOpfjj+NTstv/UkU87VH/MPjEyUlWeCxpqjD8R+nB6Nzc/R8NDwY/nYy8n/7yx+enPhn5+Oj8+FnZaEy3Q+S+ZyJsOmCvz/+/Hl4eqAPpvdRwKW/6tPF6PzP4/3Rhe1cHAluh2R/fHp4fOSfHJ+OtN4oq4k4vhxZj+nXq86zc89TiTiyDv45Or84HqsI3fGlL2ds99d3DUH+p9Ff/sXHIX5D5xAE3zDBxm4DBaWo3S7dGrSaDuI9d9VHFOjCxgAQ00ZQIYBQnguqhdVswQsJhFq4C0trOSnsVRAz3wHBot9J86qK1PMOC8OUS8kl1sSc3XH/IUnv/EkShzx1nAnPgtnmFjyqytjAmkVldKLT6u2E/NaoSnmWpwK6eCpgkkNrFyIqJoBZli1kv9N5swUzJiHI05guoFb9OWBewNMsmkQBy7jc00+9ibw4Ac9DuekSfgUvaap1W7su7O0pHSg7WOBp/bBxUJ3hkgW6tilYPxureTAjuT8D1K9g6BRGZD5HqcGMB3f4+2seIbU8O2i6P09SXiRdmvBMkhQEm3P0HCoQfB6fjwqQExL2IEwgkr6hMB6iAXTLLaJi/qRzgqM6lQF/kiZznwBolP1ILLXDVcI20TnFWlsFtynRKY855UzxWaGvgKhRp8jSEwpodci7FnWClggVwPTZtdfcl8mgKkRiWh5LXgmvIrGihnIQmQSttf+bZYgJQS0TTYHaMQPuPRJeGGGpXKTI9xNoj88ukWQuBq/ktWiv9c6cUHTwwW1hFETmJwvV9dwfC7JBiMpn01qF3T0VLjA+lbld9UxFCr0nUTylMJlDQRbDnM9vkUYR9AjqOctAhF9kIujvKMbmBmmCPUZfxWqZphzL7yu0XcnjidvP0py39wCxlKRTnulWYzIxje5V26l6UN9rPRYfNhG46F/VyFzY/dAJ+X1H5LECO8neen4uwuXqKx3MShGQzpckEp4SYV9G0A/wuNJfB61mLPVFwVoARweXn069nofcUkZJMR1SwuRFfYaQFCX90ElDTApaBqHlPFHSeAheBN4I2rLz9+ZqW3ha28Kvht5//Zs3W4OdN53r3qDTronG5DsW3rCcSNvr1wiDDXLYdFG6oz8pfjIWVl1UBfK5jKUeluy+CkI1n0YrBmxS8FL7BWUOjn489UKWsZ0lm8eK8FDLXI1c62v5heIpvSunuWZlUh9uGEpGbSszRQKNQUwPjxgkXSaV9xba8c+VPmGeWdwh2RLcbBah9iTEqpXUOxgEcS6pylhMA+dSkeA/EY6p5Luj4apRpOCqobpLUNX+MTQlF9i/2xgzfU4FDzBxkEzUx/2hdi9IRIbDMlU7Drl6wqXQA4W+78K1gqmLj14aSLYBG9//N0Wqrqygj2n1ae5TBFRQaUGhaiB0K4IZgfs3vNls9bZcYpcNKG5Dm4X31Pkk92meebq+olJrr6a8NlOC7VU5odfBSUOWolMMjGuVTMVfbn15+FbwV43FLPTh0ZQDw5/sIdH5kX1Anr5fF+KaNc1RMMkzAocVCHaPOthtFEfZslLJAMdChGAKD1E2gygrcSEUGMqEE1DClPAQFibVJBqFZneoYuDwuApNze/mXvVCUOwFiyyi9BkbqeGDfa8yYLVdbFGJmM5QX21U2zVDeDNfahJuFdlcRY0SoFiCJmSJJSr4Q1GmRaD0mE3p0narWJnhpaQmPFLTgOyiWQQvGadnaZJPZ32w1wIFw9VCUyYlOoeTKJWZ4hG3Urjqkkis2NaVWKCzFDUwt1dSQruaF6y+hmOAbpZtXc5IaRmZWELQLXcEi8KwYV5tYMNi3reu92/vpqSyBhYMWxFP3rM4QvqasZQFmAVZbgOaDlFCtR2slRUmxPoIuls+xYeqMvTd+tKgjdXZrYy9uSrN3el3/GuwjK7v9MjdC44mhvBxfHG5rf7vn43PLynKais7G15+3MZULNAXOne7BIlNg8ttZV9bK2/bZhHKF4Alf4e7SvIAOOVguss3DzhgVlPT7ofXvSb9qJYD5Xmormo8RQT1YIZEgN1ufbttTMJrp4mNtQN21THXT/Q03K0fYDXPKL4rHpEpj4Vqa2H/jvZnu/7Fyp6v41SIjzRISjHbNUY2I0EFJmrpDyrEBDcjGIXsUbZrJY0Thus0VibbFnflDVB9L1pdBdQGQNCg8OSTh2I5xI+rW6vjyBnex+8wh1m+cHG6r0BQw1Lrschy/63nJdhpY7Z8tpbcPw7/Y203jvNo7UX1zkwz+Cvp6v5eqaiouNZXyyW9XetCKEM1Kbdt6akPDY11StOuNfMXt66FmhRurkXK5wkuzSj8qq3XTZUwxA3t80qE2t2Lm+TGNrSN+GJft2Wj0KozkdEv7AIUjWIHqCaa66tQyCf8udqBwY0aZSyj8TmKjyNsQIJE93bf73TxX6//r3fdrpL4jBxgKyxAkiXz2Gl0azs4BungzaH77pcueNMSnRWnvODKmnwY+R9eulH0a2XM6tJcvP2zLWyqWH+JBsfSlwPjzi/aB5mFmNWaSdUaba0eKlY1C5sv2l40qnHwqR7Xbvc7huBFz1xEwQSHQdu8Vh3sfOcwoUiPyvLrP4emFtw1F3a4uCdAbeZzJu+g+/490WUFL7uWMHUf1kvYog1miQic0wyAzqUZ1N4tqu1VrzgcjI2qrOhv81YSyxqn3y9JngoWkxwvrwtxa1q4oP0VqUpg06ud28miOU8pWdXplNesWiX3irbp3DYseDpjC4kjQcBoOcBlaf3msNZgt/bqyXGyNOJy0HVykaFSa2EME5ph1betzU31Ad5Cb2tL8SDWDD1BQkZP33Xr01vWWBEn6n+YRyLPuAIjDvJIZQKXPY6eZOkyEtO+9XIHXc1y6a6fSqtjkcDBbc0UQS9gKCUxioeeo1ivtvl+f6ntu87Keybnf8dE2f8YGgAA
 
 runcmd:
   - [/usr/local/sbin/gossipd-droplet, /root/gossipd.env]

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use gossipd::record::Status;
 
 use crate::harness::{GOSSIPCTL, Node, Output, command, wait_for};
+use crate::install::{can_serve_site, serve_site};
 use crate::package::{CHANGED_DIRS, PACKAGE, PROGRAMS};
 use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs};
 
@@ -28,33 +29,32 @@ fn written_files() -> Vec<(String, String)> {
         if let Some(path) = line.strip_prefix("  - path: ") {
             files.push((path.to_owned(), String::new()));
         } else if let Some((_, content)) = files.last_mut() {
-            match line.strip_prefix("      ") {
-                Some(line) => *content += &format!("{line}\n"),
-                None if line.is_empty() => *content += "\n",
-                None => {}
+            if let Some(packed) = line.strip_prefix("    content: ").filter(|packed| *packed != "|") {
+                *content = Output::of(command("sh").args(["-c", "echo \"$0\" | base64 -d | gzip -d", packed])).ok();
             }
+            content.extend(line.strip_prefix("      ").map(|line| format!("{line}\n")));
         }
     }
     files
 }
 
 #[test]
-fn user_data_is_valid() {
-    if !has_programs(&["cloud-init", "shellcheck"]) {
+fn user_data_is_valid_and_has_the_present_scripts() {
+    if !has_programs(&["cloud-init", "gzip"]) {
         return;
     }
     let output = Output::of(command("cloud-init").args(["schema", "--config-file", USER_DATA]));
     assert_eq!(output.code, 0, "{output:#?}");
-    let dir = tempfile::tempdir().unwrap();
-    let script = dir.path().join("script.sh");
     let files = written_files();
-    assert_eq!(
-        files.iter().map(|(path, _)| path.as_str()).collect::<Vec<_>>(),
-        ["/root/gossipd.env", "/usr/local/sbin/gossipd-droplet"]
-    );
-    fs::write(&script, &files[1].1).unwrap();
-    Output::of(command("shellcheck").arg(&script)).ok();
+    let paths: Vec<_> = files.iter().map(|(path, _)| path.as_str()).collect();
+    assert_eq!(paths, ["/root/gossipd.env", "/usr/local/sbin/gossipd-install", "/usr/local/sbin/gossipd-droplet"]);
+    let scripts = [include_str!("../../deploy/install.sh"), include_str!("../../deploy/cloud-init/gossipd-droplet")];
+    for (script, (path, embedded)) in scripts.iter().zip(&files[1..]) {
+        let code = script.lines().filter(|line| !line.trim_start().starts_with("# "));
+        assert!(code.eq(embedded.lines()), "{path} is out of date: run deploy/cloud-init/embed.sh");
+    }
     let text = fs::read_to_string(USER_DATA).unwrap();
+    assert!(text.len() < 15_000, "AWS takes 16,384 bytes, and the variables need room");
     assert!(text.ends_with("  - [/usr/local/sbin/gossipd-droplet, /root/gossipd.env]\n"));
 }
 
@@ -109,7 +109,7 @@ impl Droplet {
 }
 
 /// A manager on the private network of a droplet.
-fn manager_beside(sandbox: &Sandbox) -> Node {
+pub(crate) fn manager_beside(sandbox: &Sandbox) -> Node {
     let entry = sandbox.entry();
     let words: Vec<_> = entry.iter().map(String::as_str).chain(["ip", "netns", "exec", "private"]).collect();
     let mut manager = Node::new("swarm1").with_ip("10.130.27.1".parse().unwrap()).on_port(7946).wrapped_in(&words);
@@ -198,6 +198,32 @@ fn first_droplet_creates_the_cluster() {
     assert!(droplet.sandbox.sh("ss -Hlun src 127.0.0.1:8600").ok().contains("8600"), "no DNS");
     let token = droplet.sandbox.sh("gossipctl join-token -q worker").ok();
     assert!(token.starts_with("GDTKN-1-"), "{token}");
+}
+
+#[test]
+fn user_data_of_a_site_installs_its_release() {
+    if !can_serve_site() {
+        return;
+    }
+    let droplet = Droplet::new();
+    droplet.sandbox.sh("rm -rf /etc/apt/sources.list*").ok();
+    serve_site(&droplet.sandbox, false);
+    let variables = "sed -n 's/^      //p' /run/site/user-data.yaml >/root/gossipd.env";
+    droplet.sandbox.sh(variables).ok();
+    droplet.set("GOSSIPD_FOUND", "yes");
+    droplet.set("GOSSIPD_SITE_KEY_SHA256", "00");
+    droplet.run().fails(1, &["is not the key"]);
+    droplet.sandbox.sh(variables).ok();
+    droplet.set("GOSSIPD_FOUND", "yes");
+    droplet.set("GOSSIPD_SERVICES", "yes");
+    let output = droplet.run();
+    assert!(output.code == 0 && output.stdout.contains("this node is in a cluster:"), "{output:#?}");
+    let state =
+        droplet.sandbox.sh("dpkg-query --show gossipd-services; cat /etc/default/gossipd-services; ufw status").ok();
+    assert!(
+        ["gossipd-services\t", "--docker-api", "gossipd-overlay"].iter().all(|text| state.contains(text)),
+        "{state}"
+    );
 }
 
 /// Holds a lock until the script says that it waits.

@@ -40,6 +40,7 @@ mod guides;
 mod harness;
 mod history;
 mod hostile;
+mod install;
 mod later_version;
 mod lying_member;
 mod networks;

@@ -1,0 +1,478 @@
+#!/bin/sh
+# Installs gossipd, and takes the machine into a cluster. See --help.
+#
+# Only the last line calls a function, so a script that was cut off in transfer does nothing.
+set -eu
+
+# A release fills in its address, its version, and the checksum of its public key.
+site=''
+site_version=''
+key_sha256=''
+
+program=install.sh
+again='this command again'
+# What this script has added, one thing per line. --uninstall reads it.
+added=/var/lib/gossipd-install/added
+keyring=/etc/apt/keyrings/gossipd.gpg
+sources=/etc/apt/sources.list.d/gossipd.list
+agent_options=/etc/default/gossipd-services
+cluster_socket=/run/gossipd-docker.sock
+ufw_setup=/usr/share/gossipd/ufw/setup.sh
+folder='' dry_run='' changes=0
+
+usage() {
+  cat <<'END'
+Usage: install.sh [OPTIONS]
+       curl -fsSL SITE/install.sh | sh -s -- [OPTIONS]
+
+Installs gossipd with apt, or from the tarball on other systems with systemd. Prints each step. A second run changes nothing.
+
+Options:
+  --services          also install the services agent, and create the Docker context 'gossipd'; needs a Docker Engine
+  --use-context       make that context the default of the Docker client
+  --firewall IFACE    with ufw: deny incoming traffic, except SSH and gossipd's ports on this private interface
+  --public            accept an interface that holds the default route
+  --init ADDRESS      create a cluster, and advertise this address or interface
+  --join HOST         join the cluster of this member
+  --token TOKEN       the join token; or the variable GOSSIPD_JOIN_TOKEN
+  --token-file FILE   a file with the join token
+  --version X.Y.Z     install this version, or upgrade to it by at most one minor version
+  --packages FOLDER   take the packages from a folder of build-packages.sh [default without a site: the script's folder]
+  --dry-run           print the steps without making a change
+  --uninstall         remove what this script has added; the node's state and configuration stay
+  -h, --help          print this
+
+Exit codes: 0 done or nothing to do, 1 refused or failed, 2 wrong usage
+END
+}
+
+say() { printf '%s: %s\n' "$program" "$*"; }
+# A token in the wrong place of a command must not reach a log.
+complain() { say "$*" | sed 's/GDTKN-\([0-9]\)-[A-Za-z0-9-]\{8,\}/GDTKN-\1-.../g' >&2; }
+fail() { complain "$*"; exit 1; }
+misuse() { complain "$*; see --help"; exit 2; }
+has() { command -v "$1" >/dev/null 2>&1; }
+
+# WORDS COMMAND...: each change of the machine goes through here.
+step() {
+  changes=$((changes + 1))
+  say "${dry_run:+would }$1"
+  shift
+  [ -n "$dry_run" ] || "$@"
+}
+
+is_added() { grep -sqxF -- "$*" "$added"; }
+added_as() { [ ! -e "$added" ] || sed -n "s/^$1 //p" "$added"; }
+remember() { is_added "$*" || { mkdir -p "${added%/*}" && printf '%s\n' "$*" >>"$added"; }; }
+
+make_work_folder() {
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  trap 'exit 1' HUP INT TERM
+  # apt reads packages as the unprivileged user _apt.
+  chmod 755 "$work"
+}
+
+# ---- packages of the distribution ------------------------------------------------------------------------------------
+
+is_installed() { dpkg-query --status "$1" 2>/dev/null | grep -q '^Status: .* installed$'; }
+
+# At a first boot, another program often has a lock of dpkg or apt. apt's own option waits for dpkg's locks only.
+apt_get() {
+  waited=0
+  until printed=$(DEBIAN_FRONTEND=noninteractive LC_ALL=C apt-get -qy -o Dpkg::Options::=--force-confold "$@" 2>&1); do
+    case $printed in
+      *"Could not get lock"* | *"locked by another process"*)
+        [ "$waited" -gt 0 ] || say "waiting for the lock of dpkg or apt" ;;
+      *"dpkg was interrupted"*) dpkg --configure -a || true ;;
+      *) printf '%s\n' "$printed" >&2; return 1 ;;
+    esac
+    [ "$waited" -lt 1800 ] || fail "apt is busy for 30 minutes; run $again later: $printed"
+    sleep 3
+    waited=$((waited + 3))
+  done
+}
+
+# On a new machine, the lists of packages are often old.
+add() {
+  apt_get install "$@" || { apt_get update || true; apt_get install "$@"; } ||
+    fail "cannot install $*; correct that, and run $again"
+}
+
+# ---- the files of a release: all are checked in $work before the first is installed -----------------------------------
+
+download() { curl -fsSL --retry 5 -o "$work/${1##*/}" "$site/$1" || fail "cannot download $site/$1"; }
+has_sum() { [ "$(sha256sum <"$1")" = "$2  -" ]; }
+repository() { printf 'deb [signed-by=%s] %s/%s ./\n' "$1" "$site" "${version%.*}"; }
+
+fetch_key() {
+  download gossipd.gpg
+  chmod 644 "$work/gossipd.gpg"
+  has_sum "$work/gossipd.gpg" "$key_sha256" || fail "$site/gossipd.gpg is not the key of this script; nothing is installed"
+}
+
+# apt checks the signature and the packages, with lists of its own: a failure leaves nothing on the machine.
+fetch_packages() {
+  mkdir -p "$work/lists/partial"
+  repository "$work/gossipd.gpg" >"$work/sources.list"
+  for name; do set -- "$@" "$name=$version-1"; shift; done
+  apart() {
+    apt-get -qq -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$work/lists" \
+      -o Dir::Cache="$work" -o APT::Update::Error-Mode=any -o APT::Sandbox::User=root -o Acquire::Languages=none \
+      -o APT::Get::AllowUnauthenticated=false -o Acquire::AllowInsecureRepositories=false "$@" >&2
+  }
+  apart update || fail "$site/${version%.*} has no repository with a good signature; nothing is installed"
+  (cd "$work" && apart download "$@") || fail "$site has no intact packages of $version; nothing is installed"
+}
+
+fetch_tarball() {
+  has gpgv || fail "gpgv checks the signature, and is not installed: it is part of GnuPG"
+  for name in SHA256SUMS SHA256SUMS.asc; do download "${version%.*}/$name"; done
+  gpgv --homedir "$work" --keyring "$work/gossipd.gpg" "$work/SHA256SUMS.asc" "$work/SHA256SUMS" 2>/dev/null ||
+    fail "$site/${version%.*}/SHA256SUMS has no good signature; nothing is installed"
+  download "${version%.*}/$tarball.tar.gz"
+}
+
+check_sum() {
+  has_sum "$work/$1" "$(awk -v name="$1" '$2 == name { print $1 }' "$work/SHA256SUMS")" ||
+    fail "$1 does not have the checksum of SHA256SUMS; nothing is installed"
+}
+
+copy_from_folder() {
+  for name; do
+    [ -r "$folder/$name" ] || fail "there is no $name in $folder"
+    install -m 644 "$folder/$name" "$work"
+    [ "$name" = SHA256SUMS ] || check_sum "$name"
+  done
+}
+
+deb() { printf '%s_%s-1_%s.deb\n' "$1" "$version" "$(dpkg --print-architecture)"; }
+
+# PACKAGE...
+fetch_release() {
+  tarball=gossipd-$version-$(uname -m)-linux
+  if [ -n "$folder" ]; then copy_from_folder SHA256SUMS; else fetch_key; fi
+  if ! has apt-get; then
+    if [ -n "$folder" ]; then copy_from_folder "$tarball.tar.gz"; else fetch_tarball && check_sum "$tarball.tar.gz"; fi
+    tar --no-same-owner -xzpf "$work/$tarball.tar.gz" -C "$work"
+  elif [ -n "$folder" ]; then
+    for package; do copy_from_folder "$(deb "$package")"; done
+  else
+    fetch_packages "$@"
+  fi
+  if [ -n "$folder" ]; then say "gossipd $version: checksums good"; else say "gossipd $version: signature good"; fi
+}
+
+# FILE PATH MODE. A running program keeps its old file.
+put() {
+  remember "file $2"
+  install -D -m "$3" "$1" "$2.new"
+  mv -f "$2.new" "$2"
+}
+
+add_repository() {
+  put "$work/gossipd.gpg" "$keyring" 644
+  repository "$keyring" >"$work/gossipd.list"
+  put "$work/gossipd.list" "$sources" 644
+}
+
+# The tarball has the files of each package. Files in /etc belong to the operator.
+copy_files() {
+  root=$work/$tarball/packages/$1
+  for file in $(cd "$root" && find . -type f | cut -c 2-); do
+    case $file in
+      /etc/*) [ -e "$file" ] || install -D -m 644 "$root$file" "$file" ;;
+      *) put "$root$file" "$file" "$(stat -c %a "$root$file")" ;;
+    esac
+  done
+  systemd-sysusers "$1.conf"
+  [ "$1" != gossipd ] || systemd-tmpfiles --create gossipd.conf
+  systemctl daemon-reload
+  systemctl enable --quiet "$1"
+  systemctl restart "$1"
+  sed -i "/^version-of-$1 /d" "$added"
+  remember "version-of-$1 $version"
+}
+
+install_package() {
+  [ -n "$(version_of "$1")" ] || remember "package $1"
+  if has apt-get; then add "$work/$(deb "$1")"; else copy_files "$1"; fi
+}
+
+# PACKAGE, after fetch_release
+install_release() {
+  if has apt-get && [ -z "$folder" ] && [ "$(cat "$sources" 2>/dev/null)" != "$(repository "$keyring")" ]; then
+    [ -n "${has_repository:-}" ] || step "add the repository $site/${version%.*} to $sources" add_repository
+    has_repository=yes
+  fi
+  step "install $1 $version" install_package "$1"
+}
+
+version_of() {
+  if ! has apt-get; then
+    added_as "version-of-$1"
+  elif is_installed "$1"; then
+    dpkg-query --show --showformat='${Version}' "$1" | sed 's/-.*//'
+  fi
+}
+
+# ---- what the options ask for ----------------------------------------------------------------------------------------
+
+read_options() {
+  services='' use_context='' interface='' public='' init='' join='' token='' token_file='' version='' uninstall=''
+  while [ $# -gt 0 ]; do
+    case $1 in
+      --*=*) option=${1%%=*} value=${1#*=}; shift; set -- "$option" "$value" "$@" ;;
+    esac
+    case $1 in
+      --firewall | --init | --join | --token | --token-file | --version | --packages)
+        case ${2:-} in '' | --*) misuse "$1 needs a value" ;; esac ;;
+    esac
+    case $1 in
+      --services) services=yes ;;
+      --use-context) use_context=yes ;;
+      --firewall) interface=$2; shift ;;
+      --public) public=yes ;;
+      --init) init=$2; shift ;;
+      --join) join=$2; shift ;;
+      --token) token=$2; shift ;;
+      --token-file) token_file=$2; shift ;;
+      --version) version=$2; shift ;;
+      --packages) folder=$2; shift ;;
+      --dry-run) dry_run=yes ;;
+      --uninstall) uninstall=yes ;;
+      -h | --help) usage; exit 0 ;;
+      *) misuse "unknown argument '$1'" ;;
+    esac
+    shift
+  done
+  [ -z "$uninstall" ] || [ -z "$services$use_context$interface$init$join$version" ] || misuse "--uninstall goes with --dry-run only"
+  [ -z "$init" ] || [ -z "$join" ] || misuse "--init creates a cluster and --join joins one: give one of them"
+  [ -z "$use_context" ] || [ -n "$services" ] || misuse "--use-context needs --services"
+  [ -z "$public" ] || [ -n "$interface" ] || misuse "--public needs --firewall"
+  [ -z "$token$token_file" ] || [ -n "$join" ] || misuse "a token needs --join HOST"
+  [ -z "$token" ] || [ -z "$token_file" ] || misuse "there are two tokens: give --token or --token-file"
+  [ -z "$version" ] || is_version "$version" || misuse "--version: expected three numbers, such as 0.5.0, not '$version'"
+}
+
+is_version() { printf '%s\n' "$1" | grep -qxE '[0-9]+\.[0-9]+\.[0-9]+'; }
+is_member() { gossipctl members -q >/dev/null 2>&1; }
+# Also while the daemon is stopped or locked.
+is_in_cluster() { is_member || [ -e /var/lib/gossipd/cluster.json ]; }
+
+# An installed version stays, unless --version names another.
+choose_version() {
+  present=$(version_of gossipd)
+  if [ -z "$present" ] && has gossipd && ! is_added "package gossipd"; then
+    fail "$(command -v gossipd) comes from no package and not from this script: remove it first"
+  fi
+  [ -n "$folder$site" ] || folder=$(dirname -- "$0")
+  if [ -n "$folder" ]; then
+    site_version=$(sed -n 's/.*  gossipd_\([0-9.]*\)-1_.*/\1/p' "$folder/SHA256SUMS" 2>/dev/null | head -n 1)
+    [ -n "$site_version$present" ] || fail "$folder has no packages: give --packages a folder of deploy/build-packages.sh"
+  fi
+  version=${version:-${present:-$site_version}}
+  [ -n "$present" ] || return 0
+  [ "$(printf '%s\n' "$present" "$version" | sort -V | tail -n 1)" = "$version" ] ||
+    fail "gossipd $present is installed, and $version is older: the way back needs the steps of docs/upgrading.md"
+  minor=${present%.*}
+  next=${minor%.*}.$((${minor#*.} + 1))
+  case ${version%.*} in
+    "$minor" | "$next" | "$((${minor%.*} + 1)).0") ;;
+    *) fail "gossipd $present is installed, and upgrades go one version at a time: bring all nodes to --version $next.0 first" ;;
+  esac
+  [ "$version" != "$present" ] || [ "${site_version:-$present}" = "$present" ] ||
+    say "gossipd $present stays; --version $site_version would replace it"
+}
+
+check_machine() {
+  [ -d /run/systemd/system ] || fail "systemd does not run this machine: see docs/container.md and docs/without-root.md"
+  case $(uname -m) in
+    x86_64 | aarch64) ;;
+    *) [ -n "$folder" ] || fail "there are no programs for $(uname -m): build them with deploy/build-packages.sh" ;;
+  esac
+  # Not through the client's context, which may lead to gossipd.
+  swarm=$(docker --host unix:///var/run/docker.sock info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null) || swarm=''
+  [ -z "$services" ] || [ -n "$swarm" ] ||
+    fail "--services needs a Docker Engine, and none answers at /var/run/docker.sock: install it, or run 'systemctl start docker'"
+  if [ -n "$init$join" ] && [ "${swarm:-inactive}" != inactive ] && ! is_in_cluster; then
+    fail "the Docker Engine is in a Swarm, which has gossipd's ports: run 'docker swarm leave', or see docs/moving-from-swarm.md"
+  fi
+  has apt-get || for tool in ${interface:+ufw} ${services:+ip nft conntrack nsenter}; do
+    has "$tool" || fail "$tool is not installed, and ${interface:+--firewall }${services:+--services }cannot work without it"
+  done
+  [ -n "$interface" ] || return 0
+  ip link show dev "$interface" >/dev/null 2>&1 || fail "--firewall: there is no interface $interface on this machine"
+  if [ -z "$public" ] && [ -n "$(ip -4 route show default dev "$interface"; ip -6 route show default dev "$interface" 2>/dev/null)" ]; then
+    fail "--firewall: $interface holds the default route, so it is the public interface; add --public if you want gossipd there"
+  fi
+}
+
+read_token() {
+  [ -z "$token_file" ] || token=$(tr -d ' \t\r\n' <"$token_file") || fail "cannot read the join token from $token_file"
+  token=${token:-${GOSSIPD_JOIN_TOKEN:-}}
+  case $token in
+    GDTKN-*) ;;
+    '') fail "--join needs --token, --token-file or GOSSIPD_JOIN_TOKEN: 'gossipctl join-token -q worker' prints it on a manager" ;;
+    *) fail "the join token does not begin with GDTKN-: 'gossipctl join-token -q worker' prints it on a manager" ;;
+  esac
+}
+
+write_agent_options() {
+  remember "agent-options"
+  printf 'OPTIONS=--docker-api %s\n' "$cluster_socket" >"$agent_options"
+}
+
+# Sets $packages to those that are missing, or have another version.
+choose_packages() {
+  packages=''
+  [ "$present" = "$version" ] || packages=gossipd
+  of_agent=$(version_of gossipd-services)
+  [ -z "$services$of_agent" ] || [ "$of_agent" = "$version" ] || packages="$packages gossipd-services"
+  if [ -n "$services" ] && [ -e "$agent_options" ] && ! grep -q -- "^OPTIONS=.*--docker-api[ =]$cluster_socket" "$agent_options"; then
+    fail "$agent_options has options of yours: add '--docker-api $cluster_socket' there, or leave --services out"
+  fi
+}
+
+install_packages() {
+  # shellcheck disable=SC2086
+  [ -z "$packages" ] || fetch_release $packages
+  if [ -n "$services" ] && [ ! -e "$agent_options" ]; then
+    step "write $agent_options" write_agent_options
+    [ "$of_agent" != "$version" ] || step "restart the services agent" systemctl restart gossipd-services
+  fi
+  for package in $packages; do install_release "$package"; done
+}
+
+add_ufw() { remember "package ufw" && add ufw; }
+
+set_up_firewall() {
+  has ufw || step "install ufw" add_ufw
+  # Only in a dry run can they be missing.
+  if ! has ufw || [ ! -e "$ufw_setup" ]; then
+    step "open gossipd's ports on $interface only, keep SSH open, and enable ufw"
+    return
+  fi
+  set -- sh "$ufw_setup" --interface "$interface" ${services:+--overlay} ${public:+--public}
+  planned=$("$@" --dry-run)
+  [ "$planned" != "nothing to change" ] || return 0
+  step "set up the firewall:" remember firewall
+  if [ -n "$dry_run" ]; then printf '%s\n' "$planned"; else "$@"; fi
+}
+
+create_context() {
+  remember context
+  docker context create gossipd --docker "host=unix://$cluster_socket" >/dev/null 2>&1 || fail "cannot create the context"
+}
+
+use_context() {
+  remember "former-context $1"
+  docker context use gossipd >/dev/null 2>&1 || fail "cannot switch the context"
+}
+
+present_context() { docker context ls --format '{{if .Current}}{{.Name}}{{end}}' | tr -d '\n'; }
+
+set_up_context() {
+  docker context inspect gossipd >/dev/null 2>&1 || step "create the Docker context gossipd" create_context
+  current=$(present_context)
+  [ -z "$use_context" ] || [ "$current" = gossipd ] || step "make it the default context" use_context "$current"
+}
+
+start_daemon() { systemctl start gossipd || fail "gossipd $version is installed, but does not start: journalctl -u gossipd"; }
+
+# The output of 'gossipctl init' has a token.
+enter_cluster() { gossipctl "$@" >/dev/null || fail "gossipd is installed, but in no cluster; correct that, and run $again"; }
+join_cluster() { printf '%s\n' "$token" | enter_cluster join --token-file - ${interface:+--advertise-addr "$interface"} "$join"; }
+
+print_join_line() {
+  # Empty on a worker.
+  line=$(gossipctl join-token worker 2>/dev/null | sed -n 's/^ *gossipctl join --token \([^ ]*\) \(.*\)/--join \2 --token \1/p')
+  [ -n "$line" ] || return 0
+  [ -t 1 ] || { say "'gossipctl join-token worker' prints the token for other machines"; return; }
+  start="curl -fsSL $site/install.sh | sh -s --"
+  [ -z "$folder" ] || start="sh $0 --packages $folder"
+  say "on each other machine:"
+  echo "    $start --version $version${services:+ --services}${use_context:+ --use-context}${interface:+ --firewall $interface}${public:+ --public} $line"
+}
+
+install_all() {
+  choose_version
+  check_machine
+  choose_packages
+  [ -z "$join" ] || is_in_cluster || read_token
+  unset GOSSIPD_JOIN_TOKEN
+  make_work_folder
+  install_packages
+  systemctl is-active --quiet gossipd || step "start gossipd" start_daemon
+  [ -z "$interface" ] || set_up_firewall
+  [ -z "$services" ] || set_up_context
+  if [ -n "$init$join" ] && is_in_cluster; then
+    say "this node is in a cluster already, and stays there"
+  elif [ -n "$init" ]; then
+    step "create a cluster" enter_cluster init --advertise-addr "$init"
+  elif [ -n "$join" ]; then
+    step "join the cluster of $join" join_cluster
+  fi
+  [ "$changes" -gt 0 ] || say "nothing to change"
+  [ -z "$dry_run" ] || return 0
+  say "gossipd $version is running"
+  [ -z "$init" ] || print_join_line
+}
+
+# ---- --uninstall -----------------------------------------------------------------------------------------------------
+
+remove_context() {
+  [ "$(present_context)" != gossipd ] || docker context use "$(added_as former-context | grep . || echo default)" >/dev/null 2>&1 ||
+    docker context use default >/dev/null
+  ! docker context inspect gossipd >/dev/null 2>&1 || docker context rm gossipd >/dev/null
+}
+
+remove_package() {
+  if has apt-get; then
+    apt_get remove "$1" || fail "cannot remove $1; correct that, and run $again"
+  elif [ "$1" = gossipd ]; then
+    systemctl disable --quiet --now gossipd || true
+    ip link delete gossip0 2>/dev/null || true
+  else
+    systemctl disable --quiet --now gossipd-services-api.socket gossipd-services || true
+    gossipctl-service agent --cleanup || true
+  fi
+}
+
+remove_files() {
+  added_as file | while IFS= read -r file; do
+    rm -f -- "$file"
+    while file=${file%/*}; case $file in *gossipd* | *.d) rmdir -- "$file" 2>/dev/null ;; *) false ;; esac; do :; done
+  done
+  # Other options are the operator's.
+  if is_added agent-options && [ "$(cat "$agent_options" 2>/dev/null)" = "OPTIONS=--docker-api $cluster_socket" ]; then
+    rm "$agent_options"
+  fi
+  rm -r "${added%/*}"
+  systemctl daemon-reload
+}
+
+uninstall_all() {
+  [ -e "$added" ] || { say "this script has added nothing to this machine"; return; }
+  ! is_added context || step "remove the Docker context gossipd" remove_context
+  ! is_added firewall || [ ! -e "$ufw_setup" ] || step "revert the changes of the firewall" sh "$ufw_setup" --undo
+  for package in gossipd-services gossipd ufw; do
+    # A firewall that is on now has rules of the operator.
+    [ "$package" != ufw ] || [ -n "$dry_run" ] || ! LC_ALL=C ufw status 2>/dev/null | grep -q '^Status: active' || continue
+    ! is_added "package $package" || step "remove $package" remove_package "$package"
+  done
+  step "remove the other files that this script has added" remove_files
+  say "the node's state stays in /var/lib/gossipd, and its configuration in /etc/gossipd"
+}
+
+main() {
+  PATH=$PATH:/usr/sbin:/sbin
+  umask 022
+  read_options "$@"
+  [ "$(id -u)" = 0 ] || fail "only root can install gossipd: run 'sudo sh' in place of 'sh'"
+  # The standard input is the script itself after 'curl | sh'.
+  if [ -n "$uninstall" ]; then uninstall_all; else install_all; fi </dev/null
+}
+
+# The script of the user data takes only the functions.
+{ [ -n "${gossipd_functions_only:-}" ] || main "$@"; }

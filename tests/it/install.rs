@@ -1,0 +1,263 @@
+//! `deploy/install.sh` on a host in namespaces, with a signed site beside it. `.ci/machines --tutorial` runs it with systemd.
+
+use std::fs;
+
+use crate::cloud_init::manager_beside;
+use crate::harness::{Output, command, wait_for};
+use crate::package::{CHANGED_DIRS, PACKAGE, PROGRAMS};
+use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs};
+
+const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
+pub(crate) const SITE: &str = "http://127.0.0.1:8000";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const TOOLS: &[&str] = &["apt-get", "apt-ftparchive", "gpg", "gpgv", "curl", "python3", "ufw", "script", "docker"];
+
+/// Stand-ins for systemd, which run the daemon, and for the answer of a Docker Engine in `/run/swarm`.
+const STAND_INS: &str = r#"
+mkdir -p /run/systemd/system; rm -rf /etc/apt/sources.list* /etc/ufw/gossipd.state /root/.docker; ufw --force reset >/dev/null
+rm -f /usr/bin/systemctl /usr/bin/deb-systemd-invoke; cat >/usr/bin/systemctl <<'end'
+#!/bin/sh
+case "$* " in
+  is-active*) exec gossipctl version >/dev/null 2>&1 ;;
+  *start\ gossipd\ * | *start\ gossipd.service* | *stop\ gossipd.service* | *--now\ gossipd\ *) ;;
+  *) exit 0 ;;
+esac
+[ ! -e /run/gossipd.pid ] || kill $(cat /run/gossipd.pid)
+rm -f /run/gossipd.pid; while [ -S /run/gossipd/gossipd.sock ]; do sleep 0.1; done
+case "$*" in *start*) ;; *) exit 0 ;; esac
+install -d -o gossipd -g gossipd -m 700 /var/lib/gossipd
+install -d -o gossipd -g gossipd -m 755 /run/gossipd
+setsid setpriv --reuid gossipd --regid gossipd --clear-groups gossipd run </dev/null >/run/gossipd.log 2>&1 &
+echo $! >/run/gossipd.pid
+until [ -S /run/gossipd/gossipd.sock ]; do kill -0 $! || exit 1; sleep 0.1; done
+end
+ln -s "$(command -v docker)" /run/client
+cat >/usr/local/sbin/docker <<'end'
+#!/bin/sh
+case "$*" in *LocalNodeState*) exec cat /run/swarm ;; *) exec /run/client "$@" ;; esac
+end
+chmod 755 /usr/bin/systemctl /usr/local/sbin/docker; ln -s systemctl /usr/bin/deb-systemd-invoke
+"#;
+
+/// Makes `/run/site` of the package in `$1`, as `release.sh` does, and serves it. The agent's package is empty.
+const MAKE_SITE: &str = r#"
+export GNUPGHOME=/run/keys; mkdir -m 700 /run/keys
+gpg --batch --quiet --passphrase '' --quick-generate-key test@example.org ed25519 sign never 2>/dev/null
+mkdir -p /run/site/${VERSION%.*} /run/agent/DEBIAN; cd /run/site/${VERSION%.*}
+machine=$(dpkg --print-architecture) name=gossipd-$VERSION-$(uname -m)-linux
+cp $PACKAGE gossipd_$VERSION-1_$machine.deb
+printf 'Package: gossipd-services\nVersion: %s-1\nArchitecture: %s\nMaintainer: root\nDescription: empty\n' $VERSION $machine >/run/agent/DEBIAN/control
+dpkg-deb --build /run/agent . >/dev/null
+mkdir -p $name/packages; [ -z "$TARBALL" ] || dpkg-deb --extract $PACKAGE $name/packages/gossipd
+tar -c $name | gzip -1 >$name.tar.gz; rm -r $name
+$SOURCE/deploy/release/sign.sh test@example.org .
+$SOURCE/deploy/release/installers.sh $SITE $VERSION test@example.org /run/site
+setsid python3 -m http.server --bind 127.0.0.1 --directory /run/site 8000 </dev/null >/dev/null 2>&1 &
+"#;
+
+pub(crate) fn can_serve_site() -> bool {
+    can_use_namespaces(&[PROGRAMS, TOOLS].concat())
+}
+
+pub(crate) fn serve_site(sandbox: &Sandbox, has_tarball: bool) {
+    let (package, tarball) = (PACKAGE.1.display(), if has_tarball { "yes" } else { "" });
+    sandbox
+        .sh(&format!("SOURCE={SOURCE} SITE={SITE} VERSION={VERSION} PACKAGE={package} TARBALL={tarball}{MAKE_SITE}"))
+        .ok();
+    wait_for("the site", || {
+        Some(sandbox.sh(&format!("curl -fsI {SITE}/"))).filter(|got| got.code == 0).ok_or_else(String::new)
+    });
+}
+
+struct Machine(Sandbox);
+
+impl Machine {
+    fn new(has_apt: bool) -> Self {
+        let sandbox = Sandbox::new(&[CHANGED_DIRS, &["/root"]].concat(), DROPLET);
+        sandbox.sh(STAND_INS).ok();
+        serve_site(&sandbox, !has_apt);
+        if !has_apt {
+            sandbox.sh("rm /usr/bin/apt-get").ok();
+        }
+        Self(sandbox)
+    }
+
+    fn install(&self, options: &str) -> Output {
+        self.0.sh(&format!("curl -fsSL {SITE}/install.sh | sh -s -- {options}"))
+    }
+
+    /// The files that were written since the start of the sandbox, with their times.
+    fn written(&self) -> String {
+        self.0.sh("find /etc /usr/bin /usr/lib/systemd /usr/share/gossipd /var/lib/apt /var/lib/dpkg/status /var/lib/gossipd-install /root/.docker \
+                   -newer /run/netns -not -type d -printf '%p %T@\\n' 2>/dev/null | sort").ok()
+    }
+
+    #[track_caller]
+    fn refuses(&self, options: &str, code: i32, words: &str) -> String {
+        let before = self.written();
+        let said = self.install(options).fails(code, &[words]);
+        assert_eq!(self.written(), before, "{options}");
+        said
+    }
+
+    /// Each file is changed in turn.
+    fn refuses_changed(&self, files: &[(&str, &str)]) {
+        for (file, words) in files {
+            self.0.sh(&format!("cd /run/site; cp {file} /run/intact; printf '####' | dd of=$(ls {file}) bs=1 seek=90 conv=notrunc status=none")).ok();
+            self.refuses("--init eth1", 1, words);
+            self.0.sh(&format!("cd /run/site; cp /run/intact {file}")).ok();
+        }
+    }
+}
+
+#[test]
+fn one_line_creates_a_cluster_and_uninstall_removes_what_it_has_added() {
+    if !can_serve_site() {
+        return;
+    }
+    let machine = Machine::new(true);
+    let (sandbox, line) = (&machine.0, "--services --use-context --firewall eth1 --init eth1");
+    machine.refuses(line, 1, "--services needs a Docker Engine");
+    sandbox.sh("echo active >/run/swarm").ok();
+    machine.refuses(line, 1, "the Docker Engine is in a Swarm");
+    sandbox.sh("echo inactive >/run/swarm").ok();
+    machine.refuses("--firewall eth0", 1, "add --public");
+    machine.refuses("--firewall eth7", 1, "no interface eth7");
+    machine.refuses("--version 9.9.0", 1, "has no repository");
+    machine.refuses_changed(&[
+        ("gossipd.gpg", "is not the key"),
+        ("*/InRelease", "good signature"),
+        ("*/gossipd_*.deb", "no intact packages"),
+    ]);
+
+    let before = machine.written();
+    assert!(machine.install(&format!("{line} --dry-run")).ok().contains("would create a cluster"));
+    assert_eq!(machine.written(), before);
+    let first = machine.install(line);
+    assert!(
+        first.code == 0 && first.stdout.contains("signature good") && first.stdout.contains("gossipctl join-token"),
+        "{first:#?}"
+    );
+    assert!(!format!("{first:?}").contains("GDTKN"), "{first:#?}");
+    let state = sandbox
+        .sh("gossipctl members; ufw status; docker context ls; apt-get -qq update; apt-cache policy gossipd")
+        .ok();
+    for text in ["10.130.27.207:7946", "gossipd-overlay on eth1", "gossipd *", SITE] {
+        assert!(state.contains(text), "{text} in {state}");
+    }
+
+    let installed = machine.written();
+    let second = sandbox.sh(&format!("script -qec 'sh /run/site/install.sh {line}' /dev/null")).ok();
+    let token = sandbox.sh("gossipctl join-token -q worker").ok();
+    let join = format!(
+        "--version {VERSION} --services --use-context --firewall eth1 --join 10.130.27.207:7946 --token {}",
+        token.trim()
+    );
+    assert!(second.contains("nothing to change") && second.contains(&join), "{second}");
+    assert!(machine.install("--uninstall --dry-run").ok().contains("would remove gossipd"));
+    assert_eq!(machine.written(), installed);
+
+    let id = sandbox.sh("gossipctl members -q").ok();
+    assert_eq!(machine.install("--uninstall").code, 0);
+    let left =
+        "ls /usr/bin/gossip* /etc/apt/*/gossipd* /etc/default/gossipd* 2>/dev/null; ufw status; docker context ls -q";
+    assert_eq!(sandbox.sh(&format!("set +e; {left}")).ok(), "Status: inactive\ndefault\n");
+    assert!(machine.install("--init eth1").ok().contains("in a cluster already"));
+    assert_eq!(sandbox.sh("gossipctl members -q; ufw status").ok(), format!("{id}Status: inactive\n"));
+}
+
+#[test]
+fn machine_without_apt_joins_with_the_tarball_and_prints_no_token() {
+    if !can_serve_site() {
+        return;
+    }
+    let machine = Machine::new(false);
+    let manager = manager_beside(&machine.0);
+    let token = manager.token("worker");
+    fs::write(machine.0.path("/run/token"), format!("{token}\r\n")).unwrap();
+    machine.refuses("--join 10.130.27.1", 1, "--join needs --token");
+    for wrong in
+        [format!("--join 10.130.27.1 {token}"), format!("--init eth1 --token={token}"), format!("--version {token}")]
+    {
+        assert!(!machine.refuses(&wrong, 2, "see --help").contains(&token));
+    }
+    machine.refuses_changed(&[("*/SHA256SUMS", "no good signature"), ("*/*.tar.gz", "does not have the checksum")]);
+
+    let joined = machine.install("--join 10.130.27.1 --token-file /run/token");
+    assert!(joined.code == 0 && !format!("{joined:?}").contains(&token), "{joined:#?}");
+    assert!(manager.ctl(&["members"]).ok().contains("10.130.27.207:7946"));
+    assert!(machine.0.path("/usr/lib/systemd/system/gossipd.service").exists());
+    assert!(machine.install("--join 10.130.27.1").ok().contains("nothing to change"));
+    machine.install("--uninstall").ok();
+    let left = machine
+        .0
+        .sh("find /usr/bin /usr/lib/systemd /usr/share/gossipd /usr/lib/gossipd -name '*gossip*' 2>/dev/null || true")
+        .ok();
+    assert_eq!(left, "");
+    assert!(
+        machine.0.path("/var/lib/gossipd/cluster.json").exists()
+            && machine.0.path("/etc/gossipd/gossipd.toml").exists()
+    );
+}
+
+#[test]
+fn upgrade_needs_the_option_goes_one_version_and_keeps_the_configuration() {
+    if !can_serve_site() {
+        return;
+    }
+    let machine = Machine::new(true);
+    let minor: u32 = env!("CARGO_PKG_VERSION_MINOR").parse().unwrap();
+    let (package, earlier) = (PACKAGE.1.display(), |steps: u32| format!("0.{}.0", minor - steps));
+    let put = |version: &str| {
+        let script = format!(
+            "[ -d /run/old ] || dpkg-deb --raw-extract {package} /run/old; sed -i 's/^Version: .*/Version: {version}-1/' /run/old/DEBIAN/control
+             dpkg-deb --root-owner-group -Znone --build /run/old /run/old.deb; dpkg --install /run/old.deb 2>&1"
+        );
+        machine.0.sh(&script).ok()
+    };
+    put(&earlier(2));
+    machine.refuses(&format!("--version {VERSION}"), 1, &format!("--version {} first", earlier(1)));
+    assert!(put(VERSION).contains("skips a version"));
+    machine.refuses(&format!("--version {}", earlier(1)), 1, "the way back");
+
+    assert!(!put(&earlier(1)).contains("skips a version"));
+    machine.0.sh("echo '# mine' >>/etc/gossipd/gossipd.toml").ok();
+    assert!(machine.install("").ok().contains("nothing to change"));
+    // The packages of a folder, as the README installs them.
+    let upgraded = machine
+        .0
+        .sh(&format!("cd /run/site/*/; cp {SOURCE}/deploy/install.sh .; sh install.sh --version {VERSION}"))
+        .ok();
+    assert!(upgraded.contains(&format!("gossipd {VERSION} is running")), "{upgraded}");
+    let state = machine.0.sh("dpkg-query --show gossipd; tail -n 1 /etc/gossipd/gossipd.toml; ls /etc/apt/*/gossipd* 2>/dev/null || true").ok();
+    assert_eq!(state, format!("gossipd\t{VERSION}-1\n# mine\n"));
+}
+
+#[test]
+fn script_that_was_cut_off_runs_nothing() {
+    let script = fs::read_to_string(format!("{SOURCE}/deploy/install.sh")).unwrap();
+    let run = |end: usize| Output::of(command("sh").args(["-c", &script[..end], "sh", "--help"])).stdout;
+    let whole = script.trim_end().len();
+    assert!(run(whole).starts_with("Usage: "));
+    for end in (0..whole).step_by(211).chain(whole - 70..whole) {
+        assert_eq!(run(end), "", "{end}");
+    }
+}
+
+#[test]
+fn release_refuses_to_run_without_its_inputs() {
+    if !has_programs(&["gpg", "sed", "awk", "grep"]) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let all = [["--site", SITE], ["--key", "test@example.org"], ["--contact", "Test <test@example.org>"]];
+    let release = |options: Vec<&str>| {
+        let mut release = command(format!("{SOURCE}/deploy/release.sh"));
+        Output::of(release.args(options).arg(dir.path().join("site")).env("GNUPGHOME", dir.path()))
+    };
+    for missing in all {
+        release(all.into_iter().filter(|option| *option != missing).flatten().collect()).fails(2, &[missing[0]]);
+    }
+    release(all.concat()).fails(1, &["no secret key 'test@example.org'"]);
+    assert!(!dir.path().join("site").exists());
+}
