@@ -105,10 +105,11 @@ class Machine:
         words = ["ssh", "-F", "/dev/null", "-i", f"{self.image}/key", f"root@{self.address}"]
         return words + [f"-o{option}" for option in options.split()]
 
-    def sh(self, script: str, data: bytes = b"") -> str:
+    def sh(self, script: str, data: bytes = b"", at_terminal: bool = False) -> str:
         """Runs a script as root, up to its first failure. Returns its output."""
+        ssh = self.ssh() + (["-tt"] if at_terminal else [])
         try:
-            done = subprocess.run([*self.ssh(), f"set -e\n{script}"], input=data, capture_output=True, timeout=600)
+            done = subprocess.run([*ssh, f"set -e\n{script}"], input=data, capture_output=True, timeout=600)
         except subprocess.TimeoutExpired as error:
             raise Failure(f"{self.name}: no end of: {script}") from error
         if done.returncode != 0:

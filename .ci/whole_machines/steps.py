@@ -77,7 +77,7 @@ def check_cluster(lab: Lab) -> None:
 def walk_through(lab: Lab) -> None:
     """deploy/README.md on swarm1: the package, ufw, a new cluster"""
     lab.one.switch_on()
-    lab.one.put(next(lab.packages.glob("gossipd_*.deb")), "new")
+    lab.one.put(next(lab.packages.glob("gossipd_*_amd64.deb")), "new")
     lab.one.expect(
         """apt-get install -qy ./new/gossipd_*.deb
         sh /usr/share/gossipd/ufw/setup.sh --interface eth1 --overlay --encrypted --close-docker-tcp
@@ -102,7 +102,7 @@ def boot_with_user_data(lab: Lab, machine: Machine, files: list[Path], holds_loc
         # In a unit of its own: systemd kills the children of cloud-init if any of its modules fails.
         commands.append("systemd-run --no-block --property=DefaultDependencies=no python3 /mnt/hold.py")
     (seed / "vendor-data").write_text(f"#cloud-config\nbootcmd: {json.dumps(commands)}\n")
-    for file in [*lab.packages.glob("*.deb"), *files]:
+    for file in [*lab.packages.glob("*_amd64.deb"), *files]:
         shutil.copy(file, seed / re.sub(r"_.*\.deb$", ".deb", file.name))
     machine.switch_on(seed)
     machine.expect("cat /var/log/cloud-init-output.log", "gossipd-droplet: this node is in a cluster:")
@@ -112,7 +112,7 @@ def boot_with_user_data(lab: Lab, machine: Machine, files: list[Path], holds_loc
 
 def group(lab: Lab) -> None:
     """two managers with the same user data wait for dpkg's lock, form a cluster, and run a service"""
-    run("dpkg-deb", "-x", next(lab.packages.glob("gossipd_*.deb")), lab.work / "package")
+    run("dpkg-deb", "-x", next(lab.packages.glob("gossipd_*_amd64.deb")), lab.work / "package")
     run(lab.work / "package/usr/bin/gossipctl", "prepare", lab.work / "tokens")
     variables = {
         "SERVICES_PACKAGE": "/mnt/gossipd-services.deb",
@@ -163,7 +163,7 @@ def services(lab: Lab) -> None:
     """the services agent, with a plain and an encrypted network"""
 
     def install(machine: Machine) -> None:
-        machine.put(next(lab.packages.glob("gossipd-services_*.deb")), "new")
+        machine.put(next(lab.packages.glob("gossipd-services_*_amd64.deb")), "new")
         machine.sh(f"""echo OPTIONS=--docker-api /run/gossipd-docker.sock >/etc/default/gossipd-services
             apt-get install -qy ./new/gossipd-services_*.deb\n{IMAGE}""")
 
@@ -299,7 +299,7 @@ def follow_guide(lab: Lab, machine: Machine, section: str, folder: str) -> None:
 def way_back(lab: Lab) -> None:
     """the way back to the released packages, with new tasks"""
     for machine in lab.both:
-        for package in lab.released.glob("gossipd*.deb"):
+        for package in lab.released.glob("gossipd*_amd64.deb"):
             machine.put(package, "released")
         follow_guide(lab, machine, "Go back", "released")
     replace_tasks(lab)
@@ -308,7 +308,7 @@ def way_back(lab: Lab) -> None:
 
 def upgrade(lab: Lab) -> None:
     """the upgrade from the released packages, after a boot with them, and with new tasks"""
-    lab.two.put(next(lab.packages.glob("gossipd_*.deb")), "new")
+    lab.two.put(next(lab.packages.glob("gossipd_*_amd64.deb")), "new")
     on_each(lab.both, Machine.reboot)
     check_cluster(lab)
     with no_request_fails(lab.one, PORTS["far"], "page of far"):

@@ -1,11 +1,16 @@
-"""Types the commands of docs/tutorial.md into three machines, and compares what they print with the page."""
+"""Types the commands of docs/tutorial.md and of the README into three machines, and compares what they print with the page."""
 
+import os
 import re
+import shutil
+import subprocess
+import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from machine import Failure, Machine, eventually, on_each
 
+SITE = "http://10.130.0.254:8000"
 # The machines reach no registry. These images stand in for the two of the page.
 IMAGES = """
 mkdir -p image/bin image/data image/www; cp /bin/busybox /usr/bin/redis-server /usr/bin/redis-cli image/bin
@@ -30,7 +35,7 @@ def commands(page: str) -> list[Command]:
         if language == "yaml":
             found.append(Command("swarm1", f"cat >{block.split()[1]} <<'end'\n{block}end"))
             continue
-        for line in block.splitlines():
+        for line in block.splitlines() if block.startswith("root@") else []:
             if prompt := re.fullmatch(r"root@(\w+):~# (.*)", line):
                 found.append(Command(prompt[1], prompt[2]))
             else:
@@ -38,8 +43,9 @@ def commands(page: str) -> list[Command]:
     return found
 
 
-def run(machine: Machine, line: str, expected: list[str]) -> str:
-    printed = machine.sh(line)
+def check(machine: Machine, line: str, expected: list[str]) -> str:
+    # The script prints the token at a terminal only.
+    printed = machine.sh(f"SITE={SITE}\n{line}", at_terminal="--init" in line)
     words = "\n".join(" ".join(one.split()) for one in printed.splitlines())
     for wanted in expected:
         if not re.search(".*".join(re.escape(part) for part in " ".join(wanted.split()).split("…")), words):
@@ -47,24 +53,75 @@ def run(machine: Machine, line: str, expected: list[str]) -> str:
     return printed
 
 
-def follow(machines: list[Machine], source: Path, packages: Path) -> None:
-    def prepare(machine: Machine) -> None:
-        machine.switch_on()
-        for package in packages.glob("*.deb"):
-            machine.put(package, ".")
-        machine.sh(IMAGES)
-
-    on_each(machines, prepare)
+def type_in(machines: list[Machine], typed: list[Command]) -> None:
     token = ""
-    for command in commands((source / "docs/tutorial.md").read_text()):
+    for command in typed:
         print(f"== {command.host}: {command.line.splitlines()[0]}", flush=True)
         line = command.line.replace("GDTKN-1-…", token)
-        hosts = [machine for machine in machines if command.host in ("each", machine.name)]
+        machine = next(machine for machine in machines if machine.name == command.host)
         if line == "reboot":
-            hosts[0].reboot()
-        elif not command.output:
-            on_each(hosts, lambda machine: machine.sh(line))
+            machine.reboot()
+        elif not command.output or "install.sh" in line:
+            printed = check(machine, line, command.output)
+            token = next(iter(re.findall(r"GDTKN-1-\S+", printed)), token)
         else:
             # A reader, too, asks again until the tasks run.
-            printed = eventually(lambda: run(hosts[0], line, command.output))
-            token = next(iter(re.findall(r"GDTKN-1-\S+", printed)), token)
+            eventually(lambda: check(machine, line, command.output))
+
+
+def serve_site(source: Path, packages: Path, work: Path) -> str:
+    """Signs the packages with a new key, and serves them until the namespaces end. Returns their version."""
+    version = next(packages.glob("gossipd_*_amd64.deb")).name.split("_")[1].partition("-")[0]
+    site, key = work / "site", "test@example.org"
+    shutil.copytree(packages, site / version.rpartition(".")[0])
+    (work / "keys").mkdir(0o700)
+    for words in (
+        ["gpg", "--batch", "--quiet", "--passphrase", "", "--quick-generate-key", key, "ed25519", "sign", "never"],
+        [source / "deploy/release/sign.sh", key, site / version.rpartition(".")[0]],
+        [source / "deploy/release/installers.sh", SITE, version, key, site],
+    ):
+        subprocess.run(words, check=True, env={**os.environ, "GNUPGHOME": str(work / "keys")})
+    subprocess.Popen([sys.executable, "-m", "http.server", "--directory", site, "8000"], stderr=subprocess.DEVNULL)
+    return version
+
+
+def upgrade(machines: list[Machine], released: Path, version: str) -> None:
+    """The nodes go back to the released packages, as a machine has them that has never seen the script. The script upgrades them."""
+    for machine in machines:
+        print(f"== {machine.name}: the released packages", flush=True)
+        for package in released.glob("gossipd*_amd64.deb"):
+            machine.put(package, "released")
+        machine.sh("""rm /etc/apt/sources.list.d/gossipd.list /etc/apt/keyrings/gossipd.gpg
+            apt-get install -qy --allow-downgrades ./released/*.deb""")
+    for machine in reversed(machines):
+        print(f"== {machine.name}: the upgrade", flush=True)
+        check(machine, f"gossipd --version | grep -vF {version}", [])
+        check(machine, f"curl -fsSL $SITE/install.sh | sh -s -- --version {version}", [f"install gossipd-services {version}"])
+    eventually(lambda: check(machines[0], "gossipctl members", [f"{machine.name} … Ready … {version}" for machine in machines]))
+
+
+def follow(machines: list[Machine], source: Path, packages: Path, released: Path, work: Path) -> None:
+    def prepare(machine: Machine) -> None:
+        machine.switch_on()
+        machine.sh(IMAGES)
+
+    def empty(machine: Machine) -> None:
+        check(machine, "curl -fsSL $SITE/install.sh | sh -s -- --uninstall; ufw status; docker context ls -q", ["Status: inactive"])
+        machine.sh("""test ! -e /usr/bin/gossipd; test -e /var/lib/gossipd/cluster.json
+            docker ps -aq | xargs -r docker rm -f; dpkg --purge gossipd gossipd-services; rm -rf /var/lib/gossipd-services""")
+        for file in [*packages.glob("*_amd64.deb"), packages / "SHA256SUMS", source / "deploy/install.sh"]:
+            machine.put(file, "packages")
+
+    version = serve_site(source, packages, work)
+    on_each(machines, prepare)
+    tutorial = commands((source / "docs/tutorial.md").read_text())
+    type_in(machines, tutorial)
+    upgrade(machines, released, version)
+    type_in(machines, [command for command in tutorial if command.line.startswith(("curl -s ", "gossipctl status")) or " get " in command.line])
+
+    print("== --uninstall, and the README on two empty machines", flush=True)
+    machines[2].cut_power()
+    on_each(machines[:2], empty)
+    readme = commands((source / "README.md").read_text())
+    type_in(machines, sorted(readme, key=lambda command: "install.sh" not in command.line))
+    eventually(lambda: check(machines[1], "curl -s localhost:8080", ["Welcome to nginx!"]))
