@@ -19,7 +19,7 @@ function ofNode({ name, host, selector }, picture) {
     add("Pause the process", "pause", hosts),
     ...ofNetwork(hosts),
     add("Make it deaf", "cut", hosts, 'from = "all"', `to = ${selector}`),
-    add("Let it lie", "lies", hosts, "every_us = 50_000"),
+    add("Let it lie", "lies", hosts, "every_us = 500_000"),
   ];
   const drain = add(isDrained ? "Activate" : "Drain", "set-spec", hosts, `availability = "${isDrained ? "active" : "drain"}"`);
   const actions = [...ends(faultsOfNode(picture, host)), ...runs ? ofProcess : [], drain, { label: "See what it sees", observer: host }];

@@ -8,6 +8,7 @@ import { Simulation } from "./simulation.js";
 
 // The cluster forms until then.
 const FORMED_MS = 5000;
+const FRAME_MS = 50;
 const FILE_BYTES_MAX = 1_000_000;
 // The run that is shown: its `source` (text, variant, seed, withFoca), and what its worker has answered.
 let run = null;
@@ -105,6 +106,7 @@ async function follow(shown) {
   for (let last = performance.now(); shown === run && !shown.hasStopped;) {
     await new Promise(requestAnimationFrame);
     const passedMs = Math.min(performance.now() - last, 250);
+    if (passedMs < FRAME_MS && shown.nowMs === shown.wantedMs) continue;
     last = performance.now();
     const moves = isPlaying && !$("menu").open && shown.nowMs === shown.wantedMs;
     if (moves) goTo(shown.nowMs + passedMs * $("speed").value);
@@ -156,7 +158,7 @@ function observe(host) {
 
 function openMenu(chosen) {
   // An event has the time of the picture.
-  if (!run.picture || run.wantedMs - run.nowMs > 1000) return;
+  if (!run.picture || run.wantedMs - run.nowMs > 1000) return say(`The file is running again up to ${seconds(run.wantedMs)}. Wait for that, please.`);
   const { title, state, actions } = menuOf(chosen, run.picture);
   setText($("menu-title"), title);
   setText($("menu-state"), state);

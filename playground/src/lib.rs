@@ -5,11 +5,11 @@
 mod edit;
 mod view;
 
+use gossip_sim::Plan;
 use gossip_sim::results::outcome::Protocol;
 use gossip_sim::scenario::Scenario;
 use gossip_sim::scenario::plan::What;
 use gossip_sim::stepped::SteppedRun;
-use gossip_sim::Plan;
 use wasm_bindgen::prelude::wasm_bindgen;
 
 /// The name of the download. Errors and reports have it.
@@ -56,7 +56,8 @@ fn plan_of(text: &str, variant: &str, seed: u64) -> Result<(Plan, String), Strin
 
 /// The plan for plain foca, if it has a counterpart of each fault.
 fn for_foca(plan: &Plan) -> Option<Plan> {
-    let is_ours = |what: &What| matches!(what, What::Lies { .. } | What::ForgedSpecs { .. } | What::HostilePackets { .. });
+    let is_ours =
+        |what: &What| matches!(what, What::Lies { .. } | What::ForgedSpecs { .. } | What::HostilePackets { .. });
     let has_counterpart = !plan.regions.is_empty() && !plan.faults.iter().any(|fault| is_ours(&fault.what));
     has_counterpart.then(|| Plan { protocol: Protocol::Foca, ..plan.clone() })
 }

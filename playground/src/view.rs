@@ -47,7 +47,8 @@ pub(crate) fn file(text: &str, variant: &str, plan: &Plan) -> Value {
 /// Whether the last availability that an operator has set for a node is `drain`.
 fn is_drained(run: &SteppedRun, host: usize) -> bool {
     let done = run.plan().operator_actions.iter().filter(|action| action.at_us <= run.now_us());
-    let set = done.filter(|action| action.subjects.contains(&host) && matches!(action.setting, SpecSetting::Availability { .. }));
+    let set = done
+        .filter(|action| action.subjects.contains(&host) && matches!(action.setting, SpecSetting::Availability { .. }));
     set.max_by_key(|action| action.at_us).is_some_and(|action| action.setting.word() == "drain")
 }
 
@@ -83,7 +84,7 @@ pub(crate) fn picture(run: &SteppedRun, observer: HostId) -> Value {
 pub(crate) fn report(ours: &SteppedRun, foca: Option<&SteppedRun>) -> Value {
     let outcome = ours.outcome();
 
-    let broken = outcome.checks.iter().filter(|check| check.failed > 0 && !check.is_measure());
+    let broken = ours.world().checks().results().into_iter().filter(|check| check.failed > 0 && !check.is_measure());
     json!({
         "requests": report::request_rows(&outcome),
         "shares": outcome.requests,

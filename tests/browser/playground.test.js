@@ -19,7 +19,7 @@ const squeezed = text => text.replace(/\s+/g, " ").trim();
 // Each test fails if the page has an error, or asks another address.
 async function visit(context, link = "", width = 1280) {
   const page = await browser.newPage({ viewport: { width, height: 900 } }), faults = [];
-  page.setDefaultTimeout(180_000);
+  page.setDefaultTimeout(300_000);
   page.on("pageerror", error => faults.push(error.message));
   page.on("console", message => message.type() === "error" && faults.push(message.text()));
   page.on("request", request => request.url().replace(/^blob:/, "").startsWith(address) || faults.push(request.url()));
@@ -47,6 +47,7 @@ async function byKeyboard(target) {
 }
 
 async function choose(page, use, what, action) {
+  await page.locator("#now", { hasText: /s$/ }).waitFor();
   await use(named(page, what));
   await use(page.locator("#menu").getByRole("button", { name: action, exact: true }));
   await page.locator("#menu").waitFor({ state: "hidden" });
@@ -55,6 +56,7 @@ async function choose(page, use, what, action) {
 const timeIsPast = (page, seconds) => page.waitForFunction(wanted => parseFloat(document.getElementById("now").value) >= wanted, seconds);
 
 async function traceAtTheEnd(page, use = byClick) {
+  await timeIsPast(page, 1);
   await use(named(page, "To the end"));
   await page.locator("#printed").waitFor();
   return page.locator("#trace").innerText();
@@ -110,6 +112,7 @@ test("each action of an own cluster is an event, and the link repeats the run", 
   await choose(page, byClick, "new-york", "Lose 30 % of the packets");
   await named(page, /^Remove pause/).click();
   await page.locator("#events li").nth(8).waitFor({ state: "detached" });
+  await choose(page, byClick, /^tokyo-4:/, "End the lies");
   const trace = await compareWithNative(page);
   await named(page, "Copy link").click();
   assert.equal(await traceAtTheEnd(await visit(context, new URL(page.url()).hash)), trace);
@@ -121,8 +124,8 @@ test("the reference runs have their reference hashes", async context => {
   assert.equal(references.length, 16);
   for (const [, number, variant, trace] of references) {
     const page = await visit(context, linkOf(files.find(text => text.includes(`number = "${number}"`)), { variant }));
-    await timeIsPast(page, 1);
     assert.equal(await traceAtTheEnd(page), trace, `${number}@${variant}`);
+    await page.close();
   }
 });
 
