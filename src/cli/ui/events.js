@@ -17,8 +17,8 @@ const statusRows = new Map();
 const duration = ms => ms < 1000 ? `${ms} ms` : ms < 100_000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 60_000)} min`;
 
 function listOf(names) {
-  const more = names.length - NAMES_MAX;
-  return [...names.slice(0, NAMES_MAX).flatMap(name => [", ", quote(name)]).slice(1), more > 0 ? ` and ${more} more` : ""];
+  const more = names.length - NAMES_MAX, between = names[0]?.includes(",") ? "; " : ", ";
+  return [...names.slice(0, NAMES_MAX).flatMap(name => [between, quote(name)]).slice(1), more > 0 ? ` and ${more} more` : ""];
 }
 
 function eventRow(time, className) {
