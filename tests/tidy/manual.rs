@@ -15,7 +15,8 @@ const WITHOUT_PROMISES: [&str; 4] = ["ARCHITECTURE.md", "CHANGELOG.md", "docs/de
 
 fn pages() -> Vec<PathBuf> {
     let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
-    let others = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "deploy/README.md"].map(|page| root().join(page));
+    let others = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "deploy/README.md"]
+        .map(|page| root().join(page));
     docs.filter(|path| path.extension().is_some_and(|kind| kind == "md")).chain(others).collect()
 }
 
