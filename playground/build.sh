@@ -17,6 +17,6 @@ export CARGO_TARGET_DIR="$target/webassembly" CC_wasm32_unknown_unknown=clang
 # A file from a link cannot take more than 2 GiB.
 cargo rustc --release --locked --target wasm32-unknown-unknown -- -C link-arg=--max-memory=2147483648
 mkdir -p "$out"
-cargo run --quiet --locked --package bind -- "$CARGO_TARGET_DIR/wasm32-unknown-unknown/release/gossipd_playground.wasm" "$out"
+cargo run --quiet --locked --package playground-bind -- "$CARGO_TARGET_DIR/wasm32-unknown-unknown/release/gossipd_playground.wasm" "$out"
 cp -R page/. "$out/"
 cp ../LICENSES.md "$out/LICENSES.txt"
