@@ -127,6 +127,8 @@ impl Sandbox {
         let mut command = command(&entry[0]);
         command.args(&entry[1..]).arg(program);
         command.env("LC_ALL", "C").env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+        // The firewall script keeps this connection open.
+        command.env_remove("SSH_CONNECTION");
         command
     }
 
