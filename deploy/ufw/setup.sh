@@ -111,16 +111,16 @@ limit_ssh() {
   for port in 22 22/tcp OpenSSH; do
     ! is_rule "allow $port" || change ufw limit "$port"
   done
+  # If the operator has any other rule for SSH, keep it and add none.
+  [ -n "$(rules_for_ssh 22)" ] || change ufw limit 22
+  # Only rules that are not in force yet can shut out the operator who runs this script.
+  if is_active && [ "$(incoming)" != ACCEPT ]; then return; fi
   connection=$(ssh_connection)
   listening=$(ss -Htlnp 2>/dev/null | awk '/"sshd"/ && $4 !~ /^(127\.|\[::1\])/ { sub(/.*:/, "", $4); print $4 }')
-  # If the operator has any other rule for a port, keep it and add none.
-  for port in $(printf '%s\n' 22 "$listening" "${connection##* }" | sort -nu); do
-    if [ -z "$(rules_for_ssh "$port")" ]; then
-      if [ "$port" = 22 ]; then change ufw limit 22; else change ufw limit "$port/tcp"; fi
-    elif [ "$port" = "${connection##* }" ]; then
-      admit_client "${connection%% *}" "$port"
-    fi
+  for port in $(printf '%s\n' "$listening" "${connection##* }" | grep -vx 22 | sort -nu); do
+    [ -n "$(rules_for_ssh "$port")" ] || change ufw limit "$port/tcp"
   done
+  [ -z "$connection" ] || admit_client "${connection%% *}" "${connection##* }"
 }
 
 # The SSH_CONNECTION of this process or of an ancestor: sudo drops the variable.
@@ -138,10 +138,10 @@ rules_for_ssh() {
   rules | grep -E "^[a-z]+ (in )?($names)( |\$)|(port|app) ($names)( |\$)" | grep -v 'proto udp' || true
 }
 
-# ADDRESS PORT. Rules that are not in force yet may shut out the operator who runs this script.
+# ADDRESS PORT. In a dry run, the rule that opens the port is missing.
 admit_client() {
-  if is_active && [ "$(incoming)" != ACCEPT ]; then return; fi
-  rules_for_ssh "$2" | head -n 1 | grep -Eq "^(allow|limit) ((in )?[^ ]+( comment .*)?\$|from $1 to any )" ||
+  first=$(rules_for_ssh "$2" | head -n 1)
+  [ -z "$first" ] || printf '%s\n' "$first" | grep -Eq "^(allow|limit) ((in )?[^ ]+( comment .*)?\$|from $1 to any )" ||
     change ufw prepend allow from "$1" to any port "$2" proto tcp
 }
 

@@ -267,6 +267,10 @@ fn operator_keeps_ssh_on_another_port_and_against_rules_that_were_not_in_force()
         shell.args(["-c", "env -u SSH_CONNECTION sh \"$0\" --interface eth1; exit $?", SETUP]);
         Output::of(shell.env("SSH_CONNECTION", format!("198.51.100.1 50000 198.51.100.2 {port}"))).ok()
     };
+    // A firewall that is in force shuts nobody out by this script, and gets no further hole.
+    assert!(!over_ssh(2222).contains("2222"));
+    setup(&sandbox, &["--undo"]).ok();
+
     sandbox.sh("ufw --force reset").ok();
     over_ssh(2222);
     assert_eq!(tcp(&sandbox, 2222), EVERYWHERE);
