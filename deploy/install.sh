@@ -84,7 +84,7 @@ apt_get() {
     case $printed in
       *"Could not get lock"* | *"locked by another process"*)
         [ "$waited" -gt 0 ] || say "waiting for the lock of dpkg or apt" ;;
-      *"dpkg was interrupted"*) dpkg --configure -a || true ;;
+      *"dpkg was interrupted"*) DEBIAN_FRONTEND=noninteractive dpkg --configure -a || true ;;
       *) printf '%s\n' "$printed" >&2; return 1 ;;
     esac
     [ "$waited" -lt 1800 ] || fail "apt is busy for 30 minutes; run $again later: $printed"
