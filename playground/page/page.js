@@ -71,7 +71,6 @@ async function openLink() {
 }
 
 function showFile(file) {
-  run.file = file;
   run.source = { ...run.source, text: file.text, variant: file.variant };
   setText($("about"), file.about || "mine.toml");
   $("file").value = file.text;
