@@ -88,7 +88,8 @@ pub fn request_rows(outcome: &Outcome) -> Vec<Vec<String>> {
     outcome.regions.iter().enumerate().filter(|_| !outcome.requests.is_empty()).map(row).collect()
 }
 
-/// The rows under "listed as down": who by whom, from, until, and the time since the fault. Also the number of further rows.
+/// The rows under "listed as down", and the number of rows that are left out. A row names the listed nodes and their
+/// observers, the begin and the end of the report, and the time from the fault until the last observer knew.
 pub fn down_rows(outcome: &Outcome) -> (Vec<Vec<String>>, usize) {
     let row = |report: &DownReport| {
         let to = report.to_us.map_or_else(|| "end".to_owned(), units::span);
