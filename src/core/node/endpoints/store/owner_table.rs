@@ -29,9 +29,7 @@
 //!
 //! `endpoint_store` decides who may write, and `quotas` limits the records.
 
-use std::collections::btree_map::Entry as MapEntry;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::BTreeMap;
 
 use ring::digest::{Context, SHA256};
 
@@ -46,8 +44,8 @@ const TOMBSTONES_MIN: usize = 64;
 
 /// Buckets of the content hash. This many keep the work for one change small in tables of any size, up to 16,384 records.
 const BUCKETS: usize = 128;
-/// The last bits of a key that do not select its bucket.
-const BUCKET_SHIFT: u32 = 128 - BUCKETS.ilog2();
+/// The bits of a key's first byte that do not select its bucket.
+const BUCKET_SHIFT: u32 = u8::BITS - BUCKETS.ilog2();
 
 /// Names one table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,6 +119,7 @@ pub(super) enum Fit {
 /// A record or a tombstone.
 #[derive(Debug)]
 struct Entry {
+    key: Key,
     /// The version at which it was written. After a snapshot: the version of the snapshot.
     version: Version,
     /// None: a tombstone.
@@ -129,18 +128,17 @@ struct Entry {
     hash: [u8; 32],
 }
 
-/// One owner's table in one scope.
+/// One owner's table in one scope. A node holds two small tables or more of each member, so the lists are vectors without spare room.
 #[derive(Debug, Default)]
 pub(super) struct OwnerTable {
     /// The last version of each generation, oldest first.
     history: Vec<Version>,
     /// Tombstones up to this version may have been dropped.
     gc_version: Version,
-    entries: BTreeMap<Key, Entry>,
-    records_by_version: BTreeSet<(Version, Key)>,
-    tombstones: BTreeSet<(Version, Key)>,
-    /// The hashes of the buckets that are not empty.
-    buckets: BTreeMap<u128, [u8; 32]>,
+    /// Sorted by key.
+    entries: Vec<Entry>,
+    /// The hashes of the buckets that are not empty, sorted by bucket.
+    buckets: Vec<(u8, [u8; 32])>,
     usage: Usage,
     /// The owner's signature for the present content.
     proof: TableProof,
@@ -172,11 +170,11 @@ impl OwnerTable {
     }
 
     pub(super) fn get(&self, key: Key) -> Option<&Body> {
-        self.entries.get(&key)?.body.as_ref()
+        self.entries.get(position(&self.entries, key)?)?.body.as_ref()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (Key, &Body)> {
-        self.entries.iter().filter_map(|(key, entry)| Some((*key, entry.body.as_ref()?)))
+        self.entries.iter().filter_map(|entry| Some((entry.key, entry.body.as_ref()?)))
     }
 
     pub(super) fn table_version(&self, owner: NodeId) -> TableVersion {
@@ -217,12 +215,8 @@ impl OwnerTable {
             });
         }
         let history = self.history.iter().copied().filter(|last| last.generation >= since.generation).collect();
-        let later = (Bound::Excluded((since, Key::MAX)), Bound::Unbounded);
-        let changed = self.records_by_version.range(later).chain(self.tombstones.range(later));
-        let mut keys: Vec<_> = changed.map(|(_, key)| *key).collect();
-        keys.sort_unstable();
-        let body_of = |key: &Key| self.entries.get(key).and_then(|entry| entry.body.clone());
-        let changes = keys.into_iter().map(|key| Change { key, body: body_of(&key) }).collect();
+        let changed = self.entries.iter().filter(|entry| entry.version > since);
+        let changes = changed.map(|entry| Change { key: entry.key, body: entry.body.clone() }).collect();
         Some(Delta { owner, scope, since, history, proof: self.proof, changes })
     }
 
@@ -233,19 +227,19 @@ impl OwnerTable {
 
     /// The content hash after a delta that [`Fit::Extends`] or [`Fit::Replaces`] this table.
     pub(super) fn content_hash_after(&self, delta: &Delta) -> [u8; 32] {
-        sha256(self.buckets_after(delta).values())
+        sha256(self.buckets_after(delta).iter().map(|(_, hash)| hash))
     }
 
     /// The hashes of the buckets that are not empty, after the same delta.
-    fn buckets_after(&self, delta: &Delta) -> BTreeMap<u128, [u8; 32]> {
-        let mut buckets = if delta.is_snapshot() { BTreeMap::new() } else { self.buckets.clone() };
+    fn buckets_after(&self, delta: &Delta) -> Vec<(u8, [u8; 32])> {
+        let mut buckets = if delta.is_snapshot() { Vec::new() } else { self.buckets.clone() };
         for changes in delta.changes.chunk_by(|a, b| bucket(a.key) == bucket(b.key)) {
             let Some(bucket) = changes.first().map(|change| bucket(change.key)) else { continue };
             let mut records = BTreeMap::new();
             if !delta.is_snapshot() {
-                let first = Key::from_bytes((bucket << BUCKET_SHIFT).to_be_bytes());
-                let later = self.entries.range(first..).take_while(|(key, _)| self::bucket(**key) == bucket);
-                records.extend(later.filter(|(_, entry)| entry.body.is_some()).map(|(key, entry)| (*key, entry.hash)));
+                let first = self.entries.partition_point(|entry| self::bucket(entry.key) < bucket);
+                let inside = self.entries.iter().skip(first).take_while(|entry| self::bucket(entry.key) == bucket);
+                records.extend(inside.filter(|entry| entry.body.is_some()).map(|entry| (entry.key, entry.hash)));
             }
             for Change { key, body } in changes {
                 match body {
@@ -253,12 +247,11 @@ impl OwnerTable {
                     None => records.remove(key),
                 };
             }
-            if records.is_empty() {
-                buckets.remove(&bucket);
-            } else {
-                buckets.insert(bucket, sha256(records.values()));
-            }
+            let place = buckets.binary_search_by_key(&bucket, |(bucket, _)| *bucket);
+            let old = place.map_or_else(|at| at..at, |at| at..at + 1);
+            buckets.splice(old, (!records.is_empty()).then(|| (bucket, sha256(records.values()))));
         }
+        buckets.shrink_to_fit();
         buckets
     }
 
@@ -348,61 +341,61 @@ impl OwnerTable {
     pub(super) fn apply(&mut self, delta: &Delta) -> Vec<BodyChange> {
         let version = delta.version();
         self.buckets = self.buckets_after(delta);
+        self.usage = self.usage_after(delta);
         let mut changed = Vec::new();
         if delta.is_snapshot() {
-            let is_kept = |key: &Key| delta.changes.binary_search_by_key(key, |change| change.key).is_ok();
-            let gone: Vec<_> = self.iter().map(|(key, _)| key).filter(|key| !is_kept(key)).collect();
-            changed.extend(gone.into_iter().filter_map(|key| self.set(key, None, version)));
+            let is_kept = |key: Key| delta.changes.binary_search_by_key(&key, |change| change.key).is_ok();
+            let gone = self.entries.extract_if(.., |entry| !is_kept(entry.key)).filter(|entry| entry.body.is_some());
+            changed.extend(gone.map(|entry| BodyChange { key: entry.key, old: entry.body, new: None }));
             // A snapshot has no tombstones, so this table cannot tell earlier deletions to others.
             self.gc_version = version;
-            self.drop_tombstones(0);
             self.history.clear();
         }
-        changed.extend(delta.changes.iter().filter_map(|change| self.set(change.key, change.body.clone(), version)));
+        changed.extend(self.set(&delta.changes, version));
         let first = delta.history.first().map_or(0, |last| last.generation);
         self.history.retain(|last| last.generation < first);
         self.history.extend_from_slice(&delta.history);
         let surplus = self.history.len().saturating_sub(GENERATIONS_MAX);
         self.history.drain(..surplus);
         self.drop_tombstones(self.usage.records.max(TOMBSTONES_MIN));
+        self.entries.shrink_to_fit();
         self.proof = delta.proof;
         changed
     }
 
-    /// Sets or deletes one record.
-    fn set(&mut self, key: Key, body: Option<Body>, version: Version) -> Option<BodyChange> {
-        let hash = body.as_ref().map(|body| hash(key, body)).unwrap_or_default();
-        if let Some(new) = &body {
-            self.usage = self.usage.plus(Usage::of(new));
+    /// Sets or deletes records. Returns those that changed.
+    fn set(&mut self, changes: &[Change], version: Version) -> Vec<BodyChange> {
+        let (mut changed, mut added) = (Vec::new(), Vec::new());
+        for Change { key, body } in changes.iter().cloned() {
+            let hash = body.as_ref().map(|body| hash(key, body)).unwrap_or_default();
+            let entry = Entry { key, version, body: body.clone(), hash };
+            let old = match position(&self.entries, key).and_then(|at| self.entries.get_mut(at)) {
+                Some(place) => std::mem::replace(place, entry).body,
+                None => {
+                    added.push(entry);
+                    None
+                }
+            };
+            changed.extend((old != body).then_some(BodyChange { key, old, new: body }));
         }
-        let index = if body.is_some() { &mut self.records_by_version } else { &mut self.tombstones };
-        index.insert((version, key));
-        let entry = Entry { version, body: body.clone(), hash };
-        let old = match self.entries.entry(key) {
-            MapEntry::Vacant(place) => {
-                place.insert(entry);
-                None
-            }
-            MapEntry::Occupied(mut place) => Some(place.insert(entry)),
-        };
-        let old = old.and_then(|old| {
-            let index = if old.body.is_some() { &mut self.records_by_version } else { &mut self.tombstones };
-            if (old.version, old.body.is_some()) != (version, body.is_some()) {
-                index.remove(&(old.version, key));
-            }
-            self.usage = old.body.as_ref().map_or(self.usage, |old| self.usage.minus(Usage::of(old)));
-            old.body
-        });
-        (old != body).then_some(BodyChange { key, old, new: body })
+        if !added.is_empty() {
+            self.entries.reserve_exact(added.len());
+            self.entries.append(&mut added);
+            // This sort merges the two sorted parts in linear time.
+            self.entries.sort_by_key(|entry| entry.key);
+        }
+        changed
     }
 
     /// Drops the oldest tombstones until `max` are left.
     fn drop_tombstones(&mut self, max: usize) {
-        while self.tombstones.len() > max
-            && let Some((version, key)) = self.tombstones.pop_first()
-        {
-            self.entries.remove(&key);
-            self.gc_version = self.gc_version.max(version);
+        let Some(last) = self.entries.len().checked_sub(self.usage.records + max + 1) else { return };
+        let age = |entry: &Entry| entry.body.is_none().then_some((entry.version, entry.key));
+        let mut tombstones: Vec<_> = self.entries.iter().filter_map(age).collect();
+        if last < tombstones.len() {
+            let (_, &mut last, _) = tombstones.select_nth_unstable(last);
+            self.entries.retain(|entry| age(entry).is_none_or(|age| age > last));
+            self.gc_version = self.gc_version.max(last.0);
         }
     }
 }
@@ -421,9 +414,14 @@ fn next_version(last: Version, generation: u64) -> Version {
     }
 }
 
+fn position(entries: &[Entry], key: Key) -> Option<usize> {
+    entries.binary_search_by_key(&key, |entry| entry.key).ok()
+}
+
 /// The bucket of a record.
-const fn bucket(key: Key) -> u128 {
-    u128::from_be_bytes(*key.as_bytes()) >> BUCKET_SHIFT
+const fn bucket(key: Key) -> u8 {
+    let [first, ..] = *key.as_bytes();
+    first >> BUCKET_SHIFT
 }
 
 /// The hash of a record.
@@ -516,7 +514,6 @@ mod tests {
         for n in 0..=199 {
             write(&mut own, 7, &[(n, None)]);
         }
-        assert_eq!(own.tombstones.len(), TOMBSTONES_MIN);
         assert_eq!(own.entries.len(), TOMBSTONES_MIN + 1);
         let old = own.delta(TABLE, before).unwrap();
         assert!(old.is_snapshot() && old.changes.len() == 1);
