@@ -6,6 +6,8 @@
 //! way. A delta that does not fit into a datagram is fetched over TLS, and then forwarded to the range that came with
 //! its announcement.
 //!
+//! A member that had to ask for a delta knows that datagrams get lost. It announces the version three more times, up to 1.3 s later.
+//!
 //! An announcement has some 50 bytes, and only the newest version of each table is announced. `anti_entropy` finds what
 //! all announcements have missed.
 
@@ -28,6 +30,8 @@ use crate::wire::rpc::Request;
 const ROUND: Duration = Duration::from_millis(20);
 /// Rounds of announcements for one version.
 const ROUNDS: u32 = 3;
+/// The same after a loss. Nine announcements by each member miss one member in 5,000, whom only anti-entropy would reach.
+const ROUNDS_AFTER_LOSS: u32 = 6;
 /// Members that get the announcements of one round.
 const FANOUT: usize = 3;
 /// Tables with announcements due, at most.
@@ -53,6 +57,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 struct Announcement {
     round: u32,
+    rounds: u32,
     due: Instant,
 }
 
@@ -100,18 +105,24 @@ impl LazyRepair {
         self.missing.remove(&table).map(|missing| missing.ranges).unwrap_or_default()
     }
 
+    /// Whether this node has asked for a delta of the table that should have come in a datagram.
+    pub(super) fn is_lost(&self, table: TableId) -> bool {
+        self.missing.get(&table).is_some_and(|missing| missing.tries > 0 && !missing.is_large)
+    }
+
     /// Schedules the announcements of a new version.
-    pub(super) fn announce(&mut self, core: &mut Context, now: Now, table: TableId) {
+    pub(super) fn announce(&mut self, core: &mut Context, now: Now, table: TableId, was_lost: bool) {
         if !core.phase.is_joined() {
             return;
         }
         let announced = &mut self.announced;
         let is_full = announced.len() >= ANNOUNCED_MAX;
         let due = now.mono + core.jittered(ROUND);
+        let rounds = if was_lost { ROUNDS_AFTER_LOSS } else { ROUNDS };
         match announced.get_mut(&table) {
-            Some(known) => *known = Announcement { round: 0, due: due.min(known.due) },
+            Some(known) => *known = Announcement { round: 0, rounds, due: due.min(known.due) },
             None if !is_full => {
-                announced.insert(table, Announcement { round: 0, due });
+                announced.insert(table, Announcement { round: 0, rounds, due });
             }
             None => {}
         }
@@ -130,7 +141,7 @@ impl LazyRepair {
                 announcement.due = now.mono + ROUND * (1 << announcement.round);
             }
         }
-        announced.retain(|_, announcement| announcement.round < ROUNDS);
+        announced.retain(|_, announcement| announcement.round < announcement.rounds);
         if let Some(next) = announced.values().map(|announcement| announcement.due).min() {
             core.timers.set_by(next.max(now.mono + ROUND), Alarm::IHave);
         }

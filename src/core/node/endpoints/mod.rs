@@ -330,10 +330,11 @@ impl Endpoints {
             if table.scope == Scope::Attachments {
                 self.rings.update(&self.store, members, table.owner);
             }
+            let was_lost = self.repair.is_lost(table);
             for range in self.repair.found(table.at(delta.version())) {
                 self.queue.push(core, now, table, range, Version::NONE);
             }
-            self.repair.announce(core, now, table);
+            self.repair.announce(core, now, table, was_lost);
         }
     }
 

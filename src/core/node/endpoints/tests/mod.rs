@@ -14,8 +14,8 @@ use super::*;
 use crate::ca::fixture;
 use crate::node::tests::{cluster, node_meta};
 use crate::node::{
-    APPLIED_REPORT_TTL, Command, Config, Effect, Event, Instant, Node, Peer, PersistedTables, RpcError, RpcId,
-    SharedCache, Start, micros,
+    APPLIED_REPORT_TTL, Command, Config, Effect, Event, Instant, Node, PacketKind, Peer, PersistedTables, RpcError,
+    RpcId, SharedCache, Start, micros,
 };
 use crate::record::network::tests::web;
 use crate::record::network::{Endpoint, EndpointId, EndpointName};
@@ -319,6 +319,23 @@ fn lost_delta_is_requested_after_an_announcement() {
     assert_eq!(world.get(2, 3, 1), None);
     world.run_for(190 * MS);
     assert_eq!(world.get(2, 3, 1), Some(web(5)));
+}
+
+#[test]
+fn only_a_node_that_has_lost_a_delta_still_announces_it_after_300_ms() {
+    let mut world = World::attached(8);
+    world.deaf.insert(2);
+    world.set(3, 1, Some(web(5)));
+    world.run_for(10 * MS);
+    world.deaf.clear();
+    world.run_for(290 * MS);
+    let sent = |world: &World| {
+        let of = |n| world.node(n).stats().sent().find(|(kind, _)| *kind == PacketKind::Endpoints).unwrap().1.datagrams;
+        [of(2), of(3)]
+    };
+    let [lost, other] = sent(&world);
+    world.run_for(1_200 * MS);
+    assert_eq!(sent(&world), [lost + 9, other]);
 }
 
 #[test]
