@@ -33,7 +33,7 @@ const EFFECTS_KEPT: usize = 64;
 /// RPCs under way at once, at most: each is a TLS connection. The failure detector leaves some of them free for state.
 const RPCS_MAX: usize = 48;
 /// A process whose timers are overdue for so long has stood still. One that is only busy is late for less, and needs its replies.
-const INTERRUPTION: Duration = Duration::from_secs(3);
+pub(super) const INTERRUPTION: Duration = Duration::from_secs(3);
 
 /// How far the spec entries of this node and a peer are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -498,7 +498,7 @@ impl Node {
             }
             (RpcPurpose::FetchDeltas(from), reply) => {
                 if let Reply::Endpoints(EndpointReply::Deltas { deltas, .. }) = reply {
-                    parts.endpoints.apply_all(parts.core, members.list(), now, peer, deltas);
+                    parts.endpoints.receive(parts.core, members.list(), now, peer, deltas);
                 }
                 parts.endpoints.fetch_ended(parts.core, now, from);
             }
@@ -715,6 +715,7 @@ impl Node {
             Alarm::DirectPaths => members.check_paths(parts, now),
             Alarm::Reachability(nonce) => reachability.handle_timer(parts.core, members.list(), now, nonce),
             Alarm::Deltas => parts.endpoints.send_queued(parts.core, members.list(), now),
+            Alarm::ReceivedDeltas => parts.endpoints.apply_received(parts.core, members.list(), now),
             Alarm::IHave => parts.endpoints.send_ihave(parts.core, members.list(), now),
             Alarm::IWant => parts.endpoints.send_iwant(parts.core, members.list(), now),
             Alarm::CompareNetwork(network) => {

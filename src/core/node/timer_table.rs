@@ -68,6 +68,8 @@ pub(super) enum Alarm {
     Reachability(u32),
     /// Send queued endpoint deltas.
     Deltas,
+    /// Apply more of the received deltas.
+    ReceivedDeltas,
     /// Announce endpoint versions.
     IHave,
     /// Ask for missing deltas.

@@ -172,9 +172,16 @@ impl AntiEntropy {
             }
             return;
         }
-        self.uncompared = store.networks().collect();
+        self.await_networks(core, store);
         if !(differs && compare(core, store, members, peer.id)) {
             self.compared(core, store, members, peer, usize::MAX);
+        }
+    }
+
+    /// A joining node has to compare each of its networks.
+    pub(super) fn await_networks(&mut self, core: &Context, store: &EndpointStore) {
+        if !core.phase.is_joined() {
+            self.uncompared = store.networks().collect();
         }
     }
 

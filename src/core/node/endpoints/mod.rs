@@ -10,6 +10,7 @@
 //! | `tree_broadcast` | sends a new delta to all attached members, over a tree |
 //! | `lazy_repair` | announces versions (IHAVE) and asks for missing deltas (IWANT) |
 //! | `anti_entropy` | compares tables by digests and fetches the differences |
+//! | `received` | deltas of large messages, which are applied some at a time |
 //! | `listeners` | tells listeners of changes and of address conflicts |
 //! | `applied` | what a program on this node has applied |
 //!
@@ -41,6 +42,7 @@ mod lazy_repair;
 mod listeners;
 mod mutants;
 pub(in crate::node) mod persisted;
+mod received;
 pub mod store;
 mod tree_broadcast;
 
@@ -54,6 +56,7 @@ use self::audience::{Audience, Rings};
 use self::draft::Draft;
 use self::lazy_repair::LazyRepair;
 use self::listeners::Listeners;
+use self::received::{Fetched, Message, RECORDS_AT_ONCE, RECORDS_PER_SIGNATURE, Received};
 use self::store::{DeltaRefused, EndpointStore, Outcome, TableId, WriteError};
 use self::tree_broadcast::SendQueue;
 use super::context::Context;
@@ -83,6 +86,7 @@ pub(super) struct Endpoints {
     queue: SendQueue,
     repair: LazyRepair,
     anti_entropy: AntiEntropy,
+    received: Received,
     applied: AppliedChanges,
 }
 
@@ -96,6 +100,7 @@ impl Endpoints {
             queue: SendQueue::default(),
             repair: LazyRepair::default(),
             anti_entropy: AntiEntropy::default(),
+            received: Received::default(),
             applied: AppliedChanges::default(),
         }
     }
@@ -294,11 +299,8 @@ impl Endpoints {
         }
     }
 
-    /// Applies deltas that came over TLS. Returns whether any of them was new.
-    ///
-    /// A delta without a valid signature may be older than the owner's present certificate, or may start from another
-    /// content than this node has. Then the owner is asked for a snapshot.
-    pub(super) fn apply_all(
+    /// Takes deltas that came over TLS. Returns whether any of the first ones was new. The others wait.
+    pub(super) fn receive(
         &mut self,
         core: &mut Context,
         members: &MemberList,
@@ -306,19 +308,67 @@ impl Endpoints {
         peer: Peer,
         deltas: Vec<Delta>,
     ) -> bool {
-        let mut any = false;
-        let mut unproven = Vec::new();
-        for delta in deltas {
-            let table = TableId::of(&delta);
-            let is_final = delta.is_snapshot() && delta.owner == peer.id;
-            match self.apply(core, members, now, peer.id, Cause::Sync, delta) {
-                Ok(is_new) => any |= is_new,
-                Err(DeltaRefused::Forged) if !is_final => unproven.push(table),
+        self.begin_message(core, members, now, Message::new(peer, deltas, None))
+    }
+
+    fn begin_message(&mut self, core: &mut Context, members: &MemberList, now: Now, mut message: Message) -> bool {
+        self.apply_some(core, members, now, &mut message);
+        let is_any_new = message.is_any_new;
+        if message.deltas.is_empty() {
+            self.message_applied(core, members, now, message);
+        } else {
+            self.received.push(core, now, message);
+        }
+        is_any_new
+    }
+
+    /// Applies more of the deltas that wait.
+    pub(super) fn apply_received(&mut self, core: &mut Context, members: &MemberList, now: Now) {
+        let Some(mut message) = self.received.pop(now) else { return };
+        self.apply_some(core, members, now, &mut message);
+        if message.deltas.is_empty() {
+            self.received.resume(core, now, None);
+            self.message_applied(core, members, now, message);
+        } else {
+            self.received.resume(core, now, Some(message));
+        }
+    }
+
+    fn apply_some(&mut self, core: &mut Context, members: &MemberList, now: Now, message: &mut Message) {
+        let mut work = 0;
+        while work < RECORDS_AT_ONCE
+            && let Some(delta) = message.deltas.pop_front()
+        {
+            let (table, version) = (TableId::of(&delta), delta.version());
+            let is_final = delta.is_snapshot() && delta.owner == message.peer.id;
+            work += if self.store.is_news(&delta) { RECORDS_PER_SIGNATURE + delta.changes.len() } else { 0 };
+            match self.apply(core, members, now, message.peer.id, Cause::Sync, delta) {
+                Ok(is_new) => {
+                    message.is_any_new |= is_new;
+                    message.is_any_held |= self.store.has_version(table.scope, table.owner, version);
+                }
+                Err(DeltaRefused::Forged) if !is_final => message.unproven.push(table),
                 Err(_) => {}
             }
         }
+    }
+
+    /// A delta without a valid signature may be older than the owner's present certificate, or may start from another
+    /// content than this node has. Then the owner is asked for a snapshot.
+    fn message_applied(&mut self, core: &mut Context, members: &MemberList, now: Now, message: Message) {
+        let Message { peer, fetched, is_any_new, is_any_held, unproven, .. } = message;
         anti_entropy::ask_owners(core, &self.store, members, unproven);
-        any
+        let Some(Fetched { scopes, more, was_new, excluded_owners }) = fetched else { return };
+        anti_entropy::stop_comparing(&mut self.store, members, now, excluded_owners);
+        if is_any_new || was_new {
+            self.anti_entropy.repaired();
+        } else {
+            self.anti_entropy.futile();
+        }
+        // If all deltas were refused, the rest would be refused too.
+        if !(is_any_held && more && anti_entropy::compare(core, &self.store, members, peer.id)) {
+            self.anti_entropy.compared(core, &self.store, members, peer, scopes);
+        }
     }
 
     /// Reports what has changed: to listeners first, then to other nodes that may lack it.
@@ -453,7 +503,8 @@ impl Endpoints {
         from: NodeId,
         digest: [u8; 8],
     ) -> bool {
-        self.anti_entropy.handle_digest(core, &self.store, members, now, from, digest)
+        // While deltas of a comparison wait, digests differ.
+        !self.received.has_fetched() && self.anti_entropy.handle_digest(core, &self.store, members, now, from, digest)
     }
 
     /// A difference of digests may have lasted too long.
@@ -475,7 +526,12 @@ impl Endpoints {
         peer: Peer,
         theirs: Digest,
     ) {
-        self.anti_entropy.state_synced(core, &self.store, members, now, peer, theirs);
+        if self.received.has_fetched() {
+            // That comparison goes on until it has all tables. A second one would fetch the same.
+            self.anti_entropy.await_networks(core, &self.store);
+        } else {
+            self.anti_entropy.state_synced(core, &self.store, members, now, peer, theirs);
+        }
     }
 
     /// Serves a request of another node.
@@ -498,7 +554,7 @@ impl Endpoints {
                     }
                 }
                 let owners: BTreeSet<_> = deltas.iter().map(|delta| delta.owner).collect();
-                let was_new = self.apply_all(core, members, now, peer, deltas);
+                let was_new = self.receive(core, members, now, peer, deltas);
                 let uncompared = owners.into_iter().filter(|owner| !self.store.is_compared(*owner)).collect();
                 let (deltas, more) = self.store.requested_deltas(&wants);
                 EndpointReply::Deltas { deltas, more, was_new, excluded_owners: uncompared }
@@ -526,17 +582,8 @@ impl Endpoints {
                 self.anti_entropy.resolve(core, &self.store, members, peer, scopes, differences);
             }
             EndpointReply::Deltas { deltas, more, was_new, excluded_owners } => {
-                let any = self.apply_all(core, members, now, peer, deltas);
-                anti_entropy::stop_comparing(&mut self.store, members, now, excluded_owners);
-                if any || was_new {
-                    self.anti_entropy.repaired();
-                } else {
-                    self.anti_entropy.futile();
-                }
-                // Without progress the rest would be refused too.
-                if !(any && more && anti_entropy::compare(core, &self.store, members, peer.id)) {
-                    self.anti_entropy.compared(core, &self.store, members, peer, scopes);
-                }
+                let fetched = Fetched { scopes, more, was_new, excluded_owners };
+                self.begin_message(core, members, now, Message::new(peer, deltas, Some(fetched)));
             }
             EndpointReply::HasVersion(_) => {}
         }

@@ -1,9 +1,10 @@
 //! Anti-entropy between whole nodes: what it repairs, and when it stops.
 
-use super::{MS, World, id};
+use super::{MS, World, endpoint_id, id, net};
 use crate::node::endpoints::*;
-use crate::node::{Peer, PersistedTables};
+use crate::node::{Node, Peer, PersistedTables};
 use crate::record::Role;
+use crate::record::network::Endpoint;
 use crate::record::network::tests::web;
 use crate::wire::endpoint_delta::{EndpointReply, EndpointRequest, IWant};
 use crate::wire::rpc::{Reply, Request};
@@ -81,4 +82,69 @@ fn node_that_missed_delta_and_announcements_gets_the_table_by_anti_entropy() {
     world.deaf.clear();
     world.run_for(6_000 * MS);
     assert_eq!(world.get(2, 3, 1), Some(web(5)));
+}
+
+/// Each of the nodes 1 to 5 has 200 endpoints. Node 0 was attached, has missed them, and starts.
+fn starting_behind() -> World {
+    let mut world = World::attached(6);
+    world.stop(0);
+    for n in 1..6 {
+        let endpoints = (0..200).map(|key| (endpoint_id(key), Some(Endpoint::default())));
+        world.write(n, Write::Set { network: net(), endpoints: endpoints.collect() });
+    }
+    world.run_for(3_000 * MS);
+    world.start(0);
+    world
+}
+
+fn endpoints_at_0(world: &World) -> usize {
+    world.node(0).endpoints().endpoints(net()).count()
+}
+
+/// Runs until node 0 has its first endpoints.
+fn begin_sync(world: &mut World) {
+    while endpoints_at_0(world) == 0 {
+        world.step();
+    }
+}
+
+#[test]
+fn first_sync_takes_many_steps_and_the_node_has_joined_only_after_the_last() {
+    let mut world = starting_behind();
+    while !world.node(0).is_joined() {
+        let before = endpoints_at_0(&world);
+        world.step();
+        assert!(endpoints_at_0(&world) - before <= 400, "{before} to {}", endpoints_at_0(&world));
+    }
+    assert_eq!(endpoints_at_0(&world), 1_000);
+}
+
+#[test]
+fn stopped_process_shows_no_deleted_record_from_deltas_that_it_had_begun_to_apply() {
+    let mut world = starting_behind();
+    begin_sync(&mut world);
+    assert!(world.get(0, 5, 1).is_none());
+    let stopped = world.nodes[0].take();
+    world.set(5, 1, None);
+    world.run_for(4_000 * MS);
+    (world.nodes[0], world.wakes[0]) = (stopped, u64::MAX);
+    world.flush(0);
+    while endpoints_at_0(&world) < 999 {
+        world.step();
+        assert_eq!(world.get(0, 5, 1), None);
+    }
+}
+
+#[test]
+fn joining_node_that_has_the_first_deltas_of_a_reply_from_another_node_asks_for_the_rest() {
+    let mut world = starting_behind();
+    begin_sync(&mut world);
+    let (now, peer) = (world.now(), Peer { id: id(1), role: Role::Worker });
+    let want = IWant { scope: Scope::Network(net()), owner: id(1), since: Version::NONE };
+    let (deltas, _) = world.node(0).endpoints().requested_deltas(&[want]);
+    assert_eq!(deltas.len(), 1);
+    let reply = EndpointReply::Deltas { deltas, more: true, was_new: false, excluded_owners: Vec::new() };
+    let Node { core, members, endpoints, .. } = world.node_mut(0);
+    endpoints.handle_reply(core, members.list(), now, peer, 2, reply);
+    assert!(!world.node(0).is_joined());
 }

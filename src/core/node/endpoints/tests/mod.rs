@@ -250,6 +250,13 @@ impl World {
         self.now_us = end_us;
     }
 
+    /// Handles the next item.
+    fn step(&mut self) {
+        let ((at_us, _), item) = self.queue.pop_first().unwrap();
+        self.now_us = at_us;
+        self.handle(item);
+    }
+
     fn handle(&mut self, item: Item) {
         let now = self.now();
         match item {
