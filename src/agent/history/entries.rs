@@ -58,14 +58,24 @@ pub(super) fn exists(entry: &Entry) -> bool {
     entry.kind != "note" && entry.state != Entry::GONE && entry.state != NO_ENDPOINT
 }
 
-pub(super) fn differs(one: &Entry, other: &Entry) -> bool {
-    (&one.state, one.version) != (&other.state, other.version)
+/// An object has changed if this has.
+pub(super) fn standing(entry: &Entry) -> (&str, Option<u64>) {
+    (&entry.state, entry.version)
 }
 
 fn served(name: &str) -> Entry {
     let mut service = entry("service", format!("service/{name}"), format!("service {name}"), "usable");
     service.services.push(name.to_owned());
     service
+}
+
+/// A node begins or ends to serve a service.
+fn count_node(served: &mut BTreeMap<Box<str>, usize>, service: &str, serves: bool) {
+    let count = served.entry(service.into()).or_default();
+    *count = count.saturating_add_signed(if serves { 1 } else { -1 });
+    if *count == 0 {
+        served.remove(service);
+    }
 }
 
 /// As much of the cluster as entries need.
@@ -75,32 +85,36 @@ pub(super) struct Cluster {
     nodes: BTreeMap<NodeId, (String, bool)>,
     /// The last node that has left the list. Changes of its endpoints and settings follow.
     last_gone: Option<(NodeId, String)>,
-    /// The number of enabled endpoints of each service on each node.
-    services: BTreeMap<String, BTreeMap<NodeId, usize>>,
+    /// The number of enabled endpoints on each node of each service, sorted by service.
+    endpoints: BTreeMap<NodeId, Vec<(Box<str>, usize)>>,
+    /// The usable services, each with the number of its nodes that take traffic.
+    served: BTreeMap<Box<str>, usize>,
 }
 
 impl Cluster {
-    /// Takes a snapshot, which begins with the members. Returns an entry without a time for each object.
-    pub(super) fn start(&mut self, objects: impl Iterator<Item = Object>) -> Vec<Entry> {
-        let mut entries = Vec::new();
-        *self = Self::default();
-        for object in objects {
-            entries.push(match object {
-                Object::Members { value } => {
-                    self.set_node(&value);
-                    self.node(&value)
-                }
-                Object::Specs { value } => self.setting(&value),
-                Object::Endpoints { value } => {
-                    self.count(&value, 1);
-                    self.endpoint(&value)
-                }
-                _ => continue,
-            });
+    /// Takes a snapshot, which begins with the members, as far as the result is read: an entry without a time for each object.
+    pub(super) fn start(&mut self, mut objects: impl Iterator<Item = Object>) -> impl Iterator<Item = Entry> {
+        let mut services = None;
+        let next = move || match objects.find_map(|object| self.take(&object)) {
+            Some(entry) => Some(entry),
+            None => services.get_or_insert_with(|| self.served.clone().into_keys()).next().map(|name| served(&name)),
+        };
+        std::iter::from_fn(next).filter(exists)
+    }
+
+    fn take(&mut self, object: &Object) -> Option<Entry> {
+        match object {
+            Object::Members { value } => {
+                self.set_node(value.id, Some(value));
+                Some(self.node(value))
+            }
+            Object::Specs { value } => Some(self.setting(value)),
+            Object::Endpoints { value } => {
+                self.count(value, 1);
+                Some(self.endpoint(value))
+            }
+            _ => None,
         }
-        entries.extend(self.services.keys().filter(|name| self.is_served(name)).map(|name| served(name)));
-        entries.retain(exists);
-        entries
     }
 
     /// The entries for a change: its own, and those of services that lose their last usable endpoint or get their first.
@@ -110,8 +124,8 @@ impl Cluster {
         let [old, new] = match &change.values {
             Values::Members { old, new } => {
                 match (old, new) {
-                    (_, Some(new)) => self.set_node(new),
-                    (Some(old), None) => self.last_gone = self.nodes.remove(&old.id).map(|(name, _)| (old.id, name)),
+                    (_, Some(new)) => _ = self.set_node(new.id, Some(new)),
+                    (Some(old), None) => self.last_gone = self.set_node(old.id, None).map(|name| (old.id, name)),
                     (None, None) => {}
                 }
                 [old, new].map(|one| one.as_ref().map(|one| self.changed_node(one, change.cause, &concerned)))
@@ -126,7 +140,7 @@ impl Cluster {
         };
         let own = match (old, new) {
             (Some(old), None) => exists(&old).then(|| ended(old, "")),
-            (old, new) => new.filter(|new| old.is_none_or(|old| differs(&old, new))),
+            (old, new) => new.filter(|new| old.is_none_or(|old| standing(&old) != standing(new))),
         };
         let flipped = concerned.iter().zip(were_served).filter(|(name, was)| self.is_served(name) != *was);
         let flipped = flipped.map(|(name, was)| if was { ended(served(name), "") } else { served(name) });
@@ -138,7 +152,7 @@ impl Cluster {
     fn concerned(&self, values: &Values) -> Vec<String> {
         let mut names: Vec<_> = match values {
             Values::Members { old: Some(node), .. } | Values::Members { new: Some(node), .. } => {
-                self.services.iter().filter(|(_, on)| on.contains_key(&node.id)).map(|(name, _)| name.clone()).collect()
+                self.endpoints.get(&node.id).into_iter().flatten().map(|(name, _)| name.to_string()).collect()
             }
             Values::Endpoints { old, new } => {
                 old.iter().chain(new).filter_map(|one| Some(one.service.as_ref()?.name.clone())).collect()
@@ -149,25 +163,49 @@ impl Cluster {
         names
     }
 
-    fn set_node(&mut self, node: &Member) {
-        let name = node.hostname.clone().unwrap_or_else(|| node.id.to_string());
-        self.nodes.insert(node.id, (name, node.status.takes_traffic(node.availability)));
+    /// Returns the former name of the node.
+    fn set_node(&mut self, id: NodeId, node: Option<&Member>) -> Option<String> {
+        let took_traffic = self.takes_traffic(id);
+        let former = match node {
+            Some(node) => {
+                let name = node.hostname.clone().unwrap_or_else(|| id.to_string());
+                self.nodes.insert(id, (name, node.status.takes_traffic(node.availability)))
+            }
+            None => self.nodes.remove(&id),
+        };
+        if self.takes_traffic(id) != took_traffic {
+            for (service, _) in self.endpoints.get(&id).into_iter().flatten() {
+                count_node(&mut self.served, service, !took_traffic);
+            }
+        }
+        former.map(|(name, _)| name)
+    }
+
+    fn takes_traffic(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|(_, takes_traffic)| *takes_traffic)
     }
 
     fn count(&mut self, endpoint: &Endpoint, more: isize) {
         let counts = endpoint.state == EndpointState::Enabled && !endpoint.addresses.is_empty();
         let Some(service) = endpoint.service.as_ref().filter(|_| counts) else { return };
-        let on = self.services.entry(service.name.clone()).or_default();
-        let count = on.remove(&endpoint.node).unwrap_or(0).saturating_add_signed(more);
-        on.extend((count > 0).then_some((endpoint.node, count)));
-        if on.is_empty() {
-            self.services.remove(&service.name);
+        let (name, takes_traffic) = (service.name.as_str(), self.takes_traffic(endpoint.node));
+        let own = self.endpoints.entry(endpoint.node).or_default();
+        let place = own.binary_search_by_key(&name, |(name, _)| name);
+        let before = place.map_or(0, |at| own.remove(at).1);
+        let count = before.saturating_add_signed(more);
+        if count > 0 {
+            own.reserve_exact(1);
+            own.insert(place.unwrap_or_else(|at| at), (name.into(), count));
+        } else if own.is_empty() {
+            self.endpoints.remove(&endpoint.node);
+        }
+        if takes_traffic && (before > 0) != (count > 0) {
+            count_node(&mut self.served, name, count > 0);
         }
     }
 
     fn is_served(&self, service: &str) -> bool {
-        let mut nodes = self.services.get(service).into_iter().flat_map(BTreeMap::keys);
-        nodes.any(|node| self.nodes.get(node).is_some_and(|(_, takes_traffic)| *takes_traffic))
+        self.served.contains_key(service)
     }
 
     fn name(&self, node: NodeId) -> String {
@@ -190,8 +228,9 @@ impl Cluster {
             None => cause.word().to_owned(),
         };
         if node.trouble && !services.is_empty() {
-            let share = |name: &String| Some(format!("{} of {name}", self.services.get(name)?.get(&member.id)?));
-            why += &format!("; unusable meanwhile: {}", Vec::from_iter(services.iter().filter_map(share)).join(", "));
+            let shares = self.endpoints.get(&member.id).into_iter().flatten();
+            let shares: Vec<_> = shares.map(|(name, count)| format!("{count} of {name}")).collect();
+            why += &format!("; unusable meanwhile: {}", shares.join(", "));
         }
         (node.why, node.services) = (short(&why), services.to_vec());
         node

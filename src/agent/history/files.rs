@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -49,29 +49,61 @@ pub(super) fn open_part(folder: &Path, part: &str) -> io::Result<[Option<File>; 
     Ok([open("base")?, open("old")?, open("new")?])
 }
 
-fn entries(file: &File) -> impl Iterator<Item = Entry> {
-    let lines = BufReader::new(file).split(b'\n').map_while(Result::ok);
+/// From the start of the file.
+fn entries(mut file: &File) -> impl Iterator<Item = Entry> {
+    let lines = file.rewind().into_iter().flat_map(move |()| BufReader::new(file).split(b'\n').map_while(Result::ok));
     lines.filter_map(|line| serde_json::from_slice::<Entry>(&line).ok()).filter(|entry| entry.format == FORMAT)
 }
 
-/// What files say after their last entry.
-#[derive(Debug, Default)]
-pub(super) struct Known {
-    pub objects: BTreeMap<String, Entry>,
-    /// The number and the time of that entry.
-    pub last: Option<(u64, String)>,
+/// The number and the time of the last entry.
+pub(super) type Last = Option<(u64, String)>;
+
+/// Passes the last entry of each object that exists to `visit`. A base has all objects of the cluster, so only the later files are kept in memory.
+fn visit_known(
+    base: Option<&File>,
+    later: &[Option<File>],
+    mut visit: impl FnMut(Entry) -> io::Result<()>,
+) -> io::Result<Last> {
+    let (mut last, mut changed): (Last, BTreeMap<_, _>) = Default::default();
+    let mut saw = |entry: &Entry| {
+        if last.as_ref().is_none_or(|(seq, time)| (*seq, time) < (entry.seq, &entry.time)) {
+            last = Some((entry.seq, entry.time.clone()));
+        }
+    };
+    for entry in later.iter().flatten().flat_map(entries).inspect(&mut saw) {
+        changed.insert(entry.id.clone(), exists(&entry).then(|| Box::new(entry)));
+    }
+    let unchanged = base.into_iter().flat_map(entries).inspect(saw);
+    unchanged.filter(|entry| exists(entry) && !changed.contains_key(&entry.id)).try_for_each(&mut visit)?;
+    changed.into_values().flatten().try_for_each(|entry| visit(*entry))?;
+    Ok(last)
 }
 
-impl Known {
-    fn read(&mut self, files: &[Option<File>]) {
-        for entry in files.iter().flatten().flat_map(entries) {
-            self.last = self.last.take().max(Some((entry.seq, entry.time.clone())));
-            if exists(&entry) {
-                self.objects.insert(entry.id.clone(), entry);
-            } else {
-                self.objects.remove(&entry.id);
-            }
-        }
+/// A new base, which replaces the present base when it is complete.
+struct Base {
+    out: BufWriter<File>,
+    path: PathBuf,
+}
+
+impl Base {
+    fn create(path: PathBuf, note: &Entry) -> io::Result<Self> {
+        let file = open_no_link(
+            &path.with_extension("tmp"),
+            File::options().write(true).create(true).truncate(true).mode(0o600),
+        )?;
+        let mut base = Self { out: BufWriter::new(file), path };
+        base.add(note)?;
+        Ok(base)
+    }
+
+    fn add(&mut self, entry: &Entry) -> io::Result<()> {
+        serde_json::to_writer(&mut self.out, entry)?;
+        self.out.write_all(b"\n")
+    }
+
+    fn finish(self) -> io::Result<()> {
+        self.out.into_inner()?.sync_data()?;
+        fs::rename(self.path.with_extension("tmp"), self.path)
     }
 }
 
@@ -95,12 +127,15 @@ impl Folder {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path)
     }
 
-    pub(super) fn known(&self) -> io::Result<Known> {
-        let mut known = Known::default();
-        for (part, _) in PARTS {
-            known.read(&open_part(&self.path, part)?);
-        }
-        Ok(known)
+    /// Passes the last entry of each object that exists to `visit`.
+    pub(super) fn known(&self, mut visit: impl FnMut(Entry)) -> io::Result<Last> {
+        PARTS.iter().try_fold(None, |last, (part, _)| {
+            let [base, later @ ..] = open_part(&self.path, part)?;
+            Ok(last.max(visit_known(base.as_ref(), &later, |entry| {
+                visit(entry);
+                Ok(())
+            })?))
+        })
     }
 
     pub(super) fn has_begun(&self) -> bool {
@@ -108,18 +143,14 @@ impl Folder {
     }
 
     /// Stores the objects that exist when the history begins.
-    pub(super) fn begin(&self, objects: &[Entry], time: &str) -> io::Result<()> {
-        let note = note("begins", time);
-        PARTS
-            .iter()
-            .try_for_each(|(part, _)| self.write_base(part, &note, objects.iter().filter(|one| part_of(one) == *part)))
-    }
-
-    fn write_base<'a>(&self, part: &str, note: &'a Entry, objects: impl Iterator<Item = &'a Entry>) -> io::Result<()> {
-        let temporary = self.file(part, "tmp");
-        let file = open_no_link(&temporary, File::options().write(true).create(true).truncate(true).mode(0o600))?;
-        write_lines(&file, &mut [note].into_iter().chain(objects), u64::MAX)?;
-        fs::rename(temporary, self.file(part, "base"))
+    pub(super) fn begin(&self, objects: impl Iterator<Item = Entry>, time: &str) -> io::Result<()> {
+        let create =
+            |(part, _): (&'static str, u64)| Ok((part, Base::create(self.file(part, "base"), &note("begins", time))?));
+        let mut bases = PARTS.into_iter().map(create).collect::<io::Result<BTreeMap<_, _>>>()?;
+        for object in objects {
+            bases.get_mut(part_of(&object)).map(|base| base.add(&object)).transpose()?;
+        }
+        bases.into_values().try_for_each(Base::finish)
     }
 
     pub(super) fn append(&self, all: &[Entry]) -> io::Result<()> {
@@ -148,13 +179,15 @@ impl Folder {
     }
 
     fn rotate(&self, part: &str) -> io::Result<()> {
-        if let [base, old @ Some(_), _] = open_part(&self.path, part)? {
-            let mut known = Known::default();
-            known.read(&[base, old]);
-            let (seq, time) = known.last.unwrap_or_default();
+        if let [base, Some(old), _] = open_part(&self.path, part)? {
+            let last = entries(&old).map(|entry| (entry.seq, entry.time)).max();
+            let (seq, time) =
+                last.or_else(|| entries(base.as_ref()?).next().map(|note| (note.seq, note.time))).unwrap_or_default();
             let mut note = note(&format!("earlier changes of {part} are deleted"), &time);
             note.seq = seq;
-            self.write_base(part, &note, known.objects.values())?;
+            let mut next = Base::create(self.file(part, "base"), &note)?;
+            visit_known(base.as_ref(), &[Some(old)], |entry| next.add(&entry))?;
+            next.finish()?;
         }
         let _held = lock(&NAMES);
         fs::rename(self.file(part, "new"), self.file(part, "old"))

@@ -1,6 +1,7 @@
 //! Writes the entries of one membership. After a gap, it compares what the files know with a snapshot. All methods block.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -8,13 +9,15 @@ use std::time::Instant;
 use gossipd_client::api::HistoryEntry as Entry;
 use gossipd_client::api::watch::{Change, Object};
 
-use super::entries::{Cluster, differs, ended, gap};
-use super::files::{Folder, Known};
+use super::entries::{Cluster, ended, gap, standing};
+use super::files::Folder;
 use super::noise::{Noise, WINDOW};
 
 /// The gaps with which a recorder ends in order.
 pub(crate) const NOT_RUNNING: &str = "gossipd did not run";
 pub(crate) const NO_CLUSTER: &str = "in no cluster";
+/// The differences of a snapshot are written in portions of so many entries.
+const QUEUED_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(crate) struct Recorder {
@@ -45,9 +48,12 @@ impl Recorder {
     ) -> io::Result<()> {
         self.folder.prepare()?;
         self.write(Instant::now() + WINDOW)?;
-        let Known { objects: known, last } = self.folder.known()?;
-        let is_condition = |(_, entry): &(String, Entry)| matches!(entry.kind.as_str(), "gap" | "finding");
-        let (conditions, mut known): (BTreeMap<_, _>, BTreeMap<_, _>) = known.into_iter().partition(is_condition);
+        // Hashes stand for the objects, of which a large cluster has 200,000.
+        let (mut conditions, mut known, hasher) = (BTreeMap::new(), BTreeMap::new(), RandomState::new());
+        let last = self.folder.known(|entry| match entry.kind.as_str() {
+            "gap" | "finding" => _ = conditions.insert(entry.id.clone(), entry),
+            _ => _ = known.insert(hasher.hash_one(&entry.id), hasher.hash_one(standing(&entry))),
+        })?;
         let has_ended = conditions.values().any(|one| [NOT_RUNNING, NO_CLUSTER].contains(&one.state.as_str()));
         let (seq, last_time) = last.unzip();
         let last_time = last_time.filter(|_| self.seq.is_none());
@@ -57,19 +63,33 @@ impl Recorder {
         (self.seq, self.conditions) = (seq.or(Some(0)), conditions);
         self.queued.extend(crash.into_iter().chain(missed).flat_map(|gap| [gap.clone(), ended(gap, time)]));
 
-        let present = self.cluster.start(objects);
+        let mut cluster = Cluster::default();
+        let present = cluster.start(objects);
         if !is_whole {
+            present.for_each(drop);
             self.missed_since = after.or(Some(time.to_owned()));
         } else if self.folder.has_begun() {
-            let is_news = |one: &Entry| known.remove(&one.id).is_none_or(|last| differs(&last, one));
-            let news: Vec<_> = present.into_iter().filter(is_news).collect();
-            for mut entry in news.into_iter().chain(known.into_values().map(|last| ended(last, time))) {
+            let dated = |mut entry: Entry| {
                 (entry.time, entry.after) = (time.to_owned(), after.clone());
-                self.queued.push(entry);
+                entry
+            };
+            for entry in present {
+                if known.remove(&hasher.hash_one(&entry.id)) != Some(hasher.hash_one(standing(&entry))) {
+                    self.queued.push(dated(entry));
+                }
+                if self.queued.len() >= QUEUED_MAX {
+                    self.write(Instant::now())?;
+                }
+            }
+            if !known.is_empty() {
+                let gone =
+                    |last: Entry| known.contains_key(&hasher.hash_one(&last.id)).then(|| dated(ended(last, time)));
+                self.folder.known(|last| self.queued.extend(gone(last)))?;
             }
         } else {
-            self.folder.begin(&present, time)?;
+            self.folder.begin(present, time)?;
         }
+        self.cluster = cluster;
         Ok(())
     }
 
