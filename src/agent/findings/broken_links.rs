@@ -3,16 +3,12 @@
 use std::collections::BTreeMap;
 
 use gossipd_core::node::Member;
-use gossipd_core::record::near::REGION_LABEL;
 use gossipd_core::record::{NodeId, Status};
 
 use super::refusals::{list, name};
 
-/// The region of a member: as a manager has labelled it, else as it says itself.
 fn region(member: &Member) -> Option<&str> {
-    let labelled = member.spec.labels.get(REGION_LABEL).map(|(value, _)| value);
-    let own = || member.meta.as_ref()?.details.labels.get(REGION_LABEL);
-    labelled.or_else(own).map(String::as_str).filter(|region| !region.is_empty())
+    member.place().region
 }
 
 /// The broken links, each with the members behind it.

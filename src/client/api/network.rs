@@ -214,7 +214,8 @@ impl Port {
     /// own address has the published port. Each other address has the target.
     pub fn at(&self, address: IpAddr, owner: Option<&super::Member>) -> u16 {
         let is_of_node = owner.is_some_and(|node| node.address.ip() == address || node.data_path_addr == Some(address));
-        if self.mode == PublishMode::Host && is_of_node { self.published } else { self.target }
+        let Self { protocol, published, target, mode } = *self;
+        PublishedPort { protocol, published, target, mode }.at(is_of_node)
     }
 }
 

@@ -358,6 +358,13 @@ pub struct PublishedPort {
     pub mode: PublishMode,
 }
 
+impl PublishedPort {
+    /// The port to which clients connect at an address of the endpoint. With the mode `host`, the node's own address has the published port.
+    pub fn at(&self, is_address_of_node: bool) -> u16 {
+        if self.mode == PublishMode::Host && is_address_of_node { self.published } else { self.target }
+    }
+}
+
 /// The format of encoded endpoints and attachments. A change of a record appends fields and raises this number.
 #[cfg(feature = "node")]
 pub const ENDPOINT_FORMAT: u8 = 1;

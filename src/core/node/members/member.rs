@@ -11,6 +11,7 @@ use bincode::{Decode, Encode};
 
 use crate::node::cause::Cause;
 use crate::node::time::Instant;
+use crate::record::near::{Place, REGION_LABEL, ZONE_LABEL};
 use crate::record::spec::NodeSpec;
 use crate::record::{Availability, NodeId, NodeMeta, Role, Status};
 use crate::wire::evidence::Incarnation;
@@ -137,6 +138,16 @@ impl Member {
     /// The availability in the spec, else the one in the metadata; `None` if neither is known.
     pub fn availability(&self) -> Option<Availability> {
         self.spec.availability().or(self.meta.as_ref().map(|meta| meta.availability))
+    }
+
+    /// The region and the zone: as a manager has labelled the node, else as it says itself.
+    pub fn place(&self) -> Place<'_> {
+        let label = |label: &str| {
+            let labelled = self.spec.labels.get(label).map(|(value, _)| value);
+            let own = || self.meta.as_ref()?.details.labels.get(label);
+            labelled.or_else(own).map(String::as_str).filter(|name| !name.is_empty())
+        };
+        Place { region: label(REGION_LABEL), zone: label(ZONE_LABEL) }
     }
 }
 
