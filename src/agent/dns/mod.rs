@@ -31,9 +31,8 @@ use super::mutex::lock;
 
 /// Shortest time between two builds of the zone of a name. Building takes some µs for each of its endpoints.
 const REBUILD_INTERVAL: Duration = Duration::from_millis(5);
-/// The zones that are kept have so many endpoints at most. Each zone counts as [`ZONE_WEIGHT`] further endpoints.
-const KEPT_MAX: usize = 16_384;
-const ZONE_WEIGHT: usize = 16;
+/// Memory for the zones that are kept: some 10,000 services of 20 endpoints.
+const KEPT_BYTES_MAX: usize = 20 << 20;
 /// TCP connections at the same time, at most. Clients use them for long answers only.
 pub(super) const CONNECTIONS_MAX: usize = 64;
 /// A TCP connection without a query is closed after this time.
@@ -74,7 +73,7 @@ struct Built {
     /// See [`Part::stamp`].
     stamp: (u64, Watched),
     at: Instant,
-    weight: usize,
+    bytes: usize,
 }
 
 /// The zones of the names that clients have asked for.
@@ -83,7 +82,7 @@ struct Kept {
     directory: SharedDirectory,
     is_partial: bool,
     zones: BTreeMap<String, Built>,
-    weight: usize,
+    bytes: usize,
 }
 
 impl Kept {
@@ -97,14 +96,14 @@ impl Kept {
     }
 
     fn insert(&mut self, name: &str, built: Built) {
-        self.weight -= self.zones.remove(name).map_or(0, |old| old.weight);
+        self.bytes -= self.zones.remove(name).map_or(0, |old| old.bytes);
         // To free all zones at once would take a long step. The names that follow this one are as good as random ones.
-        while self.weight + built.weight > KEPT_MAX {
+        while self.bytes + built.bytes > KEPT_BYTES_MAX {
             let mut later = self.zones.range::<str, _>((Bound::Excluded(name), Bound::Unbounded)).chain(&self.zones);
             let Some(next) = later.next().map(|(next, _)| next.clone()) else { break };
-            self.weight -= self.zones.remove(&next).map_or(0, |old| old.weight);
+            self.bytes -= self.zones.remove(&next).map_or(0, |old| old.bytes);
         }
-        self.weight += built.weight;
+        self.bytes += built.bytes;
         self.zones.insert(name.to_owned(), built);
     }
 }
@@ -210,15 +209,16 @@ impl Server {
         }
         let changes = *membership.event_log.changes().borrow();
         let (shared, asked) = (Arc::clone(directory), name.to_owned());
-        let Part { members, endpoints, stamp } =
-            membership.core.query(move |node| Part::of(node, &lock(&shared), &asked)).await.ok()?;
+        let part = membership.core.query(move |node| Part::of(node, &lock(&shared), &asked)).await.ok()?;
         let serial = u32::try_from(changes & u64::from(u32::MAX)).unwrap_or_default();
-        let zone = Zone::new(&self.domain, serial, &members, endpoints.iter().map(|(name, one)| (name.owner, one)));
+        let zone =
+            Zone::new(&self.domain, serial, &part.hosts(), part.endpoints.iter().map(|(name, one)| (name.owner, one)));
         let zone = Arc::new(zone.with_address_limit(self.daemon.settings.dns_address_limit).partial(is_partial));
-        let built = Built { zone: Arc::clone(&zone), stamp, at: Instant::now(), weight: ZONE_WEIGHT + endpoints.len() };
+        let built =
+            Built { zone: Arc::clone(&zone), stamp: part.stamp, at: Instant::now(), bytes: name.len() + zone.bytes() };
         let mut kept = lock(&self.kept);
         kept.take_if(|kept| !is_current(kept));
-        let empty = || Kept { directory: Arc::clone(directory), is_partial, zones: BTreeMap::new(), weight: 0 };
+        let empty = || Kept { directory: Arc::clone(directory), is_partial, zones: BTreeMap::new(), bytes: 0 };
         kept.get_or_insert_with(empty).insert(name, built);
         Some(zone)
     }

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use gossipd_client::api::Member;
-use gossipd_core::node::Node;
-use gossipd_core::record::Status;
+use gossipd_core::node::{Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, Protocol};
+use gossipd_core::record::{NodeId, Status};
 
-use crate::agent::convert::streamed_member;
+use super::zone::Host;
 use crate::agent::directory::{Directory, Names, Watched};
 use crate::agent::endpoints::listing::is_usable;
 
@@ -65,7 +64,9 @@ impl<'a> Needs<'a> {
 /// The nodes and the usable endpoints that the answers for one name depend on.
 #[derive(Debug)]
 pub(super) struct Part {
-    pub members: Vec<Member>,
+    me: NodeId,
+    members: Vec<Member>,
+    is_of_host: bool,
     pub endpoints: BTreeMap<EndpointName, Endpoint>,
     /// The part stays the same while this is the [stamp](Directory::stamp) of these names.
     pub stamp: (u64, Watched),
@@ -86,8 +87,25 @@ impl Part {
         }
         ids.sort_unstable();
         ids.dedup();
-        let members = ids.into_iter().filter_map(|id| node.member(id)).map(|one| streamed_member(one, me)).collect();
+        let members = ids.into_iter().filter_map(|id| node.member(id)).collect();
         let watched: Watched = needs.services.iter().copied().chain(needs.host).collect();
-        Self { members, endpoints, stamp: (directory.stamp(&watched), watched) }
+        Self { me, members, is_of_host: needs.host.is_some(), endpoints, stamp: (directory.stamp(&watched), watched) }
+    }
+
+    pub(super) fn hosts(&self) -> Vec<Host<'_>> {
+        let hosts = self.members.iter().map(|member| {
+            let (identity, meta) = (member.swim.identity, member.meta.as_deref());
+            Host {
+                id: identity.id,
+                is_self: identity.id == self.me,
+                name: meta.filter(|_| self.is_of_host).map(|meta| meta.hostname.as_str()),
+                status: member.status,
+                addr: identity.addr.ip(),
+                data_path_addr: meta.map(|meta| meta.data_path_addr),
+                place: member.place(),
+                is_unreached: member.is_unreached,
+            }
+        });
+        hosts.collect()
     }
 }

@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use gossipd_client::api::{Member, Port, nearness, tags, weight};
 use gossipd_core::dns::{Answer, Code, Data, Query, Record, Transport, fail, is_truncated, kind};
+use gossipd_core::record::near::{self, Nearness, tags, weight};
 use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::{NodeId, Status};
 
@@ -32,15 +32,33 @@ const NEGATIVE_TTL_S: u32 = 1;
 /// The weight of an SRV record for each unit of an endpoint's weight. HAProxy divides by this number, and rounds up.
 const SRV_WEIGHT_UNIT: u16 = 256;
 
-/// The address and ports of an endpoint.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A node, as far as the zone depends on it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Host<'a> {
+    pub id: NodeId,
+    pub is_self: bool,
+    /// `None`: the zone has no name for it.
+    pub name: Option<&'a str>,
+    pub status: Status,
+    pub addr: IpAddr,
+    pub data_path_addr: Option<IpAddr>,
+    pub place: near::Place<'a>,
+    pub is_unreached: bool,
+}
+
+/// An address of an endpoint, with one of its ports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Target {
     addr: IpAddr,
-    ports: Vec<(Protocol, u16)>,
+    /// `None`: the endpoint has no port.
+    port: Option<(Protocol, u16)>,
     /// 0: it takes traffic of this node.
     priority: u16,
     weight: u16,
 }
+
+/// Sorted by name. The server keeps thousands of zones, most with one service.
+type Services = Box<[(String, Box<[Target]>)]>;
 
 /// An address, and its share of the traffic.
 type Weighted = (IpAddr, u16);
@@ -66,9 +84,9 @@ pub(super) struct Zone {
     /// Addresses of each family in one answer, at most.
     address_limit: Option<usize>,
     nodes: BTreeMap<String, Vec<IpAddr>>,
-    services: BTreeMap<String, Vec<Target>>,
+    services: Services,
     /// Names without records above others, relative to the domain: `_tcp.service` above `_web._tcp.service`.
-    empty: BTreeSet<String>,
+    empty: Box<[String]>,
 }
 
 /// The records that a name has.
@@ -86,15 +104,15 @@ impl Zone {
     pub(super) fn new<'a>(
         domain: &str,
         serial: u32,
-        members: &[Member],
+        members: &[Host<'_>],
         usable: impl IntoIterator<Item = (NodeId, &'a Endpoint)>,
     ) -> Self {
         let mut nodes: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
         for statuses in [&[Status::Ready, Status::Suspect][..], &[Status::Down]] {
             let mut found: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
             for member in members.iter().filter(|member| statuses.contains(&member.status)) {
-                let Some(hostname) = &member.hostname else { continue };
-                found.entry(hostname.to_lowercase()).or_default().push(member.address.ip());
+                let Some(hostname) = member.name else { continue };
+                found.entry(hostname.to_lowercase()).or_default().push(member.addr);
             }
             for (hostname, addresses) in found {
                 nodes.entry(hostname).or_insert(addresses);
@@ -125,9 +143,17 @@ impl Zone {
         Self { is_partial, ..self }
     }
 
+    /// Approximate size in memory.
+    pub(super) fn bytes(&self) -> usize {
+        /// A name with its pointers.
+        const NAME_BYTES: usize = 100;
+        let names = 4 + 6 * self.nodes.len() + self.services.len() + self.empty.len();
+        names * NAME_BYTES + self.services.iter().map(|(_, targets)| size_of_val(&**targets)).sum::<usize>()
+    }
+
     fn find(&self, relative: &str) -> Found {
         match self.find_records(relative) {
-            Found::Nothing if self.empty.contains(relative) => {
+            Found::Nothing if self.empty.iter().any(|name| name == relative) => {
                 Found::Records { addresses: Vec::new(), targets: Vec::new() }
             }
             found => found,
@@ -163,11 +189,12 @@ impl Zone {
             },
             None => (name, None),
         };
-        let Some(endpoints) = self.services.get(name) else { return Found::Nothing };
+        let at = self.services.binary_search_by_key(&name, |(name, _)| name).ok();
+        let Some((_, endpoints)) = at.and_then(|at| self.services.get(at)) else { return Found::Nothing };
         let records = |target: &Target| {
-            let Target { addr, priority, weight, .. } = *target;
-            let ports = target.ports.iter().filter(|(of, _)| protocol.is_none_or(|protocol| protocol == *of));
-            ports.map(|(_, port)| Place { priority, weight, addr, port: *port }).collect::<Vec<_>>()
+            let Target { addr, priority, weight, port } = *target;
+            let port = port.filter(|(of, _)| protocol.is_none_or(|protocol| protocol == *of));
+            port.map(|(_, port)| Place { priority, weight, addr, port })
         };
         // An address that several endpoints have is there once.
         let near = endpoints.iter().filter(|target| target.priority == 0 && protocol.is_none());
@@ -177,7 +204,7 @@ impl Zone {
             *share = (*share).max(*weight);
         }
         let addresses = addresses.into_iter().collect();
-        Found::Records { addresses, targets: endpoints.iter().flat_map(records).collect() }
+        Found::Records { addresses, targets: endpoints.iter().filter_map(records).collect() }
     }
 
     /// Answers a query. `random` decides the order of the records. Returns `None` for data that is no query.
@@ -263,12 +290,15 @@ pub(super) fn relative<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
     if before.is_empty() { Some("") } else { before.strip_suffix('.') }
 }
 
+fn nearness(members: &[Host<'_>]) -> Nearness {
+    let Some(own) = members.iter().find(|member| member.is_self) else { return Nearness::default() };
+    let unreached = members.iter().filter(|member| member.is_unreached).map(|member| member.id);
+    Nearness::new(own.id, own.place, members.iter().map(|member| (member.id, member.place))).with_unreached(unreached)
+}
+
 /// The endpoints of each name of a service, tags included.
-fn services<'a>(
-    members: &[Member],
-    usable: impl IntoIterator<Item = (NodeId, &'a Endpoint)>,
-) -> BTreeMap<String, Vec<Target>> {
-    let near = nearness(members.iter());
+fn services<'a>(members: &[Host<'_>], usable: impl IntoIterator<Item = (NodeId, &'a Endpoint)>) -> Services {
+    let near = nearness(members);
     let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, member)).collect();
     let (mut named, mut tagged) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     for (node, endpoint) in usable {
@@ -283,19 +313,19 @@ fn services<'a>(
     for (name, endpoints) in tagged {
         named.entry(name).or_insert(endpoints);
     }
-    let targets = |endpoints: Vec<(NodeId, &Endpoint)>| -> Vec<Target> {
+    let targets = |endpoints: Vec<(NodeId, &Endpoint)>| -> Box<[Target]> {
         let priorities = near.priorities(endpoints.iter().map(|(node, endpoint)| (*node, &endpoint.labels)));
         let targets = endpoints.into_iter().zip(priorities).flat_map(|((node, endpoint), priority)| {
             let (owner, weight) = (owners.get(&node).copied(), weight(&endpoint.labels));
-            endpoint.addresses.iter().map(move |cidr| Target {
-                addr: cidr.addr,
-                ports: endpoint
-                    .ports
-                    .iter()
-                    .map(|port| (port.protocol, Port::from(*port).at(cidr.addr, owner)))
-                    .collect(),
-                priority,
-                weight,
+            endpoint.addresses.iter().map(|cidr| cidr.addr).flat_map(move |addr| {
+                let is_of_node = owner.is_some_and(|node| node.addr == addr || node.data_path_addr == Some(addr));
+                let ports = endpoint.ports.iter().map(move |port| Some((port.protocol, port.at(is_of_node))));
+                ports.chain(endpoint.ports.is_empty().then_some(None)).map(move |port| Target {
+                    addr,
+                    port,
+                    priority,
+                    weight,
+                })
             })
         });
         targets.collect()
@@ -304,7 +334,7 @@ fn services<'a>(
 }
 
 /// The names above those of nodes and services. To resolvers, a name that does not exist has none below it.
-fn empty_names(nodes: &BTreeMap<String, Vec<IpAddr>>, services: &BTreeMap<String, Vec<Target>>) -> BTreeSet<String> {
+fn empty_names(nodes: &BTreeMap<String, Vec<IpAddr>>, services: &Services) -> Box<[String]> {
     let above = |name: &str, kind: &str| -> Vec<String> {
         name.match_indices('.').filter_map(|(at, _)| Some(format!("{}.{kind}", name.get(at + 1..)?))).collect()
     };
@@ -312,12 +342,12 @@ fn empty_names(nodes: &BTreeMap<String, Vec<IpAddr>>, services: &BTreeMap<String
     for (name, targets) in services {
         empty.extend(above(name, "service"));
         let protocols: BTreeSet<_> =
-            targets.iter().flat_map(|target| &target.ports).map(|(protocol, _)| protocol).collect();
+            targets.iter().filter_map(|target| target.port).map(|(protocol, _)| protocol).collect();
         for protocol in protocols {
             empty.extend(above(&format!("_{name}._{protocol}"), "service"));
         }
     }
-    empty
+    empty.into_iter().collect()
 }
 
 /// An answer for a daemon that is in no cluster.
@@ -357,11 +387,10 @@ fn parse_hex(text: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use gossipd_client::api::{PREFER_LABEL, TAGS_LABEL, WEIGHT_LABEL, ZONE_LABEL};
+    use gossipd_client::api::{PREFER_LABEL, TAGS_LABEL, WEIGHT_LABEL};
     use gossipd_core::record::network::{PublishMode, PublishedPort, Service};
     use simple_dns::rdata::{OPT, RData};
     use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, ResourceRecord, TYPE};
-    use testkit::fake;
 
     use super::super::part::Needs;
     use super::*;
@@ -369,12 +398,25 @@ mod tests {
 
     const ME: NodeId = NodeId::from_bytes([1; 16]);
 
-    fn member(hostname: &str, ip: &str, status: Status) -> Member {
-        Member {
-            hostname: Some(hostname.to_owned()),
-            address: (ip.parse::<IpAddr>().unwrap(), 7946).into(),
+    fn member(name: &'static str, ip: &str, status: Status) -> Host<'static> {
+        Host {
+            id: ME,
+            is_self: false,
+            name: Some(name),
             status,
-            ..fake::member()
+            addr: ip.parse().unwrap(),
+            data_path_addr: None,
+            place: near::Place::default(),
+            is_unreached: false,
+        }
+    }
+
+    fn in_zone(id: NodeId, zone: &'static str, is_self: bool) -> Host<'static> {
+        Host {
+            id,
+            is_self,
+            place: near::Place { region: None, zone: Some(zone) },
+            ..member("a", "10.0.0.1", Status::Ready)
         }
     }
 
@@ -556,12 +598,7 @@ mod tests {
     fn cut_answer_has_the_same_near_endpoints_each_time_and_others_on_another_node() {
         let id = |number: u8| NodeId::from_bytes([number; 16]);
         let answers = |me: u8, kind: TYPE| {
-            let members = [(1, "a"), (2, "a"), (3, "b")].map(|(number, zone)| Member {
-                id: id(number),
-                daemon_labels: [(ZONE_LABEL.to_owned(), zone.to_owned())].into(),
-                is_self: number == me,
-                ..fake::member()
-            });
+            let members = [(1, "a"), (2, "a"), (3, "b")].map(|(number, zone)| in_zone(id(number), zone, number == me));
             let endpoints: Vec<_> = (0..200)
                 .map(|n| Endpoint {
                     labels: [(PREFER_LABEL.to_owned(), "zone".to_owned())].into(),
@@ -607,11 +644,7 @@ mod tests {
     #[test]
     fn near_endpoints_are_the_addresses_and_all_are_services_with_priorities() {
         let (other, far) = (NodeId::from_bytes([2; 16]), NodeId::from_bytes([3; 16]));
-        let place = |id: NodeId, zone: &str| {
-            let daemon_labels = [(ZONE_LABEL.to_owned(), zone.to_owned())].into();
-            Member { id, daemon_labels, is_self: id == ME, ..member("a", "10.0.0.1", Status::Ready) }
-        };
-        let members = [place(ME, "a"), place(other, "a"), place(far, "b")];
+        let members = [in_zone(ME, "a", true), in_zone(other, "a", false), in_zone(far, "b", false)];
         let with = |address: &str, tags: &str| {
             let labels = [(PREFER_LABEL, "zone"), (TAGS_LABEL, tags), (WEIGHT_LABEL, "7")];
             let labels = labels.iter().filter(|(_, value)| !value.is_empty());
@@ -663,7 +696,7 @@ mod tests {
             told in proptest::collection::vec(("(_?[ab]\\.){0,2}[abA]", "[abc]", "[ab]?", "tcp|udp"), 0..6),
             asked in proptest::collection::vec("(_?[abc]\\.){0,3}(_tcp\\.|_udp\\.)?service", 40),
         ) {
-            let (members, mut names) = ([Member { id: ME, ..member("swarm1", "10.0.0.1", Status::Ready) }], Names::default());
+            let (members, mut names) = ([member("swarm1", "10.0.0.1", Status::Ready)], Names::default());
             let endpoints = Vec::from_iter(told.iter().zip(1..).map(|((service, alias, tag, protocol), n)| {
                 let mut endpoint = endpoint(service, &format!("10.0.9.{n}/24"), 80);
                 (endpoint.aliases, endpoint.ports[0].protocol) = (vec![alias.clone()], protocol.parse().unwrap());
@@ -700,7 +733,7 @@ mod tests {
 
     #[test]
     fn srv_record_has_the_published_port_of_mode_host_at_the_address_of_the_node() {
-        let members = [Member { id: ME, ..member("swarm1", "10.0.0.1", Status::Ready) }];
+        let members = [member("swarm1", "10.0.0.1", Status::Ready)];
         for (address, expected) in [("10.0.0.1/32", "8080 0a000001"), ("10.0.9.5/24", "80 0a000905")] {
             let mut web = endpoint("web", address, 8080);
             web.ports[0].target = 80;
