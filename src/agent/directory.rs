@@ -4,7 +4,7 @@
 //! The protocol task keeps the directory up to date. A reader that keeps an answer notes the [stamp](Directory::stamp) of its names. The answer
 //! holds until that stamp rises.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex};
@@ -14,13 +14,13 @@ use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Endpoint, EndpointName};
 
 /// Names share so many stamps. A name that shares its stamp is only looked up more often.
-const STAMPS: usize = 1_024;
+const STAMPS: usize = 16_384;
 
 pub(super) type SharedDirectory = Arc<Mutex<Directory>>;
 
-/// Things by their names, in any case. `a.b` is *below* `b`.
+/// Things by their names, in any case. `a.b` is *below* `b`. The things of a name are sorted.
 #[derive(Debug)]
-pub(super) struct Names<T>(BTreeMap<Box<str>, BTreeSet<T>>);
+pub(super) struct Names<T>(BTreeMap<Box<str>, Vec<T>>);
 
 /// Names with the same end are neighbours in the order of their keys.
 fn key(name: &str) -> Box<str> {
@@ -35,12 +35,19 @@ impl<T> Default for Names<T> {
 
 impl<T: Ord + Copy> Names<T> {
     pub(super) fn insert(&mut self, name: &str, thing: T) {
-        self.0.entry(key(name)).or_default().insert(thing);
+        let things = self.0.entry(key(name)).or_default();
+        let Err(at) = things.binary_search(&thing) else { return };
+        if things.len() == things.capacity() {
+            things.reserve_exact(1 + things.len() / 8);
+        }
+        things.insert(at, thing);
     }
 
     fn remove(&mut self, name: &str, thing: T) {
         let key = key(name);
-        if self.0.get_mut(&key).is_some_and(|things| things.remove(&thing) && things.is_empty()) {
+        let Some(things) = self.0.get_mut(&key) else { return };
+        _ = things.binary_search(&thing).map(|at| things.remove(at));
+        if things.is_empty() {
             self.0.remove(&key);
         }
     }
@@ -125,6 +132,11 @@ impl Directory {
     }
 
     pub(super) fn endpoint_changed(&mut self, endpoint: EndpointName, old: Option<&Endpoint>, new: Option<&Endpoint>) {
+        if let Some((old, new)) = old.zip(new)
+            && names_of(old).eq(names_of(new))
+        {
+            return names_of(new).for_each(|name| self.touch(name));
+        }
         for name in old.into_iter().flat_map(names_of) {
             self.endpoints.remove(name, endpoint);
             self.touch(name);
@@ -178,6 +190,9 @@ mod tests {
         assert_eq!(found(&directory.endpoints), [1, 1, 0]);
         directory.endpoint_changed(name, Some(&named("Web.prod")), Some(&named("db")));
         assert_eq!((stamps(&directory), found(&directory.endpoints)), ([true, true, true, false], [0, 0, 0]));
+        let (db, before) = (["db"].into_iter().collect(), directory.changes);
+        directory.endpoint_changed(name, Some(&named("db")), Some(&named("db")));
+        assert!(directory.stamp(&db) > before && directory.endpoints.at("db").eq([name]));
         directory.endpoint_changed(name, Some(&named("db")), None);
         assert!(directory.endpoints.0.is_empty());
     }
