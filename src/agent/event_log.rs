@@ -86,7 +86,8 @@ pub(super) struct Full {
 struct SharedSnapshot {
     revision: u64,
     filter: Filter,
-    items: Weak<[SnapshotItem]>,
+    /// A weak pointer to a slice would keep the memory of all items.
+    items: Weak<Vec<SnapshotItem>>,
 }
 
 /// The event log of one membership.
@@ -121,7 +122,8 @@ impl EventLog {
         let Ok(mut text) = serde_json::to_vec(&line) else { return };
         text.push(b'\n');
         let Line::Change(change) = line else { return };
-        let logged = LoggedChange::new(change.values, text.into());
+        // A copy has no spare room, which the limit would not count.
+        let logged = LoggedChange::new(change.values, Bytes::copy_from_slice(&text));
         let bytes = logged.bytes();
         self.log().history.append(Entry { revision, bytes, change: logged });
         self.signal.send_modify(|count| *count += 1);
@@ -163,7 +165,7 @@ impl EventLog {
     }
 
     /// The snapshot of `node` for a reader. Readers that connect at the same revision share it: after a restart, all of them do.
-    pub(super) fn snapshot(&self, node: &Node, filter: &Filter) -> Arc<[SnapshotItem]> {
+    pub(super) fn snapshot(&self, node: &Node, filter: &Filter) -> Arc<Vec<SnapshotItem>> {
         let (mut latest, revision) = (lock(&self.latest), node.revision());
         let same = latest.as_ref().filter(|known| known.revision == revision && known.filter == *filter);
         if let Some(items) = same.and_then(|known| known.items.upgrade()) {

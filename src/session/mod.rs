@@ -35,7 +35,7 @@ pub struct Snapshot<I> {
     /// The revision at which this process began.
     pub first_revision: u64,
     /// All objects that match the reader's filter, at `revision`; empty if the reader resumes. Readers can share them.
-    pub items: Arc<[I]>,
+    pub items: Arc<Vec<I>>,
 }
 
 /// Why a reader cannot resume from a revision. It has to start with a snapshot.
@@ -102,7 +102,7 @@ pub struct Session<I> {
     cursor: u64,
     hello_pending: bool,
     /// The objects of the snapshot; empty when all were sent.
-    items: Arc<[I]>,
+    items: Arc<Vec<I>>,
     /// The number of them that were sent.
     sent: usize,
     /// `synced` is sent when the cursor reaches this revision.

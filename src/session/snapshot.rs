@@ -82,7 +82,7 @@ impl DownNodes {
 
 /// Lists all objects that match `filter`: members, spec entries and attachments, then endpoints and conflicts by
 /// network.
-pub fn snapshot(node: &Node, filter: &Filter) -> Arc<[SnapshotItem]> {
+pub fn snapshot(node: &Node, filter: &Filter) -> Arc<Vec<SnapshotItem>> {
     let members = node.members();
     let (tables, down_nodes) = (node.endpoints(), DownNodes::of(&members));
     let mut items: Vec<_> =

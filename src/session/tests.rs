@@ -119,7 +119,7 @@ fn messages(session: &mut Session<&str>, history: &History<u64>, room: usize) ->
 fn new_session_sends_snapshot_then_changes_then_the_close_reason() {
     let mut history = history(LIMITS, 11);
     // Change 12 is in the snapshot, but not published yet.
-    let snapshot = Snapshot { revision: 12, first_revision: 10, items: ["one", "two", "three"].into() };
+    let snapshot = Snapshot { revision: 12, first_revision: 10, items: vec!["one", "two", "three"].into() };
     let mut session = Session::open(snapshot, None, &history).unwrap();
     assert_eq!(messages(&mut session, &history, 2), "hello, one");
     assert_eq!((session.pending(), session.cursor()), (2, 12));
