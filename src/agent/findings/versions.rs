@@ -1,5 +1,7 @@
 //! Versions of gossipd among the members: an upgrade in progress, and members that do not understand this node.
 
+use std::collections::BTreeMap;
+
 use gossipd_client::api::Upgrade;
 use gossipd_core::node::{Member, Node};
 use gossipd_core::record::Status;
@@ -66,10 +68,11 @@ fn behind(name: &str, programs: Programs<'_>) -> Option<String> {
 
 /// How many nodes run the latest version; `None` if all run the same one.
 fn upgrade<'a>(versions: impl Iterator<Item = &'a str>) -> Option<Upgrade> {
-    let versions: Vec<_> = versions.collect();
-    let latest = versions.iter().copied().max_by_key(|version| release_order(version))?;
-    let nodes = versions.iter().filter(|version| **version == latest).count();
-    (nodes < versions.len()).then(|| Upgrade { version: latest.to_owned(), nodes, total: versions.len() })
+    let mut counts = BTreeMap::<_, usize>::new();
+    versions.for_each(|version| *counts.entry(version).or_default() += 1);
+    let total = counts.values().sum();
+    let (latest, nodes) = counts.into_iter().max_by_key(|(version, _)| release_order(version))?;
+    (nodes < total).then(|| Upgrade { version: latest.to_owned(), nodes, total })
 }
 
 /// The order of versions: `0.10.0` is later than `0.9.1`, and `0.9.0` later than `0.9.0-rc.1`.

@@ -104,7 +104,7 @@ impl Node {
     pub fn members(&self) -> Vec<Member> {
         let mut members: Vec<_> = self.members.list().iter().map(Member::from).collect();
         members.push(self.members.own_member(&self.core));
-        members.sort_by_key(|member| member.swim.identity.id);
+        members.sort_by_cached_key(|member| member.swim.identity.id);
         members
     }
 
