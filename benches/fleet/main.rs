@@ -25,6 +25,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -43,7 +45,7 @@ const IP: Ipv4Addr = Ipv4Addr::new(127, 5, 0, 1);
 const PORT: u16 = 7946;
 const DNS_PORT: u16 = 8600;
 const CONSUL_PORT: u16 = 8500;
-/// The daemon agrees on a key with each member that it meets for the first time.
+/// The daemon agrees on a key with each member that it meets for the first time, and builds the answer for a service at the first query.
 const WARM_UP: Duration = Duration::from_secs(15);
 const JOIN_DEADLINE: Duration = Duration::from_secs(120);
 
@@ -86,10 +88,21 @@ async fn metric(socket: &Path, name: &'static str) -> usize {
         .sum()
 }
 
+fn dns_client(timeout: Duration) -> UdpSocket {
+    let socket = UdpSocket::bind((IP, 0)).unwrap();
+    socket.connect((IP, DNS_PORT)).and_then(|()| socket.set_read_timeout(Some(timeout))).unwrap();
+    socket
+}
+
+fn query(id: usize, name: &str) -> Vec<u8> {
+    let (mut query, name) = (Packet::new_query(u16::try_from(id).unwrap()), format!("{name}.gossip.internal"));
+    query.questions.push(Question::new(Name::new(&name).unwrap(), TYPE::A.into(), CLASS::IN.into(), false));
+    query.build_bytes_vec().unwrap()
+}
+
 /// Asks for random services. Returns the sorted times from the sending of each query to its answer, without those that had none.
 fn ask(services: usize, rate: usize, span: Duration) -> Vec<Duration> {
-    let socket = UdpSocket::bind((IP, 0)).unwrap();
-    socket.connect((IP, DNS_PORT)).and_then(|()| socket.set_read_timeout(Some(Duration::from_secs(2)))).unwrap();
+    let socket = dns_client(Duration::from_secs(2));
     let (count, begun) = (rate * usize::try_from(span.as_secs()).unwrap(), Instant::now());
     let receive = || {
         let mut buffer = [0; 4_096];
@@ -101,12 +114,10 @@ fn ask(services: usize, rate: usize, span: Duration) -> Vec<Duration> {
         answers.flatten().collect::<Vec<_>>()
     };
     let send = |n: usize| {
-        let mut query = Packet::new_query(u16::try_from(n).unwrap());
-        let name = format!("s{}.service.gossip.internal", below(services));
-        query.questions.push(Question::new(Name::new(&name).unwrap(), TYPE::A.into(), CLASS::IN.into(), false));
+        let query = query(n, &format!("s{}.service", below(services)));
         thread::sleep((begun + span.mul_f64(n as f64 / count as f64)).saturating_duration_since(Instant::now()));
         let at = Instant::now();
-        socket.send(&query.build_bytes_vec().unwrap()).unwrap();
+        socket.send(&query).unwrap();
         at
     };
     let (sent, answers) = thread::scope(|scope| {
@@ -116,6 +127,18 @@ fn ask(services: usize, rate: usize, span: Duration) -> Vec<Duration> {
     let mut times: Vec<_> = answers.into_iter().map(|(n, at)| at - sent[n]).collect();
     times.sort();
     times
+}
+
+/// Asks for one name again and again until `is_done`. Returns the longest wait for an answer.
+fn longest_silence(is_done: &AtomicBool) -> Duration {
+    let (socket, mut longest) = (dns_client(JOIN_DEADLINE), Duration::ZERO);
+    while !is_done.load(Ordering::Relaxed) {
+        let at = Instant::now();
+        socket.send(&query(0, "real.node")).and_then(|_| socket.recv(&mut [0; 512])).unwrap();
+        longest = longest.max(at.elapsed());
+        thread::sleep(Duration::from_millis(5));
+    }
+    longest
 }
 
 /// Starts `gossipctl consul`, and lets a request wait there.
@@ -181,18 +204,27 @@ async fn measure() {
     let (dir, endpoints) = (tempfile::tempdir().unwrap(), endpoints / members * members);
     let (daemon, socket, crowd) = start(dir.path(), &programs, [members, endpoints]).await;
     let (begun, before) = (Instant::now(), daemon.cpu());
+    let is_synced = Arc::new(AtomicBool::new(false));
+    let silence = spawn_blocking({
+        let is_synced = Arc::clone(&is_synced);
+        move || longest_silence(&is_synced)
+    });
     crowd.meet_daemon().await;
     while metric(&socket, "gossipd_endpoint_records").await < endpoints + members {
         assert!(begun.elapsed() < JOIN_DEADLINE, "the daemon has not got all endpoints");
         sleep(Duration::from_millis(200)).await;
     }
     println!("{members} members, {endpoints} endpoints; {changes} changes and {queries} queries a second");
-    println!("first sync: {:.1?}, with {:.1?} of CPU time", begun.elapsed(), daemon.cpu() - before);
+    is_synced.store(true, Ordering::Relaxed);
+    let (took, cpu, silence) = (begun.elapsed(), daemon.cpu() - before, silence.await.unwrap());
+    println!("first sync: {took:.1?}, with {cpu:.1?} of CPU time; slowest answer {silence:.0?}");
     let (peak, path) = (daemon.megabytes("VmHWM:"), socket.clone());
     let (consul, _request) = spawn_blocking(move || wait_at_consul(&programs, &path)).await.unwrap();
     let mut reader = UnixStream::connect(&socket).unwrap();
     write!(reader, "GET /v1/watch/usable?service=s0 HTTP/1.1\r\nHost: gossipd\r\n\r\n").unwrap();
+    let warm_up = spawn_blocking(move || ask(endpoints / OF_SERVICE, queries, WARM_UP));
     let first = change(&crowd, changes, WARM_UP, 1).await;
+    warm_up.await.unwrap();
     let applied = || metric(&socket, r#"gossipd_endpoint_deltas_total{result="applied"}"#);
     let (applied_before, before) = (applied().await, [daemon.cpu(), consul.cpu()]);
     let times = spawn_blocking(move || ask(endpoints / OF_SERVICE, queries, span));
