@@ -100,7 +100,7 @@ impl World {
             nonce,
             at_us: now_us,
             timestamps: specs.iter().map(|spec| spec.timestamp).collect(),
-            members: self.listed_active(host),
+            members: self.listed_active(host).into_iter().map(|member| (member, self.node_id(member))).collect(),
             acked_us: None,
         };
         self.oracle.specs.request_acks(request);
@@ -237,7 +237,8 @@ impl World {
         let Some((specs, members)) = self.oracle.specs.note_acked((host, process), nonce, now_us) else { return };
         let listed = self.listed_active(host);
         for spec in specs {
-            let mut members = members.iter().copied().filter(|member| listed.contains(member));
+            let stayed = members.iter().filter(|(member, id)| listed.contains(member) && self.node_id(*member) == *id);
+            let mut members = stayed.map(|(member, _)| *member);
             let has = |member| self.holds(member, &spec) || self.oracle.specs.had_invalid_later(member, &spec);
             let without = members.find(|member| !has(*member));
             self.checks.acked(host, without, &spec);

@@ -58,6 +58,9 @@ impl AcceptedSpec {
     }
 }
 
+/// A host that loses its disk has another node afterwards.
+type AskedMembers = Vec<(HostId, NodeId)>;
+
 /// A signer waits until all members have its entries.
 #[derive(Debug)]
 pub struct AckRequest {
@@ -67,7 +70,7 @@ pub struct AckRequest {
     pub(in crate::world) at_us: u64,
     pub(in crate::world) timestamps: Vec<Timestamp>,
     /// The members that the signer listed as active.
-    pub(in crate::world) members: Vec<HostId>,
+    pub(in crate::world) members: AskedMembers,
     pub(in crate::world) acked_us: Option<u64>,
 }
 
@@ -236,7 +239,7 @@ impl SpecOracle {
         (by, process): (HostId, u64),
         nonce: u32,
         now_us: u64,
-    ) -> Option<(Vec<Arc<SpecEntry>>, Vec<HostId>)> {
+    ) -> Option<(Vec<Arc<SpecEntry>>, AskedMembers)> {
         let is_meant = |one: &&mut AckRequest| one.by == by && one.process == process && one.nonce == nonce;
         let mut requests = self.ack_requests.iter_mut().rev().filter(is_meant);
         let request = requests.find(|one| one.acked_us.is_none())?;
