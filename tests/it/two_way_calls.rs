@@ -3,6 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixListener;
 use std::thread;
+use std::time::Duration;
 
 use gossipd::api::{CallRequest, EndpointSpec, EndpointsRequest, SOCKET_LABEL, TWO_WAY_MARK};
 use gossipd::client::Client;
@@ -59,4 +60,11 @@ async fn two_way_calls_pass_on_input_and_its_end_for_managers_only_and_leave_roo
     };
     assert!(open.len() == 16 && refusal.contains("16 terminals and transfers"), "{} {refusal}", open.len());
     manager.call("two", &request).await.unwrap();
+
+    // A client's next call can arrive before the end of its last call does.
+    let end_late = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        open.pop();
+    };
+    tokio::join!(manager.call_two_way("two", &request), end_late).0.unwrap();
 }

@@ -35,6 +35,8 @@ use crate::agent::security::{Trust, join};
 const CALLS_MAX: usize = 32;
 /// Two-way calls among them. Terminals last for hours, and logs and secrets have to go on.
 const TWO_WAY_MAX: usize = 16;
+/// How long a two-way call waits for a slot. A client's next call can arrive before the end of its last call does.
+const SLOT_WAIT: Duration = Duration::from_secs(3);
 /// Bytes of a two-way call that are passed on before the protocol task gets its turn.
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Time limit for a local program to accept the request.
@@ -65,10 +67,14 @@ impl Default for Slots {
 }
 
 impl Slots {
-    fn take(&self, is_two_way: bool) -> Result<(SemaphorePermit<'_>, Option<SemaphorePermit<'_>>), String> {
-        let two_way = is_two_way.then(|| self.two_way.try_acquire()).transpose();
-        let two_way =
-            two_way.map_err(|_| format!("the node has {TWO_WAY_MAX} terminals and transfers: end one of them"))?;
+    /// The limits of connections bound the calls that wait.
+    async fn take(&self, is_two_way: bool) -> Result<(SemaphorePermit<'_>, Option<SemaphorePermit<'_>>), String> {
+        let two_way = if is_two_way {
+            let slot = timeout(SLOT_WAIT, self.two_way.acquire()).await.ok().and_then(Result::ok);
+            Some(slot.ok_or_else(|| format!("the node has {TWO_WAY_MAX} terminals and transfers: end one of them"))?)
+        } else {
+            None
+        };
         let slot = self.all.try_acquire().map_err(|_| "too many calls at once; try again in a moment".to_owned())?;
         Ok((slot, two_way))
     }
@@ -184,7 +190,7 @@ async fn read_ready(from: &mut (impl AsyncRead + Unpin), chunk: &mut Vec<u8>) ->
 /// Answers a call from another node. Returns whether that succeeded.
 pub(in crate::agent) async fn answer(core: &CoreHandle, slots: &Slots, mut request: Request) -> bool {
     let (body, is_two_way) = (std::mem::take(&mut request.body), request.topic == Topic::TwoWayCall);
-    let opened = match (request.peer, slots.take(is_two_way), ProgramCall::from_bytes(&body)) {
+    let opened = match (request.peer, slots.take(is_two_way).await, ProgramCall::from_bytes(&body)) {
         (_, Err(refusal), _) => Err(refusal),
         (_, _, Err(error)) => Err(error.to_string()),
         (Some(peer), Ok(slot), Ok(call)) if !request.is_locked && join::is_manager(core, peer).await => {
