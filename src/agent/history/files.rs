@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -49,34 +49,28 @@ pub(super) fn open_part(folder: &Path, part: &str) -> io::Result<[Option<File>; 
     Ok([open("base")?, open("old")?, open("new")?])
 }
 
-/// From the start of the file.
-fn entries(mut file: &File) -> impl Iterator<Item = Entry> {
-    let lines = file.rewind().into_iter().flat_map(move |()| BufReader::new(file).split(b'\n').map_while(Result::ok));
+fn entries(file: &File) -> impl Iterator<Item = Entry> {
+    let lines = BufReader::new(file).split(b'\n').map_while(Result::ok);
     lines.filter_map(|line| serde_json::from_slice::<Entry>(&line).ok()).filter(|entry| entry.format == FORMAT)
 }
 
 /// The number and the time of the last entry.
 pub(super) type Last = Option<(u64, String)>;
 
-/// Passes the last entry of each object that exists to `visit`. A base has all objects of the cluster, so only the later files are kept in memory.
-fn visit_known(
-    base: Option<&File>,
-    later: &[Option<File>],
-    mut visit: impl FnMut(Entry) -> io::Result<()>,
-) -> io::Result<Last> {
-    let (mut last, mut changed): (Last, BTreeMap<_, _>) = Default::default();
-    let mut saw = |entry: &Entry| {
-        if last.as_ref().is_none_or(|(seq, time)| (*seq, time) < (entry.seq, &entry.time)) {
-            last = Some((entry.seq, entry.time.clone()));
-        }
-    };
-    for entry in later.iter().flatten().flat_map(entries).inspect(&mut saw) {
+/// The last entry of each object that exists. A base has all objects of the cluster, so only the later files are kept in memory.
+fn known_in<'a>(base: Option<&'a File>, later: &[Option<File>]) -> (Last, impl Iterator<Item = Entry> + use<'a>) {
+    // A base begins with a note, which has the number and the time of the last entry before it.
+    let mut base = base.into_iter().flat_map(entries).peekable();
+    let (mut last, mut changed) = (base.peek().map(|note| (note.seq, note.time.clone())), BTreeMap::new());
+    for entry in later.iter().flatten().flat_map(entries) {
+        last = last.max(Some((entry.seq, entry.time.clone())));
         changed.insert(entry.id.clone(), exists(&entry).then(|| Box::new(entry)));
     }
-    let unchanged = base.into_iter().flat_map(entries).inspect(saw);
-    unchanged.filter(|entry| exists(entry) && !changed.contains_key(&entry.id)).try_for_each(&mut visit)?;
-    changed.into_values().flatten().try_for_each(|entry| visit(*entry))?;
-    Ok(last)
+    let next = move || match base.find(|entry| exists(entry) && !changed.contains_key(&entry.id)) {
+        Some(unchanged) => Some(unchanged),
+        None => std::iter::from_fn(|| changed.pop_first()).find_map(|(_, entry)| entry.map(|entry| *entry)),
+    };
+    (last, std::iter::from_fn(next))
 }
 
 /// A new base, which replaces the present base when it is complete.
@@ -131,10 +125,9 @@ impl Folder {
     pub(super) fn known(&self, mut visit: impl FnMut(Entry)) -> io::Result<Last> {
         PARTS.iter().try_fold(None, |last, (part, _)| {
             let [base, later @ ..] = open_part(&self.path, part)?;
-            Ok(last.max(visit_known(base.as_ref(), &later, |entry| {
-                visit(entry);
-                Ok(())
-            })?))
+            let (last_of_part, known) = known_in(base.as_ref(), &later);
+            known.for_each(&mut visit);
+            Ok(last.max(last_of_part))
         })
     }
 
@@ -180,13 +173,12 @@ impl Folder {
 
     fn rotate(&self, part: &str) -> io::Result<()> {
         if let [base, Some(old), _] = open_part(&self.path, part)? {
-            let last = entries(&old).map(|entry| (entry.seq, entry.time)).max();
-            let (seq, time) =
-                last.or_else(|| entries(base.as_ref()?).next().map(|note| (note.seq, note.time))).unwrap_or_default();
+            let (last, mut known) = known_in(base.as_ref(), &[Some(old)]);
+            let (seq, time) = last.unwrap_or_default();
             let mut note = note(&format!("earlier changes of {part} are deleted"), &time);
             note.seq = seq;
             let mut next = Base::create(self.file(part, "base"), &note)?;
-            visit_known(base.as_ref(), &[Some(old)], |entry| next.add(&entry))?;
+            known.try_for_each(|entry| next.add(&entry))?;
             next.finish()?;
         }
         let _held = lock(&NAMES);
