@@ -239,13 +239,8 @@ impl World {
 
     pub(super) fn run_for(&mut self, span_us: u64) {
         let end_us = self.now_us + span_us;
-        while let Some(entry) = self.queue.first_entry() {
-            if entry.key().0 > end_us {
-                break;
-            }
-            let ((at_us, _), item) = entry.remove_entry();
-            self.now_us = at_us;
-            self.handle(item);
+        while self.queue.first_key_value().is_some_and(|((at_us, _), _)| *at_us <= end_us) {
+            self.step();
         }
         self.now_us = end_us;
     }
