@@ -199,7 +199,7 @@ pub enum Event {
     },
     /// This node has synced its state with the cluster for the first time since its start.
     Joined {
-        /// The other node.
+        /// The node whose members and spec entries this node has.
         with: NodeId,
     },
     /// A member knows of this node's leave or maintenance window, or none has acknowledged it in time.

@@ -57,6 +57,8 @@ pub(super) struct AntiEntropy {
     difference: Option<DigestDifference>,
     /// Networks that still have to be compared before this node has joined.
     uncompared: BTreeSet<NetworkId>,
+    /// The node whose members and spec entries this joining node has. Other members may give it the tables of networks.
+    joining_with: Option<Peer>,
 }
 
 impl AntiEntropy {
@@ -172,16 +174,16 @@ impl AntiEntropy {
             }
             return;
         }
-        self.await_networks(core, store);
+        self.await_networks(core, store, peer);
         if !(differs && compare(core, store, members, peer.id)) {
             self.compared(core, store, members, peer, usize::MAX);
         }
     }
 
-    /// A joining node has to compare each of its networks.
-    pub(super) fn await_networks(&mut self, core: &Context, store: &EndpointStore) {
+    /// A joining node has the members and spec entries of `peer`, and has to compare each of its networks.
+    pub(super) fn await_networks(&mut self, core: &Context, store: &EndpointStore, peer: Peer) {
         if !core.phase.is_joined() {
-            self.uncompared = store.networks().collect();
+            (self.uncompared, self.joining_with) = (store.networks().collect(), Some(peer));
         }
     }
 
@@ -206,7 +208,9 @@ impl AntiEntropy {
                 return;
             }
         }
-        core.joined_with(peer);
+        if let Some(peer) = self.joining_with {
+            core.joined_with(peer);
+        }
     }
 }
 

@@ -528,7 +528,7 @@ impl Endpoints {
     ) {
         if self.received.has_fetched() {
             // That comparison goes on until it has all tables. A second one would fetch the same.
-            self.anti_entropy.await_networks(core, &self.store);
+            self.anti_entropy.await_networks(core, &self.store, peer);
         } else {
             self.anti_entropy.state_synced(core, &self.store, members, now, peer, theirs);
         }
