@@ -174,7 +174,7 @@ impl Node {
 
     /// Addresses to be stored for the next start: of all members that have not left, and configured ones.
     pub fn contacts(&self) -> Vec<SocketAddr> {
-        self.members.contacts()
+        self.members.contacts(self.core.me.addr)
     }
 
     /// Members to be stored for the next start, by id: those that have not left, 1,024 at most.

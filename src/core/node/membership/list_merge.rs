@@ -2,6 +2,7 @@
 //!
 //! * Differences come in pages. One comparison runs at a time, and the other responders wait: their buckets are mostly equal afterwards. So a node
 //!   that starts gets the list once. If a page fails or takes long, the next responder is asked for what is still missing.
+//! * Responders with lists of the same length share the work for a node that starts: they send its pages in turn.
 //! * Received members are merged some at a time. Each costs the verification of a signature, and datagrams wait meanwhile.
 //! * A node that has heard of a long list has not joined until it has that list, whatever other syncs it has finished.
 
@@ -74,8 +75,8 @@ struct Comparison {
     sync: Sync,
     /// Names its requests.
     number: u32,
-    bucket_count: u16,
-    /// The buckets that differ, and that this node has not asked for yet.
+    theirs: MemberBuckets,
+    /// The buckets that may differ, and that this node has not asked for yet.
     left: Vec<u16>,
     asked: Instant,
     /// Where the responder's list differs from what this node has merged: whether the responder lists a node.
@@ -120,7 +121,7 @@ impl Message {
 pub(super) struct ListMerge {
     received: VecDeque<Message>,
     running: Option<Comparison>,
-    offers: VecDeque<(Sync, MemberBuckets)>,
+    offers: VecDeque<Comparison>,
     comparisons: u32,
     /// Until then, a whole list is on its way.
     whole_until: Instant,
@@ -138,6 +139,11 @@ impl ListMerge {
     /// Whether this node has begun to take its first list, and has only a part of it.
     pub(super) fn is_partial(&self) -> bool {
         self.awaited > 0 && self.is_busy()
+    }
+
+    /// Whether the next responder lists at least so many members.
+    fn is_next_as_long(&self, count: usize) -> bool {
+        self.offers.front().is_some_and(|next| next.sync.count >= count)
     }
 
     /// Returns whether a node that has not joined asks for a whole list now, and counts it as asked for.
@@ -205,11 +211,13 @@ impl Members {
         }
         sync.changes = parts.core.revision - revision;
         let offers = &mut self.lists.offers;
-        offers.retain(|(waiting, _)| waiting.responder.peer.id != peer);
-        if offers.len() == OFFERS_MAX {
+        offers.retain(|waiting| waiting.sync.responder.peer.id != peer);
+        if offers.len() >= OFFERS_MAX {
             offers.pop_front();
         }
-        offers.push_back((sync, buckets));
+        let left = (0..).take(buckets.digests.len()).collect();
+        let is_listed = BTreeMap::new();
+        offers.push_back(Comparison { sync, number: 0, theirs: buckets, left, asked: now.mono, is_listed });
         self.merge_lists(parts, now);
     }
 
@@ -295,9 +303,9 @@ impl Members {
         let stalls = self.lists.running.as_ref().map(|running| running.asked + STALLED_AFTER);
         let due = stalls.unwrap_or(self.lists.whole_until);
         if now.mono >= due
-            && let Some((sync, buckets)) = self.lists.offers.pop_front()
+            && let Some(next) = self.lists.offers.pop_front()
         {
-            self.compare(parts, now, sync, &buckets);
+            self.compare(parts, now, next);
         }
         if !self.lists.offers.is_empty() {
             parts.core.timers.set_by(due.max(soon), Alarm::MergeLists);
@@ -311,7 +319,12 @@ impl Members {
                 if let Some(mut running) = self.lists.running.take_if(|running| running.number == number) {
                     running.sync.changes += changes;
                     self.push_back(parts, now, &running.sync, lacking);
-                    self.ask_for_page(parts, now, running);
+                    let is_first_list = parts.core.lacks_members && !running.left.is_empty();
+                    if is_first_list && self.lists.is_next_as_long(running.sync.count) {
+                        self.lists.offers.push_back(running);
+                    } else {
+                        self.ask_for_page(parts, now, running);
+                    }
                 }
             }
             Then::Finish(sync, lacking) => {
@@ -333,22 +346,17 @@ impl Members {
 
     // ---- comparing -----------------------------------------------------------------------------------------------
 
-    fn compare(&mut self, parts: &mut Parts<'_>, now: Now, sync: Sync, theirs: &MemberBuckets) {
+    /// Begins a comparison, or goes on with it after those of other responders.
+    fn compare(&mut self, parts: &mut Parts<'_>, now: Now, mut comparison: Comparison) {
         self.lists.running = None;
         self.lists.comparisons = self.lists.comparisons.wrapping_add(1);
-        let comparison = Comparison {
-            sync,
-            number: self.lists.comparisons,
-            bucket_count: u16::try_from(theirs.digests.len()).unwrap_or(u16::MAX),
-            left: self.differing(parts.core, theirs),
-            asked: now.mono,
-            is_listed: BTreeMap::new(),
-        };
-        self.ask_for_page(parts, now, comparison);
+        let differing = self.differing(parts.core, &comparison.theirs);
+        comparison.left.retain(|bucket| differing.binary_search(bucket).is_ok());
+        self.ask_for_page(parts, now, Comparison { number: self.lists.comparisons, ..comparison });
     }
 
     fn ask_for_page(&mut self, parts: &mut Parts<'_>, now: Now, mut comparison: Comparison) {
-        let Comparison { sync, number, bucket_count, left, is_listed, .. } = &mut comparison;
+        let Comparison { sync, number, theirs, left, is_listed, .. } = &mut comparison;
         if left.is_empty() {
             let has_entry =
                 |members: &Self, id| members.list.identity(id).is_some_and(|one| members.list.is_signed(&one));
@@ -357,8 +365,9 @@ impl Members {
             return self.finish(parts, now, sync);
         }
         let buckets = left.split_off(left.len().saturating_sub(PAGE_BUCKETS));
-        let versions = self.versions_in(parts.core, (*bucket_count).into(), &buckets);
-        let request = Request::CompareMembers { bucket_count: *bucket_count, buckets, versions };
+        let versions = self.versions_in(parts.core, theirs.digests.len(), &buckets);
+        let bucket_count = u16::try_from(theirs.digests.len()).unwrap_or(u16::MAX);
+        let request = Request::CompareMembers { bucket_count, buckets, versions };
         let (peer, purpose) = (sync.responder.peer.id, RpcPurpose::CompareMembers(*number));
         if parts.core.rpc(sync.addr(), Some(peer), purpose, &request, TIMEOUT) {
             self.lists.running = Some(Comparison { asked: now.mono, ..comparison });

@@ -68,9 +68,16 @@ pub(in crate::node) struct Digests {
 
 impl Members {
     /// Addresses to be stored for the next start: of all members that have not left, and configured ones.
-    pub(in crate::node) fn contacts(&self) -> Vec<SocketAddr> {
+    ///
+    /// In a larger cluster, a node keeps the addresses that follow its own. So nodes that start ask all members equally often.
+    pub(in crate::node) fn contacts(&self, me: SocketAddr) -> Vec<SocketAddr> {
         let known = self.list.iter().filter(|member| member.status != Status::Left);
         let addresses: BTreeSet<_> = known.map(|member| member.swim.identity.addr).collect();
+        let mut addresses = Vec::from_iter(addresses);
+        if addresses.len() > CONTACTS_MAX {
+            let lower = addresses.partition_point(|addr| *addr < me);
+            addresses.rotate_left(lower);
+        }
         addresses.into_iter().chain(self.sync.contacts().iter().copied()).take(CONTACTS_MAX).collect()
     }
 

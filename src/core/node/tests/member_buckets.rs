@@ -1,5 +1,7 @@
 //! Syncs of long member lists between real nodes.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -42,6 +44,8 @@ fn node(n: u8, contacts: &[u8], members: Vec<MemberEntry>) -> Node {
 struct Traffic {
     bytes: usize,
     pages: usize,
+    /// The bytes of the replies of each responder.
+    replied: BTreeMap<SocketAddr, usize>,
     /// The members that node 1 listed when it joined.
     joined_with: Option<usize>,
     /// The most members that it has added in one step.
@@ -72,6 +76,7 @@ fn exchange(one: &mut Node, others: &mut [Node], mut alter: impl FnMut(&mut Requ
         let reply = other.handle_request(now, worker(1), &request.to_bytes()).unwrap();
         merge_rest(other, now);
         traffic.bytes += request.to_bytes().len() + reply.len();
+        *traffic.replied.entry(to).or_default() += reply.len();
         traffic.pages += usize::from(matches!(request, Request::CompareMembers { .. }));
         one.handle_reply(now, id, Ok((Peer { id: other.identity().id, role: Role::Manager }, &reply)));
     }
@@ -114,6 +119,29 @@ fn node_that_starts_gets_the_list_once_in_short_steps_and_joins_with_all_of_it()
         assert!(traffic.joined_with > Some(600) && traffic.step_max <= 34, "{failing_page}: {traffic:?}");
         assert!(traffic.pages >= 2 && traffic.bytes < bytes * 5 / 4, "{failing_page}: {traffic:?} of {bytes}");
     }
+}
+
+#[test]
+fn responders_with_the_whole_list_share_its_pages_and_a_shorter_list_does_not_end_the_join() {
+    let members = Vec::from_iter((0..1_100).map(|n| other(n, 1)));
+    for second in [1_100, 600] {
+        let mut others = [node(2, &[], members.clone()), node(3, &[], members[..second].to_vec())];
+        let mut one = node(1, &[], Vec::new());
+        [2, 3].into_iter().for_each(|n| one.start_sync(addr(n), None));
+        let traffic = exchange(&mut one, &mut others, |request| !matches!(request, Request::PushMembers { .. }));
+        assert!(traffic.joined_with > Some(1_100), "{second}: {traffic:?}");
+        let is_shared = traffic.replied.values().all(|bytes| *bytes > traffic.bytes / 5);
+        assert_eq!(is_shared, second == 1_100, "{traffic:?}");
+    }
+}
+
+#[test]
+fn node_of_a_large_cluster_stores_the_addresses_that_follow_its_own() {
+    let members = Vec::from_iter((0..1_100).map(|n| other(n, 1)));
+    let one = node(1, &[], members);
+    let at = |port| SocketAddr::from(([10, 1, 0, 9], port));
+    let contacts = one.members.contacts(at(1_000));
+    assert!(contacts.contains(&at(1_100)) && contacts.contains(&at(1)) && !contacts.contains(&at(999)));
 }
 
 #[test]
