@@ -1,7 +1,7 @@
 //! All partitions of three to five nodes into two groups: in both directions and in one, healed in every order, with
 //! and without the crash of each node.
 
-use super::plan::{Bound, Disk, Effect, Fault, HostPlan, Network, Path, Plan, Profile, Recovery, What};
+use super::plan::{Bound, Costs, Disk, Effect, Fault, HostPlan, Network, Path, Plan, Profile, Recovery, What};
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{NETWORK, WriteKind, WriteLoad};
 use crate::results::outcome::Protocol;
@@ -120,7 +120,7 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         prefers_zone: false,
         sample_us: 0,
         network: Network::lan(),
-        costs: None,
+        costs: Some(Costs::default()),
         recovery: Recovery { at_us: BACK_US, within_us: 5 * SECOND_US, ..Recovery::default() },
         bounds: vec![Bound { name: "conflicts".to_owned(), at_least: None, at_most: Some(0) }],
         faults,

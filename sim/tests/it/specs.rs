@@ -237,6 +237,6 @@ fn spec_survives_clock_jumps_and_is_replaced_by_the_next_one() {
 /// With this seed, a manager with an old disk gets spec entries from a new node, and the tables of a network from a node with more entries.
 #[test]
 fn node_joins_with_the_peer_whose_spec_entries_it_has_although_another_gives_it_tables() {
-    let plan = catalogue::plan("S46@5", 1_500_005).unwrap();
+    let plan = Plan { costs: None, ..catalogue::plan("S46@5", 1_500_005).unwrap() };
     assert_eq!(run_plan(&plan).verdict, Verdict::Passed);
 }

@@ -3,7 +3,7 @@
 
 use gossip_sim::results::outcome::Verdict;
 use gossip_sim::scenario::Scenario;
-use gossip_sim::{Setup, World, run_plan};
+use gossip_sim::{Plan, Setup, World, run_plan};
 use gossipd::node::PacketKind;
 use gossipd::record::Status;
 
@@ -92,11 +92,11 @@ fn few_nodes_check_a_killed_process() {
 #[test]
 #[ignore = "long runs; `.ci/run` runs it with `cargo test --release`"]
 fn former_message_storms_do_not_occur() {
-    // These storms were in one data centre. A scenario with delays of its own gets no regions.
+    // These storms were in one data centre, without costs. A scenario with delays of its own gets no regions.
     let text = format!("{}\n[network]\nlatency_us = [[250]]\n", include_str!("../../scenarios/S46-random-faults.toml"));
     let scenario = Scenario::parse(&text.replace("founders = true\nturnover = true", "")).unwrap();
     for seed in [14, 88, 99, 218] {
-        let plan = scenario.plan("16", seed).unwrap();
+        let plan = Plan { costs: None, ..scenario.plan("16", seed).unwrap() };
         let outcome = run_plan(&plan);
         assert_eq!(outcome.verdict, Verdict::Passed, "seed {seed}");
     }
@@ -122,4 +122,14 @@ fn a_mass_failure_among_slow_nodes_is_detected_with_few_checks() {
     world.run_until(world.now_us() + 20 * SECOND, all_know).expect("all survivors list all lost nodes as down");
     let each = (checks(&world) - before) / left.len() as u64;
     assert!(each <= 1_000, "{each} checks by each survivor");
+}
+
+#[test]
+#[ignore = "long runs; `.ci/run` runs it with `cargo test --release`"]
+fn searches_come_in_no_waves_so_a_large_cluster_heals_soon_whenever_a_partition_ends() {
+    for cut_s in [121, 123, 125] {
+        let text = include_str!("../../scenarios/S04-split-50-50.toml").replace("120_000", &format!("{cut_s}_000"));
+        let outcome = run_plan(&Scenario::parse(&text).unwrap().plan("64", 1).unwrap());
+        assert!(outcome.verdict == Verdict::Passed && outcome.figures["heal_us"] < 2 * SECOND, "{cut_s} s");
+    }
 }
