@@ -151,7 +151,10 @@ impl SyncSchedule {
             core.config.rejoin_interval
         };
         self.search_tries = if is_alone { 0 } else { self.search_tries.saturating_add(1) };
-        let interval = core.jittered(interval);
+        // All nodes lose the other side of a partition at the same time. With the usual jitter, they would search in waves, with gaps of seconds.
+        // A few nodes cannot fill the gaps, and a wider range would only make their longest wait longer.
+        let is_shared = !is_alone && !has_found && search_interval(members) > REJOIN_INTERVAL_MAX;
+        let interval = if is_shared { interval / 8 + core.random_up_to(interval * 2) } else { core.jittered(interval) };
         core.timers.set(now.mono + interval, Alarm::Rejoin);
     }
 
