@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use gossipd::api::BOOT_LABEL;
 use serde_json::Value;
 
 use super::recorded::{copy_folder, is_before, lines, lost, read, versions};
@@ -102,6 +103,16 @@ fn without_agent(mut answer: Value) -> Value {
     answer
 }
 
+/// The state was recorded in another boot of a machine, so the daemon has disabled the endpoints that end with a boot.
+fn enable_endpoints_of_the_recorded_boot(node: &Node, recorded: &str) {
+    let recorded: Value = serde_json::from_str(recorded).unwrap();
+    for endpoint in recorded["endpoints"].as_array().unwrap() {
+        if endpoint["state"] == "enabled" && endpoint["labels"].get(BOOT_LABEL).is_some() {
+            node.ctl(&["endpoint", "enable", endpoint["id"].as_str().unwrap()]).ok();
+        }
+    }
+}
+
 /// The columns of a table; none: the text is no table.
 fn columns(text: &str) -> Option<Vec<&str>> {
     let head = text.lines().next()?;
@@ -131,6 +142,7 @@ fn released_state_opens_and_says_what_it_said() {
             .into_iter()
             .map(|line| (line["request"].as_str().unwrap().to_owned(), line["answer"].to_string()))
             .collect();
+        enable_endpoints_of_the_recorded_boot(node, &recorded["GET /v1/endpoints"]);
         for (path, changing) in ANSWERS {
             let old = serde_json::from_str(&cluster.text(&recorded[&format!("GET {path}")])).unwrap();
             let old = without_agent(old);
