@@ -37,6 +37,11 @@ pub(crate) fn forget_queries() {
 /// Leads the queries of a container past Docker's name server, to the agent at the gateway. `is_first`: they went to Docker's until now.
 pub(crate) async fn bypass_engine_server(namespace: PathBuf, gateway: Ipv4Addr, is_first: bool) -> Result<()> {
     let (table, protocols) = ("ip gossipd_hidden", expiring_protocols());
+    let guard = "chain loopback {
+           type filter hook prerouting priority -300
+           iifname != \"lo\" ip daddr 127.0.0.0/8 drop
+         }";
+    let only_guard = format!("table {table} {{\n{guard}\n}}\n");
     let rules = format!(
         "table {table} {{}}
          delete table {table}
@@ -50,17 +55,18 @@ pub(crate) async fn bypass_engine_server(namespace: PathBuf, gateway: Ipv4Addr, 
              type nat hook postrouting priority 90
              ip saddr 127.0.0.0/8 ip daddr {gateway} masquerade
            }}
-           chain loopback {{
-             type filter hook prerouting priority -300
-             iifname != \"lo\" ip daddr 127.0.0.0/8 drop
-           }}
+           {guard}
          }}
 "
     );
     let bypass = move || {
-        // The queries come from a loopback address. The last chain keeps neighbours from using that.
+        if is_first {
+            // The queries come from a loopback address. Without this option, the kernel refuses each query that the rules lead out.
+            // The guard keeps neighbours from using the option.
+            run("nft", &["-f", "-"], &only_guard)?;
+            fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1")?;
+        }
         run("nft", &["-f", "-"], &rules)?;
-        fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1")?;
         if is_first {
             forget_queries();
         }

@@ -71,10 +71,21 @@ fn host_name_in_another_network_takes_no_name_from_earlier_or_later_containers()
         }
         let own = create("shop_db", "--network name=shop,alias=db");
         let earlier = create("earlier", "--network shop");
+        // The queries of this container take another way when the host name comes. No lookup may fail meanwhile.
+        let shell = |option: &str, script: &str| {
+            engines[0].try_run(&format!("exec {option} {earlier} /bin/busybox sh -c '{script}'"))
+        };
+        let look_up = "/bin/busybox nslookup -type=a shop_db >/last 2>&1 || /bin/busybox cat /last >>/failures";
+        shell("--detach", &format!(": >/failures; until [ -e /end ]; do {look_up}; done; : >/ended")).unwrap();
+        wait_for("the first lookup", || shell("", "[ -e /last ]"));
+
         create("blog_db", "--network blog --hostname db");
         let later = create("later", "--network shop");
         assert_eq!(ask(&engines[0], &later, "db"), Ok(own.clone()));
         assert_eq!(wait_for("the name", || ask(&engines[0], &earlier, "db")), own);
+        let failures =
+            wait_for("the last lookup", || shell("", ": >/end; [ -e /ended ] && /bin/busybox cat /failures"));
+        assert_eq!(failures, "");
     });
 }
 
