@@ -1,6 +1,6 @@
 //! A broken link between two regions, while a third region reaches both. Scenario S2e has the requests of clients.
 
-use gossip_sim::scenario::plan::Network;
+use gossip_sim::scenario::plan::{Disk, Network};
 use gossip_sim::{HostId, Setup, World};
 #[cfg(feature = "mutants")]
 use gossipd::node::Mutant;
@@ -55,6 +55,31 @@ fn member_that_fails_behind_a_broken_link_is_down_on_both_sides_and_is_marked_ag
     world.restart(east[0]);
     world.run_for(6 * SECOND);
     assert_eq!(unreached(&world, west[0]), east);
+}
+
+#[test]
+fn far_machine_that_was_replaced_during_a_cut_is_not_taken_for_a_paused_process() {
+    for seed in 1..=8 {
+        let (mut world, [west, east, south]) = regions(seed, [2, 2, 1]);
+        let (observer, replaced) = (south[0].index(), east[0].index());
+        let cut = world.split(&south, &[&west[..], &east].concat());
+        world.run_for(3 * SECOND);
+        world.set_contacts(east[0], &west);
+        world.restart_with(east[0], Disk::Wiped, false);
+        // The other members forget the former node meanwhile.
+        world.run_for(30 * SECOND);
+        let healed_us = world.now_us();
+        world.heal(cut);
+        world.run_for(15 * SECOND);
+        let first_us = |status| {
+            let mut changes = world.observations().changes().iter().filter(|change| change.at_us >= healed_us);
+            let found = changes.find(|one| (one.observer, one.subject, one.new) == (observer, replaced, Some(status)));
+            found.unwrap().at_us
+        };
+        // Two rounds of probes take up to 2.1 s here. The wait for a paused process would add two more rounds.
+        let both_us = first_us(Status::Down).saturating_sub(first_us(Status::Ready));
+        assert!(both_us < 5 * SECOND / 2, "seed {seed}: {both_us} µs");
+    }
 }
 
 #[test]

@@ -581,13 +581,16 @@ impl Detector {
         }
     }
 
-    /// Time for a TCP probe. Its answer is needed if datagrams do not arrive, or the process is slow.
+    /// Time for a TCP probe. Its answer is needed if datagrams do not arrive, if the process is slow, or if another member has the
+    /// address: only the handshake shows which node runs there.
     fn connection_timeout(&self, core: &Context, members: &MemberList, target: NodeId) -> Duration {
         let member = members.get(target);
-        let rtt = member.and_then(|member| member.rtt).unwrap_or_default();
+        let (rtt, trip) = (member.and_then(|member| member.rtt).unwrap_or_default(), members.trip(target));
         let needs_answer = member.is_some_and(|member| member.tcp_only)
-            || self.probes.get(&target).is_some_and(|probe| probe.stage == Stage::Unresponsive);
-        timeouts::connection(&core.config, members.trip(target), rtt, needs_answer)
+            || self.probes.get(&target).is_some_and(|probe| probe.stage == Stage::Unresponsive)
+            || trip > Duration::ZERO
+                && member.is_some_and(|member| members.active_with(member.swim.identity.addr).count() > 1);
+        timeouts::connection(&core.config, trip, rtt, needs_answer)
     }
 
     /// Asks a member over TCP whether it is alive. The time-out is cut to whole milliseconds, one at least.

@@ -567,8 +567,13 @@ impl MemberList {
 
     /// The same for an address, if an active member is there.
     pub(in crate::node) fn rtt_to(&self, addr: SocketAddr) -> Option<Duration> {
-        let mut there = self.iter_active().filter(|member| member.swim.identity.addr == addr);
-        there.find_map(|member| self.measured_rtt(member.swim.identity.id))
+        self.active_with(addr).find_map(|id| self.measured_rtt(id))
+    }
+
+    /// The active members that have this address. Of several, one runs at most.
+    pub(in crate::node) fn active_with(&self, addr: SocketAddr) -> impl Iterator<Item = NodeId> {
+        let identities = self.iter_active().map(|member| member.swim.identity);
+        identities.filter(move |identity| identity.addr == addr).map(|identity| identity.id)
     }
 
     /// Looks for the farthest member again.
