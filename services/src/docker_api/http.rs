@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use gossipd::api::watch::matches_labels;
 use serde_json::Value;
-use tokio::io::{AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncRead, AsyncWriteExt as _, BufReader, copy, sink};
 use tokio::net::UnixStream;
+use tokio::time::timeout;
 
 use super::refusal::{Refusal, refuse};
 use crate::engine::images::is_login;
@@ -14,6 +16,8 @@ use crate::host::http::Head;
 
 /// Longest body of a request about the cluster, in bytes.
 pub(super) const BODY_BYTES_MAX: u64 = 4 << 20;
+/// How long the other side may take to read the rest of an answer, and to hang up.
+const CLOSE_WAIT: Duration = Duration::from_secs(30);
 
 /// A request with a JSON body.
 #[derive(Debug, Default)]
@@ -181,6 +185,12 @@ pub(super) fn answer_text(status: u16, body: &Value) -> String {
 pub(super) async fn answer(mut stream: BufReader<UnixStream>, status: u16, body: &Value) -> io::Result<()> {
     stream.write_all(answer_text(status, body).as_bytes()).await?;
     stream.shutdown().await
+}
+
+/// Reads and drops input until the other side hangs up. Input that meets a closed connection would reset it, and the other side would get
+/// an error instead of the end of the answer.
+pub(super) async fn discard_input(from: &mut (impl AsyncRead + Unpin)) {
+    let _ = timeout(CLOSE_WAIT, copy(from, &mut sink())).await;
 }
 
 #[cfg(test)]

@@ -56,6 +56,11 @@ fn commands_for_a_task_on_another_node_give_what_they_give_on_its_own_node() {
             assert!(local.contains(expected), "{line}: {local}");
             assert_eq!(run(&machines[0], &line.replace("TASK", reference)), local, "{line} with {reference}");
         }
+        // A program may end while its client still sends input.
+        let unread = "for n in $(seq 20); do yes | docker exec -i web.1 /bin/sh -c 'exit 9' 2>&1 || echo $?; done";
+        for machine in &machines[..2] {
+            assert_eq!(run(machine, unread), format!("{}exit 0\n", "9\n".repeat(20)));
+        }
         assert_eq!(run(&machines[1], "docker exec web.1 /bin/busybox true"), "exit 0\n");
         for machine in &machines[..2] {
             let log = std::fs::read_to_string(machine.host.log("agent.log")).unwrap();

@@ -14,7 +14,7 @@ use super::owner::program;
 use super::{PIECE_BYTES, PING, Subject};
 use crate::cluster::{ListedTask, Tables};
 use crate::docker_api::api::Api;
-use crate::docker_api::http::{BODY_BYTES_MAX, Request, answer};
+use crate::docker_api::http::{BODY_BYTES_MAX, Request, answer, discard_input};
 use crate::docker_api::refusal::{Refusal, refuse};
 use crate::engine::escape;
 use crate::host::http::{Head, read_answer};
@@ -183,7 +183,11 @@ impl Api {
         if let (Err(_), Some(Subject::Exec(id, "start"))) = (&passed, subject) {
             self.execs.with(id, |exec| exec.is_broken = true);
         }
-        to_client.shutdown().await.and(passed)
+        // The call has a slot of the node.
+        drop((from_owner, to_owner));
+        to_client.shutdown().await?;
+        discard_input(&mut from_client).await;
+        passed
     }
 
     /// TCP notices a vanished machine only after minutes.

@@ -4,13 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, copy, sink, split};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, copy, split};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::{PIECE_BYTES, PING, Subject};
 use crate::docker_api::api::Api;
-use crate::docker_api::http::{BODY_BYTES_MAX, Request, answer_text};
+use crate::docker_api::http::{BODY_BYTES_MAX, Request, answer_text, discard_input};
 use crate::docker_api::refusal::{Refusal, refuse};
 use crate::engine::escape;
 use crate::host::http::Head;
@@ -31,8 +31,6 @@ const EXEC_FIELDS: [&str; 10] = [
     "WorkingDir",
 ];
 const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the manager may take to read the rest of an answer, and to hang up.
-const CLOSE_WAIT: Duration = Duration::from_secs(30);
 /// Characters of a program or a user in the log.
 const LOGGED_CHARS_MAX: usize = 200;
 
@@ -87,8 +85,7 @@ impl Api {
         user: &str,
     ) -> io::Result<()> {
         self.answer_manager(&mut manager, id, user).await?;
-        // Input that meets a closed connection would reset it, and the end of the answer could be lost on its way.
-        let _ = timeout(CLOSE_WAIT, copy(&mut manager, &mut sink())).await;
+        discard_input(&mut manager).await;
         Ok(())
     }
 
