@@ -23,7 +23,7 @@ fn run(machine: &Machine<'_>, line: &str) -> String {
 fn commands_for_a_task_on_another_node_give_what_they_give_on_its_own_node() {
     on_three_machines(present_programs(), |machines| {
         let (name, id) = start_web(machines);
-        let copied = machines[0].host.dir.join("copied").display().to_string();
+        let [copied, shown] = ["copied", "shown"].map(|name| machines[0].host.dir.join(name).display().to_string());
         let cases = [
             ("docker exec TASK /bin/sh -c 'echo out; exit 7'", "out\nexit 7"),
             ("docker exec TASK /bin/sh -c 'echo error >&2' 2>&1 >/dev/null", "error\nexit 0"),
@@ -36,7 +36,10 @@ fn commands_for_a_task_on_another_node_give_what_they_give_on_its_own_node() {
                 "41 97",
             ),
             (
-                r#"(until docker top TASK | grep -q 'sleep 99'; do :; done; printf '\003') | script -qec "docker exec -it TASK /bin/sh -c 'trap \"exit 9\" INT; /bin/busybox sleep 99'" /dev/null >/dev/null"#,
+                // After the first output, the program has its handler, and the client's terminal passes Ctrl-C on.
+                &format!(
+                    r#": >{shown}; (until grep -q ready {shown}; do sleep 0.1; done; printf '\003') | script -qec "docker exec -it TASK /bin/sh -c 'trap \"exit 9\" INT; echo ready; while :; do /bin/busybox sleep 1; done'" /dev/null >{shown}"#
+                ),
                 "exit 9",
             ),
             (
