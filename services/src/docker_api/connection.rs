@@ -4,12 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::io::{AsyncWriteExt as _, BufReader, copy, split};
+use tokio::io::{AsyncWriteExt as _, BufReader, copy, copy_bidirectional};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::api::Api;
-use super::http::{BODY_BYTES_MAX, Request, answer, discard_input, has_dot_segment};
+use super::http::{BODY_BYTES_MAX, Request, answer, has_dot_segment};
 use super::refusal::Reply;
 use super::{events, logs};
 use crate::host::http::{Error, Head, Headers, read_answer};
@@ -182,22 +182,7 @@ async fn forward(mut client: BufReader<UnixStream>, head: &Head, body: Vec<u8>, 
         // Nothing that follows the checked request reaches the engine.
         return timeout(READONLY_TIMEOUT, copy(&mut engine, &mut client)).await?.map(drop);
     }
-    let ((mut from_engine, mut to_engine), (mut from_client, mut to_client)) = (split(engine), split(client));
-    let output = async {
-        match copy(&mut from_engine, &mut to_client).await {
-            Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
-            // After a reset, the engine has left input unread. Its output is whole.
-            _ => to_client.shutdown().await,
-        }
-    };
-    let input = async {
-        if copy(&mut from_client, &mut to_engine).await.is_err() {
-            discard_input(&mut from_client).await;
-        }
-        let _ = to_engine.shutdown().await;
-        Ok(())
-    };
-    tokio::try_join!(output, input).map(drop)
+    copy_bidirectional(&mut client, &mut engine).await.map(drop)
 }
 
 /// Answers the first request of each command. The client takes the version of the API from it, and hides commands by the header
