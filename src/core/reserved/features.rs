@@ -35,7 +35,7 @@ impl Feature {
             Self::PublishAddress | Self::ReturnPath => (0, [0, 0], 3),
             Self::TunnelProbes => (0, [0, 0], 4),
             Self::Settings => (0, [0, 4], 4),
-            Self::Neighbour => (3, [0, 4], 4),
+            Self::Neighbour => (4, [0, 5], 5),
         }
     }
 
