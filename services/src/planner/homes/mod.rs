@@ -22,6 +22,8 @@ mod copies;
 mod partners;
 mod readers;
 pub(crate) mod remarks;
+#[cfg(test)]
+mod tests;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
