@@ -86,7 +86,7 @@ fn describe(sent: &Value) -> Vec<String> {
         format!("stable after {:?}", spec.stable_run_ms),
     ];
     for (rules, is_rollback) in [(Rules::of(1), true), (Rules::of(4), false)] {
-        let version = Version { number: 1, is_rollback, rules, common: rules.max(Rules::of(2)) };
+        let version = Version { number: 1, is_rollback, rules, common: Rules::V5 };
         let order = [spec.starts_first(is_rollback), spec.allows_two_on_node(is_rollback)];
         lines.push(format!("plan {} {order:?}", describe_plan(&planned_service("s1", version, &spec, members.iter()))));
         lines.push(format!("data {}", serde_json::to_string(&spec.data(rules, &names)).unwrap()));
