@@ -35,7 +35,10 @@ fn describe_plan(service: &Service) -> String {
     let Restart { after_failure, after_success, delay_ms, attempts_max } = service.restart;
     let nodes: Vec<_> =
         service.eligible.iter().map(|node| (node.as_bytes().first(), service.groups.get(node))).collect();
-    let volumes = service.volumes.as_ref().map(|volumes| (volumes.foremost(), !volumes.written.is_empty()));
+    let volumes = service
+        .volumes
+        .as_ref()
+        .map(|volumes| if volumes.written.is_empty() { (&volumes.read, false) } else { (&volumes.written, true) });
     let flags = [service.is_pinned, service.shares_data, service.is_exclusive, service.may_move].map(u8::from);
     format!(
         "{mode:?} job {:?}, on {nodes:?}, {per_node_max:?} each, reserves {} {}, update {parallelism} {update_pause_ms} {on_failure:?} \
@@ -86,7 +89,7 @@ fn describe(sent: &Value) -> Vec<String> {
         format!("stable after {:?}", spec.stable_run_ms),
     ];
     for (rules, is_rollback) in [(Rules::of(1), true), (Rules::of(4), false)] {
-        let version = Version { number: 1, is_rollback, rules, common: Rules::V5 };
+        let version = Version { number: 1, is_rollback, rules };
         let order = [spec.starts_first(is_rollback), spec.allows_two_on_node(is_rollback)];
         lines.push(format!("plan {} {order:?}", describe_plan(&planned_service("s1", version, &spec, members.iter()))));
         lines.push(format!("data {}", serde_json::to_string(&spec.data(rules, &names)).unwrap()));

@@ -117,10 +117,10 @@ impl Change {
         Self { now_ms, replaces_tasks: true, is_rollback: false, is_separated: false, rules: AGENT_NUMBER, cut: None }
     }
 
-    /// The write of a service. `common`: the rules that all agents know. A reader that starts before all agents keep copies may start
-    /// apart from its writer, so its spec has to count as one from before that rule.
-    pub(crate) fn of_service(now_ms: u64, common: Rules) -> Self {
-        Self { rules: common.max(Rules::V4) as u16, ..Self::new(now_ms) }
+    /// The write of a service. Beside outdated agents, a reader may start apart from its writer, so its spec has to
+    /// [let it stay](Rules::let_readers_stay).
+    pub(crate) fn of_service(now_ms: u64, has_outdated_agents: bool) -> Self {
+        Self { rules: if has_outdated_agents { Rules::V4 as u16 } else { AGENT_NUMBER }, ..Self::new(now_ms) }
     }
 }
 

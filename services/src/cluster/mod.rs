@@ -47,7 +47,7 @@ use crate::model::attached::Attached;
 use crate::model::document::{Document, FileSpec};
 use crate::model::net::Subnet;
 use crate::model::network::{Membership, NetworkSpec};
-use crate::model::protocol::{AGENT_NUMBER, NETWORK, Rules};
+use crate::model::protocol::{NETWORK, Rules};
 use crate::model::resources::Amounts;
 use crate::model::service::ServiceSpec;
 use crate::model::settings::{self, Settings};
@@ -191,7 +191,7 @@ impl Tables {
 
     /// Whether the other nodes act in the place of a node, as it cannot store, and so cannot change its records.
     pub(crate) fn is_mute(&self, node: NodeId) -> bool {
-        self.members.get(node).is_some_and(Member::cannot_store) && self.common_rules().pass_over()
+        self.members.get(node).is_some_and(Member::cannot_store)
     }
 
     /// The generic resources of the nodes that have any.
@@ -202,10 +202,9 @@ impl Tables {
             .collect()
     }
 
-    /// The settings that are in force. The tasks of silent nodes wait longer only if the agents of all nodes let them.
+    /// The settings that are in force.
     pub(crate) fn settings(&self) -> Settings {
-        let stored = self.cluster.find(settings::DOCUMENT).map(|one| one.spec).unwrap_or_default();
-        Settings { silence_ms: stored.silence_ms.filter(|_| self.common_rules() >= Rules::V4), ..stored }
+        self.cluster.find(settings::DOCUMENT).map(|one| one.spec).unwrap_or_default()
     }
 
     /// The address of a task that is about to end, if its node can have that address.
@@ -238,12 +237,10 @@ impl Tables {
         self.turn(me) == Some(0)
     }
 
-    /// The rules that the agents of all nodes know, also of those that are down ([`Member::services_agent`]). A node without a number has
-    /// no agent.
-    pub(crate) fn common_rules(&self) -> Rules {
-        let present = self.members.iter().filter(|member| member.status != Status::Left);
-        let lowest = present.filter_map(|member| member.services_agent).min();
-        Rules::of(lowest.unwrap_or(AGENT_NUMBER)).max(Rules::V3)
+    /// The host names of the members whose agents are from before the neighbouring version. Agents of the neighbouring version plan by the
+    /// rules of such a member, also while it is down.
+    pub(crate) fn outdated_agents(&self) -> Vec<String> {
+        self.nodes_before(Rules::NEIGHBOUR)
     }
 
     /// The host names of nodes whose tasks reach those of all networks, as their agents are from before [`Rules::V3`].
@@ -303,16 +300,22 @@ impl Tables {
     pub(crate) fn planned<'a>(&self, document: &Document, members: impl Iterator<Item = &'a Member>) -> Service {
         let encrypting = self.are_encrypted(document.spec.membership.networks()).then(|| self.encrypting_workers());
         let members = members.filter(|member| encrypting.as_ref().is_none_or(|nodes| nodes.contains(&member.id)));
-        let version = Version::of(document, self.common_rules());
-        let (spec, reaching) = sharing::resolve(&self.volumes.machines, &document.id, &document.spec, version);
-        let cuts = Some(&document.cuts).filter(|_| version.common.remember_runs()).cloned().unwrap_or_default();
-        Service { reaching, cuts, past: self.past(document), ..planned_service(&document.id, version, &spec, members) }
+        let (spec, reaching) = self.resolve(document);
+        let service = planned_service(&document.id, Version::of(document), &spec, members);
+        Service { reaching, cuts: document.cuts.clone(), past: self.past(document), ..service }
     }
 
     /// The spec of a service, with what the engines say about its volumes ([`sharing`]).
     pub(crate) fn resolved<'a>(&self, document: &'a Document) -> Cow<'a, ServiceSpec> {
-        let version = Version::of(document, self.common_rules());
-        sharing::resolve(&self.volumes.machines, &document.id, &document.spec, version).0
+        self.resolve(document).0
+    }
+
+    fn resolve<'a>(&self, document: &'a Document) -> (Cow<'a, ServiceSpec>, Option<BTreeSet<NodeId>>) {
+        match sharing::resolve(&self.volumes.machines, &document.id, &document.spec, Version::of(document)) {
+            // To the other agents, a shared volume has a home then. They would not expect a task on another node.
+            (_, Some(_)) if !self.outdated_agents().is_empty() => (Cow::Borrowed(&document.spec), None),
+            resolved => resolved,
+        }
     }
 
     /// The endpoints with which nodes claim their subnets.
@@ -474,13 +477,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_node_that_may_run_an_agent_counts_for_its_rules() {
+    fn agent_from_before_the_neighbour_is_outdated_until_its_node_has_left() {
         let id = |n: u8| NodeId::from_bytes([n; 16]);
         let member = |n: u8, status: &str, agent: Option<u16>| {
             json!({ "id": id(n), "address": "10.130.0.1:7946", "status": status, "since": "", "incarnation": 0, "self": n == 1,
                 "generation": 0, "labels": {}, "degraded": [], "services_agent": agent })
         };
-        let common = |others: &[Value]| {
+        let outdated = |others: &[Value]| {
             let members = others.iter().cloned().chain([member(1, "ready", Some(5))]);
             let tables = SharedTables::new();
             tables.apply(&Update::Snapshot {
@@ -491,13 +494,16 @@ mod tests {
                 endpoints: Vec::new(),
                 conflicts: Vec::new(),
             });
-            tables.snapshot().common_rules()
+            tables.snapshot().outdated_agents().len()
         };
-        assert_eq!(common(&[]), Rules::V5);
-        assert_eq!(common(&[member(2, "ready", None), member(3, "down", None)]), Rules::V5, "no agent runs there");
-        assert_eq!(common(&[member(2, "ready", Some(4))]), Rules::V4);
-        assert_eq!(common(&[member(2, "down", Some(4)), member(3, "ready", Some(5))]), Rules::V4);
-        assert_eq!(common(&[member(2, "left", Some(4))]), Rules::V5);
-        assert_eq!(common(&[member(2, "ready", Some(2))]), Rules::V3, "the planner knows no earlier rules");
+        for (status, agent, count) in [
+            ("ready", None, 0),
+            ("down", Some(5), 0),
+            ("ready", Some(4), 1),
+            ("down", Some(2), 1),
+            ("left", Some(4), 0),
+        ] {
+            assert_eq!(outdated(&[member(2, status, agent)]), count, "{status} {agent:?}");
+        }
     }
 }

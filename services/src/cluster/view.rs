@@ -12,7 +12,6 @@ use super::Tables;
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::placement;
-use crate::model::protocol::Rules;
 use crate::model::resources::Resources;
 use crate::model::volumes::announcement::Ending;
 use crate::planner::arrivals::Arrivals;
@@ -64,8 +63,7 @@ pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) ->
     let node = |member: &Member| {
         let (is_down, is_worker) = (member.status == Status::Down, workers.contains(&member.id));
         let (has_announced, agent) = (tables.volumes.announcements.contains_key(&member.id), placement::agent(member));
-        let is_ready =
-            is_worker && (has_announced || member.services_agent.is_some_and(|one| !Rules::of(one).keep_homes()));
+        let is_ready = is_worker && has_announced;
         let node = Node {
             down_since_ms: is_down.then_some(now_ms),
             has_failed_alone: alone.contains(&member.id),
@@ -98,10 +96,9 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     let orphans = writers.filter(|task| !tables.services.exists(&task.service_id, &task.service_name));
     let departed = ending.iter().map(|one| &one.service).filter(|id| tables.services.with_id(id).is_none());
     let removed = orphans.map(|task| &task.service_id).chain(departed).cloned().collect();
-    let rules = tables.common_rules();
     let user = |document: &Arc<Document>| {
         let (version, members) =
-            (Version::of(document, rules), tables.members.iter().filter(|one| nodes.contains_key(&one.id)));
+            (Version::of(document), tables.members.iter().filter(|one| nodes.contains_key(&one.id)));
         service::user(&document.id, version, &tables.resolved(document), members)
     };
     let users = tables.services.all().filter(|one| !one.spec.mounts.is_empty() && one.spec.problem.is_none());
@@ -111,6 +108,7 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
         ending,
         removed,
         informed_since_ms: 0,
+        outdated_agents: tables.outdated_agents(),
     }
 }
 
@@ -121,7 +119,6 @@ pub(crate) struct ViewData {
     has_never_synced: bool,
     nodes: BTreeMap<NodeId, Node>,
     tasks: Tasks,
-    rules: Rules,
     silence_ms: Option<u64>,
     pub(crate) storage: Storage,
 }
@@ -134,15 +131,7 @@ impl ViewData {
         let (tasks, storage) = (Arrivals::default().update(0, records), storage(tables, &nodes, Vec::new()));
         let me = tables.own().map_or(NodeId::from_bytes([0; 16]), |own| own.id);
         let has_never_synced = tables.standing() == Standing::NotSynced;
-        Self {
-            me,
-            has_never_synced,
-            nodes,
-            tasks,
-            rules: tables.common_rules(),
-            silence_ms: tables.settings().silence_ms,
-            storage,
-        }
+        Self { me, has_never_synced, nodes, tasks, silence_ms: tables.settings().silence_ms, storage }
     }
 
     /// A service whose tasks can run on all nodes of the view.
@@ -151,7 +140,7 @@ impl ViewData {
     }
 
     pub(crate) fn view(&self) -> View<'_> {
-        let Self { me, has_never_synced, nodes, tasks, rules, silence_ms, storage } = self;
+        let Self { me, has_never_synced, nodes, tasks, silence_ms, storage } = self;
         View {
             me: *me,
             has_never_synced: *has_never_synced,
@@ -160,7 +149,6 @@ impl ViewData {
             membership_changed_ms: 0,
             is_complete: true,
             tasks,
-            rules: *rules,
             silence_ms: *silence_ms,
             storage,
         }

@@ -237,7 +237,7 @@ fn effects(content: &Value) -> String {
         member(4, "swarm1", ("plan9", "x86_64")),
     ];
     let planned = [false, true].map(|is_rollback| {
-        let version = Version { number: 1, is_rollback, rules: Rules::V3, common: Rules::V3 };
+        let version = Version { number: 1, is_rollback, rules: Rules::V3 };
         (planned_service("s1", version, &spec, members.iter()), spec.starts_first(is_rollback))
     });
     let networks = (Vec::from_iter(spec.membership.networks()), Vec::from_iter(spec.membership.aliases()));

@@ -52,9 +52,8 @@ pub(crate) enum Mutant {
     ForgetsThePast,
     /// A sealed copy starts tasks.
     IgnoresSeal,
-    /// The simulated agents plan by the rules of 0.4.0.
-    #[cfg(test)]
-    Rules4,
+    /// A one-shot task that was stopped or lost gets a successor.
+    ReplacesOnlyRun,
 }
 
 #[cfg(test)]

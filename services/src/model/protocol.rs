@@ -9,20 +9,21 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::fnv1a;
 
-/// The rules by which tasks are placed. Nodes that disagree over one leave slots empty, or fill them twice. So a changed rule applies when
-/// the agents of all nodes know it.
+/// The rules of the agent that has written a spec. A service keeps them until its update, so an upgrade changes no running task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rules {
     /// The rules of gossipd 0.1.0. Its services keep them until they are updated.
     V1 = 1,
     V2,
-    /// The rules of gossipd 0.3.0. The planner knows no earlier rules of agents.
     V3,
     V4,
     V5,
 }
 
 impl Rules {
+    /// The rules of the version before this one.
+    pub(crate) const NEIGHBOUR: Self = Self::V5;
+
     /// The rules with this number. Those of a later version are not known here.
     pub(crate) const fn of(number: u16) -> Self {
         match number {
@@ -44,34 +45,9 @@ impl Rules {
         self == Self::V1
     }
 
-    /// Whether tasks start where their volumes are ([`homes`](crate::planner::homes)).
-    pub(crate) fn keep_homes(self) -> bool {
-        self >= Self::V4
-    }
-
-    /// Whether a slot keeps its own copy of a volume. Before, any volume of that name would do.
-    pub(crate) fn keep_copies(self) -> bool {
-        self >= Self::V5
-    }
-
-    /// Whether the pause before a restart stays the same for a program that has run.
-    pub(crate) fn keep_restart_delay(self) -> bool {
-        self >= Self::V5
-    }
-
-    /// Whether other nodes act in the place of a node that does not, or that cannot store.
-    pub(crate) fn pass_over(self) -> bool {
-        self >= Self::V5
-    }
-
-    /// Whether a slot that has run stays without a further task when its records are gone, until a scale removes it.
-    pub(crate) fn remember_runs(self) -> bool {
-        self >= Self::V5
-    }
-
-    /// Whether other nodes replace the claims, and the tasks without data, of a node whose agent is dead or hangs.
-    pub(crate) fn replace_unmanaged_tasks(self) -> bool {
-        self >= Self::V4
+    /// Whether a task that reads a volume may stay on its node, apart from the writer.
+    pub(crate) fn let_readers_stay(self) -> bool {
+        self < Self::V5
     }
 
     /// Whether tasks that mount the engine's socket get that of the agent.

@@ -5,12 +5,12 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::record::NodeId;
+use gossipd_core::reserved::Feature;
 
 use super::homes::remarks::Remark;
 use super::homes::{Cause, Place, Unread, Wait};
 use super::plan::Obstacle;
 use crate::model::problem::{Kind, Problem, printable};
-use crate::model::protocol::Rules;
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::machine::Volume;
 
@@ -171,6 +171,10 @@ impl Advice<'_> {
                 )
             }
             Wait::Reader { writer, volume, why } => self.of_reader(writer, volume, *why),
+            Wait::Upgrade(nodes) => problem(
+                "waits for a home, as the services agent of a member is too old".to_owned(),
+                upgrade_remedy(nodes),
+            ),
         }
     }
 
@@ -241,15 +245,24 @@ pub(crate) fn of_own_volume(machines: &Machines, (node, volume): &Place, other: 
     printable(&text, CHARS_MAX)
 }
 
-/// Volumes are not protected, because the agents of these nodes have earlier rules. `rules`: the lowest of them.
-pub(crate) fn of_earlier_agents(rules: Rules, nodes: &[String]) -> Problem {
-    let risk = if rules.keep_homes() {
-        "a task whose node is drained or paused can start on another volume of the same name"
-    } else {
-        "a task that fails can start on an empty volume of another node"
-    };
-    let what = format!("{risk}, until these nodes have gossipd-services 0.5.0: {}", nodes.join(", "));
-    problem(what, "upgrade them, or remove those that are gone".to_owned())
+/// What ends the wait for outdated agents.
+fn upgrade_remedy(nodes: &[String]) -> String {
+    format!(
+        "upgrade {} to {}, or remove a machine that is gone with 'gossipctl node rm {}'",
+        nodes.join(", "),
+        Feature::Neighbour.release(),
+        if let [node] = nodes { node } else { NODE }
+    )
+}
+
+/// The finding about [outdated agents](super::homes::Storage::outdated_agents), if there are any.
+pub(crate) fn of_outdated_agents(nodes: &[String]) -> Option<Problem> {
+    let what = format!(
+        "tasks that write volumes get no new homes, and nodes of other versions may start them on a wrong copy, until these nodes have gossipd-services {}: {}",
+        Feature::Neighbour.release(),
+        nodes.join(", ")
+    );
+    (!nodes.is_empty()).then(|| problem(what, upgrade_remedy(nodes)))
 }
 
 /// The moves that were interrupted shortly before their decision.

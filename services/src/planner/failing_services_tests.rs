@@ -8,7 +8,7 @@ use gossipd::record::{Availability, NodeId};
 use super::arrivals::{Arrivals, Nodes};
 use super::homes::Storage;
 use super::plan::{Action, Node, Service, View, plan};
-use crate::model::protocol::{AGENT_NUMBER, Rules};
+use crate::model::protocol::AGENT_NUMBER;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, Restart};
@@ -80,7 +80,6 @@ impl Month {
             is_complete: true,
             has_never_synced: false,
             tasks: &tasks,
-            rules: Rules::V3,
             storage: &Storage::default(),
             silence_ms: None,
         };

@@ -8,19 +8,20 @@ use super::homes::{Slots, User, Volumes};
 use super::plan::{Job, Service};
 use crate::model::cuts::Cuts;
 use crate::model::document::Document;
+use crate::model::mutants::Mutant;
 use crate::model::past::Past;
 use crate::model::protocol::Rules;
 use crate::model::service::{Mode, Mount, ServiceSpec};
 use crate::model::task::ServiceRef;
 
 /// Whether a running task stays on its node, as it has a volume there.
-pub(crate) fn is_pinned(spec: &ServiceSpec, Version { rules, common, .. }: Version) -> bool {
-    spec.has_volume_of_node(rules) && !(common.keep_homes() && spec.has_caches())
+pub(crate) fn is_pinned(spec: &ServiceSpec, Version { rules, .. }: Version) -> bool {
+    spec.has_volume_of_node(rules) && !spec.has_caches()
 }
 
 /// The volumes of a service's nodes, unless they are caches.
 pub(crate) fn all_volumes(id: &str, spec: &ServiceSpec, version: Version) -> Option<Volumes> {
-    if !version.common.keep_homes() || spec.has_caches() || !spec.has_volume_of_node(version.rules) {
+    if spec.has_caches() || !spec.has_volume_of_node(version.rules) {
         return None;
     }
     let sources = |is_written| spec.volumes_of_node(version.rules, is_written).map(str::to_owned);
@@ -31,7 +32,7 @@ pub(crate) fn all_volumes(id: &str, spec: &ServiceSpec, version: Version) -> Opt
         labels: spec.labels.clone(),
         written,
         read,
-        may_read_apart: !version.rules.keep_copies() && !spec.is_job(),
+        may_read_apart: version.rules.let_readers_stay() && !spec.is_job(),
     })
 }
 
@@ -65,16 +66,16 @@ fn shares_data(spec: &ServiceSpec, Version { rules, .. }: Version) -> bool {
     spec.has_remote_volume(rules) || spec.shares_files_across_nodes()
 }
 
-/// See [`Service::runs_once`]. `common`: the rules that the agents of all nodes know.
-pub(crate) fn runs_once(spec: &ServiceSpec, common: Rules) -> bool {
-    !spec.restart.after_failure && common.remember_runs()
+/// See [`Service::runs_once`].
+pub(crate) fn runs_once(spec: &ServiceSpec) -> bool {
+    !spec.restart.after_failure && !Mutant::ReplacesOnlyRun.is_active()
 }
 
 /// Whether tasks of several nodes may not run in one slot at the same time, as they share data, or would do the same work twice.
 fn is_exclusive(spec: &ServiceSpec, version: Version) -> bool {
-    let may_move = version.common.keep_homes() || !is_pinned(spec, version);
-    may_move
-        && (spec.is_job() || shares_data(spec, version) || spec.mode != Mode::Global && runs_once(spec, version.common))
+    spec.is_job()
+        || shares_data(spec, version)
+        || spec.mode != Mode::Global && runs_once(spec)
         || volumes("", spec, version).is_some_and(|one| !one.written.is_empty())
 }
 
@@ -91,21 +92,13 @@ pub(crate) struct Version {
     pub(crate) number: u64,
     /// The spec is an earlier one that has come back.
     pub(crate) is_rollback: bool,
-    /// The rules of the agent that has written the spec, if the agents of all nodes know them.
+    /// The rules of the agent that has written the spec.
     pub(crate) rules: Rules,
-    /// The rules that the agents of all nodes know.
-    pub(crate) common: Rules,
 }
 
 impl Version {
-    /// `common`: the rules that the agents of all nodes know.
-    pub(crate) fn of(document: &Document, common: Rules) -> Self {
-        Self {
-            number: document.version,
-            is_rollback: document.is_rollback,
-            rules: Rules::of(document.rules).min(common),
-            common,
-        }
+    pub(crate) fn of(document: &Document) -> Self {
+        Self { number: document.version, is_rollback: document.is_rollback, rules: Rules::of(document.rules) }
     }
 }
 
@@ -140,7 +133,7 @@ pub(crate) fn planned_service<'a>(
         on_failure: update.on_failure,
         failures_percent_max: update.failures_percent_max,
         restart: spec.restart,
-        runs_once: runs_once(spec, version.common),
+        runs_once: runs_once(spec),
         is_pinned: is_pinned(spec, version),
         volumes: volumes(id, spec, version),
         shares_data: spec.mode != Mode::Global && shares_data(spec, version),
@@ -183,13 +176,12 @@ mod tests {
             (json!({ "Placement": { "MaxReplicas": 1 } }), &replicated, [false, true], [true, true]),
             (json!({}), &global, [false, true], [true, true]),
             (bind("/srv/data"), &global, [false, true], [true, true]),
-            // The volumes of the node never leave it.
-            (volume(json!({})), &replicated, [false, true], [false, true]),
+            (volume(json!({})), &replicated, [false, false], [false, false]),
             (volume(json!({ "Options": { "type": "nfs" } })), &replicated, [false, false], [false, false]),
         ] {
             for (order, expected) in [("", [on_node, across]), ("start-first", asked)] {
                 let spec = json!({ "TaskTemplate": template, "Mode": mode, "UpdateConfig": { "Order": order } });
-                let version = Version { number: 1, is_rollback: false, rules: Rules::V3, common: Rules::V3 };
+                let version = Version { number: 1, is_rollback: false, rules: Rules::V3 };
                 let typed = ServiceSpec::parse(&spec);
                 assert_eq!([typed.starts_first(false), !is_exclusive(&typed, version)], expected, "{spec}");
             }
@@ -204,27 +196,20 @@ mod tests {
         let (none, global) = (json!({}), json!({ "Mode": { "Global": {} } }));
         let cache = json!({ "Labels": { "gossipd.volumes": "cache" } });
         // Whether its tasks wait for a machine, and whether running ones stay on a drained node.
-        for (mounts, more, common, expected) in [
-            (json!([volume("data", false)]), &none, Rules::V4, [true, true]),
-            (
-                json!([volume("data-{{.Task.Slot}}", false), volume("static", true), nfs]),
-                &none,
-                Rules::V4,
-                [true, true],
-            ),
-            (json!([volume("data", false)]), &none, Rules::V3, [false, true]),
-            (json!([volume("data", false)]), &global, Rules::V4, [false, true]),
-            (json!([volume("data", false)]), &cache, Rules::V4, [false, false]),
-            (json!([volume("data", false)]), &cache, Rules::V3, [false, true]),
-            (json!([volume("data", true)]), &none, Rules::V4, [false, true]),
-            (json!([volume("data-{{.Task.ID}}", false)]), &none, Rules::V4, [false, true]),
-            (json!([volume("", false)]), &none, Rules::V4, [false, false]),
-            (json!([nfs]), &none, Rules::V4, [false, false]),
+        for (mounts, more, expected) in [
+            (json!([volume("data", false)]), &none, [true, true]),
+            (json!([volume("data-{{.Task.Slot}}", false), volume("static", true), nfs]), &none, [true, true]),
+            (json!([volume("data", false)]), &global, [false, true]),
+            (json!([volume("data", false)]), &cache, [false, false]),
+            (json!([volume("data", true)]), &none, [false, true]),
+            (json!([volume("data-{{.Task.ID}}", false)]), &none, [false, true]),
+            (json!([volume("", false)]), &none, [false, false]),
+            (json!([nfs]), &none, [false, false]),
         ] {
             let template = json!({ "ContainerSpec": { "Mounts": mounts } });
             let spec =
                 json!({ "TaskTemplate": template, "Mode": field(more, "Mode"), "Labels": field(more, "Labels") });
-            let version = Version { number: 1, is_rollback: false, rules: Rules::V3, common };
+            let version = Version { number: 1, is_rollback: false, rules: Rules::V3 };
             let service = planned_service("s1", version, &ServiceSpec::parse(&spec), std::iter::empty());
             assert_eq!([service.has_homes(), service.is_pinned], expected, "{spec}");
         }
@@ -240,7 +225,7 @@ mod tests {
             (volume, json!({}), [5_000, 5_000]),
         ] {
             let spec = json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": mounts } }, "UpdateConfig": update });
-            let version = Version { number: 1, is_rollback: false, rules: Rules::V4, common: Rules::V4 };
+            let version = Version { number: 1, is_rollback: false, rules: Rules::V4 };
             let service = planned_service("s1", version, &ServiceSpec::parse(&spec), std::iter::empty());
             assert_eq!([service.update_pause_ms, service.later_pause_ms], expected, "{spec}");
         }
@@ -250,7 +235,7 @@ mod tests {
     fn folders_are_kept_apart_also_for_a_spec_of_an_earlier_version() {
         let spec = json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": "/srv" }] } } });
         for rules in [Rules::V2, Rules::V3] {
-            let version = Version { number: 1, is_rollback: false, rules, common: Rules::V3 };
+            let version = Version { number: 1, is_rollback: false, rules };
             assert!(is_exclusive(&ServiceSpec::parse(&spec), version), "{rules:?}");
         }
     }

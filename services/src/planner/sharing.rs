@@ -48,10 +48,7 @@ pub(crate) struct Sharing<'a> {
 impl<'a> Sharing<'a> {
     /// None: the rules in force give each named volume of the service a home, or none.
     pub(crate) fn new(machines: &'a Machines, id: &str, spec: &'a ServiceSpec, version: Version) -> Option<Self> {
-        let applies = version.common.keep_copies()
-            && !version.rules.pin_remote_volumes()
-            && spec.mode != Mode::Global
-            && spec.problem.is_none();
+        let applies = !version.rules.pin_remote_volumes() && spec.mode != Mode::Global && spec.problem.is_none();
         Some(Self { machines, spec, volumes: all_volumes(id, spec, version).filter(|_| applies)? })
     }
 

@@ -22,7 +22,7 @@ use super::arrivals::{Arrivals, Nodes};
 use super::homes::Storage;
 use super::plan::{Action, Node, Service, Task, View, obstacles, orphans, plan};
 use crate::model::mutants::{MUTANT, Mutant};
-use crate::model::protocol::Rules;
+use crate::model::protocol::AGENT_NUMBER;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord};
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, Restart};
@@ -124,8 +124,6 @@ struct Cluster {
     broken: BTreeSet<u64>,
     /// Hosts where all containers fail.
     failing: BTreeSet<HostId>,
-    /// The rules that all agents know.
-    rules: Rules,
     /// The groups among which tasks spread.
     groups: BTreeMap<NodeId, Vec<String>>,
     /// What each task reserves. A machine has [`CAPACITY`].
@@ -178,7 +176,6 @@ impl Cluster {
             fewest: 0,
             broken,
             failing: BTreeSet::new(),
-            rules: Rules::V5,
             groups: BTreeMap::new(),
             reserved: Resources::default(),
             is_exclusive: false,
@@ -370,7 +367,7 @@ impl Cluster {
                 is_shutting_down: false,
                 awaited_since_ms: (!is_down && !is_worker).then_some(now_ms),
                 capacity: CAPACITY,
-                agent: self.rules as u16,
+                agent: AGENT_NUMBER,
             };
             (id, node)
         });
@@ -383,7 +380,6 @@ impl Cluster {
             is_complete: core.is_joined() && !core.health().reasons.contains(&Degraded::Isolated),
             has_never_synced: !core.is_joined(),
             tasks: &tasks,
-            rules: self.rules,
             storage: &Storage::default(),
             silence_ms: None,
         };
@@ -897,20 +893,6 @@ fn rollback_restarts_only_the_tasks_that_have_changed() {
         cluster.assert_settled();
         assert_eq!((cluster.fewest, cluster.starts as usize), (6, 1 + own(&cluster)));
     }
-}
-
-#[test]
-fn cluster_with_an_agent_of_the_version_before_keeps_its_rules() {
-    let mut cluster = Cluster::new(1, 3);
-    cluster.rules = Rules::V3;
-    cluster.want(1, 6);
-    cluster.run_for(10_000);
-    cluster.crash(2);
-    cluster.run_for(6_000);
-    cluster.assert_settled();
-    cluster.boot(2);
-    cluster.run_for(30_000);
-    cluster.assert_settled();
 }
 
 #[test]

@@ -11,6 +11,7 @@ use super::gossip::Finding;
 use super::life::Fault;
 use super::meetings::holds;
 use super::operator::{Operator, spec};
+use super::story::tell;
 use super::{MACHINES, Shared};
 use crate::model::protocol::AGENT_NUMBER;
 
@@ -262,11 +263,33 @@ fn use_is_refused_for_a_running_task_an_unclear_slot_and_earlier_agents() {
         let printed = run("volume --slot volume.2 --stop").await.unwrap();
         assert!(printed.contains("is given up") && printed.contains("has ended"), "{printed}");
         world.assert_no_finding().await;
-        // The way back.
-        (0..MACHINES).for_each(|machine| world.set_agents(machine, 4));
-        world.clone().suffer(free, Fault::Crash, 15).await;
-        assert!(world.running("volume").contains(&free));
     });
+}
+
+#[test]
+fn beside_an_outdated_agent_only_slots_with_homes_start_until_its_upgrade_or_removal() {
+    for is_removed in [false, true] {
+        tell([3, 1], async |world, first| {
+            first.deploy(&on(0, spec("volume", 1, 1))).await.unwrap();
+            world.place("volume").await;
+            world.set_agents(2, 4);
+            world.begin(2, Fault::PowerCut);
+            world.crash(0, "volume");
+            first.deploy(&service("new", 1, &["other"])).await.unwrap();
+            pause(15).await;
+            assert_eq!((world.running("volume"), world.running("new")), (vec![0], Vec::new()));
+            let (_, remedy) = world.finding_with(0, "get no new homes").unwrap();
+            assert!(remedy.starts_with("upgrade node2") && remedy.ends_with("'gossipctl node rm node2'"), "{remedy}");
+            assert!(first.ps("new").await[0].ends_with(&remedy));
+            if is_removed {
+                world.destroy(2);
+            } else {
+                world.set_agents(2, AGENT_NUMBER);
+            }
+            world.place("new").await;
+            assert!(world.within(5, |world| world.volume_findings(0).is_empty()).await);
+        });
+    }
 }
 
 #[test]
@@ -303,15 +326,13 @@ fn readers_start_on_the_copy_of_their_writer_or_wait() {
 fn reader_from_before_the_upgrade_stays_on_its_node_with_a_finding_until_its_update() {
     holds(async |world, first, _| {
         world.set_agents(0, 4);
-        let home = world.start(&first, &spec("volume", 1, 1)).await;
         let mut web = service("web", 2, &["volume:ro"]);
         world.start(&first, &web).await;
-        let (before, starts) =
-            (world.running("web"), || world.lock().trace.iter().filter(|line| line.contains(" starts ")).count());
-        let (apart, started) = (before.iter().copied().find(|machine| *machine != home).unwrap(), starts());
         world.set_agents(0, AGENT_NUMBER);
+        let (before, home) = (world.running("web"), world.start(&first, &spec("volume", 1, 1)).await);
+        let apart = before.iter().copied().find(|machine| *machine != home).unwrap();
         pause(20).await;
-        assert_eq!(starts(), started);
+        assert_eq!(world.starts(), 3);
         world.clone().suffer(apart, Fault::Crash, 20).await;
         assert_eq!(world.running("web"), before);
         assert!(

@@ -25,7 +25,6 @@ use crate::cluster::daemon::{Answer, Daemon, Held};
 use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
 use crate::model::ids::fnv1a;
-use crate::model::mutants::Mutant;
 use crate::model::protocol::AGENT_NUMBER;
 use crate::status::time;
 
@@ -97,7 +96,7 @@ impl Gossipd {
             let (role, manager_status) = if n < managers { ("manager", Some("reachable")) } else { ("worker", None) };
             let member = json!({ "id": node_id(n), "hostname": format!("node{n}"), "address": format!("10.130.0.{}:7946", n + 1),
                 "status": "ready", "since": "", "availability": "active", "role": role, "manager_status": manager_status, "incarnation": 0, "self": n == me,
-                "generation": 1, "labels": {}, "degraded": [], "services_agent": if Mutant::Rules4.is_active() { 4 } else { AGENT_NUMBER } });
+                "generation": 1, "labels": {}, "degraded": [], "services_agent": AGENT_NUMBER });
             serde_json::from_value(member).unwrap()
         };
         let (members, known) = (

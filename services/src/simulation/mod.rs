@@ -360,7 +360,7 @@ fn lives_find_the_former_faults_about_data() {
         (Mutant::NoHomes, "lost data", 3),
         (Mutant::SilentEngineEndsWriters, "two writers", 29),
         (Mutant::IgnoresRemovedWriters, "two writers", 1),
-        (Mutant::Rules4, "lost data", 20),
+        (Mutant::NeverWaits, "lost data", 3),
         (Mutant::IgnoresDiskMark, "lost data", 3),
         (Mutant::ReadsAnywhere, "unread data", 1),
     ] {
@@ -376,5 +376,5 @@ fn lives_find_the_former_faults_about_data() {
 fn lives_find_the_former_faults_about_turns_and_the_past() {
     assert_found(Mutant::WaitsForItsTurn, "starved", 1, async |world| world.endure().await);
     assert_found(Mutant::ForgetsThePast, "late rollback", 2, async |world| world.endure().await);
-    assert_found(Mutant::Rules4, "second run", 2, async |world| world.live_with(&["once"], 30, false).await);
+    assert_found(Mutant::ReplacesOnlyRun, "second run", 2, async |world| world.live_with(&["once"], 30, false).await);
 }

@@ -95,10 +95,6 @@ impl Listing {
         self.planner.planned(&self.tables, document)
     }
 
-    fn version(&self, document: &Document) -> Version {
-        Version::of(document, self.planner.view().rules)
-    }
-
     /// The tasks of a service that have records.
     pub(crate) fn recorded<'a>(&'a self, document: &Document) -> impl Iterator<Item = &'a ListedTask> {
         self.tables.tasks().iter().filter(|task| task.service_id == document.id)
@@ -124,11 +120,9 @@ impl Listing {
 
     /// What people have to know of a live task.
     fn remark(&self, task: &ListedTask, document: &Document) -> Option<String> {
-        let (record, is_pinned) = (&task.record, is_pinned(&self.tables.resolved(document), self.version(document)));
+        let (record, is_pinned) = (&task.record, is_pinned(&self.tables.resolved(document), Version::of(document)));
         if !self.is_up(task.node) {
-            let stays =
-                if self.planner.view().rules.keep_homes() { self.planned(document).has_homes() } else { is_pinned };
-            let is_bound = stays
+            let is_bound = self.planned(document).has_homes()
                 && !record.data.volumes.iter().any(|name| self.planner.storage.machines.is_given_up(task.node, name));
             return Some(
                 if is_bound {
@@ -153,7 +147,7 @@ impl Listing {
         }
         let is_drained =
             self.tables.members.get(task.node).is_some_and(|member| member.availability == Some(Availability::Drain));
-        if is_drained && runs_once(&document.spec, self.planner.view().rules) {
+        if is_drained && runs_once(&document.spec) {
             return Some("not moved off the drained node, as it runs only once".to_owned());
         }
         if is_pinned && is_drained {
@@ -180,8 +174,7 @@ impl Listing {
 
     /// Whether the record of a task counts. Without the agent of its node, only a task that may write data does.
     fn counts(&self, task: &ListedTask) -> bool {
-        let is_replaced = self.planner.view().rules.replace_unmanaged_tasks() && task.record.data.is_none();
-        self.is_up(task.node) && (!is_replaced || self.workers.contains(&task.node))
+        self.is_up(task.node) && (!task.record.data.is_none() || self.workers.contains(&task.node))
     }
 
     /// The last tasks of slots that get no other one: they have done their work, or may not be tried again.

@@ -150,7 +150,6 @@ mod tests {
 
     use super::*;
     use crate::model::document::Spec as _;
-    use crate::model::protocol::Rules;
     use crate::model::record::TaskRecord;
     use crate::model::service::ServiceSpec;
     use crate::planner::service::{Version, planned_service};
@@ -180,7 +179,7 @@ mod tests {
     /// What clients see of an update at this time. A task: slot, version, state, since when, failures.
     fn state(update: &Value, now_ms: u64, tasks: &[(u32, u64, State, u64, u32)]) -> String {
         let document = document(update);
-        let version = Version::of(&document, Rules::V3);
+        let version = Version::of(&document);
         let service = planned_service("s1", version, &document.spec, std::iter::empty());
         let listed = |(slot, version, state, at_ms, failures): &(u32, u64, State, u64, u32)| ListedTask {
             node: NodeId::from_bytes([1; 16]),

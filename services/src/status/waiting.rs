@@ -11,6 +11,7 @@ use crate::model::past::Run;
 use crate::model::service::Mode;
 use crate::model::task::State;
 use crate::planner::plan::{Refusal, Service, Unplaced, refusal_of, unplaced};
+use crate::planner::service::Version;
 
 /// Why a task waits whose spec earlier agents refuse.
 fn needs_upgrade(service: &Service) -> String {
@@ -61,7 +62,7 @@ impl Listing {
                 let nodes =
                     self.tables.members.iter().filter(|one| one.status.is_up() && self.workers.contains(&one.id));
                 let nodes: Vec<_> = nodes.collect();
-                let unmet = document.spec.placement.unmet_constraints(self.version(document).rules, &nodes);
+                let unmet = document.spec.placement.unmet_constraints(Version::of(document).rules, &nodes);
                 if unmet.is_empty() || nodes.is_empty() {
                     format!("no suitable node (constraints, availability, or no agent exclude all {up})")
                 } else {
@@ -149,9 +150,7 @@ impl Listing {
         };
         let unplaced = self.why_unplaced(document, &service);
         let finished: BTreeSet<_> = finished.into_iter().map(|task| task.record.slot).collect();
-        let is_closed =
-            |run: Run| service.job.is_some() && run == Run::Complete || self.planner.view().rules.remember_runs();
-        let runs = || service.past.runs.0.range(..=replicas).filter(|(_, run)| is_closed(**run));
+        let runs = || service.past.runs.0.range(..=replicas);
         let live: BTreeSet<_> = live().map(|task| task.record.slot).collect();
         let is_live = |slot: u32| live.contains(&slot);
         let closed = runs().filter(|(slot, run)| **run == Run::Complete || !is_live(**slot)).map(|(slot, _)| *slot);
@@ -192,13 +191,13 @@ mod tests {
     use crate::model::document::Spec as _;
     use crate::model::protocol::Rules;
     use crate::model::service::ServiceSpec;
-    use crate::planner::service::{Version, planned_service};
+    use crate::planner::service::planned_service;
 
     #[test]
     fn job_has_as_many_open_slots_as_may_run_at_once() {
         let spec = |mode: Value| json!({ "Mode": mode });
         let open = |mode: Value, finished: &[u32]| {
-            let version = Version { number: 1, is_rollback: false, rules: Rules::V3, common: Rules::V3 };
+            let version = Version { number: 1, is_rollback: false, rules: Rules::V3 };
             let service = planned_service("s1", version, &ServiceSpec::parse(&spec(mode)), std::iter::empty());
             open_slots(&service, 5, &finished.iter().copied().collect())
         };

@@ -166,7 +166,7 @@ impl Writes {
     }
 
     fn change(&self) -> Change {
-        Change::of_service(now_unix_ms(), self.tables.snapshot().common_rules())
+        Change::of_service(now_unix_ms(), !self.tables.snapshot().outdated_agents().is_empty())
     }
 
     /// Gives a service its virtual address, unless it has one. Also if it does not use any: to agents of 0.3.0, it means that the

@@ -60,7 +60,7 @@ impl<'a> Chosen<'a> {
 
     /// The volumes of a service, and the source with which a slot writes one of the chosen volumes.
     fn source(&self, document: &Document, slot: u32, name: &str) -> Option<(Volumes, String)> {
-        let all = volumes(&document.id, &document.spec, Version::of(document, self.tables.common_rules()))?;
+        let all = volumes(&document.id, &document.spec, Version::of(document))?;
         let machine = self.tables.volumes.machines.get(self.node)?;
         let source = all.written.iter().find(|source| all.name(source, slot, self.node, machine) == name)?.clone();
         Some((all, source))

@@ -17,7 +17,6 @@ use crate::cluster::view::ViewData;
 use crate::cluster::{ListedTask, SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::problem::{Problem, printable};
-use crate::model::protocol::Rules;
 use crate::model::volumes::known::{Choice, Machines, Presence};
 use crate::model::volumes::machine::{Use, Volume};
 use crate::model::volumes::seal::Slot;
@@ -121,7 +120,7 @@ fn choice(machines: &Machines, (node, volume): (NodeId, &str), (service, slot): 
 
 /// Refuses a command while an agent has earlier rules.
 fn check_agents(tables: &Tables, command: &str) -> Result<()> {
-    let earlier = tables.nodes_before(Rules::V5).join(", ");
+    let earlier = tables.outdated_agents().join(", ");
     ensure!(
         earlier.is_empty(),
         "'volume {command}' needs gossipd-services 0.5.0 on all nodes: upgrade {earlier}, or remove those that are gone"

@@ -1,21 +1,13 @@
-//! The rules of gossipd 0.4.0, which take each volume of a name for the data. All agents have to compute the same plan, so these rules hold
-//! while such an agent is in the cluster. They also place the readers of a volume that no service writes.
+//! The readers of volumes that no service writes, such as certificates that an operator has put on some machines: the end of rule 3.
 //!
-//! Each slot of a service takes its copies, so that others find them taken:
-//!
-//! 1. **Its own copy**: that of its present task, or else the one that it has used last.
-//! 2. Without one, **a free copy**: that which any task has used last. The task of another service that is about to create a volume counts
-//!    as a copy, too.
-//! 3. If no copy is free, the slot is a first start or a further replica, and starts **anywhere**.
-//!
-//! The task waits if the machine of that copy is away, or lacks another one of its volumes that has a free copy elsewhere. If an operator has
-//! excluded the machine, the task takes another free copy, or waits. A task that only reads never waits.
+//! Each copy of the name will do, so such a reader never waits. Each slot takes a copy that no other slot has, which spreads the replicas.
+//! Without a free copy, the slot starts anywhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
-use super::{Cause, Home, Nodes, Search, Wait};
+use super::{Cause, Home, Nodes, Search};
 use crate::model::task::{ServiceRef, State};
 use crate::planner::plan::Task;
 
@@ -61,11 +53,7 @@ impl Search<'_> {
         for (slot, offers) in &offers {
             let is_free = |node: NodeId, name: &str| taken.get(&(node, name)).is_none_or(|slots| slots.contains(slot));
             let home = self.choose_by_name(*slot, offers, is_free);
-            let node = match &home {
-                Home::Waits(Wait::Home { node, .. } | Wait::Apart { node, .. }) => Some(*node),
-                home => home.node(),
-            };
-            for offer in offers.iter().filter(|offer| Some(offer.node) == node) {
+            for offer in offers.iter().filter(|offer| Some(offer.node) == home.node()) {
                 offer
                     .volumes
                     .iter()
@@ -79,7 +67,7 @@ impl Search<'_> {
     /// The machines that have a copy or a task of a slot.
     fn offers(&self, slot: u32) -> Vec<Offer> {
         let (machines, ServiceRef { id, name: service }) = (self.machines(), &self.volumes.service);
-        let sources = self.volumes.foremost();
+        let sources = &self.volumes.read;
         let nodes: BTreeSet<_> = machines.iter().map(|(node, _)| node).chain(self.tasks.keys().copied()).collect();
         let offer = |node: NodeId| {
             let is_of_slot = |task: &Task| task.service == *id && task.slot == slot;
@@ -107,43 +95,23 @@ impl Search<'_> {
     fn choose_by_name(&self, slot: u32, offers: &[Offer], is_free: impl Fn(NodeId, &str) -> bool) -> Home {
         let has_free = |offer: &&Offer| offer.copies().any(|(_, name)| is_free(offer.node, name));
         let candidates: Vec<_> = offers.iter().filter(has_free).collect();
-        // The first volume that a machine would have to create, although it has a free copy on another machine.
-        let lacks = |offer: &Offer| {
+        // The task would get an empty volume there, although another machine has a free copy.
+        let lacks_volume = |offer: &Offer| {
             let mut copies = candidates.iter().flat_map(|other| other.copies().map(|(n, name)| (n, name, other.node)));
-            let is_missing = |n: usize| offer.volumes.get(n).is_some_and(|(_, is_there)| !is_there);
-            let found = copies.find(|(n, name, node)| is_missing(*n) && is_free(*node, name));
-            found.map(|(_, name, node)| (node, name.clone()))
+            let is_absent = |n: usize| offer.volumes.get(n).is_some_and(|(_, is_there)| !is_there);
+            copies.any(|(n, name, node)| is_absent(n) && is_free(node, name))
         };
-        let is_written = !self.volumes.written.is_empty();
-        let has_room = |offer: &Offer| is_written || offer.has_task || (self.has_room)(offer.node, slot);
-        let takes_task = |offer: &Offer| (self.takes_task)(offer.node) && has_room(offer);
-        let order = |offer: &&Offer| {
-            (offer.own_use, lacks(offer).is_none(), offer.any_use, takes_task(offer), offer.has_task, offer.node)
-        };
-        let eligible = candidates.iter().copied().filter(|offer| takes_task(offer));
-        let anywhere = || {
-            let preferred = offers.iter().filter(|offer| offer.has_blank).map(|offer| offer.node).collect();
-            let is_missing = |offer: &&Offer| self.obstacle(offer.node, &offer.names()) == Some(Cause::Missing);
-            let excluded = offers.iter().filter(is_missing).map(|offer| offer.node).collect();
-            Home::Anywhere(Nodes { preferred, excluded })
-        };
-        if !is_written {
-            let best = eligible.max_by_key(|offer| (offer.has_task, order(offer)));
-            return best.map_or_else(anywhere, |offer| Home::Found(offer.node));
+        let takes_task =
+            |offer: &&Offer| (self.takes_task)(offer.node) && (offer.has_task || (self.has_room)(offer.node, slot));
+        let order = |offer: &&Offer| (offer.has_task, offer.own_use, !lacks_volume(offer), offer.any_use, offer.node);
+        if let Some(best) = candidates.iter().copied().filter(takes_task).max_by_key(order) {
+            return Home::Found(best.node);
         }
-        let Some(best) = candidates.iter().copied().max_by_key(order) else { return anywhere() };
-        let (node, volumes) = (best.node, best.names());
-        let Some(cause) = self.obstacle(node, &volumes) else {
-            return match lacks(best) {
-                Some(other) => Home::Waits(Wait::Apart { node, volumes, other }),
-                None if best.own_use > 0 => Home::Own(node),
-                None => Home::Found(node),
-            };
-        };
-        let is_wanted = matches!(cause, Cause::Drained | Cause::Paused | Cause::Excluded);
-        match eligible.filter(|offer| is_wanted && lacks(offer).is_none()).max_by_key(order) {
-            Some(other) if self.obstacle(other.node, &other.names()).is_none() => Home::Found(other.node),
-            _ => Home::Waits(Wait::Home { node, volumes, cause }),
-        }
+        let preferred = offers.iter().filter(|offer| offer.has_blank).map(|offer| offer.node).collect();
+        let is_missing = |offer: &&Offer| self.obstacle(offer.node, &offer.names()) == Some(Cause::Missing);
+        Home::Anywhere(Nodes {
+            preferred,
+            excluded: offers.iter().filter(is_missing).map(|offer| offer.node).collect(),
+        })
     }
 }

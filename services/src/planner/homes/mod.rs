@@ -14,7 +14,7 @@
 //! | [`partners`] | services that share volumes begin on one node |
 //! | [`choice`] | the node that meets all needs of a slot |
 //! | [`remarks`] | other copies, and tasks that run on the wrong copy |
-//! | [`by_name`] | the rules while an agent of gossipd 0.4.0 is in the cluster |
+//! | [`by_name`] | the readers of volumes that no service writes |
 
 mod by_name;
 mod choice;
@@ -50,6 +50,8 @@ pub(crate) struct Storage {
     pub(crate) removed: BTreeSet<String>,
     /// Since when this node has heard the others without a pause.
     pub(crate) informed_since_ms: u64,
+    /// The host names of the members whose agents are from before the neighbouring version.
+    pub(crate) outdated_agents: Vec<String>,
 }
 
 impl Storage {
@@ -74,11 +76,6 @@ pub(crate) struct Volumes {
 }
 
 impl Volumes {
-    /// The volumes that its tasks write, or else those that they read.
-    pub(crate) fn foremost(&self) -> &[String] {
-        if self.written.is_empty() { &self.read } else { &self.written }
-    }
-
     /// The name of a volume of a slot on a machine.
     pub(crate) fn name(&self, source: &str, slot: u32, node: NodeId, machine: &Machine) -> String {
         if !source.contains("{{") {
@@ -180,6 +177,8 @@ pub(crate) enum Wait {
     Occupied(Vec<Place>),
     /// The task reads a volume that this service writes.
     Reader { writer: String, volume: String, why: Unread },
+    /// The slot has no home, and these nodes have [outdated agents](Storage::outdated_agents).
+    Upgrade(Vec<String>),
 }
 
 /// Why a reader does not get to the copy of its writer.
@@ -272,7 +271,7 @@ impl<'a> Search<'a> {
     pub(crate) fn homes(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
         // A volume that no service writes attracts its readers, and no reader waits for it.
         let is_free = self.volumes.written.is_empty() && !self.has_writer(slots);
-        if is_free || !self.view.rules.keep_copies() { self.homes_by_name(slots) } else { self.choose_all(slots) }
+        if is_free { self.homes_by_name(slots) } else { self.choose_all(slots) }
     }
 
     const fn machines(&self) -> &'a Machines {

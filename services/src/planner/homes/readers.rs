@@ -55,8 +55,7 @@ impl<'a> Search<'a> {
             let writer = all.iter().find_map(|copy| copy.writer()).or_else(|| Some(&placed()?.volumes.service.name))?;
             Some(Reading { writer: writer.to_owned(), volume, copies })
         };
-        let holds = self.view.rules.keep_copies() && !Mutant::ReadsAnywhere.is_active();
-        self.volumes.read.iter().filter(|_| holds).filter_map(reading).collect()
+        self.volumes.read.iter().filter(|_| !Mutant::ReadsAnywhere.is_active()).filter_map(reading).collect()
     }
 
     /// Whether a service that has no copy of a volume is about to write it. Services that wait for each other begin together instead

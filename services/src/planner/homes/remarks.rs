@@ -27,9 +27,7 @@ impl Search<'_> {
             remarks.extend(self.other_copies(source, slots));
         }
         let own = self.view.tasks.of_service(&self.service.id).filter(|task| slots.contains(&task.slot));
-        for task in
-            own.filter(|task| task.state.has_begun() && self.view.is_up(task.node) && self.view.rules.keep_copies())
-        {
+        for task in own.filter(|task| task.state.has_begun() && self.view.is_up(task.node)) {
             remarks.extend(self.lost_copy(task).map(|copy| Remark::NotOwn { slot: task.slot, copy }));
             for reading in self.readings(task.slot).into_iter().filter(|reading| !reading.has(task.node)) {
                 let (slot, node, writer) = (task.slot, task.node, reading.writer);
@@ -91,6 +89,6 @@ impl Search<'_> {
                 .find_map(|copy| Some((copy.place(), copy.holders.first()?.service.to_owned())))
                 .filter(|_| is_apart)
         };
-        self.volumes.written.iter().filter(|_| self.view.rules.keep_copies()).filter_map(apart).collect()
+        self.volumes.written.iter().filter_map(apart).collect()
     }
 }

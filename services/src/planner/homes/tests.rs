@@ -59,7 +59,7 @@ fn spec(text: &str) -> (ServiceSpec, Version, BTreeSet<NodeId>) {
         }
     }
     spec["TaskTemplate"]["ContainerSpec"] = json!({ "Image": "redis", "Mounts": mounts });
-    let version = Version { number: 1, is_rollback: false, rules, common: Rules::V5 };
+    let version = Version { number: 1, is_rollback: false, rules };
     (ServiceSpec::parse(&spec), version, ids(eligible).collect())
 }
 
@@ -121,6 +121,7 @@ impl Facts {
             "down" => node.down_since_ms = Some(0),
             "drained" => node.availability = Availability::Drain,
             "paused" => node.availability = Availability::Pause,
+            "outdated" => self.storage.outdated_agents.push(letters([&id])),
             "silent" => node.is_worker = false,
             "removed" => _ = self.nodes.remove(&id),
             "rejoined" => self.announced.get_mut(&id).unwrap()["former"] = json!([ids("z").next()]),
@@ -178,6 +179,7 @@ fn describe(home: &Home) -> String {
         Home::Waits(Wait::Apart { node, other: (other, _), .. }) => format!("apart {}", letters([node, other])),
         Home::Waits(Wait::Unclear(copies)) => format!("unclear {}", places(copies)),
         Home::Waits(Wait::Occupied(copies)) => format!("occupied {}", places(copies)),
+        Home::Waits(Wait::Upgrade(nodes)) => format!("upgrade {}", nodes.concat()),
         Home::Waits(Wait::Reader { why, .. }) => match why {
             Unread::Unplaced => "unread".to_owned(),
             Unread::At(node, cause) => format!("unread on {}: {cause:?}", letters([node])),
@@ -207,7 +209,6 @@ fn decide(services: &str, facts: &str) -> String {
         is_complete: true,
         has_never_synced: false,
         tasks: &Arrivals::default().update(0, tasks),
-        rules: Rules::V5,
         silence_ms: None,
         storage: &storage,
     };

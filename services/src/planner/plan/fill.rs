@@ -43,7 +43,7 @@ impl Planner<'_> {
         let doublings = last.failures.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
         let delay_ms = if doublings > 0 { delay_ms.max(BACKOFF_MS_MIN) } else { delay_ms };
         // A program may fail as long as its database is away. Growing pauses let counted attempts last.
-        let is_steady = last.has_container && attempts_max.is_none() && self.view.rules.keep_restart_delay();
+        let is_steady = last.has_container && attempts_max.is_none();
         let delay_ms = if is_steady { delay_ms } else { delay_ms << doublings };
         self.service.restart.follows(last.state, last.failures) && self.age_ms(last) >= delay_ms
     }

@@ -37,7 +37,8 @@
 //!     run on; and after the start of its container, if its service wants no restart. Such a one-shot task is exclusive, and stays on a drained node.
 //!
 //! # Versions
-//! A changed rule applies when the agents of all nodes know it ([`View::rules`]).
+//! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
+//! nodes have it ([`Node::agent`]). The planner knows no rules from before the neighbouring version.
 //!
 //! # Partitions
 //! A node fills slots only if it sees at least half of the members, and membership has been still for a moment

@@ -38,7 +38,7 @@ impl Planner<'_> {
     /// Whether a slot of a replicated service gets no further task, whatever records it has.
     pub(super) fn has_run(&self, slot: u32) -> bool {
         match self.past.run(slot) {
-            Some(Run::Complete) => self.service.job.is_some() || self.view.rules.remember_runs(),
+            Some(Run::Complete) => true,
             Some(Run::Begun | Run::Failed) => self.service.runs_once,
             None => false,
         }

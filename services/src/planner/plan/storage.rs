@@ -7,7 +7,6 @@ use gossipd::record::NodeId;
 use super::{EXCLUSIVE_GRACE_MS, Node, Planner, Service, Task, View};
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
-use crate::model::protocol::Rules;
 use crate::model::task::State;
 use crate::model::volumes::lines::Fate;
 use crate::planner::homes::remarks::Remark;
@@ -69,7 +68,7 @@ impl View<'_> {
         let since = self.membership_changed_ms.max(self.storage.informed_since_ms);
         let is_awaited = |node: &Node| {
             let is_new = node.awaited_since_ms.is_some_and(|since| self.now_ms.saturating_sub(since) <= AGENT_WAIT_MS);
-            is_new && (is_first || !node.has_announced && Rules::of(node.agent).keep_homes())
+            is_new && (is_first || !node.has_announced)
         };
         self.now_ms.saturating_sub(since) > INFORMED_MS
             && (!self.nodes.values().any(is_awaited) || Mutant::IgnoresAwaitedAgents.is_active())
@@ -106,9 +105,10 @@ impl Planner<'_> {
     /// Whether a task writes to a volume whose data its slot has on another node: an operator has said so, or the task is of another group
     /// of nodes that has run the slot later.
     pub(super) fn is_displaced(&self, task: &Task) -> bool {
-        let (machines, is_meant) =
-            (&self.view.storage.machines, self.view.rules.keep_copies() && task.state.has_begun());
-        let (true, Some(volumes), Some(machine)) = (is_meant, &self.service.volumes, machines.get(task.node)) else {
+        let machines = &self.view.storage.machines;
+        let (true, Some(volumes), Some(machine)) =
+            (task.state.has_begun(), &self.service.volumes, machines.get(task.node))
+        else {
             return false;
         };
         volumes.written.iter().any(|source| {

@@ -5,7 +5,6 @@ use gossipd::record::{Availability, NodeId};
 
 use super::*;
 use crate::model::data::Data;
-use crate::model::protocol::Rules;
 use crate::model::resources::Resources;
 use crate::planner::homes::Storage;
 
@@ -63,7 +62,7 @@ fn with_task<T>(
     };
     let service = Service::sample("s1", 5, mode, eligible.iter().copied().collect());
     let nodes = others.iter().cloned().chain([(ME, node(Availability::Active, true))]).collect();
-    let (now_ms, membership_changed_ms, is_complete, rules) = (60_000, 0, true, Rules::V3);
+    let (now_ms, membership_changed_ms, is_complete) = (60_000, 0, true);
     let (tasks, storage) = (&Tasks::from_iter([task]), &Storage::default());
     let view = View {
         me: ME,
@@ -73,7 +72,6 @@ fn with_task<T>(
         is_complete,
         has_never_synced: false,
         tasks,
-        rules,
         silence_ms: None,
         storage,
     };

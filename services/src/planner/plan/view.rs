@@ -7,7 +7,6 @@ use gossipd::record::{Availability, NodeId};
 use super::{Node, Refusal, Service, Task, Tasks, hold_ms};
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
-use crate::model::protocol::Rules;
 use crate::model::task::State;
 use crate::planner::homes::Storage;
 
@@ -37,8 +36,6 @@ pub(crate) struct View<'a> {
     pub(crate) has_never_synced: bool,
     /// The tasks of all services.
     pub(crate) tasks: &'a Tasks,
-    /// The rules that the agents of all nodes know.
-    pub(crate) rules: Rules,
     /// See [`Settings::silence_ms`](crate::model::settings::Settings::silence_ms).
     pub(crate) silence_ms: Option<u64>,
     pub(crate) storage: &'a Storage,
@@ -67,12 +64,8 @@ impl View<'_> {
 
     /// Whether a live task occupies its slot. No other one can take the place of a task with data on its node.
     pub(super) fn counts(&self, task: &Task, service: &Service) -> bool {
-        let is_bound = if self.rules.keep_homes() {
-            let has_written = task.state != State::Claimed && !task.data.volumes.is_empty();
-            service.has_homes() && has_written && !self.storage.is_given_up(task)
-        } else {
-            service.is_pinned
-        };
+        let has_written = task.state != State::Claimed && !task.data.volumes.is_empty();
+        let is_bound = service.has_homes() && has_written && !self.storage.is_given_up(task);
         let grace_ms =
             if service.is_exclusive { self.hold_ms(task.node, &task.data) } else { self.grace_ms(DOWN_GRACE_MS) };
         let may_write =
@@ -84,15 +77,12 @@ impl View<'_> {
     /// Whether a node is up, but its agent has been dead or hanging for a while. Nothing starts its claims, or sees its containers end.
     pub(super) fn is_unmanaged(&self, node: NodeId) -> bool {
         let since_ms = self.nodes.get(&node).filter(|node| !node.is_worker).and_then(|node| node.awaited_since_ms);
-        let is_over =
-            since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > self.grace_ms(AGENT_GRACE_MS));
-        is_over && self.rules.replace_unmanaged_tasks()
+
+        since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > self.grace_ms(AGENT_GRACE_MS))
     }
 
     pub(super) fn is_passed_over(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|node| node.is_passed_over)
-            && self.rules.pass_over()
-            && !Mutant::WaitsForItsTurn.is_active()
+        self.nodes.get(&node).is_some_and(|node| node.is_passed_over) && !Mutant::WaitsForItsTurn.is_active()
     }
 
     /// Whether membership has not changed for a moment.

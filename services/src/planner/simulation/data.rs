@@ -121,7 +121,7 @@ impl DataRun {
         let news =
             (process.published.replace(announcement.clone()) != Some(announcement.clone())).then_some(announcement);
         let (machines, informed_since_ms) = (known.clone(), process.informed_since_ms);
-        (Storage { machines, users: Vec::new(), ending, removed, informed_since_ms }, news)
+        (Storage { machines, ending, removed, informed_since_ms, ..Storage::default() }, news)
     }
 }
 

@@ -18,7 +18,6 @@ use crate::cluster::{ListedTask, Tables, view};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::problem::Problem;
-use crate::model::protocol::Rules;
 use crate::model::record::TaskRecord;
 use crate::model::resources::Resources;
 use crate::model::service::Mode;
@@ -32,7 +31,6 @@ use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
     Action, Obstacle, Plan, Service, Tasks, View, ends_update, obstacles, orphans, past, plan_with_turns, remarks,
 };
-use crate::planner::service::{self, Version};
 use crate::planner::turns::Turns;
 
 /// What the runner does after one pass.
@@ -147,8 +145,7 @@ impl Decisions {
     /// The stacks whose first tasks with volumes wait for further services.
     fn growing_stacks(&mut self, now_ms: u64, tables: &Tables) -> BTreeSet<String> {
         let services = tables.services.all().filter_map(|one| Some((&one.id, one.spec.membership.stack.as_ref()?)));
-        let growing = self.stacks.update(now_ms, services);
-        if tables.common_rules().keep_copies() { growing } else { BTreeSet::new() }
+        self.stacks.update(now_ms, services)
     }
 
     /// Takes what the tables say about the nodes. Returns the tasks of all nodes.
@@ -187,7 +184,6 @@ impl Decisions {
             is_complete: self.standing == Standing::Current,
             has_never_synced: self.standing == Standing::NotSynced,
             tasks: &tasks,
-            rules: tables.common_rules(),
             silence_ms: tables.settings().silence_ms,
             storage: &storage,
         };
@@ -222,7 +218,8 @@ impl Decisions {
         self.turns.wait_for(now_ms, turns);
         if let Some(Problems { waiting, remarks, .. }) = problems {
             let sealed = advice::of_seals(&storage.machines, now_unix_ms());
-            self.problems = unprotected(&tables).into_iter().chain(sealed).chain(waiting).chain(remarks).collect();
+            let outdated = advice::of_outdated_agents(&storage.outdated_agents);
+            self.problems = outdated.into_iter().chain(sealed).chain(waiting).chain(remarks).collect();
         }
         if view.is_complete {
             let exists =
@@ -249,17 +246,6 @@ fn planned_record(task: &ListedTask, is_node_up: bool) -> Cow<'_, TaskRecord> {
     } else {
         Cow::Borrowed(&task.record)
     }
-}
-
-/// That slots do not keep their copies, as some node has an earlier agent.
-fn unprotected(tables: &Tables) -> Option<Problem> {
-    let earlier = tables.nodes_before(Rules::V5);
-    let has_homes = |one: &Arc<Document>| {
-        let version = Version::of(one, Rules::V4);
-        service::volumes(&one.id, &one.spec, version).is_some_and(|volumes| !volumes.written.is_empty())
-    };
-    let is_at_risk = !earlier.is_empty() && tables.services.all().any(has_homes);
-    is_at_risk.then(|| advice::of_earlier_agents(tables.common_rules(), &earlier))
 }
 
 /// What is wrong with the volumes of all services.

@@ -58,8 +58,7 @@ impl Runner {
             let (is_held, is_closed) = (task.record.is_held, self.is_held_back(&id));
             let document = tables.services.with_id(&task.service.id);
             // A second start would be a second run.
-            let is_finite =
-                document.is_some_and(|one| one.spec.is_job() || runs_once(&one.spec, tables.common_rules()));
+            let is_finite = document.is_some_and(|one| one.spec.is_job() || runs_once(&one.spec));
             if !task.is_suspended && (is_held || is_closed && !is_finite) {
                 self.steps.suspend(&mut self.own, &id);
             } else if is_held && !is_closed {

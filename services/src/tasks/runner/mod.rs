@@ -417,7 +417,7 @@ impl Runner {
             self.volumes.publish(&self.own, self.decisions.news()).await?;
         }
         let spec = &document.spec;
-        let is_finite = spec.is_job() || runs_once(spec, self.own.access.tables.snapshot().common_rules());
+        let is_finite = spec.is_job() || runs_once(spec);
         mounting.asks = (mounting.asks || is_shared || is_finite) && document.spec.mode != Mode::Global;
         self.steps.start(&mut self.own, id, document, first_stops, mounting);
         Ok(())

@@ -148,26 +148,26 @@ impl OwnTasks {
     }
 
     /// Whether the service of a task exists, and a condition holds for its spec.
-    fn is_of(&self, id: &str, holds: impl FnOnce(&ServiceSpec, &Tables) -> bool) -> bool {
+    fn is_of(&self, id: &str, holds: impl FnOnce(&ServiceSpec) -> bool) -> bool {
         let tables = self.access.tables.snapshot();
         let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
-        document.is_some_and(|one| holds(&one.spec, &tables))
+        document.is_some_and(|one| holds(&one.spec))
     }
 
     /// Whether the work of a task is done when its program has ended without an error.
     pub(super) fn can_complete(&self, id: &str) -> bool {
-        self.is_of(id, |spec, _| !spec.restart.after_success)
+        self.is_of(id, |spec| !spec.restart.after_success)
     }
 
     /// See [`Service::runs_once`](crate::planner::plan::Service::runs_once).
     fn runs_once(&self, id: &str) -> bool {
-        self.is_of(id, |spec, tables| runs_once(spec, tables.common_rules()))
+        self.is_of(id, runs_once)
     }
 
     /// Whether a task writes data that a second one could harm, or is the only run of its slot. It keeps its slot until its container is known to have ended.
     pub(super) fn has_data(&self, id: &str) -> bool {
         self.get(id).is_some_and(|own| {
-            let has_caches = || self.is_of(id, |spec, _| spec.has_caches());
+            let has_caches = || self.is_of(id, ServiceSpec::has_caches);
             !own.record.data.folders.is_empty()
                 || !own.record.data.volumes.is_empty() && !has_caches()
                 || self.runs_once(id)
@@ -189,7 +189,7 @@ impl OwnTasks {
 
     /// Where a task with this spec writes.
     fn data(&self, tables: &Tables, id: &str, document: &Document) -> Option<Data> {
-        let rules = Version::of(document, tables.common_rules()).rules;
+        let rules = Version::of(document).rules;
         let names = self.names(tables, id, document)?;
         // A shared volume counts as both: it gets a home again if it turns out to be no shared volume.
         let folders = tables.resolved(document).data(rules, &names).folders;
@@ -498,8 +498,7 @@ impl OwnTasks {
         let (service, cancelled) = own.map(|own| (own.service, own.cancelled)).unwrap_or_default();
         let tables = self.access.tables.snapshot();
         let document = tables.services.find(&service.id);
-        let is_pinned =
-            document.is_some_and(|one| is_pinned(&tables.resolved(one), Version::of(one, tables.common_rules())));
+        let is_pinned = document.is_some_and(|one| is_pinned(&tables.resolved(one), Version::of(one)));
         let is_alone = document.is_some_and(|one| !one.spec.allows_two_on_node(one.is_rollback));
         let login = tables.secrets.find(&login_name(&service.id));
         let login = login.and_then(|secret| Reference::parse(&secret.spec.data));

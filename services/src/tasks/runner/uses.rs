@@ -36,7 +36,7 @@ impl Recorder<'_> {
         let (Some(task), Some(names)) = (self.own.get(id), self.own.names(tables, id, document)) else {
             return mounting;
         };
-        let (version, slot) = (Version::of(document, tables.common_rules()), task.record.slot);
+        let (version, slot) = (Version::of(document), task.record.slot);
         let sharing = Sharing::new(&tables.volumes.machines, &document.id, &document.spec, version);
         let sources =
             |is_written| document.spec.volumes_of_node(version.rules, is_written).map(move |one| (one, is_written));
@@ -70,7 +70,7 @@ impl Recorder<'_> {
         slots: u32,
         (name, stamp): (&str, u64),
     ) -> (Writing<'b>, bool) {
-        let (machines, keeps_copies) = (&self.tables.volumes.machines, self.tables.common_rules().keep_copies());
+        let machines = &self.tables.volumes.machines;
         let mut uses = self.machine.volumes.get(name).into_iter().flat_map(|volume| &volume.uses);
         let before = uses.find(|one| one.is_of(service, slot) && !one.is_pending);
         let is_new = before.is_none() || machines.is_given_up(self.me, name);
@@ -78,8 +78,8 @@ impl Recorder<'_> {
         let writing = Writing {
             service,
             slot,
-            line: if keeps_copies { machines.line((service, slot), stamp) } else { 0 },
-            is_pending: is_new && keeps_copies,
+            line: machines.line((service, slot), stamp),
+            is_pending: is_new,
             replaces_above: (is_new || is_chosen).then_some(slots),
         };
         (writing, is_new)
@@ -105,7 +105,7 @@ impl Recorder<'_> {
         self.machine.note_ends(runs, now_unix_ms())
     }
 
-    /// A choice becomes a use, so that agents of gossipd 0.4.0 find its copy, too.
+    /// A choice becomes a use, so the machine keeps it without the register, for example in a new cluster.
     fn note_choices(&mut self) {
         let is_open = |Choice { volume: name, used, .. }: &&Choice| {
             let mut removed = self.machine.removed.get(name).into_iter().flatten();
@@ -129,8 +129,7 @@ impl Recorder<'_> {
         }
     }
 
-    /// Records the volumes of tasks that an earlier version has started. By the rules of that version, the copy on which a task runs is the
-    /// last copy of its slot.
+    /// Records the volumes of tasks that an earlier version has started.
     fn note_tasks(&mut self) {
         let (own, tables, me) = (self.own, self.tables, self.me);
         let machines = &tables.volumes.machines;
@@ -144,13 +143,9 @@ impl Recorder<'_> {
             }
             for name in task.record.data.volumes.iter().filter(|name| !machines.is_given_up(me, name)) {
                 let Some(volume) = self.machine.volumes.get(name).filter(|one| one.missing.is_none()) else { continue };
-                let others =
-                    machines.iter().filter(|(node, _)| *node != me).filter_map(|(_, other)| other.volumes.get(name));
-                let others = others.filter(|_| !tables.common_rules().keep_copies());
-                let elsewhere = others.map(|copy| copy.used_by(service, slot)).max().unwrap_or(0);
                 let is_unknown = volume.uses.is_empty() && !self.machine.removed.contains_key(name);
                 let stamp = match task.record.state {
-                    State::Running if volume.used_by(service, slot) <= elsewhere && !volume.is_full() => {
+                    State::Running if volume.used_by(service, slot) == 0 && !volume.is_full() => {
                         machines.next_stamp(name, now_unix_ms())
                     }
                     _ if is_unknown && task.record.container.is_some() => task.record.at_ms,
