@@ -45,19 +45,16 @@ pub(crate) fn kept(blobs: &Blobs, mut asked: Vec<String>) -> Vec<String> {
     asked
 }
 
-/// The blobs among these that the agent of a node keeps; none: it is of gossipd 0.3.0 or earlier, and cannot tell.
-async fn ask(client: &Client, node: NodeId, blobs: &Inventory) -> Result<Option<BTreeSet<String>>> {
+/// The blobs among these that the agent of a node keeps.
+async fn ask(client: &Client, node: NodeId, blobs: &Inventory) -> Result<BTreeSet<String>> {
     let (hashes, mut kept) = (blobs.keys().cloned().collect::<Vec<_>>(), BTreeSet::new());
     for asked in hashes.chunks(ASKED_MAX) {
         let answer = timeout(ASK_TIMEOUT, Daemon::call(client, node, AgentRequest::Kept(asked.to_vec()))).await;
         let answer = answer.context("the agent does not answer")??;
-        if answer.is_empty() {
-            return Ok(None);
-        }
         let Kept::Hashes(hashes) = serde_json::from_str(&answer)? else { bail!("the manager is locked") };
         kept.extend(hashes);
     }
-    Ok(Some(kept))
+    Ok(kept)
 }
 
 fn is_manager(member: &Member) -> bool {
@@ -69,27 +66,16 @@ fn managers(tables: &Tables) -> Vec<Member> {
 }
 
 /// Takes the blobs out of `open` that are safe without a node: another manager has them, or that node lacks them, too.
-async fn settle(client: &Client, managers: &[Member], blobs: &Blobs, leaver: NodeId, open: &mut Inventory) {
+async fn settle(client: &Client, managers: &[Member], leaver: NodeId, open: &mut Inventory) {
     // A node keeps secrets on its disk when it knows that it is a manager.
     let stays = |member: &&Member| member.id != leaver && member.status.is_up() && member.manager_status.is_some();
     for manager in managers.iter().filter(stays) {
-        match ask(client, manager.id, open).await {
-            Ok(Some(kept)) => open.retain(|hash, _| !kept.contains(hash)),
-            // An earlier version confirms a blob that it is sent.
-            Ok(None) => {
-                for (hash, item) in open.clone() {
-                    let Some(blob) = blobs.intact(&hash) else { continue };
-                    if exchange::send(client, manager.id, item.kind, &blob).await.is_err() {
-                        break;
-                    }
-                    open.remove(&hash);
-                }
-            }
-            Err(_) => {}
+        if let Ok(kept) = ask(client, manager.id, open).await {
+            open.retain(|hash, _| !kept.contains(hash));
         }
     }
     match ask(client, leaver, open).await {
-        Ok(Some(kept)) => open.retain(|hash, _| kept.contains(hash)),
+        Ok(kept) => open.retain(|hash, _| kept.contains(hash)),
         Err(_) if managers.iter().any(|one| one.id == leaver && one.services_agent.is_none()) => open.clear(),
         _ => {}
     }
@@ -99,17 +85,12 @@ async fn settle(client: &Client, managers: &[Member], blobs: &Blobs, leaver: Nod
 ///
 /// # Errors
 /// They have not within [`HANDOVER_TIMEOUT`].
-pub(crate) async fn check_handover(
-    client: &Client,
-    tables: &SharedTables,
-    blobs: &Blobs,
-    leaver: NodeId,
-) -> Result<()> {
+pub(crate) async fn check_handover(client: &Client, tables: &SharedTables, leaver: NodeId) -> Result<()> {
     let mut open = inventory(&tables.snapshot());
     let settled = timeout(HANDOVER_TIMEOUT, async {
         loop {
             let managers = managers(&tables.snapshot());
-            settle(client, &managers, blobs, leaver, &mut open).await;
+            settle(client, &managers, leaver, &mut open).await;
             if open.is_empty() {
                 return;
             }
@@ -142,7 +123,7 @@ fn others_lacking(tables: &Tables, all: &Inventory, lacking: &Inventory) -> BTre
 async fn lost(client: &Client, managers: &[Member], mut lacking: Inventory) -> Inventory {
     for manager in managers.iter().filter(|member| !member.is_self && member.services_agent.is_some()) {
         match ask(client, manager.id, &lacking).await {
-            Ok(Some(kept)) => lacking.retain(|hash, _| !kept.contains(hash)),
+            Ok(kept) => lacking.retain(|hash, _| !kept.contains(hash)),
             _ => lacking.clear(),
         }
     }

@@ -113,7 +113,7 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
             // Without any answer, gossipd would take an agent that ends meanwhile for one of an earlier version.
             stream.write_all(b"\n").await?;
             api.writes.manager().await?;
-            let checked = keepers::check_handover(&api.client, &api.tables, &api.blobs, node).await;
+            let checked = keepers::check_handover(&api.client, &api.tables, node).await;
             write_verdict(&mut stream, checked).await
         }
         AgentRequest::Backup(()) => timeout(ARCHIVE_TIMEOUT, back_up(&mut stream, api)).await?,

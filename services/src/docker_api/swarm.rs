@@ -16,12 +16,11 @@ use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::documents::Change;
 use crate::cluster::writer::Writer;
 use crate::host::clock::{new_id, now_unix_ms};
-use crate::model::document::{Spec as _, version_index};
+use crate::model::document::version_index;
 use crate::model::fields::refuse_change;
 use crate::model::json::{entry, field, is_blank, labels, path, text};
-use crate::model::protocol::Rules;
 use crate::model::schema::{CLUSTER, INIT};
-use crate::model::settings::{self, FIELDS, Settings};
+use crate::model::settings::{self, FIELDS};
 use crate::model::stored::typed;
 use crate::writes::NOT_IN_SWARM;
 
@@ -221,14 +220,6 @@ impl Api {
         findings.check().map_err(|message| refuse(400, message))?;
         if let Some(name) = fixed_field(&spec, known) {
             return Err(refuse(501, refuse_change(&name)));
-        }
-        let silence_ms = Settings::parse(&settings_of(&spec, known)).silence_ms;
-        let earlier = self.tables.snapshot().nodes_before(Rules::V4).join(", ");
-        if silence_ms.is_some() && silence_ms != Settings::parse(known).silence_ms && !earlier.is_empty() {
-            return Err(refuse(
-                501,
-                format!("--dispatcher-heartbeat needs gossipd-services 0.4.0 on all nodes: upgrade {earlier}"),
-            ));
         }
         let has_spec = spec.as_object().is_some_and(|fields| !fields.is_empty());
         if has_spec {

@@ -11,13 +11,11 @@ use std::time::Duration;
 use gossipd::api::Member;
 use gossipd::record::network::EndpointState;
 use gossipd::record::{NodeId, Status};
-use gossipd_core::reserved::Feature;
 use tokio::time::Instant;
 
 use super::config::NetworkConfig;
 use crate::cluster::Tables;
 use crate::model::problem::{Kind, Problem};
-use crate::model::protocol::programs;
 
 /// Time from the probes of a round to the next round. The kernel sends one refusal a second to each address.
 const ROUND: Duration = Duration::from_secs(5);
@@ -83,8 +81,7 @@ fn targets(config: &NetworkConfig, tables: &Tables) -> BTreeMap<NodeId, Ipv4Addr
     let enabled = tables.network.endpoints().filter(|one| one.state == EndpointState::Enabled);
     let in_use: BTreeSet<_> = enabled.map(|one| one.node).chain(tables.agents()).collect();
     let answers = |one: &&Member| {
-        let refuses_probes = programs(one).have_agent_with(Feature::TunnelProbes);
-        refuses_probes && one.status == Status::Ready && !one.is_unreached() && in_use.contains(&one.id)
+        one.services_agent.is_some() && one.status == Status::Ready && !one.is_unreached() && in_use.contains(&one.id)
     };
     let subnets = tables.members.iter().filter(answers).filter_map(|one| Some((one.id, tables.subnet(one.id)?)));
     let with_tunnel = subnets.filter(|(_, subnet)| config.remotes.contains_key(subnet));

@@ -25,8 +25,7 @@ use gossipd::client::{MemberTable, NetworkTable};
 use gossipd::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
 use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{
-    ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, Feature, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL,
-    TASK_LABEL,
+    ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL, TASK_LABEL,
 };
 use gossipd_core::traffic::{Machine, Observed, Traffic};
 
@@ -35,7 +34,7 @@ use super::wireguard;
 use crate::host::listeners::Listening;
 use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
 use crate::model::placement;
-use crate::model::protocol::{NETWORK, programs};
+use crate::model::protocol::NETWORK;
 
 /// The ports on which the agent answers queries for names, on the address of the bridge.
 const NAME_SERVER: [PublishedPort; 2] = [(Protocol::Tcp, 53), (Protocol::Udp, 53)];
@@ -297,12 +296,10 @@ impl Inputs<'_> {
 
     /// The other ends of this node's tunnels.
     pub(crate) fn remotes(&self, subnets: &BTreeMap<NodeId, Subnet>) -> BTreeMap<Subnet, Remote> {
-        let keeps_clients =
-            |node| self.members.get(node).is_some_and(|one| programs(one).have_agent_with(Feature::ReturnPath));
+        let keeps_clients = |node| self.members.get(node).is_some_and(|one| one.services_agent.is_some());
         let inner_key = |node| self.gateway(node)?.labels.get(INNER_KEY_LABEL).filter(|key| wireguard::is_key(key));
         let remote = |(node, Place { subnet, address })| {
             let keeps_clients = keeps_clients(node);
-            // An earlier agent does not know what the label of a later one means.
             let inner_key = inner_key(node).filter(|_| keeps_clients && self.has_secure_link).cloned();
             (subnet, Remote { address, key: self.key(node).cloned(), inner_key, keeps_clients })
         };

@@ -3,8 +3,8 @@
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use gossipd::api::{CallRequest, Member};
-use gossipd_core::reserved::{Programs, WORKER};
+use gossipd::api::CallRequest;
+use gossipd_core::reserved::WORKER;
 use serde::{Deserialize, Serialize};
 
 use super::ids::fnv1a;
@@ -81,12 +81,6 @@ impl TwoWayCall {
 /// A request or an answer as it is on the socket of an agent, without the end of its line.
 pub(crate) fn line(message: &impl Serialize) -> String {
     serde_json::to_string(message).unwrap_or_default()
-}
-
-/// What a member tells of its programs.
-pub(crate) fn programs(member: &Member) -> Programs<'_> {
-    let protocol = member.protocol.map(|protocols| protocols.latest);
-    Programs { protocol, version: member.version.as_deref(), agent: member.services_agent }
 }
 
 /// The directory of the sockets on which agents answer each other.

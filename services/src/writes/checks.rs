@@ -17,7 +17,6 @@ use crate::model::ids::fnv1a;
 use crate::model::json::{entry, field, list, path, path_mut, text};
 use crate::model::net::RESERVED;
 use crate::model::network::HOST_NETWORK;
-use crate::model::protocol::Rules;
 use crate::model::service::ServiceSpec;
 use crate::model::stored::{self, Findings};
 
@@ -165,11 +164,6 @@ fn resolve_networks(tables: &Tables, content: &mut Value, before: &ServiceSpec) 
 
 /// Refuses what the agent of some node would ignore.
 fn check_agents(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refused> {
-    let earlier = tables.nodes_before(Rules::V4).join(", ");
-    if !earlier.is_empty() && !spec.reserved.generic.is_empty() && before.reserved.generic.is_empty() {
-        return Err(Cause::Unsupported
-            .refuse(format!("--generic-resource needs gossipd-services 0.4.0 on all nodes: upgrade {earlier}")));
-    }
     let subnets = publish_address(spec);
     if subnets.is_some() && subnets != publish_address(before) {
         check_publish_agents(tables.members.iter()).map_err(|message| Cause::Unsupported.refuse(message))?;

@@ -20,7 +20,7 @@ use crate::engine::escape;
 use crate::host::http::{Head, read_answer};
 use crate::model::attached::SHORT_ID_CHARS;
 use crate::model::json::{field, text};
-use crate::model::protocol::{Rules, TwoWayCall};
+use crate::model::protocol::TwoWayCall;
 use crate::model::task::TaskName;
 use crate::model::volumes::known::Presence;
 
@@ -201,12 +201,6 @@ impl Api {
         let name = tables.host_name(*node);
         if Presence::of(&tables.members, *node) != Presence::Up {
             return Err(refuse(503, format!("task {task} is on {name}, which is down")));
-        }
-        if tables.members.get(*node).is_some_and(|member| Rules::of(member.services_agent.unwrap_or(0)) < Rules::V5) {
-            return Err(refuse(
-                501,
-                format!("task {task} is on {name}: upgrade that node to 0.5.0, or run the command there"),
-            ));
         }
         let user = format!("uid {uid} on {}", tables.own().map(|own| tables.host_name(own.id)).unwrap_or_default());
         let call = TwoWayCall::Container { id: container.clone(), user }.request();
