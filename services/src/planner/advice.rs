@@ -13,6 +13,7 @@ use super::plan::Obstacle;
 use crate::model::problem::{Kind, Problem, printable};
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::machine::Volume;
+use crate::model::volumes::state::Backing;
 
 /// Volumes or copies that one sentence names, at most.
 const NAMED_MAX: usize = 5;
@@ -25,8 +26,8 @@ const TIME_S_MAX: u64 = 253_402_300_799;
 
 /// When the files of a volume have changed last, if its agent has looked.
 pub(crate) fn last_change(volume: &Volume) -> Option<String> {
-    let time = UNIX_EPOCH + Duration::from_secs((volume.changed / 1_000).min(TIME_S_MAX));
-    (volume.changed > 0).then(|| humantime::format_rfc3339_seconds(time).to_string())
+    let time = UNIX_EPOCH + Duration::from_secs((volume.changed_ms()? / 1_000).min(TIME_S_MAX));
+    Some(humantime::format_rfc3339_seconds(time).to_string())
 }
 
 fn use_command(node: &str, volumes: &[String]) -> String {
@@ -87,12 +88,13 @@ impl Advice<'_> {
 
     /// The remedy for copies that may be one volume of a file server.
     fn if_shared<'b>(&self, mut copies: impl Iterator<Item = (NodeId, &'b String)>) -> String {
-        let may_be = copies.any(|(node, name)| self.machines.volume(node, name).is_some_and(|one| one.setup != 0));
+        let may_be = copies
+            .any(|(node, name)| self.machines.volume(node, name).is_some_and(|one| one.backing() != Backing::Plain));
         if may_be { format!(" If all machines reach the volume: '{}'.", self.label("shared")) } else { String::new() }
     }
 
     fn of_home(&self, node: NodeId, volumes: &[String], cause: Cause) -> Problem {
-        let is_missing = |name: &String| self.machines.volume(node, name).is_some_and(|one| one.missing.is_some());
+        let is_missing = |name: &String| self.machines.volume(node, name).is_some_and(|one| one.on_disk().is_missing());
         let volumes =
             &Vec::from_iter(volumes.iter().filter(|name| cause != Cause::Missing || is_missing(name)).cloned());
         let (name, all, (state, cure)) = (self.machines.name(node), volumes.join(", "), self.state(node, cause));
@@ -283,16 +285,15 @@ pub(crate) fn of_seals(machines: &Machines, now_ms: u64) -> Vec<Problem> {
             ),
         ))
     };
-    let sealed = machines.iter().flat_map(|(node, machine)| {
-        machine.volumes.iter().filter(|(_, volume)| volume.seal.is_some()).map(move |(name, _)| (node, name))
-    });
+    let sealed = machines.iter().flat_map(|(node, machine)| machine.seals().map(move |(name, _)| (node, name)));
     sealed.filter_map(|(node, name)| of_copy(node, name)).take(NAMED_MAX).collect()
 }
 
 /// The warning for the removal of a node; none: no service has data there.
 pub(crate) fn of_removal(machines: &Machines, node: NodeId) -> Option<String> {
-    let is_used =
-        |name: &&String| machines.home(node, name).is_some_and(|volume| !volume.uses.is_empty() && volume.export == 0);
+    let is_used = |name: &&String| {
+        machines.home(node, name).is_some_and(|volume| !volume.uses.is_empty() && volume.backing().export().is_none())
+    };
     let used: Vec<_> = machines.get(node)?.volumes.keys().filter(is_used).cloned().collect();
     let named = used.get(..used.len().min(NAMED_MAX)).filter(|named| !named.is_empty())?;
     let more = if named.len() < used.len() { " 'gossipctl service volume ls' lists further volumes." } else { "" };

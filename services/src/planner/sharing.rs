@@ -12,29 +12,22 @@ use crate::model::service::{Mode, Mount, MountKind, ServiceSpec};
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::lines::Fate;
 use crate::model::volumes::machine::{Machine, Volume};
+use crate::model::volumes::state::{Backing, CopyState, OnDisk};
 
 /// Slots whose volumes are compared, at most.
 const SLOTS_MAX: usize = 64;
 
-/// The [setup](Volume::setup) and the [export](Volume::export) that a machine needs for a shared volume.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Original {
-    pub(crate) setup: u64,
-    pub(crate) export: u64,
-}
-
-impl Original {
-    const fn of(volume: &Volume) -> Self {
-        Self { setup: volume.setup, export: volume.export }
-    }
-
-    /// Whether a task that mounts a volume on a machine gets this data. Without the volume, the engine creates what the mount says.
-    fn is_reached(self, machine: &Machine, name: &str, mount: &Mount) -> bool {
-        match (machine.volumes.get(name).filter(|volume| volume.is_listed()), &mount.device) {
-            (Some(volume), _) => Self::of(volume) == self && volume.missing.is_none() && !volume.is_unmounted,
-            (None, Some(device)) if self.export != 0 => machine.devices.get(device) == Some(&self.export),
-            (None, _) => mount.has_options,
-        }
+/// Whether a task that mounts a volume on a machine gets the data behind `original`.
+fn is_reached(original: Backing, machine: &Machine, name: &str, mount: &Mount) -> bool {
+    match machine.volumes.get(name).map(|volume| (volume.on_disk(), volume.backing())) {
+        // The task would write to a folder of this machine, which the next node lacks.
+        Some((OnDisk::Unmounted | OnDisk::Missing { has_namesake: true, .. }, _)) => false,
+        Some((OnDisk::Data | OnDisk::Empty | OnDisk::Planned, backing)) => backing == original,
+        // The engine creates what the mount says. Without options, that is an empty local volume.
+        Some((OnDisk::Missing { .. }, _)) | None => match (&mount.device, original.export()) {
+            (Some(device), Some(export)) => machine.devices.get(device) == Some(&export),
+            _ => mount.has_options,
+        },
     }
 }
 
@@ -52,29 +45,38 @@ impl<'a> Sharing<'a> {
         Some(Self { machines, spec, volumes: all_volumes(id, spec, version).filter(|_| applies)? })
     }
 
-    fn copies(&self, source: &str, slot: u32) -> impl Iterator<Item = &'a Volume> {
+    fn copies(&self, source: &str, slot: u32) -> impl Iterator<Item = (&'a Volume, CopyState<'a>)> {
         let name = move |node, machine| self.volumes.name(source, slot, node, machine);
         let copies = self.machines.iter().map(move |(node, machine)| (node, name(node, machine)));
-        let kept = copies.filter(|(node, name)| !self.machines.is_given_up(*node, name));
-        kept.filter_map(|(node, name)| self.machines.volume(node, &name))
+        let copies =
+            copies.filter_map(|(node, name)| self.machines.volume(node, &name).zip(self.machines.state(node, &name)));
+        copies.filter(|(_, state)| !matches!(state, CopyState::GivenUp { .. }))
     }
 
     /// What the volume of a slot is, if it is shared. The copy that the slot has used decides, or else the copy that any slot has used last.
     /// Without such a copy, all copies with data have to agree.
-    pub(crate) fn original(&self, source: &str, slot: u32) -> Option<Original> {
+    pub(crate) fn original(&self, source: &str, slot: u32) -> Option<Backing> {
         let is_declared = self.spec.has_shared_volumes();
-        if !is_declared && self.copies(source, slot).all(|volume| volume.export == 0) {
+        if !is_declared && self.copies(source, slot).all(|(volume, _)| volume.backing().export().is_none()) {
             return None;
         }
         let own = self.volumes.last(self.machines, source, slot).filter(|last| last.fate == Fate::Kept);
         let own = own.and_then(|last| self.machines.volume(last.node, &last.name));
-        let used = || self.copies(source, slot).filter(|volume| volume.used() > 0).max_by_key(|volume| volume.used());
-        let found = own.or_else(used).map(Original::of).or_else(|| {
-            let counts = |volume: &&Volume| volume.setup != 0 || !volume.is_blank && !volume.is_empty;
-            let mut all: BTreeSet<_> = self.copies(source, slot).filter(counts).map(Original::of).collect();
+        let used = || {
+            self.copies(source, slot)
+                .map(|(volume, _)| volume)
+                .filter(|volume| volume.used().is_some())
+                .max_by_key(|volume| volume.used())
+        };
+        let found = own.or_else(used).map(Volume::backing).or_else(|| {
+            let with_data = |(volume, state): (&Volume, CopyState<'_>)| match (volume.backing(), state) {
+                (Backing::Plain, CopyState::Blank { .. } | CopyState::Kept { disk: OnDisk::Empty, .. }) => None,
+                (backing, _) => Some(backing),
+            };
+            let mut all: BTreeSet<_> = self.copies(source, slot).filter_map(with_data).collect();
             all.pop_first().filter(|_| all.is_empty())
         });
-        found.filter(|found| is_declared || found.export != 0)
+        found.filter(|found| is_declared || found.export().is_some())
     }
 
     /// The nodes that reach the volumes of all slots for a mount. None: the volume is not shared.
@@ -86,7 +88,7 @@ impl<'a> Sharing<'a> {
         let originals: Vec<_> = all.map(|(slot, original)| Some((slot, original?))).collect::<Option<_>>()?;
         let reaches = |(node, machine): &(NodeId, &Machine)| {
             let name = |slot| self.volumes.name(source, slot, *node, machine);
-            originals.iter().all(|(slot, original)| original.is_reached(machine, &name(*slot), mount))
+            originals.iter().all(|(slot, original)| is_reached(*original, machine, &name(*slot), mount))
         };
         Some(self.machines.iter().filter(reaches).map(|(node, _)| node).collect())
     }

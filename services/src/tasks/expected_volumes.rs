@@ -14,16 +14,16 @@ pub(crate) struct Expected {
     /// Otherwise the task creates it.
     pub(crate) exists: bool,
     pub(crate) folder: Mark,
-    /// 0: it has none.
-    pub(crate) export: u64,
+    pub(crate) export: Option<u64>,
 }
 
 /// # Errors
 /// The engine does not have one of these volumes, or has another volume of that name.
 pub(crate) async fn check_volumes(engine: &dyn Engine, volumes: impl Iterator<Item = &Expected>) -> Result<()> {
     for Expected { name, folder, export, .. } in volumes {
-        let is_it =
-            |found: Found| found.folder.is_none_or(|mark| mark == *folder) && [0, found.export].contains(export);
+        let is_it = |found: Found| {
+            found.folder.is_none_or(|mark| mark == *folder) && export.is_none_or(|export| export == found.export)
+        };
         if !engine.find_volume(name).await?.is_some_and(is_it) {
             engine.happened().volumes.notify_one();
             return Err(anyhow!("the Docker Engine no longer has the same volume {name}").context(Interrupted));

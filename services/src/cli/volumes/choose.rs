@@ -17,6 +17,7 @@ use crate::model::volumes::known::{Presence, register_name};
 use crate::model::volumes::lines::{Fate, Record};
 use crate::model::volumes::machine::{Use, Volume};
 use crate::model::volumes::seal::Slot;
+use crate::model::volumes::state::OnDisk;
 use crate::planner::homes::Volumes;
 use crate::planner::service::{Version, slots, volumes};
 
@@ -39,8 +40,9 @@ impl<'a> Chosen<'a> {
         let (machines, mut nodes) = (&tables.volumes.machines, BTreeSet::new());
         for name in names {
             let node = find(machines, reference, name)?;
-            // A copy that is missing may have been planned on another disk.
-            let is_there = |volume: &Volume| volume.missing.map_or(!volume.is_planned, |missing| missing.has_namesake);
+            let is_there = |volume: &Volume| {
+                !matches!(volume.on_disk(), OnDisk::Planned | OnDisk::Missing { has_namesake: false, .. })
+            };
             ensure!(
                 machines.volume(node, name).is_some_and(is_there),
                 "the Docker Engine of {reference} has no volume {name} at present: mount its disk, or create the volume there"

@@ -20,6 +20,7 @@ use crate::model::problem::{Problem, printable};
 use crate::model::volumes::known::{Choice, Machines, Presence};
 use crate::model::volumes::machine::{Use, Volume};
 use crate::model::volumes::seal::Slot;
+use crate::model::volumes::state::{CopyState, OnDisk};
 use crate::planner::advice::{Advice, last_change};
 use crate::planner::homes::Home;
 use crate::planner::plan::homes;
@@ -37,13 +38,13 @@ const SLOTS_MAX: usize = 256;
 fn counts_as(machines: &Machines, node: NodeId, name: &str, volume: &Volume) -> &'static str {
     let last = |used: &Use| machines.last((&used.service, used.slot), |_, _| name.to_owned());
     let is_last = |node| machines.uses(node, name).filter_map(last).any(|last| last.node == node);
-    match volume {
-        _ if machines.is_given_up(node, name) && !volume.is_blank => "given up",
-        Volume { missing: Some(_), .. } => "missing",
+    match machines.classify(node, name, volume) {
+        CopyState::GivenUp { was_blank: false, .. } => "given up",
+        _ if volume.on_disk().is_missing() => "missing",
         _ if machines.awaits_decision(node, name) => "sealed",
-        Volume { export: 1.., .. } => "shared",
+        _ if volume.backing().export().is_some() => "shared",
         _ if is_last(node) => "home",
-        Volume { is_blank: true, .. } => "read or cache",
+        state if state.is_blank() => "read or cache",
         _ if machines.iter().any(|(other, _)| is_last(other)) => "other copy",
         _ => "home",
     }
@@ -62,7 +63,11 @@ pub(crate) fn table(tables: &Tables) -> Vec<Vec<String>> {
         for (name, volume) in &machine.volumes {
             let slots: BTreeSet<_> = machines.uses(node, name).map(|one| (&one.service, one.slot)).collect();
             let slots: Vec<_> = slots.into_iter().map(|(service, slot)| format!("{service}.{slot}")).collect();
-            let changed = if volume.is_empty { "empty".to_owned() } else { last_change(volume).unwrap_or_default() };
+            let changed = if volume.on_disk() == OnDisk::Empty {
+                "empty".to_owned()
+            } else {
+                last_change(volume).unwrap_or_default()
+            };
             let state = counts_as(machines, node, name, volume);
             let row = [name.as_str(), &machines.name(node), presence, state, &slots.join(", "), &changed];
             rows.insert(row.map(|cell| printable(cell, CELL_CHARS_MAX)).to_vec());

@@ -123,11 +123,6 @@ impl Machines {
         self.get(node)?.volumes.get(name)
     }
 
-    /// A volume of a machine, if it may have data that counts.
-    pub(crate) fn home(&self, node: NodeId, name: &str) -> Option<&Volume> {
-        self.volume(node, name).filter(|volume| !volume.is_blank && !self.is_given_up(node, name))
-    }
-
     /// The stamp for something that happens now to a volume.
     pub(crate) fn next_stamp(&self, name: &str, now_ms: u64) -> u64 {
         let removed = self.iter().filter_map(|(_, machine)| machine.removed.get(name)).flatten();

@@ -42,6 +42,11 @@ pub(crate) struct Use {
 }
 
 impl Use {
+    /// When the agent saw the end of the task, by its clock.
+    pub(crate) fn ended_ms(&self) -> Option<u64> {
+        (self.ended > 0).then_some(self.ended)
+    }
+
     pub(crate) fn is_of(&self, service: &str, slot: u32) -> bool {
         self.slot == slot && self.service == service
     }
@@ -58,6 +63,7 @@ pub(crate) struct Missing {
     pub(crate) has_namesake: bool,
 }
 
+/// The stored form of a copy. [`state`](super::state) says what it means.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Volume {
@@ -68,43 +74,48 @@ pub(crate) struct Volume {
     pub(crate) uses: Vec<Use>,
     /// The engine has created it for a task that only reads it, or keeps a cache there. It is no home.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) is_blank: bool,
+    pub(super) is_blank: bool,
     /// A task is about to create it.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) is_planned: bool,
+    pub(super) is_planned: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) missing: Option<Missing>,
+    pub(super) missing: Option<Missing>,
     /// Its agent has seen no file in it. Otherwise it may have data.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) is_empty: bool,
+    pub(super) is_empty: bool,
     /// See [`Listed::changed`]; 0: it is unknown.
     #[serde(skip_serializing_if = "is_zero")]
-    pub(crate) changed: u64,
+    pub(super) changed: u64,
     /// See [`Listed::setup`].
     #[serde(skip_serializing_if = "is_zero")]
-    pub(crate) setup: u64,
+    pub(super) setup: u64,
     /// See [`Listed::export`]. It stays while the export is not mounted.
     #[serde(skip_serializing_if = "is_zero")]
-    pub(crate) export: u64,
+    pub(super) export: u64,
     /// Its `device` leads to a folder of the machine at present, and not to its export.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) is_unmounted: bool,
+    pub(super) is_unmounted: bool,
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) is_of_plugin: bool,
+    pub(super) is_of_plugin: bool,
     /// See [`Machines::seal`](super::known::Machines::seal).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) seal: Option<Seal>,
+    pub(super) seal: Option<Seal>,
 }
 
 impl Volume {
-    /// The stamp of the last use by a slot; 0: there was none.
-    pub(crate) fn used_by(&self, service: &str, slot: u32) -> u64 {
-        self.uses.iter().find(|one| one.is_of(service, slot)).map_or(0, |one| one.stamp)
+    /// The stamp of the last use by a slot.
+    pub(crate) fn used_by(&self, service: &str, slot: u32) -> Option<u64> {
+        self.uses.iter().find(|used| used.is_of(service, slot)).map(|used| used.stamp)
     }
 
-    /// The stamp of the last use by any slot; 0: there was none.
-    pub(crate) fn used(&self) -> u64 {
-        self.uses.iter().map(|one| one.stamp).max().unwrap_or(0)
+    /// The stamp of the last use by any slot.
+    pub(crate) fn used(&self) -> Option<u64> {
+        self.uses.iter().map(|used| used.stamp).max()
+    }
+
+    /// The last change of a file, if its agent has looked.
+    pub(crate) fn changed_ms(&self) -> Option<u64> {
+        (self.changed > 0).then_some(self.changed)
     }
 
     /// Whether it remembers no further slot without forgetting another slot.
@@ -283,13 +294,6 @@ impl Machine {
         }
     }
 
-    /// A task is about to create a volume that other machines have with this [setup](Listed::setup) and [export](Listed::export).
-    pub(crate) fn expect(&mut self, name: &str, setup: u64, export: u64) {
-        if let Some(volume) = self.volumes.get_mut(name).filter(|volume| volume.is_planned) {
-            (volume.setup, volume.export) = (setup, export);
-        }
-    }
-
     /// The other nodes know that a slot is new on these volumes. Its task may write now.
     pub(crate) fn confirm(&mut self, names: &[String], service: &str, slot: u32) {
         for name in names {
@@ -335,6 +339,21 @@ impl Machine {
         let has_any = !homes.is_empty();
         self.volumes.append(&mut homes);
         has_any
+    }
+
+    /// The stored seals, by volume. Their moves may be decided by now.
+    pub(crate) fn seals(&self) -> impl Iterator<Item = (&String, &Seal)> {
+        self.volumes.iter().filter_map(|(name, volume)| Some((name, volume.seal.as_ref()?)))
+    }
+
+    pub(crate) fn set_seal(&mut self, name: &str, seal: Seal) {
+        if let Some(volume) = self.volumes.get_mut(name) {
+            volume.seal = Some(seal);
+        }
+    }
+
+    pub(crate) fn remove_seals(&mut self, is_decided: impl Fn(&str, &Seal) -> bool) {
+        self.volumes.iter_mut().for_each(|(name, volume)| _ = volume.seal.take_if(|seal| is_decided(name, seal)));
     }
 
     /// The node of this machine has a new id.

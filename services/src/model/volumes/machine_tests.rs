@@ -47,9 +47,9 @@ fn only_a_new_slot_takes_a_volume_over_from_slots_that_are_gone() {
     for (stamp, usage) in [(1, slot(2, None)), (2, slot(3, None)), (3, slot(2, None))] {
         machine.mount("data", usage, stamp);
     }
-    assert_eq!([1, 2, 3].map(|slot| machine.volumes["data"].used_by("db", slot)), [0, 3, 2]);
+    assert_eq!([1, 2, 3].map(|slot| machine.volumes["data"].used_by("db", slot)), [None, Some(3), Some(2)]);
     machine.mount("data", slot(1, Some(2)), 4);
-    assert_eq!([1, 2, 3].map(|slot| machine.volumes["data"].used_by("db", slot)), [4, 3, 0]);
+    assert_eq!([1, 2, 3].map(|slot| machine.volumes["data"].used_by("db", slot)), [Some(4), Some(3), None]);
     (0..1_000).for_each(|n| machine.mount("data", slot(n, None), 5));
     assert_eq!(machine.volumes["data"].uses.len(), USES_MAX);
 }

@@ -6,6 +6,7 @@
 //! | [`machine`] | the volumes of one machine, and which slots have used them |
 //! | [`announcement`] | what an agent tells the others, as endpoints |
 //! | [`known`] | all machines, from announcements and from memory; what operators have given up or chosen |
+//! | [`state`] | what a copy counts as |
 //! | [`lines`] | which copy a slot has used last |
 //! | [`seal`], [`orders`] | a copy whose move waits for its decision; what the command tells the agents of a move |
 //!
@@ -19,3 +20,4 @@ pub(crate) mod lines;
 pub(crate) mod machine;
 pub(crate) mod orders;
 pub(crate) mod seal;
+pub(crate) mod state;

@@ -31,11 +31,6 @@ impl Machines {
         seal.slots.iter().find(|slot| !is_decided(slot)).filter(|_| !self.is_given_up(node, name))
     }
 
-    /// The seal of a copy, while it is in force.
-    pub(crate) fn seal(&self, node: NodeId, name: &str) -> Option<&Seal> {
-        self.volume(node, name)?.seal.as_ref().filter(|seal| self.undecided(node, name, seal).is_some())
-    }
-
     /// Whether a copy is the source or the target of a move that waits for its decision.
     pub(crate) fn awaits_decision(&self, node: NodeId, name: &str) -> bool {
         let concerns = |other: NodeId| {

@@ -9,6 +9,7 @@ use gossipd::record::NodeId;
 
 use super::{Cause, Home, Nodes, Search};
 use crate::model::task::{ServiceRef, State};
+use crate::model::volumes::state::CopyState;
 use crate::planner::plan::Task;
 
 /// What a machine has for one slot.
@@ -18,9 +19,9 @@ struct Offer {
     /// The name of each volume of the slot, and whether the machine has a copy.
     volumes: Vec<(String, bool)>,
     has_blank: bool,
-    /// The stamp of the last use by this slot, and by any; 0: there was none.
-    own_use: u64,
-    any_use: u64,
+    /// The stamp of the last use by this slot, and by any.
+    own_use: Option<u64>,
+    any_use: Option<u64>,
     /// A live task of the slot is there.
     has_task: bool,
 }
@@ -41,7 +42,7 @@ impl Search<'_> {
         // The slots that have each copy.
         let mut taken = BTreeMap::<(NodeId, &str), BTreeSet<u32>>::new();
         for (slot, offers) in &offers {
-            let own = offers.iter().filter(|offer| offer.own_use > 0).max_by_key(|offer| offer.own_use);
+            let own = offers.iter().filter(|offer| offer.own_use.is_some()).max_by_key(|offer| offer.own_use);
             for offer in offers.iter().filter(|offer| offer.has_task).chain(own) {
                 offer
                     .volumes
@@ -72,18 +73,19 @@ impl Search<'_> {
         let offer = |node: NodeId| {
             let is_of_slot = |task: &Task| task.service == *id && task.slot == slot;
             let has_task = self.tasks_on(node).any(is_of_slot);
-            let mut offer = Offer { node, volumes: Vec::new(), has_blank: false, own_use: 0, any_use: 0, has_task };
+            let mut offer =
+                Offer { node, volumes: Vec::new(), has_blank: false, own_use: None, any_use: None, has_task };
             for name in sources.iter().map(|source| self.name(source, slot, node)) {
                 let volume = machines.home(node, &name);
                 let writes = |task: &&Task| {
                     task.data.volumes.contains(&name) && (task.state != State::Claimed || task.service != *id)
                 };
                 let writers: Vec<_> = self.tasks_on(node).filter(writes).collect();
-                let used = volume.map_or(0, |volume| volume.used_by(service, slot));
+                let used = volume.and_then(|volume| volume.used_by(service, slot));
                 offer.own_use =
-                    offer.own_use.max(if writers.iter().any(|task| is_of_slot(task)) { u64::MAX } else { used });
-                offer.any_use = offer.any_use.max(volume.map_or(0, |volume| volume.used()));
-                offer.has_blank |= machines.volume(node, &name).is_some_and(|volume| volume.is_blank);
+                    offer.own_use.max(if writers.iter().any(|task| is_of_slot(task)) { Some(u64::MAX) } else { used });
+                offer.any_use = offer.any_use.max(volume.and_then(|volume| volume.used()));
+                offer.has_blank |= machines.state(node, &name).is_some_and(CopyState::is_blank);
                 offer.volumes.push((name, volume.is_some() || !writers.is_empty()));
             }
             (offer.has_task || offer.has_blank || offer.copies().next().is_some()).then_some(offer)

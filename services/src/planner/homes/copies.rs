@@ -8,6 +8,7 @@ use super::{Place, Search, Slots, User};
 use crate::model::task::State;
 use crate::model::volumes::lines::Fate;
 use crate::model::volumes::machine::{Machine, Volume};
+use crate::model::volumes::state::{CopyState, OnDisk};
 use crate::planner::plan::Task;
 
 /// A slot that keeps its data in a copy, or is about to.
@@ -25,9 +26,8 @@ pub(super) struct Copy<'a> {
     pub(super) name: String,
     /// None: a task is about to create it.
     pub(super) volume: Option<&'a Volume>,
-    pub(super) is_given_up: bool,
-    /// Its agent runs, and sees no file in it.
-    pub(super) is_empty: bool,
+    /// A copy is empty only while its agent runs.
+    pub(super) state: CopyState<'a>,
     /// The slots of other services that have it. For a job, also its own slots: they share their copies one after the other.
     pub(super) holders: Vec<Holder<'a>>,
 }
@@ -37,8 +37,9 @@ impl Copy<'_> {
         (self.node, self.name.clone())
     }
 
-    pub(super) fn is_blank(&self) -> bool {
-        self.volume.is_some_and(|volume| volume.is_blank)
+    /// Whether it may have the data of a slot.
+    pub(super) fn may_have_data(&self) -> bool {
+        matches!(self.state, CopyState::Kept { disk, .. } if disk != OnDisk::Empty)
     }
 
     pub(super) const fn is_held(&self) -> bool {
@@ -50,15 +51,15 @@ impl Copy<'_> {
         self.holders.iter().find(|holder| holder.claim.is_none()).map(|holder| holder.service)
     }
 
-    /// Whether a task must not create its volume on this node: it would find data that was given up, or hide a copy that is missing.
-    pub(super) fn is_in_the_way(&self) -> bool {
-        let is_missing = self.volume.is_some_and(|volume| volume.missing.is_some() && !volume.is_blank);
-        if self.is_given_up { self.has_files() } else { is_missing }
-    }
-
-    /// Whether a task that starts on its node would find files there.
-    pub(super) fn has_files(&self) -> bool {
-        !self.is_empty && self.volume.is_none_or(Volume::is_listed)
+    /// Whether a task that starts empty must avoid its node.
+    pub(super) const fn is_in_the_way(&self) -> bool {
+        match self.state {
+            // Rule 2, "no copy is left": the task would serve the data that an operator has given up.
+            CopyState::GivenUp { disk, .. } => disk.shows_files(),
+            // The same rule: the new volume would vanish, with its rows, when the disk of the missing copy is mounted.
+            CopyState::Kept { disk, .. } => disk.is_missing(),
+            CopyState::Blank { .. } => false,
+        }
     }
 }
 
@@ -81,18 +82,23 @@ impl<'a> Search<'a> {
         let (name_on, unknown) = (self.volumes.names(source, slot), Machine::default());
         let copy = |node: NodeId| {
             let name = name_on(node, self.machines().get(node).unwrap_or(&unknown));
-            let (volume, is_given_up) = (self.machines().volume(node, &name), self.machines().is_given_up(node, &name));
+            let volume = self.machines().volume(node, &name);
+            let mut state = match volume {
+                Some(volume) => self.machines().classify(node, &name, volume),
+                None if !self.tasks.contains_key(&node) || self.machines().is_given_up(node, &name) => return None,
+                // The record of a task can arrive before the announcement of its volume.
+                None => CopyState::Kept { disk: OnDisk::Planned, seal: None },
+            };
+            // Rule 2: an operator may have filled the volume since its agent has last looked.
             let is_watched = self.view.is_up(node) && self.view.nodes.get(&node).is_some_and(|node| node.is_worker);
-            let is_empty = is_watched && volume.is_some_and(|volume| volume.is_empty);
-            let holders = if is_given_up { Vec::new() } else { self.holders(node, &name) };
-            (volume.is_some() || !holders.is_empty()).then_some(Copy {
-                node,
-                name,
-                volume,
-                is_given_up,
-                is_empty,
-                holders,
-            })
+            let (CopyState::Kept { disk, .. } | CopyState::Blank { disk } | CopyState::GivenUp { disk, .. }) =
+                &mut state;
+            if *disk == OnDisk::Empty && !is_watched {
+                *disk = OnDisk::Data;
+            }
+            let holders =
+                if matches!(state, CopyState::GivenUp { .. }) { Vec::new() } else { self.holders(node, &name) };
+            (volume.is_some() || !holders.is_empty()).then_some(Copy { node, name, volume, state, holders })
         };
         nodes.into_iter().filter_map(copy).collect()
     }
@@ -116,7 +122,8 @@ impl<'a> Search<'a> {
             let holds = user.slots.all().contains(&used.slot) && own(user, used.slot) == Some(node);
             holds.then_some(Holder { service: &used.service, slot: used.slot, claim: None })
         });
-        let is_written = machines.volume(node, name).is_some_and(|volume| !volume.is_blank);
+        // Global services record no uses.
+        let is_written = machines.home(node, name).is_some();
         let global = self.others().filter(|user| user.slots == Slots::Global && user.eligible.contains(&node));
         let global = global.filter(|user| is_written && source(user, 0).is_some());
         let global = global.map(|user| Holder { service: &user.volumes.service.name, slot: 0, claim: None });

@@ -149,7 +149,7 @@ pub(crate) enum Cause {
     Gone,
     /// Its agent or its Docker Engine does not answer.
     Silent,
-    /// The copy is [missing](crate::model::volumes::machine::Volume::missing).
+    /// The copy is [missing](crate::model::volumes::state::OnDisk::Missing).
     Missing,
     Drained,
     Paused,
@@ -289,7 +289,7 @@ impl<'a> Search<'a> {
 
     /// Why the node of these copies takes no task.
     fn obstacle(&self, node: NodeId, names: &[String]) -> Option<Cause> {
-        let is_missing = |name: &String| self.machines().home(node, name).is_some_and(|one| one.missing.is_some());
+        let is_missing = |name: &String| self.machines().home(node, name).is_some_and(|one| one.on_disk().is_missing());
         Some(match self.view.nodes.get(&node) {
             None => Cause::Gone,
             Some(node) if node.down_since_ms.is_some() => Cause::Down,

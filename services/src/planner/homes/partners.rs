@@ -44,9 +44,10 @@ impl<'a> Search<'a> {
         };
         let claims = copies.iter().flat_map(|copy| copy.holders.iter().filter_map(|one| Some((one.claim?, copy.node))));
         let suits_all = |node: &NodeId| partners.iter().all(|user| user.eligible.contains(node));
+        // The most certain place first: a home of a partner, data that a partner will take, the claim that wins, the constraints.
         let choices: [BTreeSet<_>; 4] = [
             with(|copy| copy.writer().is_some()),
-            with(|copy| copy.volume.is_some() && !copy.is_given_up && !copy.is_blank() && !copy.is_empty),
+            with(|copy| copy.volume.is_some() && copy.may_have_data()),
             claims.min().map(|(_, node)| node).into_iter().collect(),
             nodes.iter().copied().filter(suits_all).collect(),
         ];

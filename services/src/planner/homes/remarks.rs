@@ -7,6 +7,7 @@ use gossipd::record::NodeId;
 use super::writers::Past;
 use super::{Place, Search};
 use crate::model::volumes::lines::Fate;
+use crate::model::volumes::state::{CopyState, OnDisk};
 use crate::planner::plan::Task;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,9 +51,14 @@ impl Search<'_> {
         let mut named: BTreeSet<_> = own.iter().map(|(_, place)| place.clone()).collect();
         let (mut names, mut remarks) = (BTreeSet::new(), Vec::new());
         for (slot, (home, _)) in own.iter().filter(|(_, (_, name))| names.insert(name)) {
-            for copy in self.copies(source, *slot).into_iter().filter(|copy| !copy.is_held() && !copy.is_given_up) {
-                let has_data =
-                    copy.volume.is_some_and(|volume| !volume.is_blank && !volume.is_empty && !volume.is_planned);
+            for copy in self.copies(source, *slot).into_iter().filter(|copy| !copy.is_held()) {
+                // The announced state counts here: a node that goes down with an empty volume deserves no finding.
+                let has_data = match self.machines().state(copy.node, &copy.name) {
+                    Some(CopyState::Kept { disk, .. }) => {
+                        matches!(disk, OnDisk::Data | OnDisk::Unmounted | OnDisk::Missing { was_planned: false, .. })
+                    }
+                    _ => false,
+                };
                 // `forget` refuses a volume that a cache or an ending task writes.
                 let is_written = self.tasks_on(copy.node).any(|task| task.data.volumes.contains(&copy.name));
                 if has_data && !is_written && named.insert(copy.place()) {
@@ -71,7 +77,7 @@ impl Search<'_> {
             let is_known = self
                 .machines()
                 .volume(task.node, &name)
-                .is_some_and(|volume| volume.used_by(&last.used.service, task.slot) > 0);
+                .is_some_and(|volume| volume.used_by(&last.used.service, task.slot).is_some());
             (last.fate != Fate::Kept && is_known && task.data.volumes.contains(&name)).then_some((task.node, name))
         })
     }
@@ -80,9 +86,9 @@ impl Search<'_> {
     pub(crate) fn kept_apart(&self, slot: u32) -> Vec<(Place, String)> {
         let apart = |source: &String| {
             let copies = self.copies(source, slot);
-            let mut with_data = copies
-                .iter()
-                .filter(|copy| copy.is_held() || copy.has_files() && !copy.is_blank() && !copy.is_given_up);
+            let mut with_data = copies.iter().filter(|copy| {
+                copy.is_held() || matches!(copy.state, CopyState::Kept { disk, .. } if disk.shows_files())
+            });
             let is_apart = with_data.all(|copy| copy.is_held() && !self.meets(copy.node));
             copies
                 .iter()

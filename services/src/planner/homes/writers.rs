@@ -11,6 +11,7 @@ use super::{Cause, Nodes, Place, Search, Wait};
 use crate::model::mutants::Mutant;
 use crate::model::volumes::lines::{Fate, Record};
 use crate::model::volumes::machine::Use;
+use crate::model::volumes::state::{CopyState, OnDisk};
 
 /// What is known of the data that a slot has in one volume.
 #[derive(Debug, Clone)]
@@ -54,12 +55,11 @@ fn any_of(mut copies: Vec<&Copy<'_>>) -> Need {
 
 /// An empty volume that an operator has made attracts a task more than a volume that readers have made.
 fn attracting(copies: &[Copy<'_>]) -> BTreeSet<NodeId> {
-    let nodes = |is_meant: fn(&Copy<'_>) -> bool| -> BTreeSet<_> {
-        copies.iter().filter(|copy| !copy.is_given_up && is_meant(copy)).map(|copy| copy.node).collect()
+    let nodes = |is_meant: fn(CopyState<'_>) -> bool| -> BTreeSet<_> {
+        copies.iter().filter(|copy| is_meant(copy.state)).map(|copy| copy.node).collect()
     };
-    Some(nodes(|copy| copy.is_empty && !copy.is_blank()))
-        .filter(|made| !made.is_empty())
-        .unwrap_or_else(|| nodes(|copy| copy.is_blank()))
+    let made = nodes(|state| matches!(state, CopyState::Kept { disk: OnDisk::Empty, .. }));
+    if made.is_empty() { nodes(|state| matches!(state, CopyState::Blank { .. })) } else { made }
 }
 
 impl<'a> Search<'a> {
@@ -109,7 +109,7 @@ impl<'a> Search<'a> {
         let mut copies = self.copies(ledger.source, slot);
         let excluded = copies.iter().filter(|copy| copy.is_in_the_way()).map(|copy| copy.node).collect();
         copies.retain(|copy| !ledger.taken.contains_key(&copy.place()));
-        let counts = |copy: &&Copy<'_>| copy.is_held() || !copy.is_given_up && !copy.is_blank() && !copy.is_empty;
+        let counts = |copy: &&Copy<'_>| copy.is_held() || copy.may_have_data();
         let (near, far): (Vec<_>, Vec<_>) = copies.iter().filter(counts).partition(|copy| self.meets(copy.node));
         let (held, unheld): (Vec<_>, Vec<_>) = near.into_iter().partition(|copy| copy.is_held());
         if !held.is_empty() {
@@ -161,11 +161,17 @@ impl<'a> Search<'a> {
             let places = followed.iter().map(|copy| copy.place()).collect();
             return if followed.iter().all(is_chosen) { Need::Waits(Wait::Unclear(places)) } else { any_of(followed) };
         }
-        let is_left = |copy: &&Copy<'_>| match copy.is_given_up {
-            true => copy.node != lost.node && copy.has_files() && self.view.nodes.contains_key(&copy.node),
-            false => !copy.is_empty && (!copy.is_blank() || has_changed_since(copy, lost)),
+        let is_left = |copy: &&Copy<'_>| match copy.state {
+            CopyState::GivenUp { disk, .. } => {
+                copy.node != lost.node
+                    && disk.shows_files()
+                    && self.view.nodes.contains_key(&copy.node)
+                    && self.meets(copy.node)
+            }
+            CopyState::Blank { disk } => disk != OnDisk::Empty && has_changed_since(copy, lost),
+            CopyState::Kept { disk, .. } => disk != OnDisk::Empty,
         };
-        let left = free.iter().copied().filter(is_left).filter(|copy| self.meets(copy.node) || !copy.is_given_up);
+        let left = free.iter().copied().filter(is_left);
         let left: Vec<_> = left.collect();
         let near: Vec<_> = left.iter().filter(|copy| self.meets(copy.node)).collect();
         let mut others = self.namesakes(ledger, slot);
@@ -195,7 +201,7 @@ impl<'a> Search<'a> {
     fn is_partner(&self, holder: &Holder<'_>, lost: &Record<'_>) -> bool {
         let is_newer = || match self.machines().line((holder.service, holder.slot), u64::MAX) {
             u64::MAX => true,
-            line => lost.used.ended > 0 && line > lost.used.ended,
+            line => lost.used.ended_ms().is_some_and(|ended| line > ended),
         };
         self.has_shared(lost, holder.service, holder.slot) || holder.service != self.volumes.service.name && is_newer()
     }
@@ -235,7 +241,7 @@ impl<'a> Search<'a> {
 /// changed since the last task on its own machine.
 fn has_changed_since(copy: &Copy<'_>, lost: &Record<'_>) -> bool {
     copy.volume.is_some_and(|volume| {
-        let mut ends = volume.uses.iter().chain([lost.used]).map(|used| used.ended);
-        volume.missing.is_none() && ends.all(|ended| ended > 0 && volume.changed > ended)
+        let mut ends = volume.uses.iter().chain([lost.used]).map(Use::ended_ms);
+        !volume.on_disk().is_missing() && ends.all(|ended| ended.is_some() && volume.changed_ms() > ended)
     })
 }

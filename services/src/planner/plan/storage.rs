@@ -114,8 +114,9 @@ impl Planner<'_> {
         volumes.written.iter().any(|source| {
             let name = volumes.name(source, task.slot, task.node, machine);
             // The agent of a task that an earlier version has started may not have recorded its use yet.
-            let is_recorded =
-                machines.volume(task.node, &name).is_some_and(|one| one.used_by(&volumes.service.name, task.slot) > 0);
+            let is_recorded = machines
+                .volume(task.node, &name)
+                .is_some_and(|one| one.used_by(&volumes.service.name, task.slot).is_some());
             let last = || volumes.last(machines, source, task.slot);
             task.data.volumes.contains(&name)
                 && is_recorded

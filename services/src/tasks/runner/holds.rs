@@ -51,7 +51,7 @@ impl Runner {
         if !self.volumes.is_published() || !self.volumes.is_heard(&tables, me) || !self.containers.are_known() {
             return;
         }
-        let has_seals = machines.get(me).is_some_and(|own| own.volumes.values().any(|one| one.seal.is_some()));
+        let has_seals = machines.get(me).is_some_and(|own| own.seals().next().is_some());
         let may_be_closed = !open.is_empty() || has_seals;
         for id in self.own.idle(|own| own.record.is_held || may_be_closed && own.record.state == State::Running) {
             let Some(task) = self.own.get(&id) else { continue };

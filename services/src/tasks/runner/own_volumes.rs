@@ -187,11 +187,10 @@ impl OwnVolumes {
 
     /// Seals a volume. Returns whether the file has the seal: the next pass stores it.
     pub(super) fn seal(&mut self, name: &str, seal: Seal) -> bool {
-        let stored = self.stored.as_ref().and_then(|memory| memory.machines.get(&memory.node)?.volumes.get(name));
-        let is_stored = stored.is_some_and(|volume| volume.seal.as_ref() == Some(&seal));
-        if let Some(volume) = self.machine.volumes.get_mut(name) {
-            volume.seal = Some(seal);
-        }
+        let stored = self.stored.as_ref().and_then(|memory| memory.machines.get(&memory.node));
+        let is_stored =
+            stored.into_iter().flat_map(Machine::seals).any(|(volume, stored)| volume == name && *stored == seal);
+        self.machine.set_seal(name, seal);
         is_stored
     }
 
@@ -237,9 +236,7 @@ impl OwnVolumes {
         if (Recorder { machine: &mut self.machine, own, tables, me }).note_all() {
             self.survey.set_old();
         }
-        for (name, volume) in &mut self.machine.volumes {
-            volume.seal.take_if(|seal| tables.volumes.machines.undecided(me, name, seal).is_none());
-        }
+        self.machine.remove_seals(|name, seal| tables.volumes.machines.undecided(me, name, seal).is_none());
         if let Some(member) = tables.members.get(me) {
             self.machine.hostname = member.hostname.clone().unwrap_or_default();
             let platform = member.platform.clone().map(|platform| (platform.os, platform.arch));

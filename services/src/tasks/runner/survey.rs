@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use crate::cluster::Tables;
 use crate::model::volumes::inventory::Questions;
 use crate::model::volumes::machine::Machine;
+use crate::model::volumes::state::{Backing, OnDisk};
 
 /// Interval of lists and walks while the engine tells of no change.
 const CALM_INTERVAL: Duration = Duration::from_secs(60);
@@ -53,11 +54,13 @@ impl Survey {
             at.elapsed() >= if self.is_walk_old || *before != questions { RETRY } else { CALM_INTERVAL }
         });
         let is_watched = !questions.devices.is_empty()
-            || machine.volumes.iter().any(|(name, volume)| {
-                let is_near = volume.missing.is_some_and(|missing| missing.folder == machine.folder);
-                is_near
-                    || volume.is_unmounted
-                    || volume.is_empty && !volume.is_blank && questions.changes.contains(name)
+            || machine.volumes.iter().any(|(name, volume)| match volume.on_disk() {
+                OnDisk::Missing { folder, .. } => folder == machine.folder,
+                OnDisk::Unmounted => true,
+                OnDisk::Empty => {
+                    questions.changes.contains(name) && !tables.volumes.machines.classify(me, name, volume).is_blank()
+                }
+                OnDisk::Data | OnDisk::Planned => false,
             });
         let is_due = !is_complete || is_watched && answered.elapsed() >= WATCH_INTERVAL;
         if !self.is_list_old && !walks && !is_due {
@@ -78,8 +81,10 @@ fn questions(tables: &Tables, me: NodeId, machine: &Machine) -> Questions {
         machine.removed.contains_key(name)
             || others().any(|one| one.volumes.contains_key(name) || one.removed.contains_key(name))
     };
-    let idle = machine.volumes.iter().filter(|(_, volume)| volume.uses.iter().all(|one| one.ended > 0));
-    let changes = idle.filter(|(name, volume)| volume.setup == 0 && is_contested(name)).map(|(name, _)| name.clone());
+    let idle = machine.volumes.iter().filter(|(_, volume)| volume.uses.iter().all(|one| one.ended_ms().is_some()));
+    let changes = idle
+        .filter(|(name, volume)| volume.backing() == Backing::Plain && is_contested(name))
+        .map(|(name, _)| name.clone());
     let mounts = tables.services.all().flat_map(|service| &service.spec.mounts);
     Questions { changes: changes.collect(), devices: mounts.filter_map(|mount| mount.device.clone()).collect() }
 }

@@ -12,6 +12,7 @@ use crate::model::service::{Mode, MountKind};
 use crate::model::task::State;
 use crate::model::volumes::known::Choice;
 use crate::model::volumes::machine::{Machine, Usage, Use, Writing};
+use crate::model::volumes::state::OnDisk;
 use crate::planner::service::Version;
 use crate::planner::sharing::Sharing;
 use crate::tasks::expected_volumes::Expected;
@@ -53,11 +54,14 @@ impl Recorder<'_> {
                 }
             };
             self.machine.mount(&name, usage, stamp);
-            if let Some(original) = sharing.as_ref().and_then(|sharing| sharing.original(source, slot)) {
-                self.machine.expect(&name, original.setup, original.export);
+            if let Some(original) = sharing.as_ref().and_then(|sharing| sharing.original(source, slot))
+                && let Some(volume) = self.machine.volumes.get_mut(&name)
+            {
+                volume.expect(original);
             }
-            let volume = self.machine.volumes.get(&name).filter(|volume| volume.missing.is_none());
-            let (exists, export) = volume.map_or((false, 0), |volume| (!volume.is_planned, volume.export));
+            let volume = self.machine.volumes.get(&name).filter(|volume| !volume.on_disk().is_missing());
+            let exists = volume.is_some_and(|volume| volume.on_disk() != OnDisk::Planned);
+            let export = volume.and_then(|volume| volume.backing().export());
             mounting.volumes.push(Expected { name, exists, folder: self.machine.folder, export });
         }
         mounting
@@ -112,7 +116,7 @@ impl Recorder<'_> {
             let is_due = self.machine.volumes.get(name).is_some_and(|volume| {
                 volume.is_listed()
                     && volume.stamp <= used.stamp
-                    && volume.used_by(&used.service, used.slot) < used.stamp
+                    && volume.used_by(&used.service, used.slot) < Some(used.stamp)
             });
             is_due
                 && !self.tables.volumes.machines.is_given_up(self.me, name)
@@ -142,10 +146,12 @@ impl Recorder<'_> {
                 self.machine.confirm(&task.record.data.volumes, service, slot);
             }
             for name in task.record.data.volumes.iter().filter(|name| !machines.is_given_up(me, name)) {
-                let Some(volume) = self.machine.volumes.get(name).filter(|one| one.missing.is_none()) else { continue };
+                let Some(volume) = self.machine.volumes.get(name).filter(|one| !one.on_disk().is_missing()) else {
+                    continue;
+                };
                 let is_unknown = volume.uses.is_empty() && !self.machine.removed.contains_key(name);
                 let stamp = match task.record.state {
-                    State::Running if volume.used_by(service, slot) == 0 && !volume.is_full() => {
+                    State::Running if volume.used_by(service, slot).is_none() && !volume.is_full() => {
                         machines.next_stamp(name, now_unix_ms())
                     }
                     _ if is_unknown && task.record.container.is_some() => task.record.at_ms,

@@ -149,7 +149,7 @@ impl<'a, A: Agents> Move<'a, A> {
             let machines = &tables.volumes.machines;
             seals.iter().all(|(name, seal)| {
                 machines.seal(source.0, name) == Some(seal)
-                    && machines.volume(target.0, name).is_some_and(|one| one.missing.is_none())
+                    && machines.volume(target.0, name).is_some_and(|one| !one.on_disk().is_missing())
             })
         };
         ensure!(

@@ -13,6 +13,7 @@ use crate::model::service::Mode;
 use crate::model::template::reads_node;
 use crate::model::volumes::known::{Machines, Presence, register_name};
 use crate::model::volumes::seal::Slot;
+use crate::model::volumes::state::{Backing, CopyState};
 use crate::planner::plan::{Refusal, Service, refusal_of};
 use crate::planner::service::slots;
 
@@ -102,8 +103,10 @@ impl Plan {
         }
         let with_slots = |name: String| {
             let (slots, volume) = (machines.slots_at_home(from, &name), machines.volume(from, &name)?);
-            let is_read = volume.uses.is_empty() && !volume.is_blank && volume.setup == 0 && volume.missing.is_none();
-            (!slots.is_empty() || is_read && !machines.is_given_up(from, &name)).then_some((name, slots))
+            let is_there =
+                matches!(machines.classify(from, &name, volume), CopyState::Kept { disk, .. } if !disk.is_missing());
+            let is_read = is_there && volume.uses.is_empty() && volume.backing() == Backing::Plain;
+            (!slots.is_empty() || is_read).then_some((name, slots))
         };
         let plan = Self { from, to, volumes: names.into_iter().filter_map(with_slots).collect() };
         if !plan.volumes.is_empty() {
@@ -122,7 +125,10 @@ impl Plan {
             let all = machines
                 .get(self.from)
                 .with_context(|| format!("{} has not told its volumes: does its agent run?", args.from))?;
-            let homes = all.volumes.iter().filter(|(name, volume)| volume.export == 0 && is_home(self.from, name));
+            let homes = all
+                .volumes
+                .iter()
+                .filter(|(name, volume)| volume.backing().export().is_none() && is_home(self.from, name));
             return Ok(homes.map(|(name, _)| name.clone()).collect());
         }
         for name in &args.volumes {
@@ -155,7 +161,7 @@ impl Plan {
     fn check_volume(&self, tables: &Tables, name: &str) -> Result<()> {
         let (machines, [from, to]) =
             (&tables.volumes.machines, [self.from, self.to].map(|node| tables.host_name(node)));
-        let is_missing = |node| machines.home(node, name).is_some_and(|volume| volume.missing.is_some());
+        let is_missing = |node| machines.home(node, name).is_some_and(|volume| volume.on_disk().is_missing());
         for (node, shown) in [(self.from, &from), (self.to, &to)] {
             ensure!(
                 !is_missing(node),
@@ -163,7 +169,7 @@ impl Plan {
             );
         }
         ensure!(
-            machines.volume(self.from, name).is_some_and(|volume| volume.setup == 0),
+            machines.volume(self.from, name).is_some_and(|volume| volume.backing() == Backing::Plain),
             "volume {name} has a driver or options, and only plain volumes move: name the other volumes, and copy its data by hand"
         );
         match machines.seal(self.from, name) {
