@@ -28,6 +28,7 @@ impl<'a> Search<'a> {
         let mut homes = BTreeMap::new();
         for slot in slots.iter().copied() {
             let home = self.choose(&ledgers, slot, slots.first() == Some(&slot)).unwrap_or_else(Home::Waits);
+            // A slot that waits for a copy reserves it, or the next slot would wait for the same copy.
             let node = match &home {
                 Home::Waits(Wait::Home { node, cause, .. }) if *cause != Cause::Excluded => Some(*node),
                 home => home.node(),
@@ -50,6 +51,7 @@ impl<'a> Search<'a> {
 
     fn needs(&self, ledgers: &[Ledger<'a>], slot: u32) -> Result<Needs<'a>, Wait> {
         let mut all: Vec<_> = ledgers.iter().map(|ledger| (ledger.source, self.need(ledger, slot))).collect();
+        // Homes come first, so that the advice brings the other volumes to a home.
         all.sort_by_key(|(_, need)| !matches!(need, Need::Own(_)));
         let mut needs = Needs::default();
         for (source, need) in all {
@@ -65,6 +67,7 @@ impl<'a> Search<'a> {
             };
             if let (Some(node), Some(other)) = (needs.nodes.first().copied(), nodes.first()) {
                 needs.nodes.retain(|node| nodes.contains(node));
+                // Rule 2, "its volumes are on different machines": either engine would create the other volume empty.
                 if needs.nodes.is_empty() {
                     let (volumes, other) = (self.names(&needs.existing, slot, node), self.place(source, slot, *other));
                     return Err(Wait::Apart { node, volumes, other });
@@ -87,11 +90,13 @@ impl<'a> Search<'a> {
         }
         let readings = if needs.has_own && self.volumes.may_read_apart { Vec::new() } else { self.readings(slot) };
         let is_usable = |node: &NodeId| self.runs_on(slot, *node) || (self.takes_task)(*node);
+        // An upgrade moves no reader whose spec is from before rule 3.
         if let Some(node) = self.former_node(slot).filter(is_usable).filter(|_| ledgers.is_empty())
             && !readings.iter().all(|reading| reading.has(node))
         {
             return Ok(Home::Reading([node].into()));
         }
+        // Rule 3: a reader that starts before its writer would read an empty volume on another node.
         if let Some(reading) = readings.iter().find(|reading| reading.copies.is_empty()) {
             return Err(reading.wait(Unread::Unplaced));
         }
@@ -105,6 +110,7 @@ impl<'a> Search<'a> {
         }
         let open = self.view.nodes.keys().copied().filter(|node| is_usable(node) && (self.has_room)(*node, slot));
         let open = self.without_other_data(&needs, open.collect(), slot)?;
+        // Only the first slot stays near its partners. Further replicas spread.
         let near = if is_first { self.near_partners(slot, open.clone()) } else { open.clone() };
         let preferred = needs.new.iter().flat_map(|(_, nodes)| &nodes.preferred).copied().collect();
         Ok(Home::Anywhere(Nodes { preferred, excluded: &excluded | &(&open - &near) }))
@@ -137,6 +143,7 @@ impl<'a> Search<'a> {
                 return Err(reading.wait(Unread::Apart(*written, own)));
             }
         }
+        // Rule 2. The other volumes of the task may have left one machine, so the copies are counted only here.
         if let Some(source) = needs.existing.first().filter(|_| needs.nodes.len() > needs.choices) {
             return Err(Wait::Unclear(needs.nodes.iter().map(|node| self.place(source, slot, *node)).collect()));
         }
@@ -145,6 +152,7 @@ impl<'a> Search<'a> {
         let Some(node) = best else { return Err(Wait::Unclear(Vec::new())) };
         match obstacle(node) {
             Some(_) if Mutant::NeverWaits.is_active() => Ok(Home::Anywhere(Nodes::default())),
+            // Rule 1: on any other node, the engine would give the task an empty or old volume.
             Some(cause) => Err(Wait::Home { node, volumes: self.names(&needs.existing, slot, node), cause }),
             None => {
                 self.without_other_data(&needs, [node].into(), slot)?;
@@ -167,6 +175,7 @@ impl<'a> Search<'a> {
             let places = readings.iter().flat_map(|reading| &reading.copies).filter(|(other, _)| *other == node);
             let cause = self.obstacle(node, &Vec::from_iter(places.map(|(_, name)| name.clone())));
             let cause = cause.or_else(|| (!(self.has_room)(node, slot)).then_some(Cause::Full));
+            // A reader that runs needs no new place, unless it reads another disk than the writer did.
             cause.filter(|cause| *cause == Cause::Missing || !self.runs_on(slot, node))
         };
         let open: BTreeSet<_> = nodes.iter().copied().filter(|node| obstacle(*node).is_none()).collect();

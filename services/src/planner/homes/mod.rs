@@ -6,6 +6,8 @@
 //! 2. Where the data is ambiguous, the task waits until an operator has chosen a copy.
 //! 3. A reader starts on the copy of the writer, or waits.
 //!
+//! `cases.txt` has a row for each rule. A change begins there.
+//!
 //! | module | part |
 //! |---|---|
 //! | [`copies`] | the copies of a name, and which slots have them |

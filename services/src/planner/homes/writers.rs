@@ -1,4 +1,7 @@
-//! What a slot needs for one volume that it writes: rules 1 and 2.
+//! What a slot needs for one volume that it writes: rules 1 and 2 of `docs/volumes.md`.
+//!
+//! A slot without a home decides in two matches: what each copy is to the slot, and what follows from the best of these copies. Each arm
+//! quotes its row of the manual, and says what would be lost without it.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -47,6 +50,44 @@ pub(super) enum Need {
     Waits(Wait),
 }
 
+/// What a copy is to a slot that has never run, the best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum AtFirstStart {
+    /// Another service writes it.
+    Written,
+    /// It is the last copy of a slot that is gone.
+    Inherited,
+    /// It has data of unknown origin, or data that its slots have left.
+    Found,
+    /// It has data on a node that fails the constraints.
+    Excluded,
+}
+
+/// What a copy is to a slot that has lost its home, the best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum AfterLoss {
+    /// A [partner](Search::is_partner) of the slot writes it.
+    Followed,
+    /// An operator may have put the data there.
+    Candidate,
+}
+
+/// The best role that any copy has, with the copies that have it.
+fn best<'b, 'c, R: Ord>(
+    copies: &'b [Copy<'c>],
+    role: impl Fn(&Copy<'c>) -> Option<R>,
+) -> Option<(R, Vec<&'b Copy<'c>>)> {
+    let mut by_role = BTreeMap::<_, Vec<_>>::new();
+    for (role, copy) in copies.iter().filter_map(|copy| Some((role(copy)?, copy))) {
+        by_role.entry(role).or_default().push(copy);
+    }
+    by_role.pop_first()
+}
+
+fn unclear(copies: &[&Copy<'_>]) -> Need {
+    Need::Waits(Wait::Unclear(copies.iter().map(|copy| copy.place()).collect()))
+}
+
 /// Copies that other services have: each of them will do.
 fn any_of(mut copies: Vec<&Copy<'_>>) -> Need {
     copies.sort_by_key(|copy| Reverse((copy.writer().is_some(), copy.volume.map(|volume| volume.used()), copy.node)));
@@ -90,6 +131,7 @@ impl<'a> Search<'a> {
 
     pub(super) fn need(&self, ledger: &Ledger<'a>, slot: u32) -> Need {
         match ledger.pasts.get(&slot) {
+            // Rule 1: any other copy lacks what the last task has written.
             Some(Past::Own((node, _))) => Need::Own(*node),
             Some(Past::Lost(lost)) => self.need_after_loss(ledger, slot, lost),
             Some(Past::None) | None => self.first_need(ledger, slot),
@@ -104,43 +146,81 @@ impl<'a> Search<'a> {
         all.filter(move |(other, _)| names.get(other) == names.get(&slot))
     }
 
+    fn at_first_start(&self, copy: &Copy<'_>) -> Option<AtFirstStart> {
+        match copy.state {
+            // "Another service writes that name": on a second copy, neither service would see the files of the other.
+            _ if copy.is_held() && self.meets(copy.node) => Some(AtFirstStart::Written),
+            // "The constraints exclude all such copies": the user keeps the services apart, so a wait would never end.
+            _ if copy.is_held() => None,
+            // "Empty volumes do not count": such a copy could win against the data, or let the slot wait for nothing.
+            CopyState::Kept { disk: OnDisk::Empty, .. } | CopyState::Blank { .. } => None,
+            // "To do without a copy": the slot would serve old data, or wait again for a machine that is gone.
+            CopyState::GivenUp { .. } => None,
+            // "Only nodes that fail the constraints have data": a mistake in a constraint would start the database empty.
+            CopyState::Kept { .. } if !self.meets(copy.node) => Some(AtFirstStart::Excluded),
+            // "First one that a slot has used": a renamed service would start on a stray or older copy.
+            CopyState::Kept { .. } if self.is_last_of_a_slot(copy) => Some(AtFirstStart::Inherited),
+            // "Nodes that meet the constraints have data": the task would start empty beside a restored backup.
+            CopyState::Kept { .. } => Some(AtFirstStart::Found),
+        }
+    }
+
     /// A slot that has never run takes the copy of another service, or else data that no slot has.
     fn first_need(&self, ledger: &Ledger<'a>, slot: u32) -> Need {
         let mut copies = self.copies(ledger.source, slot);
         let excluded = copies.iter().filter(|copy| copy.is_in_the_way()).map(|copy| copy.node).collect();
+        // Two replicas on one copy would overwrite each other's files.
         copies.retain(|copy| !ledger.taken.contains_key(&copy.place()));
-        let counts = |copy: &&Copy<'_>| copy.is_held() || copy.may_have_data();
-        let (near, far): (Vec<_>, Vec<_>) = copies.iter().filter(counts).partition(|copy| self.meets(copy.node));
-        let (held, unheld): (Vec<_>, Vec<_>) = near.into_iter().partition(|copy| copy.is_held());
-        if !held.is_empty() {
-            return any_of(held);
+        let pasts = || self.namesakes(ledger, slot);
+        let new = Need::New(Nodes { preferred: attracting(&copies), excluded });
+        match best(&copies, |copy| self.at_first_start(copy)) {
+            Some((AtFirstStart::Written, written)) => any_of(written),
+            Some((AtFirstStart::Inherited | AtFirstStart::Found, found)) => {
+                // "With more such copies than slots, it waits": a guess could leave the right copy unused.
+                let open = pasts().filter(|(other, past)| *other >= slot && matches!(past, Past::None)).count();
+                // "While another slot has lost its home": an operator may have put the data there for that slot.
+                let has_rival = pasts().any(|(_, past)| matches!(past, Past::Lost(_)));
+                Need::Copy {
+                    nodes: found.iter().map(|copy| copy.node).collect(),
+                    choices: if has_rival { 0 } else { open },
+                }
+            }
+            // "Unless another replica has a home": the service has found its data, and a stray copy would block each scale-up.
+            Some((AtFirstStart::Excluded, _)) if pasts().any(|(_, past)| matches!(past, Past::Own(_))) => new,
+            Some((AtFirstStart::Excluded, far)) => far.first().map_or(new, |copy| {
+                Need::Waits(Wait::Home { node: copy.node, volumes: vec![copy.name.clone()], cause: Cause::Excluded })
+            }),
+            // "No copy is left for it".
+            None => new,
         }
-        let (recorded, unrecorded): (Vec<_>, Vec<_>) =
-            unheld.into_iter().partition(|copy| self.is_last_of_a_slot(copy));
-        let nodes =
-            Vec::from_iter(if recorded.is_empty() { unrecorded } else { recorded }.iter().map(|copy| copy.node));
-        if !nodes.is_empty() {
-            let pasts = || self.namesakes(ledger, slot);
-            let open = pasts().filter(|(other, past)| *other >= slot && matches!(past, Past::None)).count();
-            // An operator may have put the data there for a slot that has lost its copy.
-            let has_rival = pasts().any(|(_, past)| matches!(past, Past::Lost(_)));
-            return Need::Copy { nodes, choices: if has_rival { 0 } else { open } };
-        }
-        let is_further = || self.namesakes(ledger, slot).any(|(_, past)| matches!(past, Past::Own(_)));
-        if let Some(copy) = far.iter().find(|copy| !copy.is_held()).filter(|_| !is_further()) {
-            return Need::Waits(Wait::Home {
-                node: copy.node,
-                volumes: vec![copy.name.clone()],
-                cause: Cause::Excluded,
-            });
-        }
-        Need::New(Nodes { preferred: attracting(&copies), excluded })
     }
 
     /// Whether a slot of any service, which may be gone, has used a copy last.
     fn is_last_of_a_slot(&self, copy: &Copy<'_>) -> bool {
         let last = |used: &Use| self.machines().last((&used.service, used.slot), |_, _| copy.name.clone());
         self.machines().uses(copy.node, &copy.name).filter_map(last).any(|last| last.node == copy.node)
+    }
+
+    fn after_loss(&self, copy: &Copy<'_>, lost: &Record<'_>) -> Option<AfterLoss> {
+        let has_partner = copy.holders.iter().any(|holder| self.is_partner(holder, lost));
+        match copy.state {
+            // "A slot that shared the home": services that need each other's files would go on with two copies.
+            _ if has_partner && self.meets(copy.node) => Some(AfterLoss::Followed),
+            // "A node without another slot's copy": a member of etcd would start on the files of its neighbour.
+            _ if copy.is_held() => None,
+            // "Empty volumes do not count": the slot would wait for nothing.
+            CopyState::Kept { disk: OnDisk::Empty, .. } | CopyState::Blank { disk: OnDisk::Empty } => None,
+            // "Other data": the task would start empty beside a restored backup.
+            CopyState::Kept { .. } => Some(AfterLoss::Candidate),
+            // "A reader's volume that has changed": it has the files of an image, unless an operator has restored into it.
+            CopyState::Blank { .. } => has_changed_since(copy, lost).then_some(AfterLoss::Candidate),
+            // "To do without a copy": `forget` would never end the wait for the lost home, or for a removed machine.
+            CopyState::GivenUp { .. } if copy.node == lost.node || !self.view.nodes.contains_key(&copy.node) => None,
+            // "A given-up copy with files": the task would start empty after an operator has copied the data back to a former home.
+            CopyState::GivenUp { disk, .. } => {
+                (disk.shows_files() && self.meets(copy.node)).then_some(AfterLoss::Candidate)
+            }
+        }
     }
 
     /// A slot whose copy was given up or removed follows the slots with which it has shared that copy. Otherwise it takes the one copy to
@@ -152,34 +232,26 @@ impl<'a> Search<'a> {
             let slots = ledger.taken.get(&copy.place()).into_iter().flatten();
             copy.holders.extend(slots.map(|slot| Holder { service, slot: *slot, claim: None }));
         }
-        let (held, free): (Vec<_>, Vec<_>) = copies.iter().partition(|copy| copy.is_held());
-        let has_partner = |copy: &&Copy<'_>| copy.holders.iter().any(|holder| self.is_partner(holder, lost));
-        let followed: Vec<_> = held.iter().copied().filter(|copy| self.meets(copy.node)).filter(has_partner).collect();
-        if !followed.is_empty() {
-            // An operator may have parted the slots.
-            let is_chosen = |copy: &&Copy<'_>| self.is_chosen_instead(copy, lost);
-            let places = followed.iter().map(|copy| copy.place()).collect();
-            return if followed.iter().all(is_chosen) { Need::Waits(Wait::Unclear(places)) } else { any_of(followed) };
-        }
-        let is_left = |copy: &&Copy<'_>| match copy.state {
-            CopyState::GivenUp { disk, .. } => {
-                copy.node != lost.node
-                    && disk.shows_files()
-                    && self.view.nodes.contains_key(&copy.node)
-                    && self.meets(copy.node)
+        match best(&copies, |copy| self.after_loss(copy, lost)) {
+            // "If `use` has moved that slot": the operator may have parted the slots, and the copy may lack the data of this slot.
+            Some((AfterLoss::Followed, followed)) if followed.iter().all(|copy| self.is_chosen_instead(copy, lost)) => {
+                unclear(&followed)
             }
-            CopyState::Blank { disk } => disk != OnDisk::Empty && has_changed_since(copy, lost),
-            CopyState::Kept { disk, .. } => disk != OnDisk::Empty,
-        };
-        let left = free.iter().copied().filter(is_left);
-        let left: Vec<_> = left.collect();
-        let near: Vec<_> = left.iter().filter(|copy| self.meets(copy.node)).collect();
-        let mut others = self.namesakes(ledger, slot);
-        let has_rival = others.any(|(_, past)| matches!(past, Past::Lost(other) if other.node != lost.node));
-        match near[..] {
-            [copy] if has_changed_since(copy, lost) && !has_rival => Need::Copy { nodes: vec![copy.node], choices: 1 },
-            _ if !left.is_empty() => Need::Waits(Wait::Unclear(left.iter().map(|copy| copy.place()).collect())),
-            _ => Need::New(Nodes {
+            Some((AfterLoss::Followed, followed)) => any_of(followed),
+            Some((AfterLoss::Candidate, candidates)) => {
+                let mut others = self.namesakes(ledger, slot);
+                let has_rival = others.any(|(_, past)| matches!(past, Past::Lost(other) if other.node != lost.node));
+                match Vec::from_iter(candidates.iter().filter(|copy| self.meets(copy.node)))[..] {
+                    // "Takes the only other copy": only an operator can have changed it after the last task.
+                    [copy] if has_changed_since(copy, lost) && !has_rival => {
+                        Need::Copy { nodes: vec![copy.node], choices: 1 }
+                    }
+                    // "Otherwise it waits": the slot would go back to old data, or take the backup of another slot.
+                    _ => unclear(&candidates),
+                }
+            }
+            // "Without other data, it starts empty".
+            None => Need::New(Nodes {
                 preferred: attracting(&copies),
                 excluded: self.occupied(ledger, slot, lost, &copies),
             }),
@@ -221,6 +293,7 @@ impl<'a> Search<'a> {
         let is_shared = |place: &Place| {
             ledger.pasts.values().filter(|past| matches!(past, Past::Own(own) if own == place)).count() > 1
         };
+        // Replicas that have shared a copy can do so again. After `docker volume rm`, they start as in a new service.
         let may_share = lost.fate == Fate::Removed || was_shared || ledger.taken.keys().any(is_shared);
         let is_occupied = |copy: &&Copy<'_>| {
             copy.is_in_the_way() || copy.holders.iter().any(|one| one.service != service || !may_share)
