@@ -9,7 +9,7 @@ use gossipd_core::reserved::Feature;
 
 use super::homes::remarks::Remark;
 use super::homes::{Cause, Place, Unread, Wait};
-use super::plan::Obstacle;
+use super::plan::{Delay, Obstacle};
 use crate::model::problem::{Kind, Problem, printable};
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::machine::Volume;
@@ -197,6 +197,16 @@ impl Advice<'_> {
 
 fn problem(what: String, remedy: String) -> Problem {
     Problem::new(Kind::Volumes, what, remedy)
+}
+
+/// What the record of a task says of a delay. None: the other nodes see the cause themselves, and `service ps` names it.
+pub(crate) const fn of_delay(delay: Delay) -> Option<&'static str> {
+    match delay {
+        Delay::Unannounced => Some("waits until its node has announced its volumes: see 'gossipctl status' there"),
+        Delay::Strays => Some("waits for the end of a container of a former task on its node, which may still write"),
+        Delay::Move => Some("waits for the move of its volume: if that was interrupted, see 'gossipctl status'"),
+        Delay::Unreadable | Delay::Engine | Delay::FullDisk | Delay::Busy => None,
+    }
 }
 
 /// The finding for a remark about a service.

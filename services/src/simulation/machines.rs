@@ -12,6 +12,7 @@ use super::data::Files;
 use super::life::Fault;
 use super::meetings::holds;
 use super::operator::{NETWORK, spec};
+use super::story::{tell, wait};
 use super::{MACHINES, Shared, World};
 
 /// `set_defect` gives the first machine a defect, or repairs it as the remedy says.
@@ -41,6 +42,23 @@ fn assert_remedy_ends_finding(remedy: &str, set_defect: impl Fn(&mut World, bool
 fn engine_that_lists_no_volumes_is_a_finding_until_its_repair() {
     assert_remedy_ends_finding("repair the Docker Engine", |world, is_broken| {
         world.machines[0].dockerd.has_broken_plugin = is_broken;
+    });
+}
+
+#[test]
+fn task_says_that_it_waits_for_the_announcement_of_its_node_and_starts_after_the_repair() {
+    tell([2, 1], async |world, first| {
+        world.lock().machines[1].dockerd.has_broken_plugin = true;
+        world.have(1, Fault::Agent, 1).await;
+        let mut service = spec("volume", 1, 1);
+        service["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.role==worker"] });
+        first.deploy(&service).await.unwrap();
+        wait(15).await;
+        let tasks = first.ps("volume").await;
+        assert!(tasks[0].starts_with("assigned: waits until its node has announced its volumes"), "{tasks:?}");
+        world.lock().machines[1].dockerd.has_broken_plugin = false;
+        wait(5).await;
+        assert_eq!(first.ps("volume").await, ["running: "]);
     });
 }
 

@@ -246,10 +246,13 @@ fn advice_ends_a_seal_whose_slot_no_longer_exists() {
         first.remove(VOLUME).await.unwrap();
         first.deploy(&spec("sharer", 1, 1)).await.unwrap();
         wait(20).await;
+        let tasks = first.ps("sharer").await;
+        assert!(tasks[0].starts_with("assigned: waits for the move of its volume"), "{tasks:?}");
         let (_, remedy) = world.finding_with(0, "both copies are sealed").unwrap();
         world.run_command(0, command_in(&remedy, "use").unwrap()).await.unwrap();
         wait(5).await;
         assert_eq!((world.place("sharer").await, world.finding_with(0, "sealed")), (from, None));
+        assert_eq!(first.ps("sharer").await, ["running: "]);
     });
 }
 

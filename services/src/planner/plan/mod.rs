@@ -1,7 +1,8 @@
 //! Decides what this node does for a service. There is no leader: every node computes the same function of what gossipd has told
 //! it, and acts on its own tasks only.
 //!
-//! Inputs: the service, the nodes, and the tasks of all nodes ([`View`]). Output: [`Action`]s of this node. Pure.
+//! Inputs: the service, the nodes, and the tasks of all nodes ([`View`]); what only this node knows ([`OwnNode`]). Output: [`Action`]s of this
+//! node, which the runner carries out. Pure.
 //!
 //! # Rules
 //! 1. **A slot that no node has** goes to the node with the fewest failures and tasks of the service, then with the fewest tasks.
@@ -35,6 +36,8 @@
 //! 12. **The [`survivor`] of two nodes** starts some tasks after its reboot, although its tables are not complete.
 //! 13. **A slot that has run** ([`runs`]) gets no further task of that version, until a scale removes it: after a success, unless its service wants it to
 //!     run on; and after the start of its container, if its service wants no restart. Such a one-shot task is exclusive, and stays on a drained node.
+//! 14. **An action waits** while this node cannot carry it out safely ([`own_node`]), for example before it has announced its volumes.
+//! 15. **A move of a volume** suspends the tasks that use it. They resume if the volume stays, and end if it has moved.
 //!
 //! # Versions
 //! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
@@ -64,6 +67,7 @@ mod actions;
 mod fill;
 mod groups;
 mod inputs;
+mod own_node;
 mod own_tasks;
 mod refusals;
 mod runs;
@@ -77,6 +81,7 @@ mod view;
 
 pub(crate) use self::actions::{Action, Reason};
 pub(crate) use self::inputs::{Job, Node, Service, Task};
+pub(crate) use self::own_node::{Delay, EngineState, MoveStep, OwnNode, TaskFacts, VolumeAccess};
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
 pub(crate) use self::runs::past;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
@@ -111,11 +116,20 @@ struct Planner<'a> {
 pub(crate) struct Plan {
     /// What this node does.
     pub(crate) actions: Vec<Action>,
+    /// The tasks of this node whose actions wait.
+    pub(crate) delays: Vec<(String, Delay)>,
     /// The other nodes that should begin a task now.
     pub(crate) turns: BTreeSet<NodeId>,
 }
 
-pub(crate) fn plan_with_turns(view: View<'_>, service: &Service) -> Plan {
+/// Applies all rules to a service.
+pub(crate) fn decide(view: View<'_>, own: &OwnNode, service: &Service) -> Plan {
+    let (actions, turns) = propose(view, service);
+    Plan { turns, ..own.admit(actions) }
+}
+
+/// The actions and the turns that follow from what all nodes know.
+fn propose(view: View<'_>, service: &Service) -> (Vec<Action>, BTreeSet<NodeId>) {
     let mut planner = Planner::new(view, service);
     match service.mode {
         Mode::Replicated(replicas) => {
@@ -127,13 +141,13 @@ pub(crate) fn plan_with_turns(view: View<'_>, service: &Service) -> Plan {
     planner.keep_own();
     let mut turns = &planner.turns | &planner.updating_nodes();
     turns.remove(&view.me);
-    Plan { actions: planner.actions, turns }
+    (planner.actions, turns)
 }
 
-/// What this node does for a service.
+/// What this node does for a service if nothing delays it.
 #[cfg(test)]
 pub(crate) fn plan(view: View<'_>, service: &Service) -> Vec<Action> {
-    plan_with_turns(view, service).actions
+    propose(view, service).0
 }
 
 /// Whether the update of a service is under way: tasks of the earlier version run, or it has begun (`has_begun`), and

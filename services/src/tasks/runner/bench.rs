@@ -7,8 +7,7 @@ use gossipd::api::EndpointSpec;
 use gossipd::client::{Client, Standing, Update};
 use gossipd::record::NodeId;
 
-use super::decisions::Decisions;
-use super::own_tasks::OwnTasks;
+use super::Runner;
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
 use crate::engine::Docker;
@@ -16,15 +15,13 @@ use crate::host::local::Local;
 use crate::model::ids::fnv1a;
 use crate::model::protocol::AGENT_NUMBER;
 use crate::model::volumes::announcement::Announcement;
-use crate::planner::plan::Action;
+use crate::planner::plan::{Action, EngineState, OwnNode};
 use crate::tasks::access::Access;
 
 /// An agent that plans, and does not act.
-#[derive(Debug)]
 pub struct Planning {
     me: NodeId,
-    own: OwnTasks,
-    decisions: Decisions,
+    runner: Runner,
 }
 
 impl Planning {
@@ -47,16 +44,19 @@ impl Planning {
         tables.apply(snapshot);
         tables.set_standing(Standing::Current);
         let access = Access::new(Arc::new(client), engine, tables, Local::default(), Blobs::new(state_dir));
-        let (mut own, mut decisions) = (OwnTasks::new(Arc::new(access)), Decisions::new(state_dir));
-        own.adopt(me);
-        decisions.has_answer = true;
-        Self { me, own, decisions }
+        let mut runner = Runner::new(access, state_dir, tokio::sync::mpsc::channel(1).0);
+        runner.own.adopt(me);
+        runner.decisions.has_answer = true;
+        Self { me, runner }
     }
 
     /// Takes a change, and plans all services. Returns the number of slots that this node claims.
     pub fn pass(&mut self, change: &Update) -> usize {
-        self.own.access.tables.apply(change);
-        let actions = self.decisions.next(self.me, &self.own).actions;
+        let Self { me, runner } = self;
+        runner.own.access.tables.apply(change);
+        let tables = runner.own.access.tables.snapshot();
+        let node = OwnNode { engine: EngineState::Answers, ..runner.own_node(&tables, *me) };
+        let actions = runner.decisions.next(*me, &runner.own, &tables, &node).actions;
         actions.iter().filter(|(_, action)| matches!(action, Action::Claim { .. })).count()
     }
 }

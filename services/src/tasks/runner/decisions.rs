@@ -29,7 +29,8 @@ use crate::planner::departures::Departures;
 use crate::planner::homes::Place;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Obstacle, Plan, Service, Tasks, View, ends_update, obstacles, orphans, past, plan_with_turns, remarks,
+    Action, Delay, Obstacle, OwnNode, Plan, Service, Tasks, View, decide, ends_update, obstacles, orphans, past,
+    remarks,
 };
 use crate::planner::turns::Turns;
 
@@ -38,6 +39,8 @@ use crate::planner::turns::Turns;
 pub(super) struct Decided {
     /// Each with its service; none: the service is gone.
     pub(super) actions: Vec<(Option<Arc<Document>>, Action)>,
+    /// The tasks whose actions wait.
+    pub(super) delays: BTreeMap<String, Delay>,
     /// Services whose update has failed: their earlier spec comes back.
     pub(super) rollbacks: Vec<Arc<Document>>,
     /// Registers, with their new values.
@@ -170,11 +173,11 @@ impl Decisions {
     }
 
     /// What this node does next.
-    pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks) -> Decided {
-        let (now_ms, tables) = (self.now_ms(), own.access.tables.snapshot());
-        let tasks = self.observe(now_ms, me, own, &tables);
-        let growing = self.growing_stacks(now_ms, &tables);
-        let mut storage = view::storage(&tables, &self.nodes.all, self.ending());
+    pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks, tables: &Tables, node: &OwnNode) -> Decided {
+        let now_ms = self.now_ms();
+        let tasks = self.observe(now_ms, me, own, tables);
+        let growing = self.growing_stacks(now_ms, tables);
+        let mut storage = view::storage(tables, &self.nodes.all, self.ending());
         storage.informed_since_ms = self.informed_since_ms;
         let view = View {
             me,
@@ -205,13 +208,14 @@ impl Decisions {
             if document.version > document.created_ms && service.job.is_none() && ends_update(view, &service) {
                 service.past.updated_ms = Some(now_unix_ms().max(1));
             }
-            let noted = self.memory.keep(&tables, document, &service.past, (decides && view.is_complete).then_some(me));
+            let noted = self.memory.keep(tables, document, &service.past, (decides && view.is_complete).then_some(me));
             decided.registers.extend(noted.into_iter().map(|(name, value)| (name, Some(value))));
             decided
                 .rollbacks
                 .extend(self.rollbacks.is_due(view, &service, document, turn).then(|| Arc::clone(document)));
             problems.iter_mut().for_each(|problems| problems.add(view, &service, &document.name));
-            let Plan { actions, turns: nodes } = plan_with_turns(view, &service);
+            let Plan { actions, delays, turns: nodes } = decide(view, node, &service);
+            decided.delays.extend(delays);
             decided.actions.extend(actions.into_iter().map(|action| (Some(Arc::clone(document)), action)));
             turns.extend(nodes.into_iter().filter(|_| view.is_complete).map(|node| (node, id.clone())));
         }
@@ -226,12 +230,13 @@ impl Decisions {
                 |id: &str| tables.services.with_id(id).is_some() || tables.services.unreadable().next().is_some();
             self.memory.retain(exists);
             self.rollbacks.retain(exists);
-            self.registers.clean_up(&tables, decides);
-            let services = own.present_services(&tables);
-            decided.actions.extend(orphans(view, &services).into_iter().map(|action| (None, action)));
+            self.registers.clean_up(tables, decides);
+            let services = own.present_services(tables);
+            decided
+                .actions
+                .extend(node.admit(orphans(view, &services)).actions.into_iter().map(|action| (None, action)));
         }
         self.memory.store();
-        decided.actions.retain(|(_, action)| action.task().is_none_or(|task| own.get(task).is_some()));
         decided.registers.append(&mut self.registers.due);
         decided
     }

@@ -12,8 +12,7 @@ use super::uses::depends_on_volumes;
 use crate::cluster::Tables;
 use crate::model::mutants::Mutant;
 use crate::model::protocol::Rules;
-use crate::model::task::State;
-use crate::planner::service::runs_once;
+use crate::planner::plan::{MoveStep, VolumeAccess};
 
 impl Runner {
     /// The volumes that a task writes, and those that it follows to read them.
@@ -29,46 +28,32 @@ impl Runner {
         volumes
     }
 
-    fn is_closed(&self, tables: &Tables, me: NodeId, volume: &str) -> bool {
-        self.own.access.local.holds.has(volume)
-            || tables.volumes.machines.awaits_decision(me, volume) && !Mutant::IgnoresSeal.is_active()
+    pub(super) fn volume_access(&self, tables: &Tables, me: NodeId, id: &str, task: &OwnTask) -> VolumeAccess {
+        let (machines, volumes) = (&tables.volumes.machines, self.volumes_of(tables, id, task));
+        let is_sealed = |volume: &str| machines.awaits_decision(me, volume) && !Mutant::IgnoresSeal.is_active();
+        if volumes.iter().any(|volume| self.own.access.local.holds.has(volume) || is_sealed(volume)) {
+            VolumeAccess::Closed
+        } else if task.record.is_held && volumes.iter().any(|volume| machines.is_left(me, volume)) {
+            VolumeAccess::Moved
+        } else {
+            VolumeAccess::Open
+        }
     }
 
-    /// Whether a task uses a closed volume.
-    pub(super) fn is_held_back(&self, id: &str) -> bool {
-        let (tables, Some(me), Some(task)) = (self.own.access.tables.snapshot(), self.own.me(), self.own.get(id))
-        else {
-            return false;
-        };
-        self.volumes_of(&tables, id, task).iter().any(|volume| self.is_closed(&tables, me, volume))
+    pub(super) fn take_move_step(&mut self, id: &str, step: MoveStep) {
+        match step {
+            // An action of the same pass stops the task.
+            _ if self.own.get(id).is_none_or(|task| task.is_busy) => {}
+            MoveStep::Suspend => self.steps.suspend(&mut self.own, id),
+            MoveStep::Resume => self.steps.start_again(&mut self.own, id),
+            MoveStep::End => self.stop(id),
+        }
     }
 
-    /// Stops the containers on closed volumes, starts them again, and tells the moves.
-    pub(super) fn follow_holds(&mut self, me: NodeId) {
+    /// Tells the moves which volumes no container uses. A hold may be newer than the plan, so the tasks count as they are after the actions.
+    pub(super) fn answer_holds(&mut self) {
         let (tables, holds) = (self.own.access.tables.snapshot(), self.own.access.local.holds.clone());
-        let (machines, open) = (&tables.volumes.machines, holds.open());
-        // Otherwise the tables may lack a seal of this machine.
-        if !self.volumes.is_published() || !self.volumes.is_heard(&tables, me) || !self.containers.are_known() {
-            return;
-        }
-        let has_seals = machines.get(me).is_some_and(|own| own.seals().next().is_some());
-        let may_be_closed = !open.is_empty() || has_seals;
-        for id in self.own.idle(|own| own.record.is_held || may_be_closed && own.record.state == State::Running) {
-            let Some(task) = self.own.get(&id) else { continue };
-            let (is_held, is_closed) = (task.record.is_held, self.is_held_back(&id));
-            let document = tables.services.with_id(&task.service.id);
-            // A second start would be a second run.
-            let is_finite = document.is_some_and(|one| one.spec.is_job() || runs_once(&one.spec));
-            if !task.is_suspended && (is_held || is_closed && !is_finite) {
-                self.steps.suspend(&mut self.own, &id);
-            } else if is_held && !is_closed {
-                match self.volumes_of(&tables, &id, task).iter().any(|volume| machines.is_left(me, volume)) {
-                    true => self.stop(&id),
-                    false => self.steps.start_again(&mut self.own, &id),
-                }
-            }
-        }
-        for (volume, seal) in open {
+        for (volume, seal) in holds.open() {
             let may_run = |(id, task): (&String, &OwnTask)| {
                 let may_run = task.record.state.has_begun() && !task.is_suspended;
                 may_run && self.volumes_of(&tables, id, task).contains(&volume)

@@ -12,6 +12,7 @@
 //! | [`holds`] | none: it stops and starts the containers whose volumes move |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
 //! | [`uses`] | none: it records which slots use which volumes |
+//! | [`facts`] | none: it tells the planner what only this node knows |
 //! | [`decisions`] | what the planner needs from one pass to the next |
 //! | [`memory`] | what has happened to each service |
 //! | [`rollbacks`] | the updates that are under way |
@@ -33,7 +34,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use gossipd::api::Member;
 use gossipd::client::Standing;
 use gossipd::record::NodeId;
 use tokio::sync::mpsc;
@@ -44,7 +44,6 @@ use self::decisions::{Decided, Decisions};
 use self::own_tasks::{OwnTask, OwnTasks};
 use self::own_volumes::OwnVolumes;
 use self::steps::{Done, Steps};
-use self::uses::depends_on_volumes;
 use super::access::Access;
 use super::container::{Outcome, Started};
 use super::exit::Exit;
@@ -67,6 +66,7 @@ use crate::planner::service::runs_once;
 pub(crate) mod bench;
 mod containers;
 mod decisions;
+mod facts;
 mod holds;
 mod listing;
 mod memory;
@@ -271,31 +271,26 @@ impl Runner {
         if is_complete {
             self.own.outdate_lost_specs().await?;
         }
-        let Decided { mut actions, rollbacks, registers } = self.decisions.next(me, &self.own);
-        if !self.volumes.is_heard(&self.own.access.tables.snapshot(), me) {
-            // The planner has decided without the last news about the volumes of this machine.
-            actions.retain(|(document, action)| {
-                let starts = matches!(action, Action::Start { .. } | Action::Update { .. });
-                !(starts && document.as_deref().is_some_and(depends_on_volumes))
-            });
-        }
+        // All decisions of a pass follow from this snapshot.
+        let tables = self.own.access.tables.snapshot();
+        let node = self.own_node(&tables, me);
+        let Decided { actions, delays, rollbacks, registers } = self.decisions.next(me, &self.own, &tables, &node);
+        // While a snapshot is held, the next change has to copy the tables.
+        drop(tables);
+        self.own.explain(&delays);
         rollbacks.into_iter().for_each(|document| self.steps.roll_back(document));
         if !registers.is_empty() {
             self.steps.write_registers(registers);
         }
         let published = self.volumes.publish(&self.own, self.decisions.news()).await;
-        if !self.containers.are_known() {
-            // Only tasks with data are left then.
-            actions.retain(|(_, action)| matches!(action, Action::Stop { .. }) && self.containers.is_engine_away());
-        }
-        if self.own.access.tables.snapshot().own().is_some_and(Member::cannot_store) {
-            actions.retain(|(_, action)| matches!(action, Action::Stop { .. }));
-        }
         // The next pass follows at once.
         for (document, action) in actions.into_iter().take(ACTIONS_MAX) {
             self.act(document, action).await?;
         }
-        self.follow_holds(me);
+        node.move_steps().into_iter().for_each(|(id, step)| self.take_move_step(&id, step));
+        if node.can_follow_moves() {
+            self.answer_holds();
+        }
         if self.containers.are_known() {
             self.own.outdated(is_complete).iter().for_each(|id| self.containers.remove(id, false));
         }
@@ -334,6 +329,7 @@ impl Runner {
         self.own.has_room(document, self.decisions.capacity(self.own.me()))
     }
 
+    /// Carries out an action. A reason against it belongs into the planner, unless an earlier action of the same pass is that reason.
     async fn act(&mut self, document: Option<Arc<Document>>, action: Action) -> Result<()> {
         match (document, action) {
             // A claim of another service in the same pass may have taken the rest.
@@ -342,26 +338,11 @@ impl Runner {
                 let record = TaskRecord::new(slot, (document.version, rank), State::Claimed);
                 self.own.create(&document, TaskRecord { is_move, ..record }).await?;
             }
-            (Some(document), Action::Prepare { task }) => {
-                if self.own.get(&task).is_some_and(|own| !own.is_busy) {
-                    self.steps.prepare(&mut self.own, &task, &document);
-                }
-            }
+            (Some(document), Action::Prepare { task }) => self.steps.prepare(&mut self.own, &task, &document),
             (Some(document), Action::Keep { task }) => {
-                if self.own.get(&task).is_some_and(|own| !own.is_busy) {
-                    self.own.set_version(&task, document.version);
-                    self.own.publish(&task).await?;
-                }
+                self.own.set_version(&task, document.version);
+                self.own.publish(&task).await?;
             }
-            // A container from before this node joined again may write there. The other nodes have to know the volumes first.
-            (_, Action::Start { task } | Action::Update { task })
-                if self.own.has_data(&task) && (self.containers.has_strays || !self.volumes.is_published()) => {}
-            (_, Action::Start { task } | Action::Update { task }) if self.is_held_back(&task) => {}
-            // A step stops it: its slot was not wanted for a moment.
-            (_, Action::Start { task }) if self.own.get(&task).is_some_and(|own| own.is_busy) => {}
-            // The update waits, as the next task may not be able to start here.
-            (_, Action::Stop { task, reason: Reason::Outdated })
-                if self.own.get(&task).is_some_and(|own| own.record.is_held) => {}
             (Some(document), Action::Start { task }) => {
                 self.own.set_state(&task, State::Starting, None);
                 self.own.set_runs(&task, &document);
@@ -370,7 +351,7 @@ impl Runner {
                 self.start(&task, &document, None, is_shared).await?;
             }
             (Some(document), Action::Update { task }) => {
-                let Some(OwnTask { record, is_busy: false, .. }) = self.own.get(&task) else { return Ok(()) };
+                let Some(OwnTask { record, .. }) = self.own.get(&task) else { return Ok(()) };
                 let record = TaskRecord::new(record.slot, (document.version, record.rank), State::Starting);
                 let starts_first = document.spec.starts_first(document.is_rollback) && self.has_room(&document);
                 let new = self.own.create(&document, record).await?;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use gossipd::api::{EndpointsRequest, Port, check_traffic_labels};
@@ -24,12 +25,16 @@ use crate::model::resources::Resources;
 use crate::model::service::{Mode, ServiceSpec};
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
+use crate::planner::advice;
+use crate::planner::plan::Delay;
 use crate::planner::service::{Version, is_pinned, runs_once};
 use crate::tasks::access::Access;
 use crate::tasks::container::{Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
 
 const HOSTNAME_BYTES_MAX: usize = 64;
+/// How long an action has to wait until the record of its task says why. Most delays end with the next pass.
+const DELAY_GRACE: Duration = Duration::from_secs(5);
 
 /// A task of this node.
 #[derive(Debug, Clone)]
@@ -48,11 +53,21 @@ pub(super) struct OwnTask {
     pub(super) cancelled: Arc<Notify>,
     /// gossipd has not got its last state.
     is_unpublished: bool,
+    /// Since when the planner delays its start or its update.
+    delayed_since: Option<Instant>,
     /// When this process has changed it last.
     pub(super) changed: Instant,
 }
 
 impl OwnTask {
+    /// Whether it writes data that a second task could harm, or is the only run of its slot. It keeps its slot until its container is known to have ended.
+    pub(super) fn has_data(&self, tables: &Tables) -> bool {
+        let (data, spec) = (&self.record.data, tables.services.find(&self.service.id).map(|document| &document.spec));
+        !data.folders.is_empty()
+            || !data.volumes.is_empty() && !spec.is_some_and(ServiceSpec::has_caches)
+            || spec.is_some_and(runs_once)
+    }
+
     fn new(record: TaskRecord, service: ServiceRef, address: Option<IpAddr>) -> Self {
         let (cancelled, changed) = (Arc::default(), Instant::now());
         Self {
@@ -64,6 +79,7 @@ impl OwnTask {
             is_suspended: false,
             cancelled,
             is_unpublished: false,
+            delayed_since: None,
             changed,
         }
     }
@@ -164,14 +180,9 @@ impl OwnTasks {
         self.is_of(id, runs_once)
     }
 
-    /// Whether a task writes data that a second one could harm, or is the only run of its slot. It keeps its slot until its container is known to have ended.
+    /// See [`OwnTask::has_data`].
     pub(super) fn has_data(&self, id: &str) -> bool {
-        self.get(id).is_some_and(|own| {
-            let has_caches = || self.is_of(id, ServiceSpec::has_caches);
-            !own.record.data.folders.is_empty()
-                || !own.record.data.volumes.is_empty() && !has_caches()
-                || self.runs_once(id)
-        })
+        self.get(id).is_some_and(|task| task.has_data(&self.access.tables.snapshot()))
     }
 
     /// The values of a task for templates.
@@ -408,6 +419,21 @@ impl OwnTasks {
             }
         }
         Ok(())
+    }
+
+    /// Puts the reasons of lasting delays into the records, where `service ps` finds them on each node. The next poll publishes them.
+    pub(super) fn explain(&mut self, delays: &BTreeMap<String, Delay>) {
+        // In the other states, the text says why the task is held, or has ended.
+        let can_wait = |task: &OwnTask| matches!(task.record.state, State::Claimed | State::Running);
+        for (id, task) in self.tasks.iter_mut().filter(|(_, task)| can_wait(task)) {
+            let reason = delays.get(id).and_then(|delay| advice::of_delay(*delay));
+            task.delayed_since = reason.map(|_| task.delayed_since.unwrap_or_else(Instant::now));
+            let lasts = task.delayed_since.is_some_and(|since| since.elapsed() >= DELAY_GRACE);
+            let subject = if task.record.state == State::Running { "its update " } else { "" };
+            let text = reason.filter(|_| lasts).map(|reason| format!("{subject}{reason}"));
+            task.is_unpublished |= task.record.error != text;
+            task.record.error = text;
+        }
     }
 
     /// Marks a task on which a step works from now on.
