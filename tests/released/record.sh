@@ -1,10 +1,10 @@
 #!/bin/bash
 # Records what the programs of a released version store, answer and print. README.md lists the files.
 #
-#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.4.0/bin 0.4.0
+#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.5.0/bin 0.5.0
 #
 # Needs root, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
-# wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes three minutes.
+# wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes five minutes.
 set -euo pipefail
 if [ -z "${INSIDE:-}" ]; then
   # All processes and files end with these namespaces.
@@ -16,11 +16,11 @@ ip link set lo up
 mount -t tmpfs none $run
 rm -rf "${out:?}"/{state,agent,group,*.ndjson,*.json,*.txt}
 mkdir -p "$out/state" "$out/group"
-declare -A pid
+declare -A pid agent
 
 # ---- helpers ---------------------------------------------------------------------------------------------------------
 await() {
-  for _ in {1..1200}; do if eval "$1" &>/dev/null; then return; fi; sleep 0.05; done
+  for _ in {1..2400}; do if eval "$1" &>/dev/null; then return; fi; sleep 0.05; done
   echo "timeout: $1" >&2
   exit 1
 }
@@ -291,6 +291,7 @@ output gossipctl status --format json
 output gossipctl ca --format json
 output gossipctl version --format json
 output gossipctl register get example
+output gossipctl register ls
 output gossipctl node inspect swarm2
 output gossipctl network inspect blue
 output gossipctl endpoint inspect shop.1
@@ -343,7 +344,11 @@ machine() {
     until docker -H "unix://$1/socket" version; do sleep 0.1; done
     exec gossipctl-service --socket "$2/socket" agent --docker "$1/socket" --docker-api "$1/api" --state-dir "$1/state"
   ' machine "$dir" "$run/$1" &>"$dir/log" &
+  agent[$1]=$!
   await "docker -H unix://$dir/api version"
+  # gossipd calls the agent at this socket.
+  await "ls /proc/${agent[$1]}/root/run/gossipd-services/*.sock"
+  ln -s "/proc/${agent[$1]}"/root/run/gossipd-services/*.sock /run/gossipd-services/
   tar -C $run/image -c . | local_engine "$1" import - busybox
 }
 found
@@ -365,6 +370,31 @@ join
 service far 6 --mount source=files,target=/files
 await "volumes ls | grep 'files .* far.1'"
 volumes forget --node swarm6 spare
+# fill NODE VOLUME
+fill() {
+  local_engine "$1" run --rm --network none --volume "$2:/data" busybox /busybox sh -c "echo row of $1 >/data/row"
+  await "volumes ls | grep -E '^$2 +swarm$1 '"
+}
+# database NAME NODE: a service without a constraint, which starts on the volume of its name there
+database() {
+  fill "$2" "$1"
+  manager service create --quiet --name "$1" --mount "source=$1,target=/data" --stop-grace-period 1s busybox /busybox sleep 10000
+}
+database moved 6
+volumes move --from swarm6 --to swarm5 moved
+cp -r $group/5/root/volumes/moved moved
+database chosen 6
+fill 5 chosen
+volumes use --stop --node swarm5 chosen
+await "local_engine 5 ps | grep chosen.1"
+# The target cannot replace a mount point, so this move fails after the seal.
+database sealed 5
+target=$(local_engine 6 volume inspect --format '{{.Mountpoint}}' "$(local_engine 6 volume create sealed)")
+nsenter --mount --target "${agent[6]}" mount --bind "$target" "$target"
+if volumes move --from swarm5 --to swarm6 sealed; then exit 1; fi
+await "get 5 /v1/status | grep 'both copies are sealed'"
+manager service create --detach --name once --constraint node.hostname==swarm6 --restart-condition none busybox /busybox sleep 1
+await "grep -e -c $group/5/state/past.json && get 5 /v1/specs | grep ' -c'"
 await "grep far $group/5/state/volumes.json"
 kill -9 "${pid[6]}"
 await "get 5 /v1/endpoints | grep absent"

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{read, root};
+use super::{code_without_tests, name, read, root, rust_files, without_comments};
 
 /// Each file below `tests/released` with its hash. `golden.txt` has one part for each release.
 const RECORDS: &str = "
@@ -160,6 +160,92 @@ const RECORDS: &str = "
 0.4.0/state/2/node.json 4cb221f6ae86adfe
 0.4.0/state/2/store.redb 86640bd23219da01
 0.4.0/watch.ndjson a36a6ba0890d01e8
+0.5.0/agent-metrics.txt 6169f331032898e2
+0.5.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
+0.5.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
+0.5.0/agent/key 517de6366f5377c2
+0.5.0/agent/past.json 180d4abf236b4db8
+0.5.0/agent/secrets/2305c33372028de8da4846ee850c9f30c7cca14dd754eabf9b5d75d1eeff367a 8aac9ce77a5906be
+0.5.0/agent/secrets/2e2dab2921aed4793909d29ecabb00ce8f3cc6bd15c683c0ae725e19665fb22d 3208473abeb819eb
+0.5.0/agent/secrets/b800f2fa239f49bd85f9cbb35e48beeca02b3247807036d9b054634bda5cbdc9 fb8b53f7ed53be3e
+0.5.0/agent/volumes.json 6c348e4450db662b
+0.5.0/api.ndjson aba6222b7c88c3a7
+0.5.0/docker.ndjson ac59e20170ab4ad7
+0.5.0/every-variable.j2 486f989fad12a189
+0.5.0/golden.txt 3a9c9e5448e25fe2
+0.5.0/gossipd.toml 0fcbafc8156421ac
+0.5.0/group/agent/past.json 3c74ea64fa896403
+0.5.0/group/agent/sealed-key 37e70edca0758c60
+0.5.0/group/agent/secrets/1ad7253b1387510d53d5d5a82aa9a3f0486fae0d760405708a8e35ff59c4a798 f7d4310065b549cb
+0.5.0/group/agent/secrets/2889fc7caf250ed22fad26c8f7ced6e08aa9f1e1d669ded2e675e5bf22cd9355 f72a0aea74f8735c
+0.5.0/group/agent/secrets/395503d07d4d5a38cae38ff125f641fd925040f4f2d2f77dbf440bc120120a59 65b7298cf6c6d1e4
+0.5.0/group/agent/secrets/4f5e557a3b791f172f6f274a0ed26dc77049bec663ba4453b6cc1617e18c8030 55ebdb7f427521cc
+0.5.0/group/agent/secrets/54c6c404ac09651b376006b2badabb4e0c04d466190624cd36b7bc6c4f1a3fd5 31730d5511553367
+0.5.0/group/agent/secrets/578ff672a6ef5c6ebea777e3674fc9af79acfcb9b55adfccee13fb89ea6fcd8b 03b2bc709247316a
+0.5.0/group/agent/secrets/adb2047eca0df63552dbf829066bada43ecba0f2cc618092d95cee1300e7e706 be16def5bb9b529e
+0.5.0/group/agent/secrets/b7b555603f2a37a5882ffe3577f89f5adacc42c97df5824e7a4a21229bde3fab 8fb13975e251bf41
+0.5.0/group/agent/secrets/cd5df55f91d2d40607ddea4a71c99ec570c0d2dd6826f72666b0f851f724b976 13df75d754d716c6
+0.5.0/group/agent/secrets/d7f5b3d70c41276b71761bca441036490a39e89c667bee6b5343998151a65690 a3f5d61001b8c923
+0.5.0/group/agent/secrets/fbbff374362aa621a3dd62d1f994fe7aad58a6d304e30c8166e12e2e0ee0929f dcd26c251c76d1e5
+0.5.0/group/agent/volumes.json 92474f8712f8f6ce
+0.5.0/group/api.ndjson 407d03b34e3bc2e2
+0.5.0/group/founder-token a69ca6dac8385c81
+0.5.0/group/founder/applier af63a84c86019430
+0.5.0/group/founder/cluster.json baed60dc348f4157
+0.5.0/group/founder/contacts.json 931add5e6049b3a6
+0.5.0/group/founder/history/endpoints.base 0463b46d6758a81d
+0.5.0/group/founder/history/endpoints.new c574d92897f7f44f
+0.5.0/group/founder/history/nodes.base fcf568370a3994b9
+0.5.0/group/founder/history/nodes.new d323e84d773a02ed
+0.5.0/group/founder/history/settings.base 805d4ff08f82eb4f
+0.5.0/group/founder/node.json 92dd98b21ded5e69
+0.5.0/group/founder/store.redb 96fa5691cfe5d8a7
+0.5.0/group/locked/applier af63a84c86019430
+0.5.0/group/locked/cluster.json 5d4b39e8d6140a04
+0.5.0/group/locked/contacts.json 6d0392cdcace56ce
+0.5.0/group/locked/history/endpoints.base 0463b46d6758a81d
+0.5.0/group/locked/history/endpoints.new d7f70fa533ad55eb
+0.5.0/group/locked/history/nodes.base fcf568370a3994b9
+0.5.0/group/locked/history/nodes.new ac21397b1b3ec60a
+0.5.0/group/locked/history/settings.base 805d4ff08f82eb4f
+0.5.0/group/locked/history/settings.new 46f6d26c213faa8e
+0.5.0/group/locked/node.json 03e667226cf04cc3
+0.5.0/group/locked/store.redb ad65353af40bf7d3
+0.5.0/group/moved/_data/row b25940ae7f1c618c
+0.5.0/group/moved/gossipd-move/seal c7a28622ebbe758e
+0.5.0/group/output.txt fab8b0518bfe5e4c
+0.5.0/group/worker-token 8df26748f488c66b
+0.5.0/help.txt 2bde4f38ee8e1cda
+0.5.0/history.ndjson 1e6a5aa7c093ffef
+0.5.0/leader.ndjson 58862dde88584aa4
+0.5.0/lease.ndjson 418e88fc1230355e
+0.5.0/metrics.txt bfc0d385bcf6c191
+0.5.0/openapi.json 6505277b5e456dd6
+0.5.0/output.txt e59ba79d36887993
+0.5.0/services.toml cd8809a35424753f
+0.5.0/state/1/applier af63a84c86019430
+0.5.0/state/1/cluster.json 1c82d13afdf24208
+0.5.0/state/1/contacts.json 52c5089d21869214
+0.5.0/state/1/history/endpoints.base 424ff4debb7eb87a
+0.5.0/state/1/history/endpoints.new fe2962f78b635d68
+0.5.0/state/1/history/nodes.base 2e84268b5d3c2b80
+0.5.0/state/1/history/nodes.new 5a5edde1aedebc83
+0.5.0/state/1/history/settings.base 424ff4debb7eb87a
+0.5.0/state/1/history/settings.new 0cccb98553629465
+0.5.0/state/1/metadata.json 62338f9cb6fb0ffc
+0.5.0/state/1/node.json 0aba8340db813378
+0.5.0/state/1/store.redb 3edd1e906320cb58
+0.5.0/state/2/cluster.json ad5f4e227d61546b
+0.5.0/state/2/contacts.json 099467dfd01e5b64
+0.5.0/state/2/history/endpoints.base 57ab04aefc2fbe8f
+0.5.0/state/2/history/endpoints.new 36f34301010139b1
+0.5.0/state/2/history/nodes.base 93d38d8fd348e5fd
+0.5.0/state/2/history/nodes.new 872a27a2a2d985d7
+0.5.0/state/2/history/settings.base 57ab04aefc2fbe8f
+0.5.0/state/2/history/settings.new b7a63b9ec01e97c7
+0.5.0/state/2/node.json 6f9790cf091268ff
+0.5.0/state/2/store.redb 0ecf743e36ba63f8
+0.5.0/watch.ndjson 85309be10c1ae48b
 ";
 
 /// FNV-1a, of the text without the difference between systems in line ends.
@@ -186,7 +272,8 @@ fn records_of_released_versions_never_change() {
     let golden = read("src/core/wire/golden.txt");
     let mut records = Vec::new();
     let mut rest = golden.as_str();
-    for (version, next) in [("0.1.0", "0.2.0"), ("0.2.0", "0.3.0"), ("0.3.0", "0.4.0"), ("0.4.0", "0.5.0")] {
+    for minor in 1..env!("CARGO_PKG_VERSION_MINOR").parse::<u32>().unwrap() {
+        let [version, next] = [minor, minor + 1].map(|minor| format!("0.{minor}.0"));
         let (part, later) = rest.split_once(&format!("# New in {next}.\n")).unwrap();
         records.push(format!("{version}/golden.txt {:016x}", hash_of(part.as_bytes())));
         rest = later;
@@ -199,6 +286,42 @@ fn records_of_released_versions_never_change() {
     }
     records.sort_unstable();
     assert_eq!(records.join("\n"), RECORDS.trim());
+}
+
+/// The public structs of a file that programs can build: all their fields are public, and they are not `non_exhaustive`.
+fn open_structs(code: &str) -> Vec<&str> {
+    let open = code.match_indices("\npub struct ").filter_map(|(at, words)| {
+        let (attributes, rest) = (code[..at].rsplit("\n\n").next()?, &code[at + words.len()..]);
+        let is_public = match rest.lines().next()?.split_once('(') {
+            Some((_, fields)) => fields.starts_with("pub "),
+            None => {
+                let lines = rest.split("\n}").next()?.lines().filter_map(|line| line.strip_prefix("    "));
+                lines.filter(|line| line.starts_with(char::is_lowercase)).all(|field| field.starts_with("pub "))
+            }
+        };
+        rest.split([' ', '<', '(', ';']).next().filter(|_| is_public && !attributes.contains("#[non_exhaustive]"))
+    });
+    open.collect()
+}
+
+#[test]
+fn each_struct_that_programs_can_build_is_in_the_test_of_released_fields() {
+    let (listed, mut count) = (read("tests/it/released/client_fields.rs"), 0);
+    for file in ["src/client/api", "src/client/client", "src/core/record"].into_iter().flat_map(rust_files) {
+        // A struct is exported by the module of its file, or by the module of its folder.
+        let modules = [file.file_stem(), file.parent().unwrap().file_name()].map(|module| module.unwrap().display());
+        for found in open_structs(&without_comments(&code_without_tests(&file))) {
+            let has =
+                |module| [" {", "(", "::<"].iter().any(|next| listed.contains(&format!("{module}::{found}{next}")));
+            assert!(
+                modules.iter().any(has),
+                "{}: give {found} a line in tests/it/released/client_fields.rs, or make it #[non_exhaustive]",
+                name(&file)
+            );
+            count += 1;
+        }
+    }
+    assert!(count > 100, "{count}");
 }
 
 /// If a package changes a file that the operator has edited, dpkg asks which version to keep. An unattended upgrade or downgrade fails then.
@@ -214,7 +337,7 @@ fn packages_install_the_same_files_in_etc_as_the_released_version() {
         "etc/gossipd/gossipd.toml e6afa80c2c3f64fb",
         "etc/ufw/applications.d/gossipd 3e36bdfd4b8c8d74",
         "etc/ufw/applications.d/gossipd-overlay ef2941e3c138617d",
+        "etc/needrestart/conf.d/gossipd-package.conf e0d6da5218d2e220",
     ];
-    let new = ["etc/needrestart/conf.d/gossipd-package.conf e0d6da5218d2e220"];
-    assert_eq!(manifests.lines().filter_map(in_etc).collect::<Vec<_>>(), [&released[..], &new].concat());
+    assert_eq!(manifests.lines().filter_map(in_etc).collect::<Vec<_>>(), released);
 }

@@ -102,6 +102,14 @@ mod tests {
     }
 
     #[test]
+    fn volume_that_a_released_agent_has_received_is_the_copy_of_its_move() {
+        for folder in crate::released::group::groups_with_moves().iter().map(|group| group.join("moved")) {
+            let stamp = fs::read_to_string(folder.join("gossipd-move/seal")).unwrap().parse().ok();
+            assert_eq!(content(&folder.join("_data"), stamp).unwrap(), Content::Copy);
+        }
+    }
+
+    #[test]
     fn volume_has_all_data_of_its_seal_or_nothing_and_other_data_is_never_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("_data");

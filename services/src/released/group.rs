@@ -1,18 +1,37 @@
 //! The second cluster of a released version: volumes on two machines, of which swarm6 is down, and a manager with autolock.
 
+use std::path::{Path, PathBuf};
+
 use serde_json::Value;
 use testkit::released::fake;
-use testkit::released::recorded::{copy_folder, groups, lost, read};
+use testkit::released::recorded::{copy_folder, groups, is_before, lost, read};
 
 use super::tables;
 use crate::blobs::{Blobs, Reference};
+use crate::model::past::Run;
 use crate::model::volumes::announcement::Announcement;
 use crate::model::volumes::known::{Machines, pages};
 use crate::tasks::volumes_file::{self, Memory};
 
+/// The clusters that also have two moves, a chosen copy and a one-shot task.
+pub(crate) fn groups_with_moves() -> Vec<PathBuf> {
+    let later = Vec::from_iter(groups().into_iter().filter(|group| !is_before(group.parent().unwrap(), "0.5.0")));
+    assert!(!later.is_empty());
+    later
+}
+
 /// Each volume with its machine, what it counts as, and the slots that have used it.
-const VOLUMES: [&str; 4] =
-    ["swarm5 rows: home near.1", "swarm5 static: blank", "swarm6 files: home far.1", "swarm6 spare: given up"];
+fn made_in(group: &Path) -> Vec<&'static str> {
+    let mut all =
+        vec!["swarm5 rows: home near.1", "swarm5 static: blank", "swarm6 files: home far.1", "swarm6 spare: given up"];
+    if groups_with_moves().iter().any(|later| later == group) {
+        all.extend(["swarm5 chosen: home chosen.1", "swarm6 chosen: given up chosen.1"]);
+        all.extend(["swarm5 moved: home moved.1", "swarm6 moved: given up moved.1"]);
+        all.extend(["swarm5 sealed: home sealed.1", "swarm6 sealed: home"]);
+    }
+    all.sort_unstable();
+    all
+}
 
 fn volumes(machines: &Machines) -> Vec<String> {
     let mut all = Vec::new();
@@ -36,7 +55,7 @@ async fn announcements_of_released_agents_keep_their_fields_homes_and_given_up_v
     for group in groups() {
         let daemon = fake::daemon(&group);
         let tables = tables(&daemon).await.1.snapshot();
-        assert_eq!(volumes(&tables.volumes.machines), VOLUMES);
+        assert_eq!(volumes(&tables.volumes.machines), made_in(&group));
         let mut texts = String::new();
         for (node, _) in tables.volumes.machines.iter() {
             let Some(page) = pages(&tables.network, node).remove(&0) else { continue };
@@ -58,7 +77,10 @@ fn file_of_volumes_of_released_agents_keeps_its_fields_and_homes() {
         let mut machines = Machines::default();
         memory.machines.iter().for_each(|(node, machine)| machines.learn(*node, machine));
         // Only its register says that a volume is given up.
-        assert_eq!(volumes(&machines), VOLUMES.map(|line| line.replace("given up", "home")));
+        assert_eq!(
+            volumes(&machines),
+            Vec::from_iter(made_in(&group).iter().map(|line| line.replace("given up", "home")))
+        );
     }
 }
 
@@ -75,5 +97,32 @@ async fn sealed_secrets_of_released_agents_open_with_the_key_of_gossipd() {
         assert!(blobs.is_locked() && blobs.read(&hash).unwrap().is_none());
         blobs.follow_lock(&client).await.unwrap();
         assert!(blobs.read(&hash).unwrap().unwrap().ends_with(b"secret"));
+    }
+}
+
+#[tokio::test]
+async fn choices_and_the_unfinished_move_of_released_agents_stay_in_force() {
+    for group in groups_with_moves() {
+        let daemon = fake::daemon(&group);
+        let tables = tables(&daemon).await.1.snapshot();
+        let machines = &tables.volumes.machines;
+        let mut chosen = Vec::from_iter(
+            machines.choices().map(|choice| format!("{} {}", machines.name(choice.node), choice.volume)),
+        );
+        chosen.sort();
+        assert_eq!(chosen, ["swarm5 chosen", "swarm5 moved"]);
+        for (node, machine) in machines.iter() {
+            let held = Vec::from_iter(machine.volumes.keys().filter(|name| machines.awaits_decision(node, name)));
+            assert_eq!(held, ["sealed"], "{}", machine.hostname);
+        }
+    }
+}
+
+#[tokio::test]
+async fn one_shot_task_that_released_agents_have_noted_stays_complete() {
+    for group in groups_with_moves() {
+        let daemon = fake::daemon(&group);
+        let tables = tables(&daemon).await.1.snapshot();
+        assert_eq!(tables.noted_past(tables.services.find("once").unwrap()).run(1), Some(Run::Complete));
     }
 }

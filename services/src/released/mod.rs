@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
-mod group;
+pub(crate) mod group;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -67,7 +67,7 @@ fn table_of_volumes_begins_with_the_released_columns() {
         let new = run(Command::new(AGENT).arg("--socket").arg(daemon.path()).args(["volume", "ls"]));
         let text = read(&group, "output.txt");
         let old = text.strip_prefix("$ gossipctl-service volume ls\n").unwrap();
-        assert_eq!((old.lines().count(), new.lines().count()), (5, 5), "{new}");
+        assert!(old.lines().count() >= 5 && new.lines().count() == old.lines().count(), "{new}");
         for (old, new) in old.lines().zip(new.lines()) {
             assert!(cells(new).starts_with(&cells(old)), "was: {old}\nis:  {new}");
         }

@@ -1,8 +1,9 @@
 //! Takes apart and builds each released struct of the client, and each variant with fields, without `..`. Programs may do the same,
-//! so a further field breaks them: use a new type or method. A release adds its new types here; no line ever changes.
+//! so a further field breaks them: use a new type or method. The line of a released type never changes.
+//! `tests/tidy/records.rs` checks that no struct is missing.
 
 use gossipd::api::watch;
-use gossipd::record::{near, network};
+use gossipd::record::{format, near, network, spec};
 use gossipd::{api, client, record};
 
 macro_rules! structs {
@@ -114,11 +115,33 @@ structs! {
     client::WatchOptions { topics, labels, networks, status, since, heartbeat }
     api::TrafficSettings { prefer, prefer_min, weight, tags }
     near::Place { region, zone }
+    near::TrafficSettings { prefer, prefer_min, weight, tags }
     record::Protocols { oldest, latest }
     network::Cidr { addr, prefix }
     api::FounderToken { token }
     api::UnlockRequest { key }
+    record::Version { generation, seq }
+    record::NodeMeta { hostname, role, availability, data_path_addr, agent_version, os, arch, joined_at_ms,
+        started_generation, left, maintenance_s, details, protocols, services_agent, shuts_down, cannot_store }
+    record::Details { certificate_expires_at_ms, leader_term, cpus, memory_bytes, labels, metadata, certificate_ca,
+        reserve_ca }
+    network::Attachment { name, vtep, mac, epoch }
+    network::Service { id, name, vip_v4, vip_v6 }
+    network::PublishedPort { protocol, published, target, mode }
+    network::Endpoint { service, task, state, addresses, mac, ports, aliases, task_aliases, labels }
+    network::EndpointName { network, owner, id }
+    spec::SpecKey { subject, field }
+    spec::Timestamp { at, signer }
+    spec::TokenLimits { secret_digest, expires_at_ms, max_uses }
+    spec::CaStep { certificate, phase }
+    spec::SpecEntry { subject, value, reason, deadline_ms, timestamp }
+    spec::NodeSpec { availability, role, labels }
 }
+
+// Structs whose fields have no names.
+const _: fn(&spec::SpecEntry) = |entry| {
+    let _ = (format::Format(1), format::Since::<2, bool>(true), network::Mac([0; 6]), spec::SpecText(entry));
+};
 
 variants! {
     api::LeaseLine::Leased { endpoints }
@@ -142,4 +165,17 @@ variants! {
     client::Update::Resync { reason }
     client::ClientError::Connect { path, error, hint }
     client::ClientError::Timeout { path, after }
+    record::RecordError::Label { field, value }
+    record::RecordError::LabelValue { key, value }
+    record::RecordError::RegisterValue { name, bytes }
+    record::RecordError::Metadata { bytes, entries }
+    record::RecordError::Word { what, value, expected }
+    network::NetworkError::Name { what, value, max }
+    network::NetworkError::Address { what, value }
+    network::NetworkError::Prefix { addr, prefix, max }
+    network::NetworkError::Port { what }
+    network::NetworkError::TooMany { what, count, max }
+    network::NetworkError::Duplicate { what, value }
+    network::NetworkError::Label { key, bytes }
+    network::NetworkError::TooLarge { what, bytes, max }
 }

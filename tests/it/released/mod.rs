@@ -2,7 +2,7 @@
 //!
 //! | module | promise |
 //! |---|---|
-//! | `client`, `client_0_2`, `client_0_3`, `client_0_4` | programs that use the released client compile |
+//! | `client`, `client_0_2` to `client_0_5`, `client_fields` | programs that use the released client compile |
 //! | `group` | tokens of `prepare`, founders and locked managers go on working |
 //! | `openapi` | requests that were accepted are accepted, and answers have the fields that they had |
 //! | `state` | stored state opens, and says what it said |
@@ -13,6 +13,7 @@ mod client;
 mod client_0_2;
 mod client_0_3;
 mod client_0_4;
+mod client_0_5;
 mod client_fields;
 mod group;
 mod openapi;

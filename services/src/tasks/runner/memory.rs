@@ -157,3 +157,21 @@ impl Memory {
         Some(Problem::new(Kind::Tasks, what, "make room on that disk, or repair it"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use testkit::released::recorded::lost;
+
+    use super::*;
+    use crate::released::group::groups_with_moves;
+
+    #[test]
+    fn file_of_released_agents_keeps_its_fields_and_its_completed_task() -> Result<()> {
+        for state_dir in groups_with_moves().iter().map(|group| group.join("agent")) {
+            let Memory { file, known, .. } = Memory::new(&state_dir);
+            assert_eq!(lost(&serde_json::from_slice(&fs::read(file)?)?, &serde_json::to_value(&known)?, &[]), [""; 0]);
+            assert_eq!(Vec::from_iter(known.services.values().filter_map(|service| service.run(1))), [Run::Complete]);
+        }
+        Ok(())
+    }
+}
