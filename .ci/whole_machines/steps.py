@@ -292,7 +292,7 @@ def follow_guide(lab: Lab, machine: Machine, section: str, folder: str) -> None:
         if line.startswith("apt "):
             machine.sh(f"cd {folder}; {line}")
         else:
-            # Exit code 10: while versions are mixed, `status` warns about volumes.
+            # Exit code 10: `status` has warnings, but no problem.
             eventually(lambda: machine.sh(f"{line} || [ $? = 10 ]"))
 
 

@@ -447,6 +447,20 @@ fn deploy_through_both_versions(machines: &[Machine<'_>]) {
     assert!(containers.iter().all(|container| *container == containers[0]), "{containers:?}");
 }
 
+/// Each version is the source, the target and the command of a move. Only the first machine has the present version.
+fn move_between_both_versions(machines: &[Machine<'_>]) {
+    fill(&machines[1], "letters", "dear");
+    machines[0].wait_for_text("gossipctl service volume ls", "letters");
+    create(machines, "mail", "--stop-grace-period 1s --mount source=letters,target=/data");
+    wait_for_replicas(&machines[0].swarm, "mail", "1/1");
+    for (manager, from, to) in [(1, 1, 0), (0, 0, 2)] {
+        let (manager, from, to) = (&machines[manager], machines[from].name(), machines[to].name());
+        let printed = manager.sh(&format!("gossipctl service volume move --from {from} --to {to} letters"));
+        assert!(printed.contains("mail.1 runs there."), "{printed}");
+        manager.wait_for_text(&format!("{} exec mail.1 /bin/busybox cat /data/rows", manager.swarm.command()), "dear");
+    }
+}
+
 #[test]
 fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_home_afterwards() {
     let Some(released) = released_programs() else { return };
@@ -459,20 +473,9 @@ fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_h
         fill(&machines[other], "data", "precious");
 
         machines[0].install(present_programs());
-        machines[0].wait_for_text(STATUS, "can start on another volume of the same name, until these nodes have");
-        let refused = machines[0].sh(&format!("gossipctl service volume use --node {} data", machines[other].name()));
-        assert!(refused.contains("needs gossipd-services 0.5.0 on all nodes: upgrade swarm"), "{refused}");
-        let refused = machines[0].sh("gossipctl service volume move --from swarm1 --to swarm2");
-        assert!(
-            refused.contains("'volume move' needs gossipd-services 0.5.0 on all nodes: upgrade swarm"),
-            "{refused}"
-        );
-        create(machines, "old", "--constraint node.hostname==swarm2");
-        let exec = format!("{} exec old.1 /bin/sh", machines[0].swarm.command());
-        machines[0].wait_for_text(&exec, "is on swarm2: upgrade that node to 0.5.0");
+        move_between_both_versions(machines);
         deploy_through_both_versions(machines);
         machines[1..].iter_mut().for_each(|one| one.install(present_programs()));
-        machines[0].wait_for_no_text(STATUS, "until these nodes have");
         assert_eq!(task(machines, "db", "").1, db.container);
         db.kill(machines);
         db.assert_next_task_has_the_row(machines, "a crash after the upgrade");

@@ -158,6 +158,8 @@ fn new_founder_has_joined_when_it_has_the_state_of_a_released_node() {
     let mut manager = with_fixed_port(Node::new("m1")).with_programs(&released).with_config(&group.config("m1"));
     manager.start();
     let (manager, zone) = (joined(manager), group.with_other_seeds());
+    group.set_seeds_with_silent(&[&manager], 0);
+    wait_until_joined(&manager);
     manager.ctl(&["register", "set", "release", "v7"]).ok();
     let founder = zone.member("m2");
     for name in ["release", "own"] {
