@@ -1,6 +1,7 @@
 //! Clusters that form, grow and shrink without an operator.
 
 mod apart;
+mod excluded;
 mod forming;
 
 use std::fs;

@@ -5,6 +5,7 @@
 //! can fail, such as binding sockets, is done before that write.
 
 mod completion;
+pub(super) mod exclusion;
 mod force_new_cluster;
 mod join_again;
 pub(super) mod meetings;
@@ -28,7 +29,6 @@ use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, Sto
 use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
 use gossipd_core::record::{ClusterId, NodeId, Role, mistyped};
-use gossipd_core::wire::certificate::ca_tag;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
 use tokio::task::JoinHandle;
@@ -68,7 +68,7 @@ use super::security::standing::{self, Surroundings};
 use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
 use super::storage::files::StateError;
-use super::storage::state_dir::{Mark, SharedState, StateDir, StoredCluster};
+use super::storage::state_dir::{SharedState, StateDir, StoredCluster};
 use super::time::{parse_duration, rfc3339, unix_ms};
 
 /// How long a join, and a start of a member, wait for the first full-state sync. After that time they succeed without one.
@@ -717,9 +717,8 @@ impl Daemon {
         membership.stop(CloseReason::Removed).await;
         self.set_membership(None);
         *lock(&self.removal) = Some(how);
-        let mark = Mark::Removed(ca_tag(&membership.trust.stored().ca_certificate));
-        if let Err(error) = lock(&self.state).set_mark(membership.trust.me, mark) {
-            tracing::error!(%error, "the removal is not stored: delete the founder's token, if this machine has it");
+        if let Err(error) = self.store_removal(&membership.trust.stored().ca_certificate) {
+            tracing::error!(%error, "the removal is not stored: delete the token file, if this machine has such a file");
         }
         if let Err(error) = membership.trust.retire() {
             tracing::error!(%error, "cannot delete the membership: remove the state directory by hand");

@@ -21,6 +21,7 @@ use gossipd_core::wire::certificate::{Anchor, ca_digest, ca_tag};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::exclusion::Exclusion;
 use super::token_source::read_token;
 use super::{BoundSockets, Daemon, FIRST_SYNC_DEADLINE, join_problem, new_id};
 use crate::agent::config::TokenSource;
@@ -42,6 +43,8 @@ const JOIN_PAUSE_MAX: Duration = Duration::from_secs(30);
 pub(in crate::agent) struct SeedState {
     /// Why this node has not joined yet, or not joined again.
     pub join_error: Option<String>,
+    /// Why this machine does not try to join.
+    pub exclusion: Option<Exclusion>,
     /// The member at this address has a newer CA than this node, or than its token.
     pub newer_ca: Option<SocketAddr>,
     /// A manager among the seeds has a newer CA than this member.
@@ -111,24 +114,22 @@ impl Daemon {
                 quick_tries = quick_tries.saturating_sub(1);
                 pause = if quick_tries > 0 { pause } else { (pause * 2).min(JOIN_PAUSE_MAX) };
             }
-            let Err(problem) = self.try_seeds(source, &mut state.newer_ca).await else { return };
+            let Err(problem) = self.try_seeds(source, &mut state).await else { return };
             state.join_error = Some(problem.detail);
-            if logged != state.join_error || quick_tries == 0 {
+            if logged != state.join_error || quick_tries == 0 && state.exclusion.is_none() {
                 tracing::warn!(error = state.join_error, retry_in = ?pause, "unattended join failed");
                 logged.clone_from(&state.join_error);
             }
         }
     }
 
-    async fn try_seeds(&self, source: &TokenSource, newer_ca: &mut Option<SocketAddr>) -> Result<(), Problem> {
+    async fn try_seeds(&self, source: &TokenSource, state: &mut SeedState) -> Result<(), Problem> {
+        let SeedState { newer_ca, exclusion, .. } = state;
         let (token, founder) = read_token(source)?;
         let mark = lock(&self.state).mark();
-        // The removal of a manager changes the CA. Until that is complete, its token would get it the key of the new CA.
-        if founder.as_ref().is_some_and(|own| mark == Some(Mark::Removed(ca_tag(own.ca())))) {
-            return Err(ProblemKind::Refused.problem(
-                "this machine was removed from its cluster, so it does not use its founder's token again; \
-                 when the CA has changed, 'gossipctl join-token founder' on a manager prints a new token",
-            ));
+        *exclusion = self.exclusion(&token, founder.is_some());
+        if let Some(exclusion) = exclusion {
+            return Err(ProblemKind::Refused.problem(exclusion.text()));
         }
         let (found, mut tried) = seeds::look_up(&self.settings.join_remotes, self.settings.remote_port()).await;
         let is_ours = |answer: &Answer| ca_digest(&answer.ca) == token.ca_digest;

@@ -6,10 +6,14 @@ use gossipd_core::record::Role;
 use gossipd_core::record::spec::{SpecField, SpecKey, Subject, Timestamp};
 
 use super::refusals::list;
+use crate::agent::daemon::exclusion::Exclusion;
 use crate::agent::daemon::unattended::SeedState;
 use crate::agent::security::join::token_spec;
 
 const NEW_TOKEN: &str = "write the output of 'gossipctl join-token -q worker' (for managers: 'gossipctl join-token -q founder') on a manager of that cluster into the token file here, and into the launch template";
+const JOIN_BY_HAND: &str =
+    "to let it in as a new node, run here the command that 'gossipctl join-token worker' prints on a manager";
+const NEW_FOUNDER_TOKEN: &str = "to let it in as a new node, wait until the CA has changed, and write the token that 'gossipctl join-token founder' prints on a manager into the token file here";
 
 /// What a member knows of that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,6 +45,13 @@ pub(super) fn orphaned_rotations(node: &Node, members: &[Member]) -> Vec<(Role, 
 
 /// What and remedy, for a node in no cluster.
 pub(super) fn report_outside(seeds: &SeedState, code: FindingCode) -> Option<(String, String)> {
+    if let Some(exclusion) = seeds.exclusion {
+        let (own_code, remedy) = match exclusion {
+            Exclusion::Removed => (FindingCode::Removed, JOIN_BY_HAND),
+            Exclusion::RemovedFounder => (FindingCode::Removed, NEW_FOUNDER_TOKEN),
+        };
+        return (code == own_code).then(|| (exclusion.text().to_owned(), remedy.to_owned()));
+    }
     let (what, remedy) = match (code, &seeds.join_error) {
         (FindingCode::TokenOutdated, _) => {
             (format!("the token of this node is outdated: the member at {} has a newer CA", seeds.newer_ca?), NEW_TOKEN)

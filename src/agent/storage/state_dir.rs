@@ -102,6 +102,9 @@ struct NodeFile {
     /// When the group that has admitted this node was founded, as long as that group is alone. With the id that it is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     alone_since_ms: Option<(NodeId, u64)>,
+    /// The fingerprint of the token that this machine had when the node with this id was removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    removed_token: Option<(NodeId, String)>,
     #[serde(flatten)]
     unknown: Unknown,
 }
@@ -398,6 +401,7 @@ impl StateDir {
                     database_key: new_key(),
                     mark: None,
                     alone_since_ms: None,
+                    removed_token: None,
                     unknown: Unknown::new(),
                 };
                 write(path, NODE_FILE, &node)?;
@@ -480,6 +484,20 @@ impl StateDir {
     /// [`StateError`]; the old mark stays.
     pub(crate) fn set_mark(&mut self, id: NodeId, mark: Mark) -> Result<(), StateError> {
         self.save_node(NodeFile { mark: Some((id, mark)), ..self.node.clone() })
+    }
+
+    /// Stores that an operator has removed this node, with the tag of its CA and the fingerprint of its configured token.
+    ///
+    /// # Errors
+    /// [`StateError`]; nothing was changed.
+    pub(crate) fn set_removed(&mut self, ca: u32, token: Option<String>) -> Result<(), StateError> {
+        let (mark, removed_token) = (Some((self.node.id, Mark::Removed(ca))), Some(self.node.id).zip(token));
+        self.save_node(NodeFile { mark, removed_token, ..self.node.clone() })
+    }
+
+    /// The fingerprint of [`Self::set_removed`], if it is known.
+    pub(crate) fn removed_token(&self) -> Option<&str> {
+        self.node.removed_token.as_ref().filter(|(id, _)| *id == self.node.id).map(|(_, token)| token.as_str())
     }
 
     /// When the group of this member was founded, if that group is alone. A founder has founded it when it joined.
