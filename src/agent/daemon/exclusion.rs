@@ -19,6 +19,8 @@ pub(in crate::agent) enum Exclusion {
     Removed,
     /// `node rm`, with a founder's token.
     RemovedFounder,
+    /// `leave --stay-out`.
+    Left,
 }
 
 impl Exclusion {
@@ -28,6 +30,7 @@ impl Exclusion {
             Self::Removed | Self::RemovedFounder => {
                 "this machine was removed from its cluster, so it does not join again with the token that it had"
             }
+            Self::Left => "this machine has left its cluster with --stay-out, so it does not join by itself",
         }
     }
 }
@@ -42,6 +45,9 @@ impl Daemon {
     /// Why this machine must not join with `token` by itself.
     pub(super) fn exclusion(&self, token: &Token, is_founder: bool) -> Option<Exclusion> {
         let state = lock(&self.state);
+        if state.stays_out() {
+            return Some(Exclusion::Left);
+        }
         let Some(Mark::Removed(ca)) = state.mark() else { return None };
         let has_same_ca = token.ca_digest.starts_with(&ca.to_be_bytes());
         if is_founder {

@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime};
 
 use gossipd_client::api::watch::CloseReason;
 use gossipd_client::api::{
-    InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveResponse, NodeOptions, Problem, ProblemKind,
+    InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveOptions, LeaveOutcome, NodeOptions, Problem, ProblemKind,
 };
 use gossipd_core::ca::{CERT_EXPIRY_DEFAULT, CERT_EXPIRY_MAX, CERT_EXPIRY_MIN, CaError, random};
 use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, StoredTable, Write};
@@ -670,17 +670,25 @@ impl Daemon {
     ///
     /// # Errors
     /// A problem. This node is still a member, unless the text says otherwise.
-    pub(super) async fn leave(&self, force: bool) -> Result<LeaveResponse, Problem> {
+    pub(super) async fn leave(
+        &self,
+        LeaveOptions { force, stay_out, .. }: LeaveOptions,
+    ) -> Result<LeaveOutcome, Problem> {
         let _held = self.membership_lock.lock().await;
+        let mut outcome = LeaveOutcome::default();
+        let store_decision = || lock(&self.state).set_stays_out(stay_out).map_err(Problem::internal);
+        // An operator learns of the option from the warning of a plain leave.
+        if stay_out && self.membership().is_none() {
+            return store_decision().map(|()| outcome);
+        }
         let membership = self.member()?;
         if membership.trust.is_locked() && !force {
             let otherwise = "With --force it leaves anyway, and the secrets that only it has are lost";
             return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {otherwise}")));
         }
-        let mut has_held_ca_key = false;
         if membership.trust.role() == Role::Manager {
             let others = membership.core.query(|node| node.managers().len()).await.map_err(Problem::internal)?;
-            has_held_ca_key = others > 0;
+            outcome.has_held_ca_key = others > 0;
             if others == 0 && !force {
                 return Err(ProblemKind::Conflict.problem(
                     "this is the last manager: without it no node can join the cluster or renew a certificate; use --force to leave anyway",
@@ -690,11 +698,12 @@ impl Daemon {
         let otherwise = "Use --force to leave anyway, and lose that data";
         let _handover =
             if force { None } else { Some(services_data::check_handover(&membership, self.me(), otherwise).await?) };
+        store_decision()?;
         tokio::select! {
             () = calls::before_leave(&membership.core) => {}
             () = self.stopping() => {}
         }
-        let acknowledged = announce(&membership, Command::Leave, LEAVE_DEADLINE).await;
+        outcome.acknowledged = announce(&membership, Command::Leave, LEAVE_DEADLINE).await;
         membership.stop(CloseReason::Left).await;
         self.set_membership(None);
         membership.trust.retire().map_err(|error| {
@@ -702,8 +711,9 @@ impl Daemon {
                 "this node has left, but a restart would bring it back into the cluster: {error}"
             ))
         })?;
-        tracing::info!(acknowledged, "left the cluster");
-        Ok(LeaveResponse { acknowledged, has_held_ca_key })
+        tracing::info!(acknowledged = outcome.acknowledged, stay_out, "left the cluster");
+        outcome.joins_again = self.settings.join_token.is_some() && !stay_out;
+        Ok(outcome)
     }
 
     /// Deletes the membership after `spec` has removed this node from its cluster.

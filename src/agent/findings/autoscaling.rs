@@ -49,6 +49,7 @@ pub(super) fn report_outside(seeds: &SeedState, code: FindingCode) -> Option<(St
         let (own_code, remedy) = match exclusion {
             Exclusion::Removed => (FindingCode::Removed, JOIN_BY_HAND),
             Exclusion::RemovedFounder => (FindingCode::Removed, NEW_FOUNDER_TOKEN),
+            Exclusion::Left => (FindingCode::NotInCluster, JOIN_BY_HAND),
         };
         return (code == own_code).then(|| (exclusion.text().to_owned(), remedy.to_owned()));
     }

@@ -3,8 +3,8 @@
 use axum::extract::State;
 use gossipd_client::api::{
     AppliedQuery, AppliedReport, ClusterInfo, ClusterState, ForceClusterRequest, ForceClusterResponse, InitRequest,
-    InitResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, Metadata, Problem, ProblemKind,
-    ProgramReport, SelfInfo,
+    InitResponse, JoinRequest, JoinResponse, LeaveOptions, LeaveOutcome, Metadata, Problem, ProblemKind, ProgramReport,
+    SelfInfo,
 };
 use gossipd_core::node::Node;
 use gossipd_core::record::{Role, base36_encode};
@@ -135,10 +135,10 @@ async fn join(State(daemon): App, _: MayWrite, Body(request): Body<JoinRequest>)
 }
 
 /// Leave the cluster.
-#[cfg_attr(test, utoipa::path(post, path = "/v1/cluster/leave", request_body = LeaveRequest,
-    responses((status = 200, description = "This node is not a member any more.", body = LeaveResponse), openapi::OfLeave)))]
-async fn leave(State(daemon): App, _: MayWrite, Body(request): Body<LeaveRequest>) -> Answer<LeaveResponse> {
-    uncancelled(async move { daemon.leave(request.force).await }).await
+#[cfg_attr(test, utoipa::path(post, path = "/v1/cluster/leave", request_body = LeaveOptions,
+    responses((status = 200, description = "This node is not a member any more.", body = LeaveOutcome), openapi::OfLeave)))]
+async fn leave(State(daemon): App, _: MayWrite, Body(request): Body<LeaveOptions>) -> Answer<LeaveOutcome> {
+    uncancelled(async move { daemon.leave(request).await }).await
 }
 
 /// Make this member the only manager of its cluster, under a new CA, after all managers were lost. The other members

@@ -105,6 +105,9 @@ struct NodeFile {
     /// The fingerprint of the token that this machine had when the node with this id was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     removed_token: Option<(NodeId, String)>,
+    /// The node with this id has left with `--stay-out`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stays_out: Option<NodeId>,
     #[serde(flatten)]
     unknown: Unknown,
 }
@@ -402,6 +405,7 @@ impl StateDir {
                     mark: None,
                     alone_since_ms: None,
                     removed_token: None,
+                    stays_out: None,
                     unknown: Unknown::new(),
                 };
                 write(path, NODE_FILE, &node)?;
@@ -498,6 +502,22 @@ impl StateDir {
     /// The fingerprint of [`Self::set_removed`], if it is known.
     pub(crate) fn removed_token(&self) -> Option<&str> {
         self.node.removed_token.as_ref().filter(|(id, _)| *id == self.node.id).map(|(_, token)| token.as_str())
+    }
+
+    /// Whether this machine joins no cluster by itself.
+    pub(crate) fn stays_out(&self) -> bool {
+        self.node.stays_out == Some(self.node.id)
+    }
+
+    /// Stores [`Self::stays_out`].
+    ///
+    /// # Errors
+    /// [`StateError`]; nothing was changed.
+    pub(crate) fn set_stays_out(&mut self, stays_out: bool) -> Result<(), StateError> {
+        if stays_out == self.stays_out() {
+            return Ok(());
+        }
+        self.save_node(NodeFile { stays_out: stays_out.then_some(self.node.id), ..self.node.clone() })
     }
 
     /// When the group of this member was founded, if that group is alone. A founder has founded it when it joined.

@@ -544,6 +544,34 @@ pub struct LeaveResponse {
     pub has_held_ca_key: bool,
 }
 
+/// Body of `POST /v1/cluster/leave`, with all options.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = LeaveRequest))]
+#[non_exhaustive]
+pub struct LeaveOptions {
+    /// Leave even if this node is the last manager. Without a manager, no node can join and no certificate is renewed.
+    pub force: bool,
+    /// Do not join again with the configured token. Also accepted if this node has left already.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stay_out: bool,
+}
+
+/// Response of `POST /v1/cluster/leave`, with all fields.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = LeaveResponse))]
+#[non_exhaustive]
+pub struct LeaveOutcome {
+    /// Whether another member has acknowledged the leave. If not, the other members will list this node as down.
+    pub acknowledged: bool,
+    /// True if this node was a manager and others remain. Its machine has held the key of the cluster's CA.
+    #[serde(default)]
+    pub has_held_ca_key: bool,
+    /// True if a token is configured with which this machine joins again at the next start of gossipd.
+    #[serde(default)]
+    pub joins_again: bool,
+}
+
 /// Response of `GET /v1/join-tokens/{role}`: a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]

@@ -44,9 +44,9 @@ pub use self::watch::{MemberTable, Notice, ResyncReason, Subscription, Update, W
 use crate::api::{
     AppliedReport, BACKUP_LACKS_HEADER, CaResponse, Diagnosis, DoctorRequest, ForceClusterRequest,
     ForceClusterResponse, Health, HistoryEntry, HistoryQuery, InitRequest, InitResponse, JoinRequest, JoinResponse,
-    JoinToken, LeaveRequest, LeaveResponse, Member, MemberFilter, Members, Metadata, ProgramReport, RegisterRequest,
-    RegisterResponse, RemoveRequest, RemoveResponse, RotateCaRequest, RotateRequest, SelfInfo, SpecEntry, Specs,
-    StatusReport, UpdateRequest, UpdateResponse,
+    JoinToken, LeaveOptions, LeaveOutcome, LeaveRequest, LeaveResponse, Member, MemberFilter, Members, Metadata,
+    ProgramReport, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse, RotateCaRequest, RotateRequest,
+    SelfInfo, SpecEntry, Specs, StatusReport, UpdateRequest, UpdateResponse,
 };
 use crate::record::Role;
 
@@ -280,6 +280,14 @@ impl Client {
     /// A problem `not-in-cluster`, `conflict` (this is the last manager, or the last one with some secrets, and `force` is not set).
     pub async fn leave(&self, request: &LeaveRequest) -> Result<LeaveResponse, ClientError> {
         self.post("/v1/cluster/leave", request, self.limits.cluster).await
+    }
+
+    /// Leaves the cluster as [`Client::leave`] does, with further options.
+    ///
+    /// # Errors
+    /// As [`Client::leave`]. gossipd 0.5.0 refuses `stay_out` with `bad-request`, and stays a member.
+    pub async fn leave_with(&self, options: &LeaveOptions) -> Result<LeaveOutcome, ClientError> {
+        self.post("/v1/cluster/leave", options, self.limits.cluster).await
     }
 
     /// Returns the join token for a role.

@@ -52,3 +52,18 @@ fn worker_whose_token_file_was_missing_at_its_removal_stays_out_when_the_file_is
     wait_for_text(&nodes[1], JOIN_BY_HAND, true);
     assert!(!nodes[1].is_member_on_disk());
 }
+
+#[test]
+fn machine_that_has_left_joins_at_its_next_start_unless_the_advice_of_leave_is_followed() {
+    let group = Group::prepare();
+    let (manager, mut worker) = (group.form(&["m1"], &[]).remove(0), group.member("w1"));
+    assert!(worker.ctl(&["leave"]).stderr.contains("'gossipctl leave --stay-out'"));
+    worker.ctl(&["leave", "--stay-out"]).ok();
+    worker.terminate_and_restart();
+    wait_for_text(&worker, JOIN_BY_HAND, true);
+    join_as_printed(&worker, &manager);
+
+    assert_eq!(worker.ctl(&["leave"]).code, 0);
+    worker.terminate_and_restart();
+    wait_for_text(&worker, "Managers:", true);
+}

@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Args;
 
 use super::ca;
-use crate::api::LeaveRequest;
+use crate::api::LeaveOptions;
 use crate::client::Client;
 use crate::output::{Failure, Outcome};
 use crate::record::Availability;
@@ -16,25 +16,38 @@ pub(crate) struct LeaveArgs {
     /// Leave even if this node is the last manager. Without a manager, no node can join the cluster
     #[arg(short, long)]
     force: bool,
+    /// Do not join again with the configured token at the next start of gossipd. Also works after a leave
+    #[arg(long)]
+    stay_out: bool,
 }
 
 /// Runs `leave`.
 pub(crate) async fn run(socket: &Path, args: &LeaveArgs) -> Result<Outcome, Failure> {
     let client = Client::connect(socket).await?;
-    let before = client.status().await.ok().and_then(|report| report.cluster);
-    let answer = client.leave(&LeaveRequest { force: args.force }).await?;
+    let before = client.status().await.ok().map(|report| report.cluster);
+    let mut options = LeaveOptions::default();
+    (options.force, options.stay_out) = (args.force, args.stay_out);
+    let answer = client.leave_with(&options).await?;
+    if args.stay_out && matches!(before, Some(None)) {
+        return Ok(Outcome::data("This node is in no cluster, and does not join by itself.\n"));
+    }
     let mut outcome = Outcome::data("Node left the cluster.\n");
     if !answer.acknowledged {
         outcome
             .warnings
             .push("no other node has acknowledged the leave: the others will list this node as down".to_owned());
     }
-    let inactive =
-        before.map(|cluster| cluster.availability).filter(|availability| *availability != Availability::Active);
+    let inactive = before
+        .flatten()
+        .map(|cluster| cluster.availability)
+        .filter(|availability| *availability != Availability::Active);
     outcome.warnings.extend(inactive.map(|availability| {
         format!("this node was not active: to join again without taking work, add '--availability {availability}' to 'gossipctl join'")
     }));
     outcome.warnings.extend(answer.has_held_ca_key.then(|| ca::key_copy_warning("this machine")));
+    outcome.warnings.extend(answer.joins_again.then(|| {
+        "a token is configured, so this machine joins again at the next start of gossipd; 'gossipctl leave --stay-out' prevents that".to_owned()
+    }));
     Ok(outcome)
 }
 
