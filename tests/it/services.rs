@@ -8,7 +8,7 @@ use gossipd::record::network::EndpointState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::harness::{Node, Running, free_port, start_cluster, wait_for};
+use crate::harness::{Node, Running, free_port, start_cluster, unique_ip, wait_for, wait_for_output};
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer};
 
@@ -270,4 +270,38 @@ fn services_that_cannot_be_registered_for_one_reason_are_reported_once() {
     assert!(status.contains("shop.toml:1: ") && status.contains("back"), "{status}");
     assert!(status.contains("; 2 further services are not registered either"), "{status}");
     assert_eq!(listed(&node, "").unwrap().len(), 1);
+}
+
+#[test]
+fn disabled_entry_of_a_file_is_enabled_by_its_own_change_and_by_no_other_change() {
+    let mut node = Node::started("one");
+    node.init();
+    let dir = node.dir().join("services.d");
+    std::fs::create_dir(&dir).unwrap();
+    let write =
+        |file: &str, keys: &str| std::fs::write(dir.join(file), format!("[[service]]\nname = 'web'\n{keys}")).unwrap();
+    let state_after_reload = |node: &Node, text: &str| {
+        node.signal(Signal::SIGHUP);
+        wait_for_output(node, &["endpoint", "ls", "--format", "json"], text);
+        listed(node, "").unwrap().iter().find(|endpoint| endpoint.ports[0].target == 80).unwrap().state
+    };
+    write("b.toml", "port = 80");
+    assert_eq!(state_after_reload(&node, "b.toml"), EndpointState::Enabled);
+    node.ctl(&["endpoint", "disable", "web"]).ok();
+
+    std::fs::rename(dir.join("b.toml"), dir.join("c.toml")).unwrap();
+    assert_eq!(state_after_reload(&node, "c.toml"), EndpointState::Disabled);
+    // This entry takes the task `web`.
+    write("a.toml", "port = 443");
+    assert_eq!(state_after_reload(&node, "web-80"), EndpointState::Disabled);
+    assert_eq!(node.get("/v1/endpoints/web").json()["state"], "enabled");
+
+    node.terminate();
+    node.set_listen_addr(&unique_ip().to_string());
+    write("d.toml", "port = 444");
+    node.start();
+    assert_eq!(state_after_reload(&node, "d.toml"), EndpointState::Disabled);
+
+    write("c.toml", "port = 80\nweight = 2");
+    assert_eq!(state_after_reload(&node, "gossipd.weight"), EndpointState::Enabled);
 }

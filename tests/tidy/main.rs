@@ -251,7 +251,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
         &["convert", "daemon", "findings", "history", "membership", "mutex", "net", "protocol_task", "time"],
     ),
     ("dns", &["convert", "daemon", "directory", "endpoints", "mutex"]),
-    ("services_dir", &["daemon", "endpoints", "membership"]),
+    ("services_dir", &["convert", "daemon", "endpoints", "membership"]),
     ("fuzzing", &["config", "dns", "history", "machine", "net", "security", "services_dir", "storage"]),
 ];
 

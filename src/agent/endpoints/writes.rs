@@ -76,6 +76,16 @@ pub(crate) async fn parse_endpoints(
     Ok(endpoints)
 }
 
+/// Gives an endpoint that is only written again the state that an operator or a program has given to its stored form.
+/// The caller holds `state_lock`.
+pub(crate) fn keep_state(stored: &Endpoint, state: &mut EndpointState, labels: &mut BTreeMap<String, String>) {
+    // `parse_endpoints` keeps the result of a check of the daemon.
+    if stored.state == EndpointState::Disabled || !labels.contains_key(CHECK_LABEL) {
+        *state = stored.state;
+        labels.extend(stored.labels.get(CHECK_FAILURE_LABEL).map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.clone())));
+    }
+}
+
 /// In the network `host`, an endpoint without address has the node's data-path address. In other networks, a loopback
 /// address is a mistake.
 fn complete_addresses(network: NetworkId, data_path: IpAddr, endpoint: &mut Endpoint) -> Result<(), Problem> {
@@ -208,6 +218,7 @@ pub(crate) async fn change(
     network: Option<String>,
     change: EndpointChange,
 ) -> Result<Written, Problem> {
+    let _held = membership.state_lock.read().await;
     let find_own = move |node: &Node| {
         let (name, endpoint) = find_endpoint(node, &reference, network.as_deref(), Prefer::Own)?;
         if name.owner == node.identity().id {

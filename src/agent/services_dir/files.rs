@@ -57,6 +57,23 @@ pub(super) struct Registration {
     has_task: bool,
 }
 
+impl Registration {
+    /// The task of an entry whose name another entry has taken: `web-443`.
+    fn task_with_port(&self) -> Option<String> {
+        let (service, port) = (self.spec.service.as_ref()?, self.spec.ports.first()?);
+        let protocol = if port.protocol == Protocol::Tcp { String::new() } else { format!("-{}", port.protocol) };
+        Some(format!("{}-{}{protocol}", service.name, port.target))
+    }
+
+    /// The tasks that this entry can have had. Without the key `task`, that depends on the other files.
+    pub(super) fn possible_tasks(&self) -> Vec<String> {
+        if self.has_task {
+            return Vec::from_iter(self.spec.task.clone());
+        }
+        self.spec.service.iter().map(|service| service.name.clone()).chain(self.task_with_port()).collect()
+    }
+}
+
 /// Parses a file.
 ///
 /// # Errors
@@ -149,11 +166,8 @@ pub(super) fn name_tasks(services: Vec<Registration>) -> (Vec<Registration>, Vec
     let mut taken: BTreeSet<_> = services.iter().filter(|service| service.has_task).map(key).collect();
     let (mut named, mut refused) = (Vec::new(), Vec::new());
     for mut service in services {
-        let port = service.spec.ports.first().map(|port| format!("{}/{}", port.target, port.protocol));
         if !service.has_task && !taken.insert(key(&service)) {
-            let name = service.spec.task.take().unwrap_or_default();
-            let port = port.unwrap_or_default().replace("/tcp", "").replace('/', "-");
-            service.spec.task = Some(format!("{name}-{port}"));
+            service.spec.task = service.task_with_port();
         }
         let place = format!("{}:{}", service.file, service.line);
         match places.get(&key(&service)) {

@@ -6,6 +6,7 @@
 //! `services-invalid` names the line.
 
 mod files;
+mod unchanged;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -82,7 +83,9 @@ async fn load(membership: &Membership, dir: &Path) -> Vec<String> {
         by_network.entry(service.network.clone()).or_default().push(service);
     }
     let (mut present, mut unregistered) = (BTreeSet::new(), BTreeSet::new());
-    for (network, services) in by_network {
+    for (network, mut services) in by_network {
+        let _held = membership.state_lock.write().await;
+        unchanged::keep_states(membership, network.clone(), &mut services).await;
         // One write for all. If it is refused, each half of them by itself, until the cause is found.
         let mut parts = vec![services.as_slice()];
         while let Some(part) = parts.pop() {
