@@ -263,6 +263,7 @@ fn openapi_document_lists_all_routes() {
         "/v1/endpoints/{reference}/pass",
         "/v1/endpoints/{reference}/remove",
         "/v1/lease",
+        "/v1/lease/renew",
         "/v1/networks",
         "/v1/networks/{reference}",
         "/v1/networks/{reference}/attach",

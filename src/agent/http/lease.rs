@@ -8,6 +8,8 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
 use gossipd_client::api::{Endpoint, LeaseLine, LeaseRequest, PING_LABEL, Problem};
+use gossipd_core::node::Node;
+use gossipd_core::record::network::EndpointName;
 use gossipd_core::wire::program_call::ProgramCall;
 use tokio::sync::watch;
 
@@ -17,7 +19,7 @@ use super::extract::{App, Body, MayWrite};
 use super::routes::{Routes, routes};
 use super::stream_body::{Source, line};
 use crate::agent::endpoints::references::find_network;
-use crate::agent::endpoints::writes::parse_endpoints;
+use crate::agent::endpoints::writes::{keep_state, parse_endpoints};
 use crate::agent::leases::{LeaseId, Leases};
 use crate::agent::membership::Membership;
 use crate::agent::programs::calls;
@@ -35,7 +37,10 @@ const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 const GRACE_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) fn routes() -> Routes {
-    Routes::new().routes(routes!("/v1/lease", post(take_lease))).with_bodies_up_to(BODY_BYTES_MAX)
+    Routes::new()
+        .routes(routes!("/v1/lease", post(take_lease)))
+        .routes(routes!("/v1/lease/renew", post(renew_lease)))
+        .with_bodies_up_to(BODY_BYTES_MAX)
 }
 
 /// Endpoints of this node for as long as this connection lasts, and a grace time after it.
@@ -43,15 +48,37 @@ pub(super) fn routes() -> Routes {
     responses((status = 200, description = "One of these on each line, until the connection ends or the endpoints are taken over.",
             body = LeaseLine, content_type = "application/x-ndjson"), openapi::OfLease)))]
 async fn take_lease(State(daemon): App, _: MayWrite, Body(request): Body<LeaseRequest>) -> Result<Response, Problem> {
-    lease(&*daemon.member()?, request).await
+    lease(&*daemon.member()?, request, false).await
 }
 
-async fn lease(membership: &Membership, request: LeaseRequest) -> Result<Response, Problem> {
+/// Take a lease again after its connection was lost. Endpoints that still exist keep their states, such as `disabled`.
+#[cfg_attr(test, utoipa::path(post, path = "/v1/lease/renew", request_body = LeaseRequest,
+    responses((status = 200, description = "The lines of `POST /v1/lease`.",
+            body = LeaseLine, content_type = "application/x-ndjson"), openapi::OfLease)))]
+async fn renew_lease(State(daemon): App, _: MayWrite, Body(request): Body<LeaseRequest>) -> Result<Response, Problem> {
+    let membership = daemon.member()?;
+    let _held = membership.state_lock.write().await;
+    lease(&membership, request, true).await
+}
+
+async fn lease(membership: &Membership, request: LeaseRequest, keeps_states: bool) -> Result<Response, Problem> {
     let LeaseRequest { network: reference, endpoints, grace } = request;
     let parse = |text: &str| parse_duration("grace", text, Duration::ZERO..=GRACE_MAX, "up to 1h, such as 10s");
     let grace = grace.as_deref().map_or(Ok(GRACE_DEFAULT), parse)?;
     let network = membership.core.query(move |node| find_network(node, &reference)).await??;
-    let endpoints = parse_endpoints(membership, network, endpoints).await?;
+    let mut endpoints = parse_endpoints(membership, network, endpoints).await?;
+    if keeps_states {
+        let with_states = move |node: &Node| {
+            for (&id, endpoint) in &mut endpoints {
+                if let Some(stored) = node.endpoints().endpoint(EndpointName { network, owner: node.identity().id, id })
+                {
+                    keep_state(&stored, &mut endpoint.state, &mut endpoint.labels);
+                }
+            }
+            endpoints
+        };
+        endpoints = membership.core.query(with_states).await?;
+    }
     let ping = endpoints.values().find_map(|one| {
         let call = ProgramCall { request: format!("{}\n", one.labels.get(PING_LABEL)?), task: one.task.clone()? };
         Some((membership.core.clone(), call))

@@ -205,9 +205,11 @@ mod tests {
                 assert!(!description.is_empty(), "{method} {path} {status} has no description");
                 let content: Vec<_> = response["content"].as_object().unwrap().keys().map(String::as_str).collect();
                 let expected = match (status.as_str(), path.as_str()) {
-                    ("200", "/v1/watch" | "/v1/watch/usable" | "/v1/leader" | "/v1/lease" | "/v1/history") => {
-                        api::watch::NDJSON
-                    }
+                    (
+                        "200",
+                        "/v1/watch" | "/v1/watch/usable" | "/v1/leader" | "/v1/lease" | "/v1/lease/renew"
+                        | "/v1/history",
+                    ) => api::watch::NDJSON,
                     ("200", path) if path.ends_with("/call") => "application/octet-stream",
                     ("200", "/v1/backup") => "application/x-tar",
                     ("200", "/metrics") => status::METRICS_TEXT,

@@ -211,7 +211,22 @@ impl Client {
     /// # Errors
     /// As [`Client::set_endpoints`].
     pub async fn lease(&self, request: &LeaseRequest) -> Result<EndpointLease, ClientError> {
-        let target = "/v1/lease";
+        self.open_lease("/v1/lease", request).await
+    }
+
+    /// Takes a lease again after its connection was lost. Endpoints that still exist keep their states, so an endpoint that an
+    /// operator has disabled stays disabled. With gossipd 0.5.0, this is the same as [`Client::lease`].
+    ///
+    /// # Errors
+    /// As [`Client::set_endpoints`].
+    pub async fn renew_lease(&self, request: &LeaseRequest) -> Result<EndpointLease, ClientError> {
+        match self.open_lease("/v1/lease/renew", request).await {
+            Err(ClientError::Problem(problem)) if problem.status == 404 => self.lease(request).await,
+            renewed => renewed,
+        }
+    }
+
+    async fn open_lease(&self, target: &str, request: &LeaseRequest) -> Result<EndpointLease, ClientError> {
         let lines = self.open_stream(target, request, self.limits.request).await?;
         let mut lease = EndpointLease { lines, endpoints: Vec::new() };
         match lease.line().await? {

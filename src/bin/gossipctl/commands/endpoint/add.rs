@@ -6,7 +6,7 @@
 //!   results to the daemon.
 //! - It runs the command, and removes the endpoint when the command ends. At SIGTERM or SIGINT, it first disables the
 //!   endpoint on all nodes, and then stops the command. So no client is sent to a service that is stopping.
-//! - If the daemon restarts, it leases the endpoint again.
+//! - If the daemon restarts, it renews the lease. The endpoint keeps its state.
 
 use std::ffi::OsString;
 use std::future::pending;
@@ -294,7 +294,7 @@ async fn keep_lease(client: &Client, request: &LeaseRequest, mut lease: crate::c
             Err(error) => warn(&format!("connection to the daemon lost; registering again: {error}")),
         }
         lease = loop {
-            match client.lease(request).await {
+            match client.renew_lease(request).await {
                 Ok(lease) => break lease,
                 Err(ClientError::Problem(problem)) if problem.status == 400 => return problem.detail,
                 Err(_) => sleep(LEASE_PAUSE).await,
