@@ -305,3 +305,15 @@ fn disabled_entry_of_a_file_is_enabled_by_its_own_change_and_by_no_other_change(
     write("c.toml", "port = 80\nweight = 2");
     assert_eq!(state_after_reload(&node, "gossipd.weight"), EndpointState::Enabled);
 }
+
+#[test]
+fn service_with_a_check_command_is_healthy_again_after_its_node_has_joined_anew() {
+    let node = Node::started("one");
+    node.init();
+    let add = ["endpoint", "add", "db", "--port", "5432", "--check-command", "true", "--check-interval", "100ms"];
+    let _holder = Running(node.ctl_command(&add).stderr(Stdio::null()).spawn().unwrap());
+    let before = wait_for_state(&node, EndpointState::Enabled);
+    node.ctl(&["leave", "--force"]);
+    node.init();
+    assert_ne!(wait_for_state(&node, EndpointState::Enabled).id, before.id);
+}

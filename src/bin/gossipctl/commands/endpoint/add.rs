@@ -8,6 +8,7 @@
 //!   endpoint on all nodes, and then stops the command. So no client is sent to a service that is stopping.
 //! - If the daemon restarts, it renews the lease. The endpoint keeps its state.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
@@ -228,7 +229,9 @@ async fn hold(
             return Err(failure);
         }
     };
-    let keep = keep_lease(client, &request, lease);
+    // The endpoint gets another id when its node joins a cluster anew.
+    let id = &Cell::new(id);
+    let keep = keep_lease(client, &request, lease, id);
     let checks = async {
         match &check {
             Some(check) => check.repeat(client, id).await,
@@ -253,10 +256,10 @@ async fn hold(
     };
     let status = match (status, child) {
         (Some(status), _) => status,
-        (None, Some(child)) => stop(client, id, child).await,
+        (None, Some(child)) => stop(client, id.get(), child).await,
         (None, None) => Ok(ExitStatus::default()),
     };
-    remove(client, id).await;
+    remove(client, id.get()).await;
     let status = status.map_err(|error| Failure::new(Exit::Failed, format!("cannot wait for the command: {error}")))?;
     // As a shell does it.
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
@@ -287,7 +290,12 @@ async fn remove(client: &Client, id: EndpointId) {
 
 /// Returns the reason when another program has taken over the endpoint. Takes the lease again after a restart of the
 /// daemon.
-async fn keep_lease(client: &Client, request: &LeaseRequest, mut lease: crate::client::EndpointLease) -> String {
+async fn keep_lease(
+    client: &Client,
+    request: &LeaseRequest,
+    mut lease: crate::client::EndpointLease,
+    id: &Cell<EndpointId>,
+) -> String {
     loop {
         match lease.lost().await {
             Ok(()) => return "another program has registered this endpoint".to_owned(),
@@ -300,6 +308,7 @@ async fn keep_lease(client: &Client, request: &LeaseRequest, mut lease: crate::c
                 Err(_) => sleep(LEASE_PAUSE).await,
             }
         };
+        lease.endpoints().iter().for_each(|endpoint| id.set(endpoint.id));
     }
 }
 
@@ -318,12 +327,12 @@ async fn report(client: &Client, id: EndpointId, result: Result<(), String>) -> 
 
 impl CommandCheck {
     /// Runs the command for ever, and reports the health. A report that fails is a warning, and is repeated with the next result.
-    async fn repeat(&self, client: &Client, id: EndpointId) {
+    async fn repeat(&self, client: &Client, id: &Cell<EndpointId>) {
         let (mut streak, mut warned) = (self.streak, None);
         loop {
             let result = self.run().await;
             if streak.add(result.is_ok()).is_some() {
-                let error = report(client, id, result).await.err().map(|error| error.to_string());
+                let error = report(client, id.get(), result).await.err().map(|error| error.to_string());
                 if let Some(error) = error.as_ref().filter(|_| error != warned) {
                     warn(&format!("the result of the check cannot be reported; trying again: {error}"));
                 }
