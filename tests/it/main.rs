@@ -27,6 +27,7 @@ mod cloud_init;
 mod cluster;
 mod consul;
 mod container;
+mod decisions;
 mod deletions;
 mod dev;
 mod discovery;

@@ -186,7 +186,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
         &["config", "metrics", "mutex", "net", "programs", "protocol_task", "security", "storage", "time"],
     ),
     ("history", &["mutex", "storage", "time"]),
-    ("machine", &[]),
+    ("machine", &["storage"]),
     (
         "daemon",
         &[

@@ -547,7 +547,7 @@ impl Daemon {
             config: self.settings.protocol.clone(),
         };
         let mut node = Node::new(start, clock.now());
-        boot::disable_earlier_endpoints(&mut node, clock.now());
+        boot::withdraw_earlier_endpoints(&mut node, clock.now(), &lock(&self.state));
         attach_host_network(&mut node, clock.now(), addresses.data_path);
         if lock(&self.state).has_applier() {
             // Its first report follows.

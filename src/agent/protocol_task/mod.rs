@@ -170,7 +170,22 @@ impl Task {
         }
     }
 
+    /// Puts the writes of the start in force before the first input. Otherwise a task could read the health that an endpoint had
+    /// before a boot, and write it again.
+    async fn finish_start(&mut self) {
+        self.flush();
+        if self.write_behind.is_writing() {
+            let outcome = self.write_behind.written().await;
+            self.stored(outcome);
+        }
+        if let Err(error) = lock(&self.state).note_boot() {
+            tracing::warn!(%error, "the next start of gossipd will check the endpoints as after a boot");
+        }
+        self.flush();
+    }
+
     async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        self.finish_start().await;
         // One byte more than the maximum: a datagram that fills the buffer was too long.
         let mut buffer = vec![0_u8; gossipd_core::node::DATAGRAM_BYTES_CEILING + 1];
         loop {

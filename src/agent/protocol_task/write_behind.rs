@@ -174,6 +174,11 @@ impl WriteBehind {
         (std::mem::replace(&mut self.is_announced, is_failing) != is_failing).then_some(is_failing)
     }
 
+    /// Whether a write is in progress.
+    pub(super) const fn is_writing(&self) -> bool {
+        self.is_writing
+    }
+
     /// Nothing waits, and the last write succeeded.
     fn is_idle(&self) -> bool {
         let is_empty = self.specs.is_empty() && self.own_specs.is_empty() && self.deltas.is_empty();

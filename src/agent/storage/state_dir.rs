@@ -31,7 +31,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use gossipd_client::api::NodeOptions;
+use gossipd_client::api::{NodeOptions, boot_id};
 use gossipd_core::ca::random;
 use gossipd_core::node::KnownMember;
 use gossipd_core::record::spec::{Hlc, SpecKey};
@@ -108,6 +108,9 @@ struct NodeFile {
     /// The node with this id has left with `--stay-out`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stays_out: Option<NodeId>,
+    /// The boot of the machine in which the stored endpoints got their health.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    boot: Option<String>,
     #[serde(flatten)]
     unknown: Unknown,
 }
@@ -406,6 +409,7 @@ impl StateDir {
                     alone_since_ms: None,
                     removed_token: None,
                     stays_out: None,
+                    boot: None,
                     unknown: Unknown::new(),
                 };
                 write(path, NODE_FILE, &node)?;
@@ -475,7 +479,23 @@ impl StateDir {
     /// # Errors
     /// [`StateError`]; the old id stays.
     pub(crate) fn take_id(&mut self, id: NodeId) -> Result<(), StateError> {
-        self.save_node(NodeFile { id, ..self.node.clone() })
+        self.save_node(NodeFile { id, boot: boot_id().map(str::to_owned), ..self.node.clone() })
+    }
+
+    /// Whether the stored endpoints are from an earlier boot. Without a stored boot, this start is taken for an upgrade.
+    pub(crate) fn has_rebooted(&self) -> bool {
+        self.node.boot.as_deref().zip(boot_id()).is_some_and(|(stored, present)| stored != present)
+    }
+
+    /// Stores that the endpoints have the health of this boot, unless the database has refused them.
+    ///
+    /// # Errors
+    /// [`StateError`]; nothing was changed.
+    pub(crate) fn note_boot(&mut self) -> Result<(), StateError> {
+        if self.node.boot.as_deref() == boot_id() || self.database.write_error().is_some() {
+            return Ok(());
+        }
+        self.save_node(NodeFile { boot: boot_id().map(str::to_owned), ..self.node.clone() })
     }
 
     pub(crate) fn mark(&self) -> Option<Mark> {
