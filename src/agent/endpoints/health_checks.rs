@@ -57,6 +57,8 @@ enum Target {
     Tcp,
     /// `GET` of this path must answer with a status from 200 to 399.
     Http(String),
+    /// The port of this URL is no port. Such a check is refused, but may be stored, and then fails.
+    BadPort(String),
 }
 
 /// The health check of an endpoint.
@@ -81,6 +83,14 @@ impl Check {
     /// # Errors
     /// `bad-request`, with the label and its value.
     pub(in crate::agent) fn of_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, Problem> {
+        match Self::stored(labels)? {
+            Some(Self { target: Target::BadPort(url), .. }) => Err(ProblemKind::BadRequest.problem(bad_port(&url))),
+            check => Ok(check),
+        }
+    }
+
+    /// The same for an endpoint that is stored already.
+    fn stored(labels: &BTreeMap<String, String>) -> Result<Option<Self>, Problem> {
         let Some(url) = labels.get(CHECK_LABEL) else { return Ok(None) };
         let bad = |label: &str, value: &str, expected: &str| {
             ProblemKind::BadRequest.problem(format!("health check {label} = {value:?}: expected {expected}"))
@@ -88,7 +98,13 @@ impl Check {
         let expected = "http://HOST[:PORT]/PATH or tcp://HOST:PORT";
         let uri: Uri = url.parse().map_err(|_| bad(CHECK_LABEL, url, expected))?;
         let (host, port) = (uri.host().filter(|host| !host.is_empty()), uri.port_u16());
+        // `Uri` reads an invalid port as no port.
+        let after_host =
+            uri.authority().and_then(|authority| authority.as_str().rsplit('@').next()?.strip_prefix(host?));
         let (target, port) = match (uri.scheme_str(), port) {
+            (Some("http" | "tcp"), None) if !matches!(after_host, None | Some("" | ":")) => {
+                (Target::BadPort(url.clone()), 0)
+            }
             (Some("http"), port) => {
                 let path = uri.path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string);
                 (Target::Http(path), port.unwrap_or(80))
@@ -140,10 +156,11 @@ impl Check {
     /// Why it fails.
     async fn run(&self) -> Result<(), String> {
         let attempt = async {
-            let stream = TcpStream::connect(&self.address).await.map_err(|error| error.to_string())?;
+            let connect = async { TcpStream::connect(&self.address).await.map_err(|error| error.to_string()) };
             match &self.target {
-                Target::Tcp => Ok(()),
-                Target::Http(path) => self.get(stream, path).await,
+                Target::Tcp => connect.await.map(drop),
+                Target::Http(path) => self.get(connect.await?, path).await,
+                Target::BadPort(url) => Err(bad_port(url)),
             }
         };
         timeout(self.timeout, attempt).await.unwrap_or_else(|_| Err(format!("no answer within {:?}", self.timeout)))
@@ -173,11 +190,16 @@ impl Check {
     }
 }
 
+fn bad_port(url: &str) -> String {
+    format!("health check {CHECK_LABEL} = {url:?}: expected a port from 1 to 65535")
+}
+
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.target {
             Target::Tcp => write!(f, "tcp://{}", self.address),
             Target::Http(path) => write!(f, "http://{}{path}", self.address),
+            Target::BadPort(url) => f.write_str(url),
         }
     }
 }
@@ -195,7 +217,7 @@ fn own_checks(node: &Node) -> BTreeMap<Key, Check> {
     let own = node.endpoints().endpoints_of(node.identity().id);
     let endpoints = own.filter_map(|(name, body)| Some(((name.network, name.id), body.endpoint().ok()?)));
     let checked = endpoints.filter(|(_, endpoint)| endpoint.state != EndpointState::Disabled);
-    checked.filter_map(|(key, endpoint)| Some((key, Check::of_labels(&endpoint.labels).ok()??))).collect()
+    checked.filter_map(|(key, endpoint)| Some((key, Check::stored(&endpoint.labels).ok()??))).collect()
 }
 
 /// Runs the checks until `stop` becomes true or its sender is dropped.
@@ -314,6 +336,19 @@ mod tests {
             (full.interval, full.timeout, full.fall, full.rise),
             (Duration::from_secs(5), CHECK_TIMEOUT_DEFAULT, 3, 1)
         );
+    }
+
+    #[tokio::test]
+    async fn check_with_a_bad_port_is_refused_and_fails_with_that_reason_if_it_is_stored() {
+        for url in ["http://127.0.0.1:80800/", "http://[::1]:8o/", "http://a:b@127.0.0.1:-1", "tcp://127.0.0.1:65536"] {
+            let refusal = check(&[(CHECK_LABEL, url)]).unwrap_err();
+            assert!(refusal.contains(url) && refusal.contains("1 to 65535"), "{refusal}");
+            let stored = Check::stored(&[(CHECK_LABEL.to_owned(), url.to_owned())].into()).unwrap().unwrap();
+            assert_eq!(stored.run().await, Err(refusal));
+        }
+        for url in ["http://[::1]/", "http://h:/", "http://a:b@h/"] {
+            assert!(check(&[(CHECK_LABEL, url)]).unwrap().unwrap().address.ends_with(":80"), "{url}");
+        }
     }
 
     #[test]
