@@ -59,6 +59,7 @@ mod services;
 mod specs;
 mod standing;
 mod status;
+mod subscribers;
 mod systemd;
 mod takeover;
 mod tokens;

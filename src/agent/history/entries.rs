@@ -254,6 +254,7 @@ impl Cluster {
         let mut setting =
             entry(kind, format!("{subject}/{field}/{}", if field == "ca" { "" } else { key }), what, &state);
         (setting.node, setting.version, setting.by) = (node, Some(spec.version), Some(self.name(spec.by)));
+        setting.version_string = Some(spec.version.to_string());
         setting.why = spec.reason.as_deref().and_then(short);
         setting
     }

@@ -129,8 +129,14 @@ async fn set(
                 Some(entry) => format!("node {} has set it to version {found} at {}", entry.by, entry.at),
                 None => "it does not exist".to_owned(),
             };
+            // Only for the message: versions that round to the same number can be different writes.
+            let advice = if expected as f64 == found as f64 {
+                ". If your language has rounded the number, as JavaScript does, send version_string as if_version"
+            } else {
+                ""
+            };
             return Err(ProblemKind::Conflict
-                .problem(format!("register {name} has not version {expected}: {what}; read it again")));
+                .problem(format!("register {name} has not version {expected}: {what}; read it again{advice}")));
         }
     }
     let value = SpecValue::Register(name, value);

@@ -5,8 +5,8 @@
 use utoipa::Modify;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::request_body::RequestBody;
-use utoipa::openapi::schema::{AdditionalProperties, AllOfBuilder, Object, ObjectBuilder, Schema, Type};
-use utoipa::openapi::{Content, KnownFormat, OpenApi, Ref, RefOr, Required, SchemaFormat};
+use utoipa::openapi::schema::{AdditionalProperties, AllOfBuilder, Object, ObjectBuilder, OneOfBuilder, Schema, Type};
+use utoipa::openapi::{Components, Content, KnownFormat, OpenApi, Ref, RefOr, Required, SchemaFormat};
 
 /// Fields of replies that may be missing. All other fields are always present, perhaps as null.
 const LEFT_OUT: [&str; 1] = ["candidates"];
@@ -20,6 +20,7 @@ impl Modify for Precise {
     fn modify(&self, document: &mut OpenApi) {
         let Some(components) = &mut document.components else { return };
         components.schemas.get_mut("Line").into_iter().for_each(add_view);
+        add_version_strings(components);
         for schema in components.schemas.values_mut() {
             complete(schema);
         }
@@ -55,6 +56,21 @@ fn add_view(line: &mut RefOr<Schema>) {
     let word = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["view"]));
     let parts = AllOfBuilder::new().item(view()).item(ObjectBuilder::new().property("type", word));
     lines.items.push(Schema::AllOf(parts.description(Some("The view has changed.")).build()).into());
+}
+
+/// Adds the versions as strings, which the released types have no field for.
+fn add_version_strings(components: &mut Components) {
+    let description = "The version as a string, for languages that round large numbers.";
+    let digits =
+        || ObjectBuilder::new().schema_type(Type::String).pattern(Some("^[0-9]{1,19}$")).description(Some(description));
+    if let Some(RefOr::T(Schema::Object(entry))) = components.schemas.get_mut("SpecEntry") {
+        entry.properties.insert("version_string".to_owned(), digits().into());
+    }
+    if let Some(RefOr::T(Schema::Object(request))) = components.schemas.get_mut("RegisterRequest")
+        && let Some(version) = request.properties.get_mut("if_version")
+    {
+        *version = Schema::OneOf(OneOfBuilder::new().item(version.clone()).item(digits()).build()).into();
+    }
 }
 
 /// In replies all fields are required, and sets of words that may grow are open.

@@ -33,6 +33,9 @@ pub struct HistoryEntry {
     /// Version of a setting or a register.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
+    /// The version as a string, for languages that round large numbers. Entries of gossipd 0.5.0 and earlier lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version_string: Option<String>,
     /// Host name of the node that has signed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,

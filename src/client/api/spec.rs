@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::ser::SerializeStruct as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Member;
 #[cfg(feature = "schema")]
@@ -10,7 +12,7 @@ use super::schema;
 use crate::record::{Availability, NodeId, Role};
 
 /// An operator setting, signed by the node that set it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct SpecEntry {
     /// Node that the setting applies to. `null` for the whole cluster.
@@ -40,6 +42,42 @@ pub struct SpecEntry {
     pub deadline: Option<String>,
 }
 
+/// The JSON also has the version as a string: JavaScript and jq round a number of 18 digits.
+impl Serialize for SpecEntry {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { node, field, key, value, by, at, version, reason, deadline } = self;
+        let mut object = serializer.serialize_struct("SpecEntry", 10)?;
+        object.serialize_field("node", node)?;
+        object.serialize_field("field", field)?;
+        object.serialize_field("key", key)?;
+        object.serialize_field("value", value)?;
+        object.serialize_field("by", by)?;
+        object.serialize_field("at", at)?;
+        object.serialize_field("version", version)?;
+        object.serialize_field("reason", reason)?;
+        object.serialize_field("deadline", deadline)?;
+        object.serialize_field("version_string", &version.to_string())?;
+        object.end()
+    }
+}
+
+/// Reads a version from a number, or from a string of digits.
+fn version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Version {
+        Number(Option<u64>),
+        Text(String),
+    }
+    match Version::deserialize(deserializer) {
+        Ok(Version::Number(number)) => Ok(number),
+        Ok(Version::Text(text)) if (1..=19).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()) => {
+            text.parse().map(Some).map_err(D::Error::custom)
+        }
+        _ => Err(D::Error::custom("if_version: expected 0, or the version_string of the register")),
+    }
+}
+
 /// Body of `PUT /v1/registers/{name}`: sets a register of the cluster. Only on managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -49,7 +87,7 @@ pub struct RegisterRequest {
     #[cfg_attr(feature = "schema", schema(value_type = Option<schema::RegisterValue>))]
     pub value: Option<String>,
     /// Only if this manager knows the register at this version. 0: only if there is no such register.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "version")]
     pub if_version: Option<u64>,
     /// Reason, shown with the spec entry.
     #[serde(skip_serializing_if = "Option::is_none")]
