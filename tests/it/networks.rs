@@ -656,8 +656,10 @@ fn number_of_the_services_agent_is_listed_until_another_agent_reports() {
     nodes[1].kill_and_restart();
     wait_all_ready(&nodes.iter().collect::<Vec<_>>());
     assert_eq!(nodes[0].member(&nodes[1].id()).unwrap().services_agent, Some(7), "after a restart of gossipd");
-    // An agent of 0.1.0 reports no number.
     report(&nodes[1], "");
+    nodes[1].put("/v1/self/applied", r#"{"revision":null}"#);
+    assert_eq!(nodes[1].member(&nodes[1].id()).unwrap().services_agent, Some(7), "after reports of another program");
+    nodes[1].put("/v1/self/applied?services_agent=7", r#"{"revision":null}"#);
     wait_for_number(&nodes, None);
 }
 

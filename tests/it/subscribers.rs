@@ -1,8 +1,11 @@
 //! Programs that follow the daemon: their versions, their confirmations, and their failures.
 
+use gossipd::api::{EndpointSpec, LeaseRequest};
+use gossipd::client::Client;
 use serde_json::{Value, json};
 
 use crate::harness::{Node, problem};
+use crate::released_programs::released_programs;
 
 fn manager() -> Node {
     let node = Node::started("one");
@@ -61,4 +64,55 @@ fn each_number_above_2_to_the_53_also_comes_as_a_string() {
         }
     }
     assert!(found >= 3, "{found}");
+}
+
+/// Disables `web`. Returns whether the programs have confirmed that within a time.
+fn is_confirmed(node: &Node, within: &str) -> bool {
+    node.ctl(&["endpoint", "disable", "web", &format!("--wait={within}")]).code == 0
+}
+
+#[test]
+fn change_is_confirmed_when_the_slowest_program_has_applied_it_also_after_a_restart() {
+    let mut node = manager();
+    let programs = [("", Some("proxy")), ("", None), ("?services_agent=5", None)];
+    let report = |node: &Node, (query, name): (&str, Option<&str>)| {
+        let body = json!({ "revision": node.self_info().cluster.unwrap().revision, "name": name });
+        node.put(&format!("/v1/self/applied{query}"), &body.to_string())
+    };
+    programs.iter().for_each(|program| assert_eq!(report(&node, *program).status, 200));
+    for (slow, restarts) in programs.into_iter().flat_map(|slow| [(slow, false), (slow, true)]) {
+        node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+        if restarts {
+            node.kill_and_restart();
+        }
+        assert!(!is_confirmed(&node, "10ms"));
+        programs.iter().filter(|program| **program != slow).for_each(|program| drop(report(&node, *program)));
+        assert!(!is_confirmed(&node, "100ms"), "{slow:?}");
+        report(&node, slow);
+        assert!(is_confirmed(&node, "30s"), "{slow:?}");
+    }
+    assert!(problem(&report(&node, ("", Some("a\nb"))), 400, "bad-request").contains("printable"));
+    let accepted = (0..40).filter(|number| report(&node, ("", Some(&number.to_string()))).status == 200);
+    assert_eq!(accepted.count(), 30);
+}
+
+#[tokio::test]
+async fn program_with_a_name_and_a_renewed_lease_works_with_the_released_daemon() {
+    let Some(programs) = released_programs() else { return };
+    let mut node = Node::new("one").with_programs(&programs);
+    node.start();
+    node.init();
+    let client = Client::connect(node.socket()).await.unwrap();
+    let endpoints = vec![EndpointSpec::of_service("web".to_owned(), None, Vec::new())];
+    let _lease =
+        client.renew_lease(&LeaseRequest { network: "host".to_owned(), endpoints, grace: None }).await.unwrap();
+    client.report_applied_as("proxy", Some(1)).await.unwrap();
+    assert!(!is_confirmed(&node, "100ms"));
+    client.report_applied_as("proxy", None).await.unwrap();
+    assert!(is_confirmed(&node, "30s"));
+    client.report_applied_by_agent(1, 5).await.unwrap();
+    for revision in [Some(1), None] {
+        client.report_applied_as("proxy", revision).await.unwrap();
+        assert_eq!(client.member("self").await.unwrap().services_agent, Some(5));
+    }
 }

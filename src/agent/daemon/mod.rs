@@ -4,6 +4,7 @@
 //! Each operation happens completely or not at all. It takes effect with the write of `cluster.json`; everything that
 //! can fail, such as binding sockets, is done before that write.
 
+mod appliers;
 mod completion;
 pub(super) mod exclusion;
 mod force_new_cluster;
@@ -34,6 +35,7 @@ use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use self::appliers::Appliers;
 use self::completion::{Completion, FORMING};
 use self::unattended::SeedState;
 use super::config::{OnTerminate, Settings};
@@ -148,6 +150,8 @@ pub(super) struct Daemon {
     service_errors: Mutex<Vec<String>>,
     /// Problems that programs on this machine report.
     pub program_reports: ProgramReports,
+    /// Programs that confirm changes.
+    pub appliers: Arc<Appliers>,
     pub history: history::Shared,
     /// Configured addresses that cannot be bound yet, by their keys.
     listen_errors: Mutex<BTreeMap<&'static str, String>>,
@@ -184,13 +188,15 @@ impl Daemon {
         recorder: Recorder,
         removed: mpsc::Sender<Arc<SpecEntry>>,
     ) -> Self {
+        let state = Arc::new(Mutex::new(state));
         Self {
+            appliers: Arc::new(Appliers::new(Arc::clone(&state))),
             settings,
             removed,
             removal: Mutex::new(None),
             seed_state: Mutex::default(),
             recorder,
-            state: Arc::new(Mutex::new(state)),
+            state,
             membership: RwLock::new(None),
             memberships: watch::Sender::new(0),
             service_errors: Mutex::default(),
@@ -549,10 +555,7 @@ impl Daemon {
         let mut node = Node::new(start, clock.now());
         boot::withdraw_earlier_endpoints(&mut node, clock.now(), &lock(&self.state));
         attach_host_network(&mut node, clock.now(), addresses.data_path);
-        if lock(&self.state).has_applier() {
-            // Its first report follows.
-            node.handle_command(clock.now(), Command::Applied(Some(0)));
-        }
+        node.handle_command(clock.now(), Command::Applied(self.appliers.resume()));
         node
     }
 
@@ -634,6 +637,7 @@ impl Daemon {
         let checks = health_checks::run(core.clone(), Arc::clone(&event_log), stopped.clone());
         let restore = services_data::restore(core.clone(), Arc::clone(&self.state), stopped.clone());
         let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
+        tasks.push(tokio::spawn(Arc::clone(&self.appliers).expire(core.clone(), stopped.clone())));
         let system = interface_addrs();
         let is_founder = self.is_lone_founder();
         let completion = Completion::new(&service, forming, is_founder, knows_members);

@@ -55,27 +55,6 @@ impl Daemon {
         Ok(())
     }
 
-    /// A program on this node has applied all changes up to a revision; `None`: it reports no longer. That there is such a
-    /// program is stored: after a restart, this node acknowledges nothing until the program has reported again.
-    ///
-    /// `services_agent` is the number of the program's rules. It stays until the next report, so a restart of the program or
-    /// of the daemon changes nothing for the other nodes.
-    ///
-    /// # Errors
-    /// A problem: the state directory cannot be written, or this node is in no cluster.
-    pub(crate) async fn report_applied(
-        &self,
-        revision: Option<u64>,
-        services_agent: Option<u16>,
-    ) -> Result<(), Problem> {
-        let services_agent = services_agent.filter(|_| revision.is_some());
-        lock(&self.state).set_applier(revision.is_some(), services_agent).map_err(Problem::internal)?;
-        let core = &self.member()?.core;
-        core.command(Command::ServicesAgent(services_agent)).await?;
-        core.command(Command::Applied(revision)).await?;
-        Ok(())
-    }
-
     /// This node's metadata at the start of a generation.
     pub(super) fn node_meta(&self, stored: &StoredCluster, addresses: Addresses, generation: u64) -> NodeMeta {
         NodeMeta {

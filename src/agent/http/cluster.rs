@@ -2,9 +2,9 @@
 
 use axum::extract::State;
 use gossipd_client::api::{
-    AppliedQuery, AppliedReport, ClusterInfo, ClusterState, ForceClusterRequest, ForceClusterResponse, InitRequest,
-    InitResponse, JoinRequest, JoinResponse, LeaveOptions, LeaveOutcome, Metadata, Problem, ProblemKind, ProgramReport,
-    SelfInfo,
+    AppliedQuery, ClusterInfo, ClusterState, ForceClusterRequest, ForceClusterResponse, InitRequest, InitResponse,
+    JoinRequest, JoinResponse, LeaveOptions, LeaveOutcome, Metadata, NamedAppliedReport, Problem, ProblemKind,
+    ProgramReport, SelfInfo,
 };
 use gossipd_core::node::Node;
 use gossipd_core::record::{Role, base36_encode};
@@ -87,23 +87,23 @@ async fn set_metadata(State(daemon): App, _: MayWrite, Body(request): Body<Metad
 /// Report that a program on this node has applied all changes of the event stream up to a revision.
 ///
 /// From then on, requests with `wait` on any node return only when the program has applied the change of the endpoints.
-/// Report at least every 30 s: after 60 s without a report, nothing waits for the program. One program of a node can
-/// report. It has to watch all topics without a filter, or it misses revisions.
-#[cfg_attr(test, utoipa::path(put, path = "/v1/self/applied", params(AppliedQuery), request_body = AppliedReport,
-    responses((status = 200, description = "Requests that wait for this revision return.", body = AppliedReport), openapi::OfApplied)))]
+/// Report at least every 30 s: after 60 s without a report, nothing waits for the program. Each program reports under its
+/// own `name`. It has to watch all topics without a filter, or it misses revisions.
+#[cfg_attr(test, utoipa::path(put, path = "/v1/self/applied", params(AppliedQuery), request_body = NamedAppliedReport,
+    responses((status = 200, description = "Requests that wait for this revision return.", body = NamedAppliedReport), openapi::OfApplied)))]
 async fn report_applied(
     State(daemon): App,
     _: MayWrite,
     Params(AppliedQuery { services_agent }): Params<AppliedQuery>,
-    Body(request): Body<AppliedReport>,
-) -> Answer<AppliedReport> {
+    Body(request): Body<NamedAppliedReport>,
+) -> Answer<NamedAppliedReport> {
     let core = &daemon.member()?.core;
     let present = core.query(Node::revision).await?;
     if let Some(revision) = request.revision.filter(|revision| *revision > present) {
         let what = format!("revision {revision}: this node has made no such change yet; the last one is {present}");
         return Err(ProblemKind::BadRequest.problem(what));
     }
-    daemon.report_applied(request.revision, services_agent).await?;
+    daemon.appliers.report(core, request.name.clone().unwrap_or_default(), services_agent, request.revision).await?;
     Ok(Json(request))
 }
 

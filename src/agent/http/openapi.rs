@@ -110,7 +110,7 @@ problems! {
     /// Change of this node's metadata.
     OfOwn(true) = [BadRequest, Forbidden, Internal];
     /// Report of an applied revision.
-    OfApplied(true) = [BadRequest, Forbidden, NotInCluster, Internal];
+    OfApplied(true) = [BadRequest, Forbidden, NotInCluster, Conflict, Internal];
     /// Publication of a leader term.
     OfLeader(true) = [BadRequest, Forbidden, NotInCluster, NotManager, Conflict, Internal];
     /// `GET` of all networks.

@@ -111,6 +111,9 @@ struct NodeFile {
     /// The boot of the machine in which the stored endpoints got their health.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     boot: Option<String>,
+    /// The names of the programs that report what they have applied, without the services agent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    appliers: Vec<String>,
     #[serde(flatten)]
     unknown: Unknown,
 }
@@ -410,6 +413,7 @@ impl StateDir {
                     removed_token: None,
                     stays_out: None,
                     boot: None,
+                    appliers: Vec::new(),
                     unknown: Unknown::new(),
                 };
                 write(path, NODE_FILE, &node)?;
@@ -681,20 +685,34 @@ impl StateDir {
     }
 
     /// Whether a program on this node reports which changes it has applied.
-    pub(crate) fn has_applier(&self) -> bool {
+    fn has_applier(&self) -> bool {
         self.path.join(APPLIER_FILE).exists()
     }
 
-    /// The number that this program has given itself as a services agent.
+    /// The names of these programs, without the services agent. The empty name stands for programs without a name.
+    pub(crate) fn appliers(&self) -> Vec<String> {
+        match self.node.appliers.as_slice() {
+            _ if !self.has_applier() => Vec::new(),
+            // gossipd 0.5.0 stores no names.
+            [] if self.services_agent().is_none() => vec![String::new()],
+            names => names.to_vec(),
+        }
+    }
+
+    /// The number that the services agent has reported.
     pub(crate) fn services_agent(&self) -> Option<u16> {
         fs::read_to_string(self.path.join(APPLIER_FILE)).ok()?.parse().ok()
     }
 
-    /// Stores whether a program on this node reports which changes it has applied, and its number.
+    /// Stores [`Self::appliers`] and [`Self::services_agent`].
     ///
     /// # Errors
     /// The file cannot be created or deleted.
-    pub(crate) fn set_applier(&self, is_present: bool, services_agent: Option<u16>) -> io::Result<()> {
+    pub(crate) fn set_appliers(&mut self, appliers: Vec<String>, services_agent: Option<u16>) -> io::Result<()> {
+        let is_present = !appliers.is_empty() || services_agent.is_some();
+        if appliers != self.node.appliers {
+            self.save_node(NodeFile { appliers, ..self.node.clone() }).map_err(io::Error::other)?;
+        }
         let path = self.path.join(APPLIER_FILE);
         match (self.has_applier(), is_present) {
             (true, false) => fs::remove_file(path),

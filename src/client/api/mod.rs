@@ -338,6 +338,20 @@ pub struct AppliedReport {
     pub revision: Option<u64>,
 }
 
+/// Body of `PUT /v1/self/applied`, with the name of the program. The lowest revision of all names counts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = AppliedReport))]
+#[non_exhaustive]
+pub struct NamedAppliedReport {
+    /// The revision. `null`: the program does not report any more.
+    pub revision: Option<u64>,
+    /// The name of the program, the same at each start. Reports without a name share one name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schema(value_type = Option<schema::ShortText>))]
+    pub name: Option<String>,
+}
+
 /// Query of `PUT /v1/self/applied`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

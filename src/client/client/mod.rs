@@ -45,8 +45,8 @@ use crate::api::{
     AppliedReport, BACKUP_LACKS_HEADER, CaResponse, Diagnosis, DoctorRequest, ForceClusterRequest,
     ForceClusterResponse, Health, HistoryEntry, HistoryQuery, InitRequest, InitResponse, JoinRequest, JoinResponse,
     JoinToken, LeaveOptions, LeaveOutcome, LeaveRequest, LeaveResponse, Member, MemberFilter, Members, Metadata,
-    ProgramReport, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse, RotateCaRequest, RotateRequest,
-    SelfInfo, SpecEntry, Specs, StatusReport, UpdateRequest, UpdateResponse,
+    NamedAppliedReport, ProgramReport, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse,
+    RotateCaRequest, RotateRequest, SelfInfo, SpecEntry, Specs, StatusReport, UpdateRequest, UpdateResponse,
 };
 use crate::record::Role;
 
@@ -202,6 +202,25 @@ impl Client {
     /// A problem `bad-request` (a later revision than the daemon's), `forbidden`, `not-in-cluster`.
     pub async fn report_applied(&self, revision: Option<u64>) -> Result<AppliedReport, ClientError> {
         self.send_json(Method::PUT, "/v1/self/applied", &AppliedReport { revision }, self.limits.request).await
+    }
+
+    /// The same under a name, so that several programs of a node can report: the lowest revision counts. gossipd 0.5.0 knows no
+    /// names, and there the last report counts.
+    ///
+    /// # Errors
+    /// As [`Client::report_applied`]; `bad-request` if the name is not up to 64 printable ASCII characters; `conflict` (32 names).
+    pub async fn report_applied_as(&self, name: &str, revision: Option<u64>) -> Result<(), ClientError> {
+        let report = NamedAppliedReport { revision, name: Some(name.to_owned()) };
+        match self.send_json(Method::PUT, "/v1/self/applied", &report, self.limits.request).await {
+            Err(ClientError::Problem(problem)) if problem.detail.contains("unknown field `name`") => {}
+            reported => return reported.map(drop::<NamedAppliedReport>),
+        }
+        // With gossipd 0.5.0, a report without the number of the services agent would tell all nodes that the agent is gone.
+        match (self.member("self").await?.services_agent, revision) {
+            (None, _) => self.report_applied(revision).await.map(drop),
+            (Some(number), Some(revision)) => self.report_applied_by_agent(revision, number).await.map(drop),
+            (Some(_), None) => Ok(()),
+        }
     }
 
     /// The same for the services agent of this node. All nodes list the number of its rules ([`Member::services_agent`]), until

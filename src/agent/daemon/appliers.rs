@@ -1,0 +1,164 @@
+//! The programs of this machine that report which changes they have applied. The protocol core gets the lowest revision, so
+//! `--wait` waits for the slowest program.
+//!
+//! Their names are stored: after a restart, this node confirms nothing until each program has reported again, or its time is over.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use gossipd_client::api::{Problem, ProblemKind};
+use gossipd_core::node::{APPLIED_REPORT_TTL, Command};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+use crate::agent::mutex::lock;
+use crate::agent::protocol_task::handle::CoreHandle;
+use crate::agent::storage::state_dir::SharedState;
+
+/// Programs beside the services agent, at most.
+const NAMES_MAX: usize = 32;
+const NAME_BYTES_MAX: usize = 64;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Program {
+    /// It tells its number instead of a name.
+    ServicesAgent,
+    /// Programs without a name share the empty name.
+    Named(String),
+}
+
+/// The last revision of each program, and when that report ends.
+#[derive(Debug, Clone, Default)]
+struct Reports(BTreeMap<Program, (u64, Instant)>);
+
+impl Reports {
+    fn set(&mut self, program: Program, revision: Option<u64>, now: Instant) {
+        match revision {
+            Some(revision) => self.0.insert(program, (revision, now + APPLIED_REPORT_TTL)),
+            None => self.0.remove(&program),
+        };
+    }
+
+    /// Drops the programs that are silent. Returns whether there was such a program.
+    fn expire(&mut self, now: Instant) -> bool {
+        let before = self.0.len();
+        self.0.retain(|_, (_, end)| *end > now);
+        self.0.len() < before
+    }
+
+    /// No report ends before this time, also no report that is still to come.
+    fn next_end(&self, now: Instant) -> Instant {
+        self.0.values().map(|(_, end)| *end).min().unwrap_or(now + APPLIED_REPORT_TTL)
+    }
+
+    fn lowest(&self) -> Option<u64> {
+        self.0.values().map(|(revision, _)| *revision).min()
+    }
+
+    fn names(&self) -> Vec<String> {
+        let name = |program: &Program| if let Program::Named(name) = program { Some(name.clone()) } else { None };
+        self.0.keys().filter_map(name).collect()
+    }
+}
+
+/// See the module.
+pub(in crate::agent) struct Appliers {
+    state: SharedState,
+    reports: Mutex<Reports>,
+}
+
+impl Appliers {
+    pub(super) fn new(state: SharedState) -> Self {
+        Self { state, reports: Mutex::default() }
+    }
+
+    /// Begins a membership, of which the stored programs have applied nothing. Returns the lowest revision.
+    pub(super) fn resume(&self) -> Option<u64> {
+        let (state, mut reports) = (lock(&self.state), lock(&self.reports));
+        let agent = state.services_agent().map(|_| Program::ServicesAgent);
+        *reports = Reports::default();
+        for program in state.appliers().into_iter().map(Program::Named).chain(agent) {
+            reports.set(program, Some(0), Instant::now());
+        }
+        reports.lowest()
+    }
+
+    /// A program has applied all changes up to a revision; `None`: it reports no longer.
+    ///
+    /// `agent` is the number of the services agent's rules. It stays until the agent reports another number, so a restart of the
+    /// agent or of the daemon changes nothing for the other nodes.
+    ///
+    /// # Errors
+    /// A problem; nothing was changed.
+    pub(in crate::agent) async fn report(
+        &self,
+        core: &CoreHandle,
+        name: String,
+        agent: Option<u16>,
+        revision: Option<u64>,
+    ) -> Result<(), Problem> {
+        if name.len() > NAME_BYTES_MAX || !name.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            let what = format!("name {name:?}: expected up to {NAME_BYTES_MAX} printable ASCII characters");
+            return Err(ProblemKind::BadRequest.problem(what));
+        }
+        let mut reports = lock(&self.reports).clone();
+        let number = match agent {
+            Some(_) => revision.and(agent),
+            // The way to take back the number of an agent that is gone.
+            None if name.is_empty() && revision.is_none() && !reports.0.contains_key(&Program::ServicesAgent) => None,
+            None => lock(&self.state).services_agent(),
+        };
+        reports.set(agent.map_or(Program::Named(name), |_| Program::ServicesAgent), revision, Instant::now());
+        let names = reports.names();
+        if names.len() > NAMES_MAX {
+            let what = format!(
+                "{NAMES_MAX} programs report on this node already: let a program use the same name at each start"
+            );
+            return Err(ProblemKind::Conflict.problem(what));
+        }
+        lock(&self.state).set_appliers(names, number).map_err(Problem::internal)?;
+        *lock(&self.reports) = reports;
+        core.command(Command::ServicesAgent(number)).await?;
+        self.tell(core).await
+    }
+
+    async fn tell(&self, core: &CoreHandle) -> Result<(), Problem> {
+        let lowest = lock(&self.reports).lowest();
+        Ok(core.command(Command::Applied(lowest)).await?)
+    }
+
+    /// Ends the wait for programs that have become silent, until `stop`.
+    pub(super) async fn expire(self: Arc<Self>, core: CoreHandle, mut stop: watch::Receiver<bool>) {
+        loop {
+            let end = lock(&self.reports).next_end(Instant::now());
+            tokio::select! {
+                _ = stop.wait_for(|stop| *stop) => return,
+                () = sleep_until(end) => {}
+            }
+            if lock(&self.reports).expire(Instant::now()) {
+                let (names, number) = (lock(&self.reports).names(), lock(&self.state).services_agent());
+                // A name that stays on the disk ends once more after the next start.
+                let _ = lock(&self.state).set_appliers(names, number);
+                // If the protocol task has stopped, `stop` follows.
+                let _ = self.tell(&core).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_program_counts_until_its_own_time_is_over() {
+        let (mut reports, start) = (Reports::default(), Instant::now());
+        let half = start + APPLIED_REPORT_TTL / 2;
+        reports.set(Program::Named("slow".to_owned()), Some(1), start);
+        reports.set(Program::ServicesAgent, Some(9), half);
+        assert_eq!((reports.expire(half), reports.lowest()), (false, Some(1)));
+        let end = reports.next_end(half);
+        assert_eq!((end, reports.expire(end), reports.lowest()), (start + APPLIED_REPORT_TTL, true, Some(9)));
+        assert_eq!((reports.expire(reports.next_end(end)), reports.lowest()), (true, None));
+    }
+}
