@@ -1,10 +1,13 @@
 //! Programs that follow the daemon: their versions, their confirmations, and their failures.
 
+use std::fs;
+use std::process::Stdio;
+
 use gossipd::api::{EndpointSpec, LeaseRequest};
 use gossipd::client::Client;
 use serde_json::{Value, json};
 
-use crate::harness::{Node, problem};
+use crate::harness::{Node, Running, problem, wait_for, wait_for_output};
 use crate::released_programs::released_programs;
 
 fn manager() -> Node {
@@ -115,4 +118,40 @@ async fn program_with_a_name_and_a_renewed_lease_works_with_the_released_daemon(
         client.report_applied_as("proxy", revision).await.unwrap();
         assert_eq!(client.member("self").await.unwrap().services_agent, Some(5));
     }
+}
+
+/// Starts `render` in the node's folder, with the file `out`.
+fn render(node: &Node, options: &[&str]) -> Running {
+    let mut render = node.ctl_command(&["render", "--service", "web", "--output", "out"]);
+    Running(render.args(options).current_dir(node.dir()).stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+}
+
+#[track_caller]
+fn wait_for_file(node: &Node, name: &str, text: &str) {
+    wait_for(text, || {
+        let found = fs::read_to_string(node.dir().join(name)).unwrap_or_default();
+        if found.contains(text) { Ok(()) } else { Err(found) }
+    });
+}
+
+#[test]
+fn template_that_fails_after_a_success_is_a_finding_until_it_works_again() {
+    let node = manager();
+    fs::write(node.dir().join("first.j2"), "port {{ services[0].endpoints[0].port }}").unwrap();
+    assert_eq!(render(&node, &["--template", "first.j2"]).0.wait().unwrap().code(), Some(2));
+    node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    let running = render(&node, &["--template", "first.j2"]);
+    wait_for_file(&node, "out", "port 80");
+    node.ctl(&["endpoint", "disable", "web"]).ok();
+    wait_for_output(&node, &["status"], "the template of 'gossipctl render");
+    node.ctl(&["endpoint", "add", "web", "--task", "web-2", "--port", "81"]).ok();
+    wait_for_file(&node, "out", "port 81");
+    wait_for_output(&node, &["status"], "Findings: none");
+
+    // The remedy of the finding.
+    node.ctl(&["endpoint", "disable", "web-2"]).ok();
+    wait_for_output(&node, &["status"], "program-report");
+    drop(running);
+    let _running = render(&node, &["--template", "nginx"]);
+    wait_for_output(&node, &["status"], "Findings: none");
 }

@@ -27,6 +27,8 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 const UNFINISHED: &str = "unfinished";
 /// How long the daemon lists a failed command after its last run, in seconds. More than [`RETRY_MAX`].
 const REPORT_S: u32 = 180;
+/// The daemon refuses a longer text.
+const REPORT_BYTES_MAX: usize = 500;
 
 /// The file and its command.
 pub(super) struct Job {
@@ -42,14 +44,27 @@ pub(super) struct Job {
     failed: String,
     /// Why it has failed.
     reason: String,
-    /// The daemon lists the failure.
+    /// Why the template fails with the present state of the cluster.
+    template_error: Option<String>,
+    /// The daemon may list a failure, also of an earlier run.
     is_reported: bool,
 }
 
 impl Job {
     pub(super) fn new(output: PathBuf, exec: Option<String>, limit: Limit) -> Self {
         let (failed, reason) = (String::new(), String::new());
-        Self { output, exec, limit, sent: None, retry: None, pause: RETRY_MIN, failed, reason, is_reported: false }
+        Self {
+            output,
+            exec,
+            limit,
+            sent: None,
+            retry: None,
+            pause: RETRY_MIN,
+            failed,
+            reason,
+            template_error: None,
+            is_reported: true,
+        }
     }
 
     pub(super) const fn has_command(&self) -> bool {
@@ -64,6 +79,22 @@ impl Job {
     /// When the command runs again, if it has failed.
     pub(super) const fn retry(&self) -> Option<Instant> {
         self.retry
+    }
+
+    /// When the next try is due, if the template or the command has failed.
+    pub(super) fn next_try(&self) -> Option<Instant> {
+        // Only a change mends a template. The try renews the report.
+        self.template_error.as_ref().map(|_| Instant::now() + RETRY_MAX).or(self.retry)
+    }
+
+    /// Takes the result of the template. Returns its text; after a failure, the file stays as it is.
+    pub(super) fn rendered(&mut self, result: Result<String, Failure>) -> Option<String> {
+        let error = result.as_ref().err().map(|failure| printable(&failure.message));
+        if let Some(error) = error.as_ref().filter(|_| error != self.template_error) {
+            warn(&format!("{error}; the file stays as it is until the next change"));
+        }
+        self.template_error = error;
+        result.ok()
     }
 
     /// Whether a failed command is to run again now.
@@ -125,24 +156,31 @@ impl Job {
         Ok(())
     }
 
-    /// Tells the daemon that the command fails, or works again.
+    /// Tells the daemon that the template or the command fails, or works again.
     pub(super) async fn report(&mut self, client: &Client) {
-        let has_failed = self.retry.is_some();
+        let has_failed = self.retry.is_some() || self.template_error.is_some();
         if !has_failed && !self.is_reported {
             return;
         }
         let path = self.output.display().to_string();
-        let report = ProgramReport {
-            what: has_failed.then(|| {
-                format!(
-                    "the command of 'gossipctl render --output {path}' fails ({}), so the file is out of date",
-                    self.reason
-                )
-            }),
-            remedy: "run the command of --exec by hand to see why it refuses the new file; it runs again by itself"
-                .to_owned(),
-            for_s: REPORT_S,
+        let (part, reason, remedy) = match &self.template_error {
+            Some(error) => (
+                "template",
+                error,
+                "make the template work with the present services, such as a service without endpoints, and restart render; it also tries again at each change",
+            ),
+            None => (
+                "command",
+                &self.reason,
+                "run the command of --exec by hand to see why it refuses the new file; it runs again by itself",
+            ),
         };
+        let mut what =
+            format!("the {part} of 'gossipctl render --output {path}' fails ({reason}), so the file is out of date");
+        while what.len() > REPORT_BYTES_MAX {
+            what.pop();
+        }
+        let report = ProgramReport { what: has_failed.then_some(what), remedy: remedy.to_owned(), for_s: REPORT_S };
         // A daemon of 0.1.0 has no such list.
         if client.report_problem(&report_name(&path), &report).await.is_ok() {
             self.is_reported = has_failed;

@@ -203,7 +203,7 @@ struct Shown {
     interval: Duration,
 }
 
-/// Renders after each change, for ever. The daemon lists a failed command as a finding.
+/// Renders after each change, for ever. The daemon lists a failed template or command as a finding.
 async fn follow(
     client: &Client,
     mut cluster: Cluster,
@@ -215,7 +215,7 @@ async fn follow(
     loop {
         job.report(client).await;
         let addition = is_waiting.then_some(shown.next_addition);
-        let wake = job.retry().into_iter().chain(addition).min();
+        let wake = job.next_try().into_iter().chain(addition).min();
         let is_due = tokio::select! {
             changed = cluster.next_change() => changed?,
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => true,
@@ -223,6 +223,7 @@ async fn follow(
         if !is_due {
             continue;
         }
+        is_waiting = false;
         let end = Instant::now() + GATHER_TIME;
         while let Ok(changed) = timeout_at(end, cluster.next_change()).await {
             changed?;
@@ -230,11 +231,12 @@ async fn follow(
         // If the daemon does not answer, the stream brings its state when it is back.
         let Ok(context) = cluster.context(client, wanted).await else { continue };
         let Some(context) = cluster.writable(context, &job, shown.context.as_ref(), wanted) else { continue };
-        let text = template.render(&context)?;
-        let without_new = template.render(&context.without_new(shown.context.as_ref().unwrap_or(&context)))?;
-        let has_additions = text != without_new;
+        let Some(text) = job.rendered(template.render(&context)) else { continue };
+        // A template may need the new endpoints. Then they do not wait.
+        let without_new = template.render(&context.without_new(shown.context.as_ref().unwrap_or(&context))).ok();
+        let has_additions = without_new.as_ref() != Some(&text);
         is_waiting = has_additions
-            && without_new == shown.text
+            && without_new.as_ref() == Some(&shown.text)
             && job.has_command()
             && !job.is_due()
             && Instant::now() < shown.next_addition;
