@@ -5,6 +5,8 @@ use std::process::Stdio;
 
 use gossipd::api::{EndpointSpec, LeaseRequest};
 use gossipd::client::Client;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::harness::{Node, Running, problem, wait_for, wait_for_output};
@@ -154,4 +156,22 @@ fn template_that_fails_after_a_success_is_a_finding_until_it_works_again() {
     drop(running);
     let _running = render(&node, &["--template", "nginx"]);
     wait_for_output(&node, &["status"], "Findings: none");
+}
+
+#[test]
+fn disable_waits_until_the_command_of_render_with_confirm_has_succeeded() {
+    let node = manager();
+    node.ctl(&["endpoint", "add", "web", "--port", "8123"]).ok();
+    let mut running =
+        render(&node, &["--template", "nginx", "--confirm", "--exec", "test ! -e broken && cp out loaded"]);
+    wait_for_file(&node, "loaded", ":8123");
+    fs::write(node.dir().join("broken"), "").unwrap();
+    assert!(!is_confirmed(&node, "500ms"));
+    fs::remove_file(node.dir().join("broken")).unwrap();
+    assert!(is_confirmed(&node, "50s"));
+    assert!(!fs::read_to_string(node.dir().join("loaded")).unwrap().contains(":8123"));
+
+    kill(Pid::from_raw(running.0.id().cast_signed()), Signal::SIGTERM).unwrap();
+    running.0.wait().unwrap();
+    node.ctl(&["endpoint", "enable", "web", "--wait=30s"]).ok();
 }

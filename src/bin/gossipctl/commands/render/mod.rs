@@ -10,6 +10,7 @@
 //! for that reason: see [`Cluster::writable`].
 
 mod command;
+mod confirmation;
 mod job;
 
 use std::io;
@@ -18,9 +19,11 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::command::Limit;
+use self::confirmation::Confirmation;
 use self::job::Job;
 use crate::api::watch::Topic;
 use crate::client::{
@@ -75,6 +78,10 @@ pub(crate) struct RenderArgs {
     /// Only these services, also while they have no endpoint; can be repeated [default: all services]
     #[arg(long, value_name = "SERVICE")]
     service: Vec<String>,
+    /// Let 'endpoint disable --wait' on any node wait until the file has the change and the command has succeeded. Needs the
+    /// right to write
+    #[arg(long, conflicts_with = "once")]
+    confirm: bool,
     /// Write the file once, and exit
     #[arg(long)]
     once: bool,
@@ -92,9 +99,9 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Reads the current state.
-    async fn read(client: &Client) -> Result<Self, ClientError> {
-        let topics = vec![Topic::Members, Topic::Endpoints];
+    /// Reads the current state. A program that confirms changes needs the revisions of all topics.
+    async fn read(client: &Client, confirms: bool) -> Result<Self, ClientError> {
+        let topics = if confirms { Vec::new() } else { vec![Topic::Members, Topic::Endpoints] };
         let updates = client.watch(WatchOptions { topics, ..WatchOptions::default() });
         let (members, networks) = (MemberTable::default(), NetworkTable::default());
         let mut cluster = Self { updates, members, networks, domain: None, is_synced: false };
@@ -151,11 +158,11 @@ impl Cluster {
 
 /// Runs `render`.
 pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
-    let RenderArgs { template, output, exec, exec_interval, exec_timeout, service, once } = args;
+    let RenderArgs { template, output, exec, exec_interval, exec_timeout, service, confirm, once } = args;
     let exec = exec.filter(|command| !command.is_empty());
     let template = Template::load(&template)?;
     let client = Client::connect(socket).await?;
-    let mut cluster = Cluster::read(&client).await?;
+    let mut cluster = Cluster::read(&client, confirm).await?;
     let context = cluster.context(&client, &service).await?;
     let text = template.render(&context)?;
     for idle in context.services.iter().filter(|known| service.contains(&known.name) && known.endpoints.is_empty()) {
@@ -167,6 +174,7 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
     if output == Path::new("-") {
         return Err(Failure::new(Exit::Usage, "--output - needs --once"));
     }
+    let confirmation = if confirm { Some(Confirmation::begin(&client, &output).await?) } else { None };
     let mut job = Job::new(output, exec, Limit::new(exec_timeout, once));
     let written = cluster.writable(context, &job, None, &service);
     match written {
@@ -186,11 +194,19 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
     let failed = |error: io::Error| Failure::new(Exit::Failed, format!("cannot wait for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-    tokio::select! {
-        done = follow(&client, cluster, &template, &service, (job, shown)) => done.map(|()| Outcome::default()),
+    let is_applied = shown.context.is_some() && job.retry().is_none();
+    let applied = watch::Sender::new(if is_applied { cluster.networks.revision() } else { 0 });
+    let done = tokio::select! {
+        done = follow(&client, cluster, &template, &service, (job, shown), &applied) => done.map(|()| Outcome::default()),
+        Some(never) = async { Some(confirmation.as_ref()?.follow(&applied).await) } => match never {},
         _ = terminate.recv() => Ok(Outcome::default()),
         _ = interrupt.recv() => Ok(Outcome::default()),
+    };
+    // After a failure the file is out of date, so the wait for it goes on.
+    if let Some(confirmation) = confirmation.filter(|_| done.is_ok()) {
+        confirmation.end().await;
     }
+    done
 }
 
 /// What the file shows.
@@ -210,6 +226,7 @@ async fn follow(
     template: &Template,
     wanted: &[String],
     (mut job, mut shown): (Job, Shown),
+    applied: &watch::Sender<u64>,
 ) -> Result<(), Failure> {
     let mut is_waiting = false;
     loop {
@@ -246,6 +263,10 @@ async fn follow(
         job.apply(&text, client).await?;
         if has_additions {
             shown.next_addition = Instant::now() + shown.interval;
+        }
+        // Before the sync, the file may keep endpoints that the daemon does not list.
+        if job.retry().is_none() && cluster.is_synced {
+            applied.send_replace(cluster.networks.revision());
         }
         if job.retry().is_none() || shown.context.is_none() {
             (shown.context, shown.text) = (Some(context), text);
