@@ -3,6 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use gossipd::api::LeaseRequest;
+use gossipd::client::Client;
+
 use crate::harness::{GOSSIPCTL, GOSSIPD, Node, Output, command, is_root, unique_ip};
 use crate::sandbox::has_programs;
 
@@ -60,4 +63,16 @@ fn user_of_the_daemon_cannot_read_its_memory() {
             "for pid in $$ $!; do cat /proc/$pid/environ >/dev/null 2>&1 && printf 'open ' || printf closed; done";
         assert_eq!(run_without_root(readable).0, "open closed");
     }
+}
+
+#[tokio::test]
+async fn endpoint_of_a_scheduler_as_in_the_guide_does_not_hold_up_a_drain() {
+    let node = Node::started("one");
+    node.init();
+    let mut quoted = include_str!("../../docs/scheduler.md").split('`');
+    let own = serde_json::from_str(quoted.find(|text| text.starts_with(r#"{"task": "scheduler""#)).unwrap()).unwrap();
+    let request = LeaseRequest { network: "host".to_owned(), endpoints: vec![own], grace: None };
+    let _lease = Client::connect(node.socket()).await.unwrap().lease(&request).await.unwrap();
+    node.ctl(&["node", "drain", "--wait-empty=1s", "one"]).ok();
+    assert!(node.ctl(&["endpoint", "ls"]).ok().contains("scheduler"));
 }
