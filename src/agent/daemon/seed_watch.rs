@@ -23,6 +23,7 @@ use super::{Daemon, join_problem};
 use crate::agent::config::TokenSource;
 use crate::agent::membership::Membership;
 use crate::agent::mutex::lock;
+use crate::agent::net::addresses::Addresses;
 use crate::agent::net::seeds::{self, Answer};
 use crate::agent::security::join_token::Token;
 use crate::agent::security::seal::LOCKED;
@@ -204,10 +205,13 @@ impl Daemon {
 }
 
 fn publish_seeds(of: &Membership, found: &[SocketAddr], failures: &[String], memory: &Memory) {
+    let Addresses { listen, advertise, .. } = of.addresses();
+    // Debian resolves a machine's own name to 127.0.1.1, where this node need not listen. In a cluster on loopback, such an address is another node.
+    let is_own =
+        |addr: &SocketAddr| addr.ip().is_loopback() && !advertise.ip().is_loopback() && addr.port() == listen.port();
+    let advertised = |addr| *memory.aliases.get(addr).unwrap_or(if is_own(addr) { &advertise } else { addr });
     // A name may have addresses of both families, and a cluster uses one.
-    let is_ipv4 = of.addresses().advertise.is_ipv4();
-    let usable =
-        found.iter().map(|addr| *memory.aliases.get(addr).unwrap_or(addr)).filter(|addr| addr.is_ipv4() == is_ipv4);
+    let usable = found.iter().map(advertised).filter(|addr| addr.is_ipv4() == advertise.is_ipv4());
     let addresses = Vec::from_iter(usable.collect::<BTreeSet<_>>());
     of.surroundings.seeds.send_replace(Seeds { addresses, failures: failures.to_vec() });
 }

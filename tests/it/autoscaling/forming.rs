@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use super::{Group, joined, wait_for_text};
+use crate::fleet::{Family, Fleet, can_run_fleet};
 use crate::harness::{Node, start_cluster_on_fixed_ports, unique_ip, wait_all_ready, wait_for, with_fixed_port};
 use crate::released_programs::released_programs;
 
@@ -172,4 +173,16 @@ fn new_founder_has_joined_when_it_has_the_state_of_a_released_node() {
         ["v7", "v7", "v1"]
     );
     wait_until_joined(&zone.member("w1"));
+}
+
+#[test]
+fn seed_at_the_loopback_address_of_its_own_name_counts_as_the_founder() {
+    if !can_run_fleet() {
+        return;
+    }
+    let group = Group::prepare();
+    group.write_seeds("127.0.1.1");
+    let fleet = Fleet::with(1, Family::V4, |node| node.with_config(&group.config("m1")));
+    fleet.hosts[0].node.wait_for_log(&["most seeds are in the group of this node"]);
+    wait_for_text(&fleet.hosts[0].node, "Findings: none", true);
 }
