@@ -26,7 +26,7 @@ use crate::model::service::Mode;
 use crate::model::task::State;
 use crate::status::docker_json::Shown;
 use crate::status::{Listing, ServiceStatus, TaskStatus, time};
-use crate::writes::{Writes, find, unreadable};
+use crate::writes::{Writes, find, new_group, unreadable};
 use crate::{agent, mesh};
 
 /// How long gossipd may take to list everything.
@@ -46,8 +46,8 @@ pub async fn run() -> ExitCode {
             Command::Ps { service } => tasks(&listing(&connect().await?).await?, &service)?,
             Command::Inspect { pretty: true, service } => describe(&listing(&connect().await?).await?, &service)?,
             Command::Inspect { pretty: false, service } => inspect(&connect().await?, &service).await?,
-            Command::Scale { services } => scale(&connect().await?, &services).await?,
-            Command::Rm { services } => remove(&connect().await?, &services).await?,
+            Command::Scale { services } => scale(&connect_to_write(&socket).await?, &services).await?,
+            Command::Rm { services } => remove(&connect_to_write(&socket).await?, &services).await?,
             Command::Volume(VolumeCommand::Ls) => print_table(&volumes::table(&connect().await?.tables.snapshot())),
             Command::Volume(VolumeCommand::Forget { node, volumes }) => {
                 let writes = connect().await?;
@@ -105,6 +105,15 @@ async fn connect(socket: &Path) -> Result<Writes> {
         }
     });
     Ok(Writes::new(Arc::new(client), tables))
+}
+
+/// The same, as soon as gossipd takes changes of services.
+async fn connect_to_write(socket: &Path) -> Result<Writes> {
+    let client = Client::connect(socket).await?;
+    if new_group::may_wait(&client).await {
+        new_group::wait(&client).await?;
+    }
+    connect(socket).await
 }
 
 /// The present state, if this node is a manager.

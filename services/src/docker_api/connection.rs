@@ -4,15 +4,16 @@ use std::io;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::io::{AsyncWriteExt as _, BufReader, copy, copy_bidirectional};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy, copy_bidirectional};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::api::Api;
 use super::http::{BODY_BYTES_MAX, Request, answer, has_dot_segment};
 use super::refusal::Reply;
-use super::{events, logs};
+use super::{events, logs, routes};
 use crate::host::http::{Error, Head, Headers, read_answer};
+use crate::writes::new_group;
 
 /// Time limit for answers of the engine on the read-only socket.
 const READONLY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -100,6 +101,16 @@ pub(super) async fn serve(stream: UnixStream, api: Api) -> io::Result<()> {
             Ok(found) => api.send_logs(stream, &request, found).await,
             Err(refusal) => reply_to(stream, &request, Err(refusal)).await,
         };
+    }
+    if routes::is_write(&request) && new_group::may_wait(&api.client).await {
+        let waited = tokio::select! {
+            waited = new_group::wait(&api.client) => waited,
+            // The client has hung up.
+            Ok([]) | Err(_) = stream.fill_buf() => return Ok(()),
+        };
+        if let Err(refused) = waited {
+            return reply_to(stream, &request, Err(refused.into())).await;
+        }
     }
     match api.answer(&request).await {
         Some(reply) => reply_to(stream, &request, reply).await,

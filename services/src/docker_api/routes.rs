@@ -12,6 +12,16 @@ fn is_overlay(network: &Value) -> bool {
     field(network, "Driver") == "overlay" || field(network, "Scope") == "swarm"
 }
 
+/// Whether a request writes a document.
+pub(super) fn is_write(request: &Request) -> bool {
+    let path: Vec<&str> = request.path.trim_matches('/').split('/').collect();
+    match (request.method.as_str(), path.as_slice()) {
+        ("POST" | "DELETE", ["services" | "secrets" | "configs", ..] | ["swarm", "update"]) => true,
+        ("POST", ["networks", "create"]) => is_overlay(&request.body),
+        _ => false,
+    }
+}
+
 impl Api {
     /// Answers a request, or returns `None` if it is the local engine's.
     pub(super) async fn answer(&self, request: &Request) -> Option<Reply> {

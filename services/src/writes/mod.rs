@@ -6,10 +6,12 @@
 //! | [`checks`] | what a request makes of a spec, and why it is refused (pure) |
 //! | [`services`] | the writes |
 //! | [`files`] | configs, secrets and logins, with their data |
+//! | [`new_group`] | the wait of a change on a new founder |
 //! | [`repairs`] | the writes that follow after writes have met |
 
 pub(crate) mod checks;
 pub(crate) mod files;
+pub(crate) mod new_group;
 mod refusal;
 mod repairs;
 pub(crate) mod services;

@@ -118,3 +118,24 @@ fn database_keeps_its_first_copy_when_a_founder_that_has_deployed_it_too_meets_t
         });
     });
 }
+
+#[test]
+fn change_of_services_waits_with_a_new_founder_unless_its_client_hangs_up() {
+    on_three_founders(|_, machines, seeds| {
+        let machine = &mut machines[0];
+        // The machine founds anew, and most of its seeds are silent.
+        fs::write(seeds, "10.130.0.1:1\n10.130.0.1:2\n").unwrap();
+        machine.host.ctl("leave --force");
+        machine.restart_daemon();
+        wait_for_manager(machine);
+        let create = format!("{} {CREATE}", machine.swarm.command());
+        let script = format!(
+            "(timeout 7 {create} --name dropped small sleep 1000 || true; : >{}) &
+             {create} --name web small sleep 1000",
+            seeds.display()
+        );
+        machine.host.namespace.sh(&script).unwrap();
+        wait_for_replicas(&machine.swarm, "web", "1/1");
+        assert!(!machine.swarm.docker("service ls").contains("dropped"));
+    });
+}

@@ -23,7 +23,7 @@ use crate::agent::security::Trust;
 use crate::agent::security::standing::{self, Surroundings};
 
 /// How long a new group waits for its seeds.
-pub(super) const FORMING: Duration = Duration::from_secs(60);
+pub(in crate::agent) const FORMING: Duration = Duration::from_secs(60);
 /// Pause between two looks at the members. It doubles after each round of questions.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

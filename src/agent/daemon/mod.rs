@@ -5,7 +5,7 @@
 //! can fail, such as binding sockets, is done before that write.
 
 mod appliers;
-mod completion;
+pub(super) mod completion;
 pub(super) mod exclusion;
 mod force_new_cluster;
 mod join_again;

@@ -19,6 +19,7 @@ use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, u
 use super::nodes::{check_unlocked, wait_for_acks};
 use super::routes::{Routes, routes};
 use crate::agent::convert::api_spec;
+use crate::agent::daemon::completion::FORMING;
 use crate::agent::membership::Membership;
 use crate::agent::time::unix_ms;
 
@@ -54,7 +55,8 @@ async fn get_register(State(daemon): App, Reference(name): Reference) -> Answer<
 ///
 /// This is no lock: of two managers that write at the same time, both may succeed, and the later write stays.
 ///
-/// On a new node that has not `joined` yet, a write with `if_version` waits for `wait`, or for 5 s, and then fails with `busy`.
+/// On a new node that has not `joined` yet, a write with `if_version` waits for `wait`, and then fails with `busy`. Without `wait`, it
+/// waits for 5 s, and in the group of a new founder also for the rest of the founder's 60 s. It is dropped if its client hangs up meanwhile.
 #[cfg_attr(test, utoipa::path(put, path = "/v1/registers/{reference}", params(("reference" = String, Path, example = "scheduler")),
     request_body = RegisterRequest, responses((status = 200, description = "Set.", body = RegisterResponse), openapi::OfSpec)))]
 async fn set_register(
@@ -66,7 +68,10 @@ async fn set_register(
     let (membership, mut wait) = (daemon.member()?, parse_wait(request.wait.as_deref())?);
     if request.if_version.is_some() && membership.core.progress().is_forming {
         let started = Instant::now();
-        let joined = timeout(wait.unwrap_or(JOIN_PATIENCE), membership.core.wait(|progress| progress.is_complete));
+        let joined = timeout(
+            wait.unwrap_or_else(|| patience(&membership)),
+            membership.core.wait(|progress| progress.is_complete),
+        );
         joined.await.map_err(|_| {
             ProblemKind::Busy.problem(format!(
                 "register {name} was not written: this new node waits for its seeds, so it cannot compare versions yet; try again, the wait ends within 60 s"
@@ -75,6 +80,12 @@ async fn set_register(
         wait = wait.map(|wait| wait.saturating_sub(started.elapsed()));
     }
     uncancelled(async move { set(&membership, name, request, wait).await }).await
+}
+
+/// How long a conditional write without `wait` waits. The wait of a founder's group has a known end, and a boot script should not fail for it.
+fn patience(membership: &Membership) -> Duration {
+    let is_alone = membership.surroundings.alone_since_ms(SystemTime::now()).is_some();
+    JOIN_PATIENCE + if is_alone { FORMING.saturating_sub(membership.started.elapsed()) } else { Duration::ZERO }
 }
 
 /// The time for a write of a lone group; `None`: the register is older than the solitude, and the write gets the present time.

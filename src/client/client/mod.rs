@@ -255,8 +255,9 @@ impl Client {
     /// # Errors
     /// A problem `conflict` (another version), `not-manager`, `bad-request`, `forbidden`, `not-in-cluster`.
     pub async fn set_register(&self, name: &str, request: &RegisterRequest) -> Result<RegisterResponse, ClientError> {
-        self.send_json(Method::PUT, &format!("/v1/registers/{}", percent_encode(name)), request, self.limits.cluster)
-            .await
+        // A new founder holds a conditional write for a minute.
+        let deadline = self.limits.cluster * if request.if_version.is_some() { 2 } else { 1 };
+        self.send_json(Method::PUT, &format!("/v1/registers/{}", percent_encode(name)), request, deadline).await
     }
 
     /// Tests the network between this node and others, in both directions. `timeout` applies to each node. Hosts that

@@ -1,6 +1,8 @@
 //! A node that has heard none of its seeds does not speak for its cluster.
 
 use std::fs;
+use std::io::Write as _;
+use std::os::unix::net::UnixStream;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -185,4 +187,28 @@ fn seed_at_the_loopback_address_of_its_own_name_counts_as_the_founder() {
     let fleet = Fleet::with(1, Family::V4, |node| node.with_config(&group.config("m1")));
     fleet.hosts[0].node.wait_for_log(&["most seeds are in the group of this node"]);
     wait_for_text(&fleet.hosts[0].node, "Findings: none", true);
+}
+
+#[test]
+fn conditional_write_without_wait_waits_with_its_founder_unless_its_client_hangs_up() {
+    let group = Group::prepare();
+    let founder = group.member("m1");
+    let body = r#"{"value":"v1","if_version":0}"#;
+    let mut impatient = UnixStream::connect(founder.socket()).unwrap();
+    write!(
+        impatient,
+        "PUT /v1/registers/dropped HTTP/1.1\r\nHost: gossipd\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
+    .unwrap();
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| founder.put("/v1/registers/release", body));
+        // Longer than a write waits on any other node.
+        sleep(Duration::from_secs(6));
+        drop(impatient);
+        assert!(!is_joined(&founder));
+        group.set_seeds([&founder]);
+        assert_eq!(waiting.join().unwrap().status, 200);
+    });
+    assert_eq!(founder.ctl(&["register", "ls", "-q"]).ok(), "release\n");
 }
