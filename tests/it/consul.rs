@@ -23,8 +23,12 @@ use crate::web::{self, Program, WebServer};
 const WEB: &str = "health/service/web?passing";
 
 fn serve(node: &Node) -> (SocketAddr, Running) {
+    serve_with(node, &[])
+}
+
+fn serve_with(node: &Node, options: &[&str]) -> (SocketAddr, Running) {
     let (mut command, mut url) = (node.ctl_command(&["consul", "--listen", &format!("{}:0", node.ip)]), String::new());
-    let mut server = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut server = command.args(options).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     BufReader::new(server.stdout.take().unwrap()).read_line(&mut url).unwrap();
     (url.trim().strip_prefix("http://").unwrap().parse().unwrap(), Running(server))
 }
@@ -296,5 +300,20 @@ fn clients_of_consul_follow_an_endpoint_and_keep_it_while_the_daemon_is_away() {
     ] {
         assert_eq!(nodes[at].post(&format!("/v1/{path}"), body).status, 200);
         wait_for_clients(is_used);
+    }
+}
+
+#[test]
+fn udp_port_is_listed_beside_a_tcp_port_only_with_the_option() {
+    let node = Node::started("a");
+    node.init();
+    node.ctl(&["endpoint", "add", "statsd", "--port", "8126", "--port", "8125/udp"]).ok();
+    for (options, expected) in [(&[][..], &[8126][..]), (&["--udp-ports"], &[8125, 8126])] {
+        let (api, _server) = serve_with(&node, options);
+        let listed = wait_for_instances(api, "catalog/service/statsd", expected.len()).json();
+        assert_eq!(
+            Vec::from_iter(listed.as_array().unwrap().iter().map(|instance| instance["ServicePort"].clone())),
+            expected
+        );
     }
 }

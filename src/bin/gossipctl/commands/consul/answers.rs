@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn running_node_keeps_the_name_that_it_shares_with_a_failed_node() {
-        let catalog = Catalog::of(Changes::of([member(1, "down"), member(2, "ready")].iter(), [].iter()), "dc1");
+        let catalog = Catalog::of(Changes::of([member(1, "down"), member(2, "ready")].iter(), [].iter()), "dc1", false);
         let nodes = catalog.answer(&parse("/v1/catalog/nodes", "", "dc1").unwrap().0);
         assert_eq!((&nodes[0]["Node"], &nodes[0]["Address"]), (&json!("same"), &json!("10.0.0.2")));
         assert_eq!(nodes[1]["Node"], format!("same-{}", member(1, "down").id));
@@ -124,7 +124,7 @@ mod tests {
         for (ports, expected) in [(&[(Tcp, 80), (Udp, 8125), (Tcp, 81)][..], &[80, 81][..]), (&[(Udp, 53)], &[53])] {
             let ports = ports.iter().map(|(protocol, port)| Port::of_machine(*protocol, *port)).collect();
             let endpoint = Endpoint { ports, ..endpoint("web", "enabled") };
-            let catalog = Catalog::of(Changes::of([member(1, "ready")].iter(), [endpoint].iter()), "dc1");
+            let catalog = Catalog::of(Changes::of([member(1, "ready")].iter(), [endpoint].iter()), "dc1", false);
             let listed = catalog.answer(&parse("/v1/catalog/service/web", "", "dc1").unwrap().0);
             let listed: Value = listed.as_array().unwrap().iter().map(|one| one["ServicePort"].clone()).collect();
             assert_eq!(listed, json!(expected));
@@ -141,7 +141,7 @@ mod tests {
             let (mut answers, mut last) = (Answers::default(), Answer::default());
             for (revision, (status, service, state, waits)) in (1..).zip(steps) {
                 let waiting = answers.get(&query).filter(|_| waits);
-                answers.set(revision, Catalog::of(Changes::of([member(1, &status)].iter(), [endpoint(&service, &state)].iter()), "dc1"));
+                answers.set(revision, Catalog::of(Changes::of([member(1, &status)].iter(), [endpoint(&service, &state)].iter()), "dc1", false));
                 let is_woken = waiting.map(|request| request.has_changed().unwrap());
                 let present = answers.get(&query).unwrap().borrow().clone();
                 let is_usable = [&*status, &*service, &*state] == ["ready", "web", "enabled"];
@@ -160,7 +160,7 @@ mod tests {
                 "catalog/service/db", "catalog/nodes", "catalog/node/other", "agent/self", "status/leader"];
             let queries = paths.iter().flat_map(|path| ["", "tag=k=a"].map(|rest| parse(&format!("/v1/{path}"), rest, "dc1")));
             let (mut answers, mut all) = (Answers::default(), Changes::default());
-            answers.set(1, Catalog::of(Changes::default(), "dc1"));
+            answers.set(1, Catalog::of(Changes::default(), "dc1", false));
             let waiting = Vec::from_iter(queries.flatten().map(|(query, _)| (answers.get(&query).unwrap(), query)));
             prop_assert!(waiting.len() > paths.len());
             for (node, number, status, hostname, service, state, tag) in steps {
@@ -176,7 +176,7 @@ mod tests {
                 all.members.extend(changes.members.clone());
                 all.endpoints.extend(changes.endpoints.clone());
                 answers.change(1, changes);
-                let whole = Catalog::of(Changes::of(all.members.values().flatten(), all.endpoints.values().flatten()), "dc1");
+                let whole = Catalog::of(Changes::of(all.members.values().flatten(), all.endpoints.values().flatten()), "dc1", false);
                 for (answer, query) in &waiting {
                     prop_assert_eq!(answer.borrow().1.clone(), whole.answer(query).to_string(), "{:?}", query);
                 }

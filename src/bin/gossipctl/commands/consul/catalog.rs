@@ -93,6 +93,8 @@ impl Touched {
 #[derive(Default)]
 pub(super) struct Catalog {
     datacenter: String,
+    /// `--udp-ports`.
+    udp_ports: bool,
     own: Option<NodeId>,
     nodes: BTreeMap<NodeId, Node>,
     /// The nodes that want each name, in lower case.
@@ -110,7 +112,11 @@ fn service_of(endpoint: &Endpoint) -> Option<String> {
     endpoint.service.as_ref().map(|service| service.name.to_lowercase())
 }
 
-fn instances<'a>(endpoint: &'a Endpoint, owner: Option<&Member>) -> Option<impl Iterator<Item = Instance> + use<'a>> {
+fn instances<'a>(
+    endpoint: &'a Endpoint,
+    owner: Option<&Member>,
+    udp_ports: bool,
+) -> Option<impl Iterator<Item = Instance> + use<'a>> {
     let (service, labels) = (endpoint.service.as_ref()?, &endpoint.labels);
     let address = endpoint.cidrs().map(|cidr| cidr.addr).min_by_key(IpAddr::is_ipv6)?;
     let public = || labels.iter().filter(|(key, _)| !key.starts_with(LABEL_PREFIX));
@@ -119,7 +125,7 @@ fn instances<'a>(endpoint: &'a Endpoint, owner: Option<&Member>) -> Option<impl 
     };
     // An instance has no protocol, and clients connect to it with TCP.
     let has_tcp = endpoint.ports.iter().any(|port| port.protocol == Protocol::Tcp);
-    let ports = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp || !has_tcp);
+    let ports = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp || !has_tcp || udp_ports);
     let ports = ports.map(|port| port.at(address, owner)).chain(endpoint.ports.is_empty().then_some(0));
     Some(BTreeSet::from_iter(ports).into_iter().map(move |port| Instance {
         node: endpoint.node,
@@ -136,8 +142,8 @@ fn instances<'a>(endpoint: &'a Endpoint, owner: Option<&Member>) -> Option<impl 
 }
 
 impl Catalog {
-    pub(super) fn of(all: Changes, datacenter: &str) -> Self {
-        let mut catalog = Self { datacenter: datacenter.to_owned(), ..Self::default() };
+    pub(super) fn of(all: Changes, datacenter: &str, udp_ports: bool) -> Self {
+        let mut catalog = Self { datacenter: datacenter.to_owned(), udp_ports, ..Self::default() };
         catalog.change(all);
         catalog
     }
@@ -207,7 +213,9 @@ impl Catalog {
         }
         let Some(new) = new else { return };
         let owner = self.nodes.get(&new.node).map(|node| &node.member);
-        if let Some((service, instances)) = service_of(&new).zip(owner.and_then(|owner| instances(&new, Some(owner)))) {
+        if let Some((service, instances)) =
+            service_of(&new).zip(owner.and_then(|owner| instances(&new, Some(owner), self.udp_ports)))
+        {
             self.instances.entry(service).or_default().insert(key, instances.collect());
         }
         self.endpoints.insert(key, new);

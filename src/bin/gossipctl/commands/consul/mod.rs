@@ -59,6 +59,9 @@ pub(crate) struct ConsulArgs {
     /// Name of the data centre in all answers
     #[arg(long, value_name = "NAME", default_value = "dc1")]
     datacenter: String,
+    /// Also list the UDP ports of an endpoint that has TCP ports. Consul's API has no protocol, so a proxy would connect to them with TCP
+    #[arg(long)]
+    udp_ports: bool,
 }
 
 #[derive(Default)]
@@ -165,7 +168,7 @@ impl Server {
                     let (begun, index) = (Instant::now(), index_at(SystemTime::now()));
                     let News { changes, is_snapshot } = std::mem::take(&mut news);
                     if is_snapshot {
-                        self.state().answers.set(index, Catalog::of(changes, &self.args.datacenter));
+                        self.state().answers.set(index, Catalog::of(changes, &self.args.datacenter, self.args.udp_ports));
                     } else {
                         self.state().answers.change(index, changes);
                     }
