@@ -58,3 +58,16 @@ fn packaged_units_run_the_built_in_commands() {
     }
     assert!(checked >= 3, "{checked}");
 }
+
+#[test]
+fn help_lists_installed_programs_and_shows_their_help() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = r#"printf '#!/bin/sh\necho "mine: $*"\n' >gossipctl-top; chmod +x gossipctl-top; : >gossipctl-text"#;
+    Output::of(command("sh").args(["-ec", script]).current_dir(dir.path())).ok();
+    let run = |line: &str| Output::of(command(GOSSIPCTL).args(line.split(' ')).env("PATH", dir.path()));
+    for line in ["--help", "-h", "help"] {
+        assert!(run(line).ok().contains("Installed commands:\n  top          Run gossipctl-top\n\n"), "{line}");
+    }
+    assert_eq!(run("help top nodes").ok(), "mine: nodes --help\n");
+    run("help missing").fails(2, &["missing"]);
+}

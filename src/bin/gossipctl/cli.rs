@@ -159,7 +159,12 @@ pub(crate) fn gossipctl() -> ExitCode {
             Ok(runtime) => runtime.block_on(run(cli)).finish(),
             Err(error) => Outcome::from(Failure::new(Exit::Failed, format!("cannot start: {error}"))).finish(),
         },
-        Err(error) => print_clap_error(&error),
+        Err(error) => {
+            // Only now: a command that runs should not wait for a search of PATH.
+            let command = without_empty_variables(Cli::command());
+            let after = external::help(&command) + &Exit::help();
+            print_clap_error(&command.after_help(after).try_get_matches().err().unwrap_or(error))
+        }
     }
 }
 

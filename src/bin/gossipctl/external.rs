@@ -2,6 +2,7 @@
 //!
 //! A new built-in command must not take the name of a user's program. So the program comes first, except for [`FIXED`].
 
+use std::collections::BTreeSet;
 use std::env;
 use std::ffi::OsString;
 use std::io;
@@ -33,8 +34,12 @@ impl Call {
         let options = Command::new("gossipctl").args(cli.get_arguments().cloned()).allow_external_subcommands(true);
         let mut matches = options.try_get_matches_from(line).ok()?;
         let socket = matches.remove_one("socket")?;
-        let (name, mut arguments) = matches.remove_subcommand()?;
-        let arguments = arguments.remove_many("").into_iter().flatten().collect();
+        let (mut name, mut arguments) = matches.remove_subcommand()?;
+        let mut arguments: Vec<OsString> = arguments.remove_many("").into_iter().flatten().collect();
+        if name == "help" && arguments.first().is_some_and(|topic| cli.find_subcommand(topic).is_none()) {
+            name = arguments.remove(0).into_string().ok()?;
+            arguments.push("--help".into());
+        }
         let is_free = !name.contains('/') && !FIXED.split(' ').any(|fixed| fixed == name);
         is_free.then_some(Self { name, arguments, socket })
     }
@@ -46,6 +51,22 @@ fn is_installed(program: &str) -> bool {
         folder.join(program).metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
     };
     env::var_os("PATH").is_some_and(|path| env::split_paths(&path).any(is_program))
+}
+
+/// The section of the help that lists the installed programs; empty if there is no such program.
+pub(crate) fn help(cli: &Command) -> String {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let files = env::split_paths(&path).filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
+    let names: BTreeSet<_> =
+        files.filter_map(|file| Some(file.file_name().to_str()?.strip_prefix("gossipctl-")?.to_owned())).collect();
+    let line = |name: &String| match name.as_str() {
+        "service" => format!("  {name:12} Manage services of containers and their volumes\n"),
+        _ => format!("  {name:12} Run gossipctl-{name}\n"),
+    };
+    let further =
+        names.iter().filter(|name| cli.find_subcommand(name).is_none() && is_installed(&format!("gossipctl-{name}")));
+    let lines: String = further.map(line).collect();
+    if lines.is_empty() { lines } else { format!("Installed commands:\n{lines}\n") }
 }
 
 /// Replaces this process by the program that its arguments name. Returns `None` if there is no such program.
@@ -81,7 +102,7 @@ mod tests {
         assert_eq!(parse("gossipctl --socket /s top -n 3"), call("top"));
         assert_eq!(parse("gossipctl --socket=/s history -n 3"), call("history"));
         assert_eq!(parse("gossipctl top -n 3").map(|call| call.name), Some("top".to_owned()));
-        for line in ["gossipctl node frob", "gossipctl ../x", "gossipctl --version", "gossipctl help top", "gossipctl"]
+        for line in ["gossipctl node frob", "gossipctl ../x", "gossipctl --version", "gossipctl help ask", "gossipctl"]
         {
             assert_eq!(parse(line), None, "{line}");
         }
