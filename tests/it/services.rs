@@ -317,3 +317,26 @@ fn service_with_a_check_command_is_healthy_again_after_its_node_has_joined_anew(
     node.init();
     assert_ne!(wait_for_state(&node, EndpointState::Enabled).id, before.id);
 }
+
+#[test]
+fn duration_without_an_equals_sign_is_refused_before_any_change() {
+    let node = Node::started("one");
+    node.init();
+    node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    node.ctl(&["network", "attach", "blue"]).ok();
+    for line in [
+        "endpoint disable web --wait",
+        "endpoint rm web --wait",
+        "network detach blue --wait",
+        "node pause one --wait",
+        "node drain one --wait-empty",
+    ] {
+        let words = Vec::from_iter(line.split(' '));
+        node.ctl(&[&words[..], &["5s"]].concat()).fails(2, &[&format!("write {}=5s", words[3])]);
+    }
+    assert_eq!(listed(&node, "&usable=true").unwrap().len(), 1);
+    assert_eq!(
+        (node.get("/v1/networks/blue").status, &node.get("/v1/members/one").json()["availability"]),
+        (200, &"active".into())
+    );
+}

@@ -141,11 +141,16 @@ pub(crate) struct WaitArgs {
     pub(crate) wait: Option<Duration>,
 }
 
-/// Rejects `--wait 30s NODE`: without `=`, the duration would be parsed as a node name or a prefix of an id.
+/// Rejects `--wait 30s` before any change: without `=`, the duration would be parsed as a node name or a prefix of an id.
 pub(crate) fn reject_duration_as_name(references: &[String], wait: Option<Duration>) -> Result<(), Failure> {
-    match references.first().filter(|first| wait.is_some() && humantime::parse_duration(first).is_ok()) {
-        Some(first) => {
-            Err(Failure::new(Exit::Usage, format!("{first:?} is a duration, not a name: write --wait={first}")))
+    // A later reference such as `5d` may be the prefix of an id, so its place on the command line decides.
+    let words: Vec<_> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let pairs = words.iter().map(String::as_str).zip(words.iter().skip(1));
+    let after_option = pairs.filter(|(option, _)| ["--wait", "--wait-empty"].contains(option));
+    let first = references.first().filter(|_| wait.is_some()).map(|first| ("--wait", first));
+    match after_option.chain(first).find(|(_, word)| humantime::parse_duration(word).is_ok()) {
+        Some((option, word)) => {
+            Err(Failure::new(Exit::Usage, format!("{word:?} is a duration, not a name: write {option}={word}")))
         }
         None => Ok(()),
     }
