@@ -3,7 +3,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, IsTerminal as _, Write as _};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -42,6 +42,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// Port of the web page, as for `gossipctl ui`.
 const UI_PORT: u16 = 7947;
+/// Ports for DNS. The system gives none of them to a connection, so the port of a killed node stays free.
+const DNS_PORTS: std::ops::Range<u16> = 20_000..30_000;
 
 const DEFAULT_LOG: &str = "info";
 /// How long after the cluster has formed the nodes still log their start.
@@ -117,6 +119,7 @@ struct DevNode {
     number: u8,
     name: String,
     socket: PathBuf,
+    dns_port: u16,
     child: Child,
     /// The end of the process was reported.
     is_gone: bool,
@@ -213,8 +216,9 @@ fn lock(live: &LiveSocket) -> MutexGuard<'_, PathBuf> {
 }
 
 async fn start(args: &DevArgs, scratch: &Path, nodes: &mut Vec<DevNode>) -> anyhow::Result<bool> {
+    let dns_port = free_port(args.nodes).context("no port is free for DNS")?;
     for number in 1..=args.nodes {
-        nodes.push(spawn(args, scratch, number)?);
+        nodes.push(spawn(args, scratch, number, dns_port)?);
     }
     let mut token_and_remote = None;
     for node in nodes.iter_mut() {
@@ -242,15 +246,27 @@ async fn start(args: &DevArgs, scratch: &Path, nodes: &mut Vec<DevNode>) -> anyh
     Ok(true)
 }
 
-fn spawn(args: &DevArgs, scratch: &Path, number: u8) -> anyhow::Result<DevNode> {
+/// A port that is free for TCP and UDP at the addresses of all nodes. The machine's own gossipd may have the usual port.
+fn free_port(nodes: u8) -> Option<u16> {
+    let is_free = |port: &u16| {
+        let mut addresses = (1..=nodes).map(|number| (Ipv4Addr::new(127, 0, 0, number), *port));
+        addresses.all(|addr| TcpListener::bind(addr).is_ok() && UdpSocket::bind(addr).is_ok())
+    };
+    // Two test clusters that start together begin at different ports.
+    DNS_PORTS.cycle().skip(std::process::id() as usize % DNS_PORTS.len()).take(DNS_PORTS.len()).find(is_free)
+}
+
+fn spawn(args: &DevArgs, scratch: &Path, number: u8, dns_port: u16) -> anyhow::Result<DevNode> {
     let name = format!("node{number}");
     let socket = scratch.join(format!("{name}.sock"));
     let config = scratch.join(format!("{name}.toml"));
     let ip = Ipv4Addr::new(127, 0, 0, number);
     // A separate configuration file, so that the machine's own one is not read. It has the address, so that a node that
     // has left can rejoin without arguments. The nodes do not return after Ctrl-C, so they announce no restart.
-    let settings =
-        format!("hostname = \"{name}\"\nlisten_addr = \"{ip}\"\nport = {}\nrestart_grace = \"0s\"\n", args.port);
+    let settings = format!(
+        "hostname = \"{name}\"\nlisten_addr = \"{ip}\"\nport = {}\nrestart_grace = \"0s\"\ndns.listen = \"{ip}:{dns_port}\"\n",
+        args.port
+    );
     fs::write(&config, settings)?;
     let mut command = Command::new(std::env::current_exe().context("cannot find this program's file")?);
     command
@@ -285,7 +301,7 @@ fn spawn(args: &DevArgs, scratch: &Path, number: u8) -> anyhow::Result<DevNode> 
             }
         });
     }
-    Ok(DevNode { number, name, socket, child, is_gone: false, is_paused: false })
+    Ok(DevNode { number, name, socket, dns_port, child, is_gone: false, is_paused: false })
 }
 
 /// Waits until the node's daemon accepts connections.
@@ -338,7 +354,9 @@ fn usage_hints(nodes: &[DevNode]) -> String {
     if let Some(node) = nodes.first() {
         let on = format!("{ctl} --socket {}", node.socket.display());
         lines.push(format!("  {on} members"));
-        lines.push(format!("  {on} node inspect --pretty self"));
+        lines.push(format!("  {on} endpoint add web --port 80"));
+        // The last node answers, which has learnt the endpoint by gossip.
+        lines.push(format!("  dig +short -p {} @127.0.0.{} web.service.gossip.internal", node.dns_port, nodes.len()));
         lines.push(format!("  curl --unix-socket {} http://gossipd/v1/members", node.socket.display()));
     }
     if let Some(node) = nodes.last().filter(|_| nodes.len() > 1) {
@@ -389,7 +407,7 @@ async fn supervise(
 async fn act(args: &DevArgs, scratch: &Path, node: &mut DevNode, action: NodeAction) -> Result<(), String> {
     let signal = match action {
         NodeAction::Start if node.is_gone => {
-            *node = spawn(args, scratch, node.number).map_err(|error| format!("{error:#}"))?;
+            *node = spawn(args, scratch, node.number, node.dns_port).map_err(|error| format!("{error:#}"))?;
             return Ok(());
         }
         NodeAction::Start => return Err(format!("{} runs already", node.name)),

@@ -273,3 +273,20 @@ fn web_page_starts_nodes_while_no_daemon_answers() {
     browser
         .wait_until(&format!("cluster.isLive && {buttons}.includes('Kill node1') && {buttons}.includes('Kill node2')"));
 }
+
+#[test]
+fn printed_commands_register_a_service_and_resolve_its_name() {
+    if !has_programs(&["dig"]) {
+        return;
+    }
+    let tmp = tempfile::tempdir().unwrap();
+    let dev = Dev::start(tmp.path(), &["--nodes", "2", "--port", "0"]);
+    let output = dev.wait_for_output("Ctrl-C stops");
+    let run =
+        |part: &str| Output::of(command("sh").args(["-c", output.lines().find(|line| line.contains(part)).unwrap()]));
+    run(" endpoint add ").ok();
+    wait_for("the name", || {
+        let answer = run(" dig ").stdout;
+        if answer == "127.0.0.1\n" { Ok(()) } else { Err(answer) }
+    });
+}
