@@ -340,3 +340,14 @@ fn duration_without_an_equals_sign_is_refused_before_any_change() {
         (200, &"active".into())
     );
 }
+
+#[test]
+fn status_names_a_disabled_service_without_a_finding_until_it_is_enabled() {
+    let node = Node::started("one");
+    node.init();
+    node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    node.ctl(&["endpoint", "disable", "web"]).ok();
+    wait_for_output(&node, &["status"], "Disabled: web (until 'gossipctl endpoint enable NAME')\nFindings: none");
+    node.ctl(&["endpoint", "enable", "web"]).ok();
+    assert!(!node.ctl(&["status"]).stdout.contains("Disabled"));
+}

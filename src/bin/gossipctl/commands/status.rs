@@ -6,12 +6,15 @@ use std::path::Path;
 
 use clap::Args;
 use gossipd::cli::table::printable;
+use gossipd_core::reserved::TASK_LABEL;
 
-use crate::api::{ClusterStatus, FindingCode, NodeCounts, StatusReport, Upgrade};
+use crate::api::{ClusterStatus, EndpointFilter, FindingCode, NodeCounts, StatusReport, Upgrade};
 use crate::client::Client;
 use crate::findings;
 use crate::options::TextFormat;
 use crate::output::{Failure, Outcome, json};
+
+const DISABLED_NAMED_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,13 +41,34 @@ pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Fai
         TextFormat::Json => json(&report)?,
         TextFormat::Text => {
             let has_locked = report.findings.iter().any(|finding| finding.code == FindingCode::ManagerLocked);
-            text(&report, has_locked && client.settings().await.is_ok_and(|settings| settings.locked))
+            let is_locked = has_locked && client.settings().await.is_ok_and(|settings| settings.locked);
+            text(&report, is_locked, &disabled(&client).await)
         }
     };
     Ok(Outcome { out, findings_exit: findings::exit(&report.findings), ..Outcome::default() })
 }
 
-fn text(report: &StatusReport, is_locked: bool) -> String {
+/// The disabled services of this node, as `endpoint enable` names them. The services agent disables its tasks itself.
+async fn disabled(client: &Client) -> Vec<String> {
+    let filter = EndpointFilter {
+        node: Some("self".to_owned()),
+        state: Some("disabled".to_owned()),
+        ..EndpointFilter::default()
+    };
+    // A node in no cluster has no list.
+    let mut endpoints = client.endpoints(&filter).await.map(|listed| listed.endpoints).unwrap_or_default();
+    endpoints.retain(|endpoint| endpoint.service.is_some() && !endpoint.labels.contains_key(TASK_LABEL));
+    let mut names: Vec<_> =
+        endpoints.into_iter().map(|endpoint| endpoint.task.unwrap_or_else(|| endpoint.id.to_string())).collect();
+    names.sort();
+    if names.len() > DISABLED_NAMED_MAX {
+        let further = names.split_off(DISABLED_NAMED_MAX).len();
+        names.push(format!("and {further} more"));
+    }
+    names
+}
+
+fn text(report: &StatusReport, is_locked: bool, disabled: &[String]) -> String {
     let StatusReport { id, hostname, version, state: _, cluster, findings } = report;
     let mut out = String::new();
     let mut line = |name: &str, value: &str| out.push_str(&format!("{name:12}{}\n", printable(value)));
@@ -62,6 +86,9 @@ fn text(report: &StatusReport, is_locked: bool) -> String {
                 line("Versions:", &format!("upgrade in progress: {nodes} of {total} nodes run {version}"));
             }
         }
+    }
+    if !disabled.is_empty() {
+        line("Disabled:", &format!("{} (until 'gossipctl endpoint enable NAME')", disabled.join(", ")));
     }
     if findings.is_empty() {
         line("Findings:", "none");
@@ -98,7 +125,7 @@ mod tests {
 
     #[test]
     fn status_of_a_healthy_cluster() {
-        insta::assert_snapshot!(text(&report(), false), @"
+        insta::assert_snapshot!(text(&report(), false, &[]), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -113,7 +140,7 @@ mod tests {
     fn upgrade_in_progress_is_shown() {
         let mut report = report();
         report.cluster.as_mut().unwrap().upgrade = Some(Upgrade { version: "0.2.0".to_owned(), nodes: 3, total: 5 });
-        assert!(text(&report, false).contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n"));
+        assert!(text(&report, false, &[]).contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n"));
     }
 
     #[test]
@@ -125,7 +152,7 @@ mod tests {
         ]))
         .unwrap();
         report.cluster.as_mut().unwrap().nodes.down = 1;
-        insta::assert_snapshot!(text(&report, false), @"
+        insta::assert_snapshot!(text(&report, false, &[]), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -148,7 +175,7 @@ mod tests {
             "what": "this node is in no cluster", "remedy": "run 'gossipctl init'",
         }]);
         let report = StatusReport { cluster: None, findings: serde_json::from_value(findings).unwrap(), ..report() };
-        insta::assert_snapshot!(text(&report, false), @"
+        insta::assert_snapshot!(text(&report, false, &[]), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Cluster:    none
         Findings:   0 problems, 1 warning
