@@ -634,7 +634,8 @@ impl Daemon {
         let maintenance =
             tokio::spawn(maintain(Arc::clone(&trust), core.clone(), Arc::clone(&self.state), stopped.clone()));
         let leases = Leases::resume(core.clone(), lock(&self.state).database());
-        let checks = health_checks::run(core.clone(), Arc::clone(&event_log), stopped.clone());
+        let state_lock = Arc::default();
+        let checks = health_checks::run(core.clone(), Arc::clone(&event_log), Arc::clone(&state_lock), stopped.clone());
         let restore = services_data::restore(core.clone(), Arc::clone(&self.state), stopped.clone());
         let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
         tasks.push(tokio::spawn(Arc::clone(&self.appliers).expire(core.clone(), stopped.clone())));
@@ -650,7 +651,7 @@ impl Daemon {
         tracing::info!(%addr, advertise = %addresses.advertise, data_path = %addresses.data_path, generation, role = %stored.role, "gossip listens");
         let membership = Arc::new(Membership {
             register_lock: tokio::sync::RwLock::default(),
-            state_lock: tokio::sync::RwLock::default(),
+            state_lock,
             handover_lock: tokio::sync::Mutex::default(),
             trust,
             core,

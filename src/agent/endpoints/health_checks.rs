@@ -31,7 +31,7 @@ use hyper::http::uri::Authority;
 use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{RwLock, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -221,16 +221,21 @@ fn own_checks(node: &Node) -> BTreeMap<Key, Check> {
 }
 
 /// Runs the checks until `stop` becomes true or its sender is dropped.
-pub(in crate::agent) async fn run(core: CoreHandle, event_log: Arc<EventLog>, mut stop: watch::Receiver<bool>) {
+pub(in crate::agent) async fn run(
+    core: CoreHandle,
+    event_log: Arc<EventLog>,
+    state_lock: Arc<RwLock<()>>,
+    mut stop: watch::Receiver<bool>,
+) {
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
-        _ = follow(&core, &event_log) => {}
+        _ = follow(&core, &event_log, &state_lock) => {}
     }
 }
 
 /// Starts and stops checks as this node's endpoints change.
-async fn follow(core: &CoreHandle, event_log: &EventLog) -> Result<(), Stopped> {
+async fn follow(core: &CoreHandle, event_log: &EventLog, state_lock: &Arc<RwLock<()>>) -> Result<(), Stopped> {
     let slots = Arc::new(Semaphore::new(CONCURRENT_MAX));
     // Dropping the set ends all checks.
     let mut tasks = JoinSet::new();
@@ -251,7 +256,13 @@ async fn follow(core: &CoreHandle, event_log: &EventLog) -> Result<(), Stopped> 
             });
             for (key, check) in checks {
                 running.entry(key).or_insert_with(|| {
-                    let task = tasks.spawn(repeat(core.clone(), key, check.clone(), Arc::clone(&slots)));
+                    let task = tasks.spawn(repeat(
+                        core.clone(),
+                        key,
+                        check.clone(),
+                        Arc::clone(&slots),
+                        Arc::clone(state_lock),
+                    ));
                     (check, task)
                 });
             }
@@ -279,7 +290,13 @@ impl Reason {
 }
 
 /// Runs one check for ever, and writes the health of its endpoint.
-async fn repeat(core: CoreHandle, (network, id): Key, check: Check, slots: Arc<Semaphore>) {
+async fn repeat(
+    core: CoreHandle,
+    (network, id): Key,
+    check: Check,
+    slots: Arc<Semaphore>,
+    state_lock: Arc<RwLock<()>>,
+) {
     let mut streak = Streak::new(check.fall, check.rise);
     // A new endpoint is unhealthy already when its first checks fail. That is logged, too.
     let mut logged = None;
@@ -290,6 +307,8 @@ async fn repeat(core: CoreHandle, (network, id): Key, check: Check, slots: Arc<S
         drop(slot);
         if let Some(is_healthy) = streak.add(result.is_ok()) {
             let failure = reason.after(result.as_ref().err(), Instant::now());
+            // A start loads services.d while the first checks end, and would write the former health again.
+            let _held = state_lock.read().await;
             match core.write(Write::SetHealth { network, id, failure }).await {
                 Ok(_) => {
                     let is_new = logged.replace(is_healthy) != Some(is_healthy);
