@@ -12,6 +12,10 @@ pub(crate) enum Mutant {
     DrainsAtOnce,
     /// Of two tasks of a slot, both give way.
     BothGiveWay,
+    /// Of two tasks of a slot, neither gives way.
+    NeitherGivesWay,
+    /// Both halves of a cluster start tasks that share data.
+    BothHalvesWrite,
     /// An update replaces all tasks at once.
     UpdatesAllAtOnce,
     /// A task with data starts before all agents have told their volumes.

@@ -19,6 +19,4 @@ pub(crate) mod homes;
 pub(crate) mod plan;
 pub(crate) mod service;
 pub(crate) mod sharing;
-#[cfg(test)]
-mod simulation;
 pub(crate) mod turns;

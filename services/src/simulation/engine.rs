@@ -55,6 +55,10 @@ pub(super) struct Program {
     address: Option<IpAddr>,
     pub(super) phase: Phase,
     pub(super) is_unhealthy: bool,
+    /// When its health check passes for the first time.
+    warm_at: Instant,
+    /// It fails soon after its start.
+    is_broken: bool,
     exit_code: i64,
     /// The container has got its stop signal.
     ends_at: Option<Instant>,
@@ -86,8 +90,12 @@ impl Program {
         (self.version.0.clone(), self.version.1.clone(), TaskName::parse(&self.name).slot.to_owned())
     }
 
-    /// The name of a task in slot 0 has the id of its node.
-    fn work(&self) -> (String, u32) {
+    pub(super) fn is_warm(&self) -> bool {
+        self.warm_at <= Instant::now()
+    }
+
+    /// Its image and its slot. The name of a task in slot 0 has the id of its node.
+    pub(super) fn work(&self) -> (String, u32) {
         (self.spec.image.clone(), TaskName::parse(&self.name).slot.parse().unwrap_or(0))
     }
 }
@@ -97,10 +105,14 @@ pub(super) struct Dockerd {
     pub(super) condition: Condition,
     pub(super) programs: Vec<Program>,
     pub(super) disk: Disk,
+    /// How long a new container takes to become healthy.
+    pub(super) warm_up: Duration,
+    /// All programs fail here, as that of [`BROKEN_IMAGE`] does.
+    pub(super) fails_programs: bool,
     /// The engine lists no volumes.
     pub(super) has_broken_plugin: bool,
     /// The image and the slot of each task of a job that has done its work.
-    pub(super) done: BTreeSet<(String, u32)>,
+    pub(super) done: Vec<(String, u32)>,
     /// The runs that have done their work, and those whose programs have failed.
     pub(super) completed: BTreeSet<Run>,
     pub(super) failed: BTreeSet<Run>,
@@ -147,7 +159,7 @@ impl Dockerd {
         self.completed.extend(self.programs.iter().filter(|one| one.phase.lives() && is_done(one)).map(Program::run));
         self.end(0, is_done);
         let is_over = |one: &Program| one.ends_at.is_some_and(|at| at <= Instant::now());
-        self.end(1, |one| is_over(one) && one.spec.image == BROKEN_IMAGE);
+        self.end(1, |one| is_over(one) && one.is_broken);
         // As nginx does after its stop signal.
         self.end(0, is_over);
     }
@@ -276,7 +288,13 @@ impl Engine for Socket {
             let (one, mut found) = (engine.find(container)?, Container::default());
             (found.state.running, found.state.exit_code) = (one.phase.lives(), Some(one.exit_code));
             found.state.status = one.phase;
-            found.state.health.status = if one.is_unhealthy { Health::Unhealthy } else { Health::Healthy };
+            found.state.health.status = if one.is_unhealthy {
+                Health::Unhealthy
+            } else if one.is_warm() {
+                Health::Healthy
+            } else {
+                Health::Starting
+            };
             Ok(found)
         })
     }
@@ -337,6 +355,8 @@ impl Engine for Socket {
                 address: address.map(|(address, _)| address),
                 phase: Phase::Created,
                 is_unhealthy: false,
+                warm_at: Instant::now(),
+                is_broken: engine.fails_programs || task.spec.image == BROKEN_IMAGE,
                 exit_code: 0,
                 ends_at: None,
                 done_at: None,
@@ -359,10 +379,12 @@ impl Engine for Socket {
             let one = world.machines[self.machine].dockerd.find(container)?;
             let (name, spec) = (one.name.clone(), one.spec.clone());
             world.check_start(self.machine, &name, &spec);
+            let warm_at = Instant::now() + world.machines[self.machine].dockerd.warm_up;
             let one = world.machines[self.machine].dockerd.find(container)?;
+            one.warm_at = warm_at;
             let work = if spec.is_job() { Some(WORK) } else { (!spec.restart.after_success).then_some(LONG_WORK) };
             (one.phase, one.done_at) = (Phase::Running, work.map(|work| Instant::now() + work));
-            one.ends_at = (one.spec.image == BROKEN_IMAGE).then(|| Instant::now() + Duration::from_millis(300));
+            one.ends_at = one.is_broken.then(|| Instant::now() + Duration::from_millis(300));
             let run = one.run();
             world.check_run(run, &spec);
             self.happened.tasks.notify_one();

@@ -1,5 +1,7 @@
 //! A stand-in for the gossipd of each machine. Tables and registers travel between daemons that reach each other, one hop in a [`TICK`].
-//! The simulation of the planner has the real protocol.
+//! [`protocol`] connects them by the real protocol instead.
+
+pub(super) mod protocol;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -41,8 +43,8 @@ pub(super) fn node_id(machine: usize) -> NodeId {
     NodeId::from_bytes([u8::try_from(machine + 1).unwrap(); 16])
 }
 
-fn set_down(member: &mut Member) {
-    (member.status, member.since) = (Status::Down, time(now_unix_ms()));
+fn set_down(member: &mut Member, clock_ahead_ms: u64) {
+    (member.status, member.since) = (Status::Down, time(now_unix_ms() + clock_ahead_ms));
 }
 
 /// The endpoints of one node.
@@ -73,6 +75,8 @@ pub(super) struct Gossipd {
     pub(super) is_full: bool,
     /// Grows with each return of the node.
     pub(super) generation: u64,
+    /// How far the wall clock of its machine is ahead, for the member list and the runner.
+    pub(super) clock_ahead_ms: u64,
     starts: u64,
     revision: u64,
     known: Knowledge,
@@ -111,6 +115,7 @@ impl Gossipd {
             failing_writes: 0,
             is_full: false,
             generation: 1,
+            clock_ahead_ms: 0,
             starts: 0,
             revision: 1,
             known,
@@ -132,6 +137,10 @@ impl Gossipd {
         (0..self.members.len())
             .filter(|other| *other != self.me && self.members[*other].status != Status::Left)
             .collect()
+    }
+
+    pub(super) fn lists_as_ready(&self, machine: usize) -> bool {
+        self.members[machine].status == Status::Ready
     }
 
     /// `gossipctl node rm`
@@ -196,7 +205,7 @@ impl Gossipd {
         self.generation += 1;
         for other in self.others() {
             self.known.tables[other] = Table::default();
-            set_down(&mut self.members[other]);
+            set_down(&mut self.members[other], self.clock_ahead_ms);
         }
         let mut own = self.known.tables[me].clone();
         let earlier = own.endpoints.values_mut().filter(|one| has_booted && one.labels.contains_key(BOOT_LABEL));
@@ -314,7 +323,8 @@ impl Gossipd {
         self.reader.iter().for_each(|reader| reader.set_standing(self.standing()));
         for other in silent {
             if !self.is_isolated && self.heard[other].is_some() {
-                self.change_member(other, set_down);
+                let ahead_ms = self.clock_ahead_ms;
+                self.change_member(other, |member| set_down(member, ahead_ms));
             }
         }
     }

@@ -14,7 +14,7 @@ use super::operator::{NETWORK, VOLUME, spec};
 use super::{Shared, gossip};
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
-use crate::host::clock::now_unix_ms;
+use crate::host::clock::{SIMULATED, now_unix_ms};
 use crate::host::local::Local;
 use crate::status::{conflicts, slots};
 use crate::tasks::access::Access;
@@ -103,6 +103,14 @@ impl Shared {
             tokio::join!(biased; runner::run(access, &state_dir), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables),
                 slots::report(&*writes.daemon, &writes.tables))
         };
+        let (mut agent, shared) = (Box::pin(agent), self.clone());
+        let agent = std::future::poll_fn(move |context| {
+            let ahead = Duration::from_millis(shared.lock().machines[machine].gossipd.clock_ahead_ms);
+            SIMULATED.set(SIMULATED.get().map(|(start, ids)| (start - ahead, ids)));
+            let polled = agent.as_mut().poll(context);
+            SIMULATED.set(SIMULATED.get().map(|(start, ids)| (start + ahead, ids)));
+            polled
+        });
         own.agent = Some((tokio::spawn(agent).abort_handle(), tables));
     }
 

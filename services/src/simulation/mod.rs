@@ -16,6 +16,8 @@
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
 //! | [`once`] | stories about tasks that run once, or until their first success |
 //! | [`updates`] | stories about the end of an update |
+//! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
+//! | [`slots`], [`writers`], [`homes`], [`jobs`] | trials of services without data, with a folder, with a volume, and of jobs |
 //! | [`costs`] | the work that one spec, record or announcement can cause |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
@@ -45,6 +47,8 @@ mod data;
 mod enduring;
 mod engine;
 mod gossip;
+mod homes;
+mod jobs;
 mod life;
 mod machines;
 mod meetings;
@@ -52,9 +56,12 @@ mod moves;
 mod once;
 mod operator;
 mod restarts;
+mod slots;
 mod story;
+mod trial;
 mod turns;
 mod updates;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -103,6 +110,8 @@ struct Machine {
     /// Those of its last agent.
     holds: Holds,
     is_cut_off: bool,
+    /// It reaches only the machines on its side of a partition.
+    side: u8,
     /// The machine has a fault.
     is_busy: bool,
     /// Until when it may write without the others knowing.
@@ -127,6 +136,8 @@ struct World {
     settled: BTreeSet<Run>,
     /// A story scales one-shot tasks down and up.
     may_repeat: bool,
+    /// [`gossip::protocol`] connects the daemons.
+    has_real_protocol: bool,
     trace: Vec<String>,
     /// The first rule that was broken.
     broken: Option<String>,
@@ -155,6 +166,7 @@ impl World {
             agent: None,
             holds: Holds::default(),
             is_cut_off: false,
+            side: 0,
             is_busy: false,
             hidden_until: None,
         };
@@ -171,6 +183,7 @@ impl World {
             deployed: Default::default(),
             settled: BTreeSet::new(),
             may_repeat: false,
+            has_real_protocol: false,
             trace: Vec::new(),
             broken: None,
         }
@@ -199,13 +212,15 @@ impl World {
         for (from, to) in self.all().flat_map(|from| all.clone().map(move |to| (from, to))) {
             if let Ok([from, to]) = self.machines.get_disjoint_mut([from, to])
                 && [&from, &to].iter().all(|machine| machine.gossipd.is_running && !machine.is_cut_off)
+                && from.side == to.side
+                && !self.has_real_protocol
             {
                 to.gossipd.hear(&from.gossipd);
             }
         }
         for machine in &mut self.machines {
             machine.dockerd.tick();
-            if machine.gossipd.is_running {
+            if machine.gossipd.is_running && !self.has_real_protocol {
                 machine.gossipd.tick();
             }
         }
@@ -217,13 +232,17 @@ impl World {
         self.open_service().into_iter().for_each(|rule| self.report(rule));
         for mount in spec.mounts.iter().filter(|mount| mount.is_written) {
             let is_volume = mount.kind == MountKind::Volume;
-            let is_hidden =
-                |other: usize| self.machines[other].hidden_until.is_some_and(|until| Instant::now() < until);
+            let is_hidden = |other: usize| {
+                self.machines[other].side != self.machines[machine].side
+                    || self.machines[other].hidden_until.is_some_and(|until| Instant::now() < until)
+            };
             let counts = |other: &usize| *other == machine || !is_volume && !is_hidden(*other) && !is_hidden(machine);
             let running = self.all().filter(counts).flat_map(|other| self.machines[other].dockerd.running());
-            // Slots and services may share a volume.
-            let rivals =
-                running.filter(|one| !is_volume || TaskName::parse(&one.name).shares_slot(TaskName::parse(task)));
+            // The slots of a service may share a folder. A volume may also have several services.
+            let is_rival = |own: TaskName<'_>, other: TaskName<'_>| {
+                own.shares_slot(other) || !is_volume && own.service != other.service
+            };
+            let rivals = running.filter(|other| is_rival(TaskName::parse(task), TaskName::parse(&other.name)));
             let writers: Vec<_> =
                 rivals.filter(|one| one.spec.mounts.contains(mount)).map(|one| one.name.clone()).collect();
             if let Some(other) = writers.first() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gossipd::api::Member;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -67,6 +68,17 @@ impl Shared {
     pub(super) fn crash(&self, machine: usize, service: &str) {
         self.lock().note(&format!("node{machine}: {service} crashes"));
         self.lock().machines[machine].dockerd.end(137, |one| one.spec.name == service);
+    }
+
+    /// Changes the member of each machine, in the lists of all machines.
+    pub(super) fn change_members(&self, change: impl Fn(usize, &mut Member)) {
+        let mut world = self.lock();
+        for machine in world.all() {
+            world
+                .machines
+                .iter_mut()
+                .for_each(|other| other.gossipd.change_member(machine, |member| change(machine, member)));
+        }
     }
 
     /// Destroys a machine, and removes its node.

@@ -127,7 +127,7 @@ impl<'a> Planner<'a> {
             other.node != task.node && has_begun && self.stays(other) && self.order(other) < self.order(task)
         };
         let must_end = service.is_exclusive && others().any(is_replaced);
-        if must_end || others().filter(serving).any(is_beaten) {
+        if must_end || others().filter(serving).any(is_beaten) && !Mutant::NeitherGivesWay.is_active() {
             return stop(task, Reason::Duplicate);
         }
         let is_outdated = task.version < service.version;

@@ -1,4 +1,4 @@
-//! Single decisions of the planner. `planner::simulation` has whole clusters.
+//! Single decisions of the planner. `simulation` has whole clusters.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use gossipd::record::{Availability, NodeId};

@@ -103,7 +103,7 @@ impl View<'_> {
             let up = all.clone().filter(|node| node.down_since_ms.is_none()).count();
             2 * up > all.count()
         };
-        has_most(|_| true) || has_most(|node| node.is_manager)
+        has_most(|_| true) || has_most(|node| node.is_manager) || Mutant::BothHalvesWrite.is_active()
     }
 
     pub(super) fn has_majority_for(&self, service: &Service) -> bool {
