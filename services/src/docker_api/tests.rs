@@ -133,8 +133,9 @@ async fn removal_of_a_service_deletes_its_pieces_and_no_register_of_a_user() {
         client.set_register(name, &request).await.unwrap();
     }
     let piece = format!("services/web/{}/a/0", &client.self_info().await.unwrap().id.to_string()[..8]);
+    client.register(&piece).await.unwrap();
     assert_eq!(agent.ask("DELETE /services/web", &Value::Null).await.0, 200);
-    assert_eq!(client.register(&piece).await.unwrap().value, None);
+    client.register(&piece).await.unwrap_err();
     for name in users {
         assert_eq!(client.register(name).await.unwrap().value.as_deref(), Some("ann"), "{name}");
     }

@@ -254,6 +254,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn exit_code_of_a_task_is_read_from_the_record_of_each_version() {
+        let record = |state| {
+            serde_json::from_str::<TaskRecord>(&format!(r#"{{"slot":1,"version":5,"state":{state}}}"#)).unwrap()
+        };
+        for (more, code) in [
+            (r#""running""#, Some(0)),
+            (r#""complete""#, Some(0)),
+            (r#""failed","exit_code":3"#, Some(3)),
+            (r#""failed","error":"task: non-zero exit (3)""#, Some(3)),
+            (r#""failed","error":"No such image: nginx:1.99""#, None),
+            (r#""shutdown""#, None),
+            (r#""shutdown","exit_code":0"#, Some(0)),
+        ] {
+            assert_eq!(record(more).exit_code(), code, "{more}");
+        }
+    }
+
+    #[test]
     fn damaged_record_still_takes_the_slot_of_its_name() {
         let record = TaskRecord { image: "nginx".to_owned(), ..TaskRecord::new(2, (5, 0), State::Running) };
         let (_, text) = record.label();

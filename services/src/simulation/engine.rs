@@ -1,6 +1,7 @@
 //! A stand-in for the Docker Engine of each machine. It can hang, die, and answer late. Its containers run on meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,6 +45,14 @@ pub(super) enum Condition {
     IsLate,
     Hangs,
     IsDead,
+}
+
+/// A kind of request about containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Call {
+    List,
+    Stop,
+    Remove,
 }
 
 #[derive(Debug)]
@@ -103,6 +112,8 @@ impl Program {
 #[derive(Debug, Default)]
 pub(super) struct Dockerd {
     pub(super) condition: Condition,
+    /// The engine never answers such requests.
+    pub(super) ignored: Option<Call>,
     pub(super) programs: Vec<Program>,
     pub(super) disk: Disk,
     /// How long a new container takes to become healthy.
@@ -229,6 +240,10 @@ impl Socket {
         })
     }
 
+    fn ignores(&self, call: Call) -> bool {
+        self.with(|engine| engine.ignored == Some(call))
+    }
+
     async fn wait_for_end(&self, container: &str) {
         while !self.has_no_process(container) {
             sleep(INTERVAL).await;
@@ -258,6 +273,9 @@ impl Engine for Socket {
     }
 
     fn list<'a>(&'a self, label: &'a str, all: bool) -> Pending<'a, Result<Vec<Listed>>> {
+        if self.ignores(Call::List) {
+            return Box::pin(pending());
+        }
         let has_label = move |one: &&Program| {
             one.labels.iter().any(|(key, value)| label == key || label == format!("{key}={value}"))
         };
@@ -393,6 +411,9 @@ impl Engine for Socket {
     }
 
     fn stop<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>> {
+        if self.ignores(Call::Stop) {
+            return Box::pin(pending());
+        }
         Box::pin(async move {
             self.pass().await?;
             let had_ended = self.with(|engine| engine.signal(container));
@@ -402,6 +423,9 @@ impl Engine for Socket {
     }
 
     fn remove<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>> {
+        if self.ignores(Call::Remove) {
+            return Box::pin(pending());
+        }
         self.ask(move |engine| {
             engine.programs.retain(|one| one.name != container);
             Ok(())

@@ -1,6 +1,7 @@
 //! A stand-in for the gossipd of each machine. Tables and registers travel between daemons that reach each other, one hop in a [`TICK`].
-//! [`protocol`] connects them by the real protocol instead.
+//! [`protocol`] connects them by the real protocol instead, and [`http`] serves a real client.
 
+pub(super) mod http;
 pub(super) mod protocol;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ use gossipd::api::{
 use gossipd::client::{ClientError, ResyncReason, Standing, Update};
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
 use gossipd::record::{Availability, NodeId, Role, Status};
-use gossipd_core::reserved::{AgentRequest, GATEWAY, STORAGE_KEY, WORKER};
+use gossipd_core::reserved::{AgentRequest, GATEWAY, STORAGE_KEY, TASK_LABEL, WORKER};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -92,6 +93,10 @@ pub(super) struct Gossipd {
     pub(super) reports: BTreeMap<String, Finding>,
     /// That of the machine, for the writers of documents.
     lock: Arc<Mutex<()>>,
+    /// The endpoints that the agent has written, if a story asks for them.
+    pub(super) written: Option<Vec<EndpointSpec>>,
+    /// All changes, if [`http`] streams them.
+    changes: Option<Vec<Change>>,
 }
 
 impl Gossipd {
@@ -126,6 +131,8 @@ impl Gossipd {
             reader,
             reports: BTreeMap::new(),
             lock: Arc::default(),
+            written: None,
+            changes: None,
         };
         let (task, addresses) = (Some(GATEWAY.to_owned()), vec![format!("10.210.{me}.1/24")]);
         daemon.write(vec![EndpointSpec { task, addresses, ..EndpointSpec::default() }], &[]);
@@ -165,6 +172,7 @@ impl Gossipd {
         self.revision += 1;
         let change = Change { revision: self.revision, time: String::new(), cause: Cause::Gossip, by: None, values };
         self.reader.iter().for_each(|reader| reader.apply(&Update::Change(change.clone())));
+        self.changes.iter_mut().for_each(|changes| changes.push(change.clone()));
     }
 
     /// An agent opens the event stream; none: it has ended.
@@ -227,6 +235,7 @@ impl Gossipd {
 
     /// Changes the own table. Returns its version.
     fn write(&mut self, set: Vec<EndpointSpec>, remove: &[EndpointId]) -> u64 {
+        self.written.iter_mut().for_each(|written| written.extend_from_slice(&set));
         let mut own = self.known.tables[self.me].clone();
         own.endpoints.retain(|id, _| !remove.contains(id));
         for EndpointSpec { service, task, state, addresses, ports, labels, .. } in set {
@@ -258,6 +267,45 @@ impl Gossipd {
     fn set_register(&mut self, name: &str, entry: &SpecEntry) {
         let old = self.known.registers.insert(name.to_owned(), entry.clone());
         self.tell(Values::Specs { old: old.map(Box::new), new: Some(Box::new(entry.clone())) });
+    }
+
+    /// Returns the version of the register.
+    pub(super) fn write_register(&mut self, name: &str, request: RegisterRequest) -> Result<u64, ClientError> {
+        let RegisterRequest { value, if_version, reason, .. } = request;
+        self.check_disk()?;
+        assert_eq!(self.members[self.me].role, Some(Role::Manager), "{name}");
+        if let Some(left) = self.failing_writes.checked_sub(1) {
+            self.failing_writes = left;
+            return Err(ProblemKind::Busy.problem("the disk is slow").into());
+        }
+        if if_version.is_some_and(|wanted| wanted != self.register_version(name)) {
+            return Err(ProblemKind::Conflict.problem("another version").into());
+        }
+        // Later than all that this daemon knows.
+        let latest = self.known.registers.values().map(|entry| entry.version / 8).max().unwrap_or(0);
+        let (version, by) = ((now_unix_ms() << 8).max(latest + 1) * 8 + self.me as u64, node_id(self.me));
+        let (field, key, at) = ("register".to_owned(), Some(name.to_owned()), String::new());
+        self.set_register(name, &SpecEntry { node: None, field, key, value, by, at, version, reason, deadline: None });
+        Ok(version)
+    }
+
+    /// Gives a task the record that another version has written; none: the task has no endpoint.
+    pub(super) fn replace_record(&mut self, task: &str, record: Option<&str>) {
+        let (own, id) = (&mut self.known.tables[self.me].endpoints, endpoint_id(task));
+        match record {
+            Some(record) => _ = own.get_mut(&id).unwrap().labels.insert(TASK_LABEL.to_owned(), record.to_owned()),
+            None => _ = own.remove(&id),
+        }
+    }
+
+    fn self_info(&self) -> SelfInfo {
+        let cluster = json!({ "id": node_id(99), "ca_digest": "", "role": self.members[self.me].role, "generation": 1, "listen_addr": "10.130.0.1:7946",
+            "advertise_addr": "10.130.0.1:7946", "data_path_addr": "10.130.0.1", "certificate_expires_at": "",
+            "joined": self.has_joined(), "managers": 1, "nodes": self.members.len(), "revision": self.revision,
+            "degraded": Vec::from_iter(self.is_isolated.then_some(Degraded::Isolated)) });
+        let info =
+            json!({ "id": node_id(self.me), "hostname": "", "version": "", "state": "active", "cluster": cluster });
+        serde_json::from_value(info).unwrap()
     }
 
     fn register_version(&self, name: &str) -> u64 {
@@ -393,14 +441,7 @@ impl Daemon for Socket {
     }
 
     fn self_info(&self) -> Answer<'_, SelfInfo> {
-        Box::pin(self.ask(|daemon| {
-            let cluster = json!({ "id": node_id(99), "ca_digest": "", "role": daemon.members[daemon.me].role, "generation": 1, "listen_addr": "10.130.0.1:7946",
-                "advertise_addr": "10.130.0.1:7946", "data_path_addr": "10.130.0.1", "certificate_expires_at": "",
-                "joined": daemon.has_joined(), "managers": 1, "nodes": daemon.members.len(), "revision": daemon.revision,
-                "degraded": Vec::from_iter(daemon.is_isolated.then_some(Degraded::Isolated)) });
-            let info = json!({ "id": node_id(daemon.me), "hostname": "", "version": "", "state": "active", "cluster": cluster });
-            Ok(serde_json::from_value(info).unwrap())
-        }))
+        Box::pin(self.ask(|daemon| Ok(daemon.self_info())))
     }
 
     fn is_locked(&self) -> Pending<'_, bool> {
@@ -452,28 +493,8 @@ impl Daemon for Socket {
 
     fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, u64> {
         Box::pin(async move {
-            let RegisterRequest { value, if_version, reason, wait } = request;
-            let write = |daemon: &mut Gossipd| {
-                daemon.check_disk()?;
-                assert_eq!(daemon.members[daemon.me].role, Some(Role::Manager), "{name}");
-                if let Some(left) = daemon.failing_writes.checked_sub(1) {
-                    daemon.failing_writes = left;
-                    return Err(ProblemKind::Busy.problem("the disk is slow").into());
-                }
-                if if_version.is_some_and(|wanted| wanted != daemon.register_version(name)) {
-                    return Err(ProblemKind::Conflict.problem("another version").into());
-                }
-                // Later than all that this daemon knows.
-                let latest = daemon.known.registers.values().map(|entry| entry.version / 8).max().unwrap_or(0);
-                let (version, by) = ((now_unix_ms() << 8).max(latest + 1) * 8 + daemon.me as u64, node_id(daemon.me));
-                let (field, key, at) = ("register".to_owned(), Some(name.to_owned()), String::new());
-                daemon.set_register(
-                    name,
-                    &SpecEntry { node: None, field, key, value, by, at, version, reason, deadline: None },
-                );
-                Ok(version)
-            };
-            let (version, limit) = (self.ask(write).await?, Duration::from_secs(if wait.is_some() { 5 } else { 0 }));
+            let limit = Duration::from_secs(if request.wait.is_some() { 5 } else { 0 });
+            let version = self.ask(|daemon| daemon.write_register(name, request)).await?;
             self.confirm(limit, |other| other.known.registers.get(name).is_some_and(|one| one.version >= version))
                 .await;
             Ok(version)

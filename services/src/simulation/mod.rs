@@ -18,6 +18,7 @@
 //! | [`updates`] | stories about the end of an update |
 //! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
 //! | [`slots`], [`writers`], [`homes`], [`jobs`] | trials of services without data, with a folder, with a volume, and of jobs |
+//! | [`containers`] | stories about one machine: records of other versions, an engine that answers in part |
 //! | [`costs`] | the work that one spec, record or announcement can cause |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
@@ -41,6 +42,7 @@
 
 mod advice;
 mod checks;
+mod containers;
 mod copies;
 mod costs;
 mod data;
@@ -79,6 +81,7 @@ use tokio::time::{Instant, sleep};
 
 use self::data::{Disk, Writer};
 use self::engine::{Dockerd, Run};
+pub(crate) use self::gossip::http::serve_gossipd;
 use self::gossip::{Gossipd, node_id};
 use crate::cluster::SharedTables;
 use crate::host::clock::SIMULATED;

@@ -79,9 +79,6 @@ mod survey;
 mod uses;
 mod worker_lease;
 
-#[cfg(test)]
-mod tests;
-
 /// Interval of passes while something changes: the planner waits for times, too.
 const TICK: Duration = Duration::from_millis(100);
 /// How long after the last change a pass each [`POLL_INTERVAL`] is enough.
