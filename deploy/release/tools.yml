@@ -8,3 +8,4 @@ dependencies:
   - rust-std-wasm32-unknown-unknown=1.90
   - zig=0.14
   - mdbook=0.5
+  - cargo-deny=0.19
