@@ -18,10 +18,6 @@ pub struct Programs<'a> {
 pub enum Feature {
     /// Its agent restricts published ports by [`PUBLISH_ADDRESS_LABEL`](super::PUBLISH_ADDRESS_LABEL).
     PublishAddress,
-    /// Its agent sends replies back through the node that the client has asked.
-    ReturnPath,
-    /// Its agent refuses the probes of tunnels, which shows that they have arrived.
-    TunnelProbes,
     /// As a manager, it follows the registers of the daemon, and seals its secrets.
     Settings,
     /// It has all that the version before this one has. Only such a member forms a cluster with this version.
@@ -32,8 +28,7 @@ impl Feature {
     /// The first protocol, version and agent with the feature. 0: the feature needs nothing of that program.
     const fn first(self) -> (u8, [u32; 2], u16) {
         match self {
-            Self::PublishAddress | Self::ReturnPath => (0, [0, 0], 3),
-            Self::TunnelProbes => (0, [0, 0], 4),
+            Self::PublishAddress => (0, [0, 0], 3),
             Self::Settings => (0, [0, 4], 4),
             Self::Neighbour => (4, [0, 5], 5),
         }
@@ -60,11 +55,6 @@ impl<'a> Programs<'a> {
             || self.version.is_some_and(|own| version > [0, 0] && is_earlier(own))
             || self.agent.is_some_and(|own| own < agent)
     }
-
-    /// Whether the member has an agent, and no program that is too old for a feature.
-    pub fn have_agent_with(self, feature: Feature) -> bool {
-        self.agent.is_some() && !self.lack(feature)
-    }
 }
 
 #[cfg(test)]
@@ -84,7 +74,6 @@ mod tests {
         ] {
             let programs = Programs { protocol: Some(3), version: Some(version), agent };
             assert_eq!(programs.lack(feature), lacks, "{programs:?} {feature:?}");
-            assert_eq!(programs.have_agent_with(feature), agent.is_some() && !lacks);
         }
         assert!(Programs { protocol: Some(2), ..Programs::default() }.lack(Feature::Neighbour));
     }
