@@ -16,9 +16,8 @@
 //! | [`partners`] | services that share volumes begin on one node |
 //! | [`choice`] | the node that meets all needs of a slot |
 //! | [`remarks`] | other copies, and tasks that run on the wrong copy |
-//! | [`by_name`] | the readers of volumes that no service writes |
+//! | [`unwritten`] | the readers of volumes that no service writes |
 
-mod by_name;
 mod choice;
 mod copies;
 mod partners;
@@ -26,6 +25,7 @@ mod readers;
 pub(crate) mod remarks;
 #[cfg(test)]
 mod tests;
+mod unwritten;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -273,7 +273,7 @@ impl<'a> Search<'a> {
     pub(crate) fn homes(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
         // A volume that no service writes attracts its readers, and no reader waits for it.
         let is_free = self.volumes.written.is_empty() && !self.has_writer(slots);
-        if is_free { self.homes_by_name(slots) } else { self.choose_all(slots) }
+        if is_free { self.homes_without_writer(slots) } else { self.choose_all(slots) }
     }
 
     const fn machines(&self) -> &'a Machines {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gossipd::record::NodeId;
 
-use super::writers::Past;
+use super::writers::SlotData;
 use super::{Place, Search};
 use crate::model::volumes::lines::Fate;
 use crate::model::volumes::state::{CopyState, OnDisk};
@@ -44,8 +44,9 @@ impl Search<'_> {
     }
 
     fn other_copies(&self, source: &str, slots: &[u32]) -> Vec<Remark> {
-        let own =
-            |slot: &u32| if let Past::Own(place) = self.past(source, *slot) { Some((*slot, place)) } else { None };
+        let own = |slot: &u32| {
+            if let SlotData::Own(place) = self.slot_data(source, *slot) { Some((*slot, place)) } else { None }
+        };
         // A slot that has no copy yet may take such a copy, or waits and names it.
         let Some(own) = slots.iter().map(own).collect::<Option<Vec<_>>>() else { return Vec::new() };
         let mut named: BTreeSet<_> = own.iter().map(|(_, place)| place.clone()).collect();

@@ -18,7 +18,7 @@ use crate::model::volumes::state::{CopyState, OnDisk};
 
 /// What is known of the data that a slot has in one volume.
 #[derive(Debug, Clone)]
-pub(super) enum Past<'a> {
+pub(super) enum SlotData<'a> {
     Own(Place),
     /// Its copy was given up or removed.
     Lost(Record<'a>),
@@ -30,7 +30,7 @@ pub(super) enum Past<'a> {
 #[derive(Debug)]
 pub(super) struct Ledger<'a> {
     pub(super) source: &'a str,
-    pub(super) pasts: BTreeMap<u32, Past<'a>>,
+    pub(super) by_slot: BTreeMap<u32, SlotData<'a>>,
     /// The copies that slots have, or are about to get.
     pub(super) taken: BTreeMap<Place, BTreeSet<u32>>,
     /// The name of the volume of each slot, on no machine in particular.
@@ -104,10 +104,10 @@ fn attracting(copies: &[Copy<'_>]) -> BTreeSet<NodeId> {
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn past(&self, source: &str, slot: u32) -> Past<'a> {
+    pub(super) fn slot_data(&self, source: &str, slot: u32) -> SlotData<'a> {
         let last = self.volumes.last(self.machines(), source, slot).filter(|_| !Mutant::ForgetsSlots.is_active());
         if let Some(last) = last.as_ref().filter(|last| last.fate == Fate::Kept) {
-            return Past::Own((last.node, last.name.clone()));
+            return SlotData::Own((last.node, last.name.clone()));
         }
         // The announcement of a task's node may not have arrived yet.
         let tasks = self.tasks.values().flatten().filter(|task| task.service == self.service.id && task.slot == slot);
@@ -115,34 +115,34 @@ impl<'a> Search<'a> {
             let name = self.name(source, slot, task.node);
             task.data.volumes.contains(&name).then_some((task.node, name))
         });
-        places.next().map(Past::Own).or(last.map(Past::Lost)).unwrap_or(Past::None)
+        places.next().map(SlotData::Own).or(last.map(SlotData::Lost)).unwrap_or(SlotData::None)
     }
 
     pub(super) fn ledger(&self, source: &'a str, slots: &[u32]) -> Ledger<'a> {
-        let pasts: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.past(source, *slot))).collect();
+        let by_slot: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.slot_data(source, *slot))).collect();
         let mut taken = BTreeMap::<_, BTreeSet<_>>::new();
-        for (slot, past) in &pasts {
-            if let Past::Own(place) = past {
+        for (slot, data) in &by_slot {
+            if let SlotData::Own(place) = data {
                 taken.entry(place.clone()).or_default().insert(*slot);
             }
         }
-        Ledger { source, pasts, taken, names: OnceCell::new() }
+        Ledger { source, by_slot, taken, names: OnceCell::new() }
     }
 
     pub(super) fn need(&self, ledger: &Ledger<'a>, slot: u32) -> Need {
-        match ledger.pasts.get(&slot) {
+        match ledger.by_slot.get(&slot) {
             // Rule 1: any other copy lacks what the last task has written.
-            Some(Past::Own((node, _))) => Need::Own(*node),
-            Some(Past::Lost(lost)) => self.need_after_loss(ledger, slot, lost),
-            Some(Past::None) | None => self.first_need(ledger, slot),
+            Some(SlotData::Own((node, _))) => Need::Own(*node),
+            Some(SlotData::Lost(lost)) => self.need_after_loss(ledger, slot, lost),
+            Some(SlotData::None) | None => self.first_need(ledger, slot),
         }
     }
 
     /// The slots that mount the same volume as this slot would, with what is known of them.
-    fn namesakes<'b>(&self, ledger: &'b Ledger<'a>, slot: u32) -> impl Iterator<Item = (u32, &'b Past<'a>)> {
+    fn namesakes<'b>(&self, ledger: &'b Ledger<'a>, slot: u32) -> impl Iterator<Item = (u32, &'b SlotData<'a>)> {
         let name = |slot: &u32| (*slot, self.volumes.plain_name(ledger.source, *slot));
-        let names = ledger.names.get_or_init(|| ledger.pasts.keys().map(name).collect());
-        let all = ledger.pasts.iter().map(|(slot, past)| (*slot, past));
+        let names = ledger.names.get_or_init(|| ledger.by_slot.keys().map(name).collect());
+        let all = ledger.by_slot.iter().map(|(slot, data)| (*slot, data));
         all.filter(move |(other, _)| names.get(other) == names.get(&slot))
     }
 
@@ -171,22 +171,22 @@ impl<'a> Search<'a> {
         let excluded = copies.iter().filter(|copy| copy.is_in_the_way()).map(|copy| copy.node).collect();
         // Two replicas on one copy would overwrite each other's files.
         copies.retain(|copy| !ledger.taken.contains_key(&copy.place()));
-        let pasts = || self.namesakes(ledger, slot);
+        let namesakes = || self.namesakes(ledger, slot);
         let new = Need::New(Nodes { preferred: attracting(&copies), excluded });
         match best(&copies, |copy| self.at_first_start(copy)) {
             Some((AtFirstStart::Written, written)) => any_of(written),
             Some((AtFirstStart::Inherited | AtFirstStart::Found, found)) => {
                 // "With more such copies than slots, it waits": a guess could leave the right copy unused.
-                let open = pasts().filter(|(other, past)| *other >= slot && matches!(past, Past::None)).count();
+                let open = namesakes().filter(|(other, data)| *other >= slot && matches!(data, SlotData::None)).count();
                 // "While another slot has lost its home": an operator may have put the data there for that slot.
-                let has_rival = pasts().any(|(_, past)| matches!(past, Past::Lost(_)));
+                let has_rival = namesakes().any(|(_, data)| matches!(data, SlotData::Lost(_)));
                 Need::Copy {
                     nodes: found.iter().map(|copy| copy.node).collect(),
                     choices: if has_rival { 0 } else { open },
                 }
             }
             // "Unless another replica has a home": the service has found its data, and a stray copy would block each scale-up.
-            Some((AtFirstStart::Excluded, _)) if pasts().any(|(_, past)| matches!(past, Past::Own(_))) => new,
+            Some((AtFirstStart::Excluded, _)) if namesakes().any(|(_, data)| matches!(data, SlotData::Own(_))) => new,
             Some((AtFirstStart::Excluded, far)) => far.first().map_or(new, |copy| {
                 Need::Waits(Wait::Home { node: copy.node, volumes: vec![copy.name.clone()], cause: Cause::Excluded })
             }),
@@ -240,7 +240,8 @@ impl<'a> Search<'a> {
             Some((AfterLoss::Followed, followed)) => any_of(followed),
             Some((AfterLoss::Candidate, candidates)) => {
                 let mut others = self.namesakes(ledger, slot);
-                let has_rival = others.any(|(_, past)| matches!(past, Past::Lost(other) if other.node != lost.node));
+                let has_rival =
+                    others.any(|(_, data)| matches!(data, SlotData::Lost(other) if other.node != lost.node));
                 match Vec::from_iter(candidates.iter().filter(|copy| self.meets(copy.node)))[..] {
                     // "Takes the only other copy": only an operator can have changed it after the last task.
                     [copy] if has_changed_since(copy, lost) && !has_rival => {
@@ -289,9 +290,9 @@ impl<'a> Search<'a> {
         let service = self.volumes.service.name.as_str();
         let was_shared = self
             .namesakes(ledger, slot)
-            .any(|(other, past)| other != slot && matches!(past, Past::Lost(other) if other.node == lost.node));
+            .any(|(other, data)| other != slot && matches!(data, SlotData::Lost(other) if other.node == lost.node));
         let is_shared = |place: &Place| {
-            ledger.pasts.values().filter(|past| matches!(past, Past::Own(own) if own == place)).count() > 1
+            ledger.by_slot.values().filter(|data| matches!(data, SlotData::Own(own) if own == place)).count() > 1
         };
         // Replicas that have shared a copy can do so again. After `docker volume rm`, they start as in a new service.
         let may_share = lost.fate == Fate::Removed || was_shared || ledger.taken.keys().any(is_shared);

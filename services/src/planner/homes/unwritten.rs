@@ -37,7 +37,7 @@ impl Offer {
 }
 
 impl Search<'_> {
-    pub(super) fn homes_by_name(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
+    pub(super) fn homes_without_writer(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
         let offers: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.offers(*slot))).collect();
         // The slots that have each copy.
         let mut taken = BTreeMap::<(NodeId, &str), BTreeSet<u32>>::new();
@@ -53,7 +53,7 @@ impl Search<'_> {
         let mut homes = BTreeMap::new();
         for (slot, offers) in &offers {
             let is_free = |node: NodeId, name: &str| taken.get(&(node, name)).is_none_or(|slots| slots.contains(slot));
-            let home = self.choose_by_name(*slot, offers, is_free);
+            let home = self.choose_without_writer(*slot, offers, is_free);
             for offer in offers.iter().filter(|offer| Some(offer.node) == home.node()) {
                 offer
                     .volumes
@@ -94,7 +94,7 @@ impl Search<'_> {
     }
 
     /// The home of one slot. `is_free`: whether no other slot has a copy.
-    fn choose_by_name(&self, slot: u32, offers: &[Offer], is_free: impl Fn(NodeId, &str) -> bool) -> Home {
+    fn choose_without_writer(&self, slot: u32, offers: &[Offer], is_free: impl Fn(NodeId, &str) -> bool) -> Home {
         let has_free = |offer: &&Offer| offer.copies().any(|(_, name)| is_free(offer.node, name));
         let candidates: Vec<_> = offers.iter().filter(has_free).collect();
         // The task would get an empty volume there, although another machine has a free copy.
