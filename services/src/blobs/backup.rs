@@ -50,7 +50,7 @@ pub(crate) fn pack(blobs: &Blobs, all: Inventory) -> Result<(Zeroizing<Vec<u8>>,
                         key
                     }
                 };
-                append(&format!("{SECRETS}/{hash}"), &crypto::seal(key, &hash, &blob)?)?;
+                append(&format!("{SECRETS}/{hash}"), &crypto::encrypt(key, &hash, &blob)?)?;
             }
         }
     }
@@ -71,7 +71,7 @@ pub(crate) fn unpack(blobs: &Blobs, archive: &[u8]) -> Result<()> {
         let stored = match path.split_once('/') {
             Some((CONFIGS, hash)) => store(blobs, Kind::Config, hash, &data),
             Some((SECRETS, hash)) => {
-                crypto::open(&key, hash, &data).and_then(|blob| store(blobs, Kind::Secret, hash, &blob))
+                crypto::decrypt(&key, hash, &data).and_then(|blob| store(blobs, Kind::Secret, hash, &blob))
             }
             None if path == OPEN || path == SEALED => {
                 key = if path == OPEN { data } else { blobs.key_file().open(&data)? };

@@ -59,12 +59,12 @@ impl KeyFile {
     /// Decrypts a sealed key.
     pub(super) fn open(&self, sealed: &[u8]) -> Result<Key> {
         let with_former =
-            |error| self.former_data_keys.iter().find_map(|key| crypto::open(key, SEALED, sealed).ok()).ok_or(error);
+            |error| self.former_data_keys.iter().find_map(|key| crypto::decrypt(key, SEALED, sealed).ok()).ok_or(error);
         self.open_with_present_key(sealed).or_else(with_former)
     }
 
     fn open_with_present_key(&self, sealed: &[u8]) -> Result<Key> {
-        crypto::open(self.data_key.as_ref().context(LOCKED)?, SEALED, sealed)
+        crypto::decrypt(self.data_key.as_ref().context(LOCKED)?, SEALED, sealed)
     }
 
     /// The name and the content of the file for a key.
@@ -72,7 +72,7 @@ impl KeyFile {
         if !self.is_sealed {
             return Ok((OPEN, key.to_vec().into()));
         }
-        Ok((SEALED, crypto::seal(self.data_key.as_ref().context(LOCKED)?, SEALED, key)?.into()))
+        Ok((SEALED, crypto::encrypt(self.data_key.as_ref().context(LOCKED)?, SEALED, key)?.into()))
     }
 
     fn read(&self) -> Result<Option<Key>> {

@@ -194,7 +194,7 @@ impl Blobs {
         self.disk.join("configs").join(hash)
     }
 
-    fn sealed(&self, hash: &str) -> PathBuf {
+    fn secret_path(&self, hash: &str) -> PathBuf {
         self.disk.join("secrets").join(hash)
     }
 
@@ -252,7 +252,7 @@ impl Blobs {
         let hash = crypto::sha256(blob);
         match (kind, is_manager) {
             (Kind::Config, _) => write_file(&self.config(&hash), blob)?,
-            (Kind::Secret, true) => write_file(&self.sealed(&hash), &crypto::seal(&self.key()?, &hash, blob)?)?,
+            (Kind::Secret, true) => write_file(&self.secret_path(&hash), &crypto::encrypt(&self.key()?, &hash, blob)?)?,
             (Kind::Secret, false) => {
                 check_in_memory(&self.memory)?;
                 write_file(&self.memory.join(&hash), blob)?;
@@ -274,18 +274,19 @@ impl Blobs {
                 return Ok(Some(blob));
             }
         }
-        let sealed = read_file(&self.sealed(hash))?.filter(|_| !self.is_locked());
-        let Some(sealed) = sealed else { return Ok(None) };
-        let with_former =
-            |error| self.key_file().former().iter().find_map(|key| crypto::open(key, hash, &sealed).ok()).ok_or(error);
-        crypto::open(&self.key()?, hash, &sealed).or_else(with_former).map(Some)
+        let encrypted = read_file(&self.secret_path(hash))?.filter(|_| !self.is_locked());
+        let Some(encrypted) = encrypted else { return Ok(None) };
+        let with_former = |error| {
+            self.key_file().former().iter().find_map(|key| crypto::decrypt(key, hash, &encrypted).ok()).ok_or(error)
+        };
+        crypto::decrypt(&self.key()?, hash, &encrypted).or_else(with_former).map(Some)
     }
 
     /// Whether this node has a blob. A manager has to have its own copy of a secret.
     pub(crate) fn has(&self, kind: Kind, is_manager: bool, hash: &str) -> bool {
         let exists = match kind {
             Kind::Config => self.config(hash).exists(),
-            Kind::Secret => self.sealed(hash).exists() || !is_manager && self.memory.join(hash).exists(),
+            Kind::Secret => self.secret_path(hash).exists() || !is_manager && self.memory.join(hash).exists(),
         };
         exists && !self.damaged().contains(hash)
     }
@@ -387,7 +388,7 @@ mod tests {
         let key = blobs.key().unwrap();
         assert_eq!(blobs.key_file().open(&earlier).unwrap(), key);
         let stored = fs::read(dir.path().join(key::SEALED)).unwrap();
-        assert!(crypto::open(&[1; 32], key::SEALED, &stored).is_err());
+        assert!(crypto::decrypt(&[1; 32], key::SEALED, &stored).is_err());
         follow(&blobs, true, Some(3));
         assert_eq!(blobs.intact(&crypto::sha256(b"first")).unwrap().as_slice(), b"first");
     }

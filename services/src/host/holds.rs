@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::model::volumes::seal::Seal;
+use crate::model::volumes::move_seal::MoveSeal;
 
 /// How long a move waits for the end of an earlier move. The command of that move may have lost its machine.
 const EARLIER_WAIT: Duration = Duration::from_secs(20);
@@ -17,7 +17,7 @@ const SEAL_WAIT: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Held {
     /// What the runner has to store.
-    pub(crate) seal: Option<Seal>,
+    pub(crate) seal: Option<MoveSeal>,
     /// No task uses the volume, and the seal is on the disk.
     pub(crate) is_done: bool,
 }
@@ -42,7 +42,7 @@ impl Holds {
     }
 
     /// The holds that wait for the runner.
-    pub(crate) fn open(&self) -> Vec<(String, Option<Seal>)> {
+    pub(crate) fn open(&self) -> Vec<(String, Option<MoveSeal>)> {
         let all = self.0.borrow();
         all.iter().filter(|(_, held)| !held.is_done).map(|(name, held)| (name.clone(), held.seal.clone())).collect()
     }
@@ -85,7 +85,7 @@ impl Hold {
     ///
     /// # Errors
     /// They are not stored in time, but may be later.
-    pub(crate) async fn seal(&self, mut seals: BTreeMap<String, Seal>) -> Result<()> {
+    pub(crate) async fn seal(&self, mut seals: BTreeMap<String, MoveSeal>) -> Result<()> {
         let sealed = self.volumes.iter().filter_map(|name| seals.remove_entry(name));
         let sealed: Vec<_> = sealed.map(|(name, seal)| (name, Held { seal: Some(seal), is_done: false })).collect();
         anyhow::ensure!(seals.is_empty(), "the move does not hold all volumes that it seals");

@@ -37,22 +37,23 @@ fn key(key: &[u8]) -> Result<LessSafeKey> {
 ///
 /// # Errors
 /// The key is invalid; there are no random numbers.
-pub(crate) fn seal(with: &[u8], name: &str, data: &[u8]) -> Result<Vec<u8>> {
+pub(crate) fn encrypt(with: &[u8], name: &str, data: &[u8]) -> Result<Vec<u8>> {
     let nonce = random::<NONCE_LEN>()?;
-    let mut sealed = data.to_vec();
-    let done = key(with)?.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(name), &mut sealed);
+    let mut encrypted = data.to_vec();
+    let done =
+        key(with)?.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(name), &mut encrypted);
     done.map_err(|_| anyhow!("the data is too long"))?;
-    Ok([&nonce[..], &sealed].concat())
+    Ok([&nonce[..], &encrypted].concat())
 }
 
-/// Decrypts what [`seal`] has encrypted for the same name.
+/// Decrypts what [`encrypt`] has encrypted for the same name.
 ///
 /// # Errors
 /// Key, name or data are others.
-pub(crate) fn open(with: &[u8], name: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
+pub(crate) fn decrypt(with: &[u8], name: &str, encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
     let damaged = || anyhow!("{name} is damaged, or of another machine");
-    let (nonce, sealed) = sealed.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
-    let mut data = Zeroizing::new(sealed.to_vec());
+    let (nonce, encrypted) = encrypted.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
+    let mut data = Zeroizing::new(encrypted.to_vec());
     let opened = key(with)?.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(name), &mut data);
     let length = opened.map_err(|_| damaged())?.len();
     data.truncate(length);
@@ -69,12 +70,12 @@ mod tests {
     fn only_the_same_key_and_name_open_a_text() {
         assert_eq!(sha256(b"abc"), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
         let (key, other) = (random::<KEY_BYTES>().unwrap(), random::<KEY_BYTES>().unwrap());
-        let sealed = seal(&key, "a", b"hello").unwrap();
-        assert_ne!(sealed, seal(&key, "a", b"hello").unwrap());
-        assert_eq!(**open(&key, "a", &sealed).unwrap(), *b"hello");
-        let mut damaged = sealed.clone();
+        let encrypted = encrypt(&key, "a", b"hello").unwrap();
+        assert_ne!(encrypted, encrypt(&key, "a", b"hello").unwrap());
+        assert_eq!(**decrypt(&key, "a", &encrypted).unwrap(), *b"hello");
+        let mut damaged = encrypted.clone();
         damaged[20] ^= 1;
-        assert!(open(&key, "b", &sealed).is_err() && open(&other, "a", &sealed).is_err());
-        assert!(open(&key, "a", &damaged).is_err() && open(&key, "a", &sealed[..8]).is_err());
+        assert!(decrypt(&key, "b", &encrypted).is_err() && decrypt(&other, "a", &encrypted).is_err());
+        assert!(decrypt(&key, "a", &damaged).is_err() && decrypt(&key, "a", &encrypted[..8]).is_err());
     }
 }

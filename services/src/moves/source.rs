@@ -11,8 +11,8 @@ use crate::engine::api::Engine as _;
 use crate::engine::volumes::PlainVolume;
 use crate::host::archive::pack::{Survey, survey};
 use crate::host::link::Link;
+use crate::model::volumes::move_seal::MoveSeal;
 use crate::model::volumes::orders::{Measure, Report};
-use crate::model::volumes::seal::Seal;
 
 async fn survey_of(folder: PathBuf) -> Result<Survey> {
     spawn_blocking(move || survey(&folder)).await?
@@ -44,7 +44,7 @@ impl Session {
         Ok(Report::Sent(spawn_blocking(move || stream::send(&data, frames)).await??))
     }
 
-    pub(super) async fn seal(&self, seals: BTreeMap<String, Seal>) -> Result<()> {
+    pub(super) async fn seal(&self, seals: BTreeMap<String, MoveSeal>) -> Result<()> {
         for (name, fingerprint) in &self.sent {
             let now = survey_of(self.unwritten(name, false).await?.data).await?;
             ensure!(

@@ -27,7 +27,7 @@ use crate::agent::mutex::lock;
 use crate::agent::net::refused::{Cause, Refused, Side, rejoin_here};
 use crate::agent::net::tcp::{Connection, StreamError, TIMEOUT_MAX};
 use crate::agent::security::Trust;
-use crate::agent::security::seal::LOCKED;
+use crate::agent::security::autolock::LOCKED;
 use crate::agent::security::settings::{Registers, autolock_off, cert_expiry_change};
 use crate::agent::security::token_rotation::{TokenTerms, rotate_token};
 use crate::agent::storage::database::{DatabaseWrite, InSlot};

@@ -19,8 +19,8 @@ use crate::agent::membership::Membership;
 use crate::agent::programs::services_data::check_handover;
 use crate::agent::protocol_task::errors::AckError;
 use crate::agent::protocol_task::messages::AckTarget;
+use crate::agent::security::autolock::LOCKED;
 use crate::agent::security::ca_rotation::new_ca;
-use crate::agent::security::seal::LOCKED;
 use crate::agent::security::settings::{Registers, has_earlier_version};
 use crate::agent::time::unix_ms;
 

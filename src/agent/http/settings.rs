@@ -14,7 +14,7 @@ use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::daemon::parse_cert_expiry;
 use crate::agent::membership::Membership;
-use crate::agent::security::seal::LOCKED;
+use crate::agent::security::autolock::LOCKED;
 use crate::agent::security::settings::{self, Registers, earlier_managers};
 
 /// How long a change waits for the other nodes.

@@ -2,6 +2,7 @@
 //!
 //! [`Trust`] owns them. Every change is stored before it takes effect; a failed write leaves everything unchanged.
 
+pub(super) mod autolock;
 pub(super) mod ca_rotation;
 mod ca_store;
 pub(super) mod founder;
@@ -9,7 +10,6 @@ pub(super) mod join;
 pub(super) mod join_token;
 pub(super) mod lost_managers;
 pub(super) mod restored;
-pub(super) mod seal;
 pub(super) mod settings;
 pub(super) mod standing;
 pub(super) mod token_rotation;
@@ -126,7 +126,7 @@ impl Inner {
             return Err(TrustError::NotMember);
         }
         let key = self.unlock_key.as_ref().filter(|_| stored.manager.is_some());
-        let sealed = key.map(|key| seal::sealed(stored, key, SystemTime::now())).transpose()?;
+        let sealed = key.map(|key| autolock::sealed(stored, key, SystemTime::now())).transpose()?;
         Ok(lock(state).save_cluster(sealed.as_ref().unwrap_or(stored))?)
     }
 
@@ -135,7 +135,7 @@ impl Inner {
         if self.stored.sealed.is_empty() {
             TrustError::NotManager
         } else {
-            TrustError::Refused(seal::LOCKED.to_owned())
+            TrustError::Refused(autolock::LOCKED.to_owned())
         }
     }
 
@@ -502,7 +502,7 @@ impl Trust {
         (shown.locked, shown.sealed) = (!inner.stored.sealed.is_empty(), inner.unlock_key.is_some());
         shown.key = key.map(|key| hex::encode(&**key));
         let former =
-            inner.stored.manager.iter().flat_map(|manager| manager.former_data_keys.chunks(seal::DATA_KEY_BYTES));
+            inner.stored.manager.iter().flat_map(|manager| manager.former_data_keys.chunks(autolock::DATA_KEY_BYTES));
         shown.former = former.map(hex::encode).collect();
         shown
     }

@@ -16,7 +16,7 @@ use crate::model::service::Mode;
 use crate::model::volumes::known::{Presence, register_name};
 use crate::model::volumes::lines::{Fate, Record};
 use crate::model::volumes::machine::{Use, Volume};
-use crate::model::volumes::seal::Slot;
+use crate::model::volumes::move_seal::Slot;
 use crate::model::volumes::state::OnDisk;
 use crate::planner::homes::Volumes;
 use crate::planner::service::{Version, slots, volumes};

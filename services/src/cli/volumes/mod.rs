@@ -19,7 +19,7 @@ use crate::host::clock::now_unix_ms;
 use crate::model::problem::{Problem, printable};
 use crate::model::volumes::known::{Choice, Machines, Presence};
 use crate::model::volumes::machine::{Use, Volume};
-use crate::model::volumes::seal::Slot;
+use crate::model::volumes::move_seal::Slot;
 use crate::model::volumes::state::{CopyState, OnDisk};
 use crate::planner::advice::{Advice, last_change};
 use crate::planner::homes::Home;

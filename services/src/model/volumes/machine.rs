@@ -13,7 +13,7 @@ use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::inventory::{Inventory, Listed, Mark};
-use super::seal::Seal;
+use super::move_seal::MoveSeal;
 use crate::model::json::is_zero;
 
 /// Slots that a volume remembers, at most. A job can have thousands.
@@ -99,7 +99,7 @@ pub(crate) struct Volume {
     pub(super) is_of_plugin: bool,
     /// See [`Machines::seal`](super::known::Machines::seal).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) seal: Option<Seal>,
+    pub(super) seal: Option<MoveSeal>,
 }
 
 impl Volume {
@@ -342,17 +342,17 @@ impl Machine {
     }
 
     /// The stored seals, by volume. Their moves may be decided by now.
-    pub(crate) fn seals(&self) -> impl Iterator<Item = (&String, &Seal)> {
+    pub(crate) fn seals(&self) -> impl Iterator<Item = (&String, &MoveSeal)> {
         self.volumes.iter().filter_map(|(name, volume)| Some((name, volume.seal.as_ref()?)))
     }
 
-    pub(crate) fn set_seal(&mut self, name: &str, seal: Seal) {
+    pub(crate) fn set_seal(&mut self, name: &str, seal: MoveSeal) {
         if let Some(volume) = self.volumes.get_mut(name) {
             volume.seal = Some(seal);
         }
     }
 
-    pub(crate) fn remove_seals(&mut self, is_decided: impl Fn(&str, &Seal) -> bool) {
+    pub(crate) fn remove_seals(&mut self, is_decided: impl Fn(&str, &MoveSeal) -> bool) {
         self.volumes.iter_mut().for_each(|(name, volume)| _ = volume.seal.take_if(|seal| is_decided(name, seal)));
     }
 

@@ -8,7 +8,7 @@
 //! | [`known`] | all machines, from announcements and from memory; what operators have given up or chosen |
 //! | [`state`] | what a copy counts as |
 //! | [`lines`] | which copy a slot has used last |
-//! | [`seal`], [`orders`] | a copy whose move waits for its decision; what the command tells the agents of a move |
+//! | [`move_seal`], [`orders`] | a copy whose move waits for its decision; what the command tells the agents of a move |
 //!
 //! No manager is needed: each agent announces the volumes of its own engine. gossipd forgets the endpoints of a node that has left, and does
 //! not store those of other nodes. So each agent keeps what it has heard, and repeats it for machines that are away.
@@ -18,6 +18,6 @@ pub(crate) mod inventory;
 pub(crate) mod known;
 pub(crate) mod lines;
 pub(crate) mod machine;
+pub(crate) mod move_seal;
 pub(crate) mod orders;
-pub(crate) mod seal;
 pub(crate) mod state;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::seal::Seal;
+use super::move_seal::MoveSeal;
 
 /// A new field needs a default. Each order gets one report, but for [`Order::Receive`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub(crate) enum Order {
     /// Target: compare the archive with this checksum, and sync it to the disk.
     End(String),
     /// Source: confirm that nothing has changed the volumes that were sent, and store these seals.
-    Seal(BTreeMap<String, Seal>),
+    Seal(BTreeMap<String, MoveSeal>),
     /// Target: put the data that was received into its volumes, each with the stamp of its seal.
     Commit(BTreeMap<String, Option<u64>>),
 }

@@ -8,7 +8,7 @@ use gossipd::record::NodeId;
 use super::inventory::Mark;
 use super::known::Machines;
 use super::machine::{Missing, Volume};
-use super::seal::Seal;
+use super::move_seal::MoveSeal;
 
 /// What the agent of a copy has last seen of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) enum OnDisk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyState<'a> {
     /// The copy may have the data of a slot. With a `seal`, its move waits for a decision.
-    Kept { disk: OnDisk, seal: Option<&'a Seal> },
+    Kept { disk: OnDisk, seal: Option<&'a MoveSeal> },
     /// The engine has created the copy for a task that only reads it, or keeps a cache there.
     Blank { disk: OnDisk },
     /// An operator has given the copy up, and it was neither written to nor chosen since.
@@ -74,7 +74,7 @@ impl Machines {
     }
 
     /// The seal of a copy, while it is in force.
-    pub(crate) fn seal(&self, node: NodeId, name: &str) -> Option<&Seal> {
+    pub(crate) fn seal(&self, node: NodeId, name: &str) -> Option<&MoveSeal> {
         // Each pass asks this about all machines, and few copies have a seal.
         let volume = self.volume(node, name).filter(|volume| volume.seal.is_some())?;
         if let CopyState::Kept { seal, .. } = self.classify(node, name, volume) { seal } else { None }

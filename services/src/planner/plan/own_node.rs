@@ -20,7 +20,7 @@ pub(crate) enum EngineState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VolumeAccess {
     Open,
-    /// A move copies one of them, or [waits for its decision](crate::model::volumes::seal).
+    /// A move copies one of them, or [waits for its decision](crate::model::volumes::move_seal).
     Closed,
     /// A move has held the task, and the data is on another node now.
     Moved,

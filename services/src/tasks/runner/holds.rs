@@ -1,6 +1,6 @@
 //! The runner's part in a move of volumes.
 //!
-//! A volume is *closed* while a move [holds](crate::host::holds) it, or [waits for its decision](crate::model::volumes::seal). No task starts
+//! A volume is *closed* while a move [holds](crate::host::holds) it, or [waits for its decision](crate::model::volumes::move_seal). No task starts
 //! on it then, and the containers that use it stop. Their tasks stay live, and keep their slots. So the same containers start again if the
 //! volume stays, on a drained node too, and no failure is counted.
 

@@ -25,7 +25,7 @@ use crate::model::volumes::announcement::Announcement;
 use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
-use crate::model::volumes::seal::Seal;
+use crate::model::volumes::move_seal::MoveSeal;
 use crate::planner::advice;
 use crate::tasks::volumes_file::Memory;
 
@@ -186,7 +186,7 @@ impl OwnVolumes {
     }
 
     /// Seals a volume. Returns whether the file has the seal: the next pass stores it.
-    pub(super) fn seal(&mut self, name: &str, seal: Seal) -> bool {
+    pub(super) fn seal(&mut self, name: &str, seal: MoveSeal) -> bool {
         let stored = self.stored.as_ref().and_then(|memory| memory.machines.get(&memory.node));
         let is_stored =
             stored.into_iter().flat_map(Machine::seals).any(|(volume, stored)| volume == name && *stored == seal);

@@ -29,8 +29,8 @@ use crate::cluster::daemon::Daemon;
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::task::State;
+use crate::model::volumes::move_seal::{MoveSeal, Slot};
 use crate::model::volumes::orders::{Content, Measure, Order, Report};
-use crate::model::volumes::seal::{Seal, Slot};
 
 /// How long the tasks may take to stop, beside their grace period, in seconds. A task that starts becomes healthy first.
 const STOP_WAIT_S: u64 = 300;
@@ -138,7 +138,7 @@ impl<'a, A: Agents> Move<'a, A> {
         let seal = |name: String| {
             let stamp = self.sealed(&name).unwrap_or_else(|| tables.volumes.machines.next_stamp(&name, now_unix_ms()));
             let slots = self.plan.volumes.get(&name).cloned().unwrap_or_default();
-            (name, Seal { to: self.plan.to, stamp, slots })
+            (name, MoveSeal { to: self.plan.to, stamp, slots })
         };
         let seals: BTreeMap<_, _> = self.plan.held().into_iter().map(seal).collect();
         let stamps = copied.into_iter().map(|name| (name.clone(), seals.get(&name).map(|seal| seal.stamp))).collect();

@@ -12,7 +12,7 @@ use crate::cluster::{ListedTask, Tables};
 use crate::model::service::Mode;
 use crate::model::template::reads_node;
 use crate::model::volumes::known::{Machines, Presence, register_name};
-use crate::model::volumes::seal::Slot;
+use crate::model::volumes::move_seal::Slot;
 use crate::model::volumes::state::{Backing, CopyState};
 use crate::planner::plan::{Refusal, Service, refusal_of};
 use crate::planner::service::slots;

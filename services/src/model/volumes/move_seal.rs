@@ -12,7 +12,7 @@ use super::known::{Choice, Machines};
 pub(crate) type Slot = (String, u32);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Seal {
+pub(crate) struct MoveSeal {
     /// The target of the move.
     pub(crate) to: NodeId,
     /// See [`machine`](super::machine). It also names the move.
@@ -23,7 +23,7 @@ pub(crate) struct Seal {
 
 impl Machines {
     /// The first slot of a seal that waits for a choice.
-    pub(crate) fn undecided<'a>(&self, node: NodeId, name: &str, seal: &'a Seal) -> Option<&'a Slot> {
+    pub(crate) fn undecided<'a>(&self, node: NodeId, name: &str, seal: &'a MoveSeal) -> Option<&'a Slot> {
         let is_decided = |(service, slot): &Slot| {
             let decides = |one: &Choice| one.used.is_of(service, *slot) && one.used.stamp > seal.stamp;
             self.choices().any(|one| one.volume == name && decides(one))
