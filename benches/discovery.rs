@@ -156,7 +156,7 @@ fn main() {
                 let scraped = &scraped;
                 running.push(("Prometheus", scope.spawn(move || last_use(start, 2 * calm, || scraped(*addr)))));
             }
-            running.into_iter().map(|(name, one)| (name, one.join().unwrap())).collect::<Vec<_>>()
+            running.into_iter().map(|(name, thread)| (name, thread.join().unwrap())).collect::<Vec<_>>()
         });
         for (name, time) in measured {
             match times.iter_mut().find(|(known, _)| *known == name) {

@@ -177,7 +177,7 @@ async fn form(dir: &Path, nodes: usize) -> (Vec<Daemon>, Vec<Client>) {
 }
 
 fn print_delays(counted: &[Arc<Counters>]) {
-    let mut delays: Vec<_> = counted.iter().flat_map(|one| one.delays.lock().unwrap().clone()).collect();
+    let mut delays: Vec<_> = counted.iter().flat_map(|counts| counts.delays.lock().unwrap().clone()).collect();
     delays.sort();
     let [median, p99] = [50, 99].map(|percent| delays[delays.len() * percent / 100]);
     println!("from a request to a stream: median {median:.1?}, p99 {p99:.1?}");
@@ -195,7 +195,7 @@ async fn main() {
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before: Vec<_> = daemons.iter().map(Daemon::usage).collect();
-    let settled: Vec<_> = counted.iter().map(|one| one.statuses.load(Ordering::Relaxed)).collect();
+    let settled: Vec<_> = counted.iter().map(|counts| counts.statuses.load(Ordering::Relaxed)).collect();
 
     let begun = Instant::now();
     let pause = Duration::from_secs_f64((nodes * WRITERS) as f64 / rate as f64);
@@ -208,17 +208,17 @@ async fn main() {
         refused.extend(error);
     }
     let took = begun.elapsed();
-    let seen = || counted.iter().map(|one| one.writes.load(Ordering::Relaxed)).collect::<Vec<_>>();
+    let seen = || counted.iter().map(|counts| counts.writes.load(Ordering::Relaxed)).collect::<Vec<_>>();
     while seen().iter().any(|seen| *seen < writes) && begun.elapsed() < took + DELIVERY_DEADLINE {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let late = begun.elapsed() - took;
     let used: Vec<_> = daemons.iter().map(Daemon::usage).zip(before).map(|(now, was)| (now.0 - was.0, now.1)).collect();
-    let gaps: u64 = counted.iter().map(|one| one.gaps.load(Ordering::Relaxed)).sum();
+    let gaps: u64 = counted.iter().map(|counts| counts.gaps.load(Ordering::Relaxed)).sum();
     let statuses: u64 =
-        counted.iter().zip(settled).map(|(one, before)| one.statuses.load(Ordering::Relaxed) - before).sum();
+        counted.iter().zip(settled).map(|(counts, before)| counts.statuses.load(Ordering::Relaxed) - before).sum();
 
-    let (cpu, rss) = used.iter().fold((0.0, 0.0_f64), |sum, one| (sum.0 + one.0, sum.1.max(one.1)));
+    let (cpu, rss) = used.iter().fold((0.0, 0.0_f64), |sum, usage| (sum.0 + usage.0, sum.1.max(usage.1)));
     println!(
         "{nodes} nodes: {writes} writes in {:.1} s, {:.0}/s of {rate}/s",
         took.as_secs_f64(),

@@ -68,7 +68,8 @@ pub(crate) fn picture(run: &SteppedRun, observer: HostId) -> Value {
         if let What::Net { path, .. } = &fault.what {
             for (from, senders) in regions.iter().enumerate() {
                 let is_hit = |(to, receivers): &(usize, &Vec<usize>)| {
-                    *to != from && senders.iter().all(|one| receivers.iter().all(|other| path.affects(*one, *other)))
+                    *to != from
+                        && senders.iter().all(|sender| receivers.iter().all(|other| path.affects(*sender, *other)))
                 };
                 ways.extend(regions.iter().enumerate().filter(is_hit).map(|(to, _)| [from, to]));
             }

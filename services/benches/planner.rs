@@ -60,7 +60,8 @@ fn registers(service: usize, replicas: usize) -> [Value; 2] {
 fn snapshot(nodes: usize, services: usize, replicas: usize) -> Update {
     let worker = EndpointSpec { task: Some(WORKER.to_owned()), ..EndpointSpec::default() };
     let of_agent: Vec<_> = Planning::announcement().into_iter().chain([worker]).collect();
-    let agents = (0..nodes).flat_map(|node| of_agent.iter().map(move |one| endpoint(node, &Value::Null, one.clone())));
+    let agents =
+        (0..nodes).flat_map(|node| of_agent.iter().map(move |spec| endpoint(node, &Value::Null, spec.clone())));
     // The measured node is new, so it has the fewest tasks.
     let tasks = (0..services * replicas).map(|n| task(1 + n % (nodes - 1), n / replicas, 1 + n % replicas));
     Update::Snapshot {

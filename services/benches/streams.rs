@@ -41,7 +41,12 @@ fn peak(process: &Running) -> u64 {
 }
 
 fn peaks(machines: &[Machine<'_>]) -> Vec<u64> {
-    machines.iter().flat_map(|one| [one.daemon.as_ref(), one.swarm.agent.as_ref()]).flatten().map(peak).collect()
+    machines
+        .iter()
+        .flat_map(|machine| [machine.daemon.as_ref(), machine.swarm.agent.as_ref()])
+        .flatten()
+        .map(peak)
+        .collect()
 }
 
 /// Starts an SSH server on the third host. Returns it with the command of its client.

@@ -74,7 +74,7 @@ impl Side {
 
     fn running(&self) -> BTreeSet<String> {
         let listed = call(&self.engine, "GET", "/containers/json", &Value::Null);
-        listed.as_array().unwrap().iter().map(|one| one["Id"].as_str().unwrap().to_owned()).collect()
+        listed.as_array().unwrap().iter().map(|container| container["Id"].as_str().unwrap().to_owned()).collect()
     }
 
     /// The seconds from an action until so many containers run that did not run before.

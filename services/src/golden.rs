@@ -61,7 +61,8 @@ fn describe(sent: &Value) -> Vec<String> {
     let names = Names::new(&spec, "s1", members.first().unwrap(), "web.2.t1");
     let container = Expanded::of(sent, &names).map(|spec| request::body(&spec, "gossipd", &[], &[].into()).to_string());
     let files = spec.configs.iter().chain(&spec.secrets);
-    let files = files.map(|one| (&one.id, one.file("/run").map(|file| (file.path, file.mode, file.owner))));
+    let files =
+        files.map(|reference| (&reference.id, reference.file("/run").map(|file| (file.path, file.mode, file.owner))));
     let ports =
         spec.ports.iter().map(|port| format!("{}:{}/{} {:?}", port.published, port.target, port.protocol, port.mode));
     let mut lines = vec![

@@ -94,7 +94,8 @@ pub fn search(mutant: Mutant, seeds: u64) -> Result<SearchResult, String> {
     for seed in 1..=seeds {
         let outcome = run_mutant(&scenario.plan(&variant, seed)?, mutant);
         let checks = outcome.checks.iter().filter(|check| check.failed > 0).map(|check| &check.name);
-        let bounds = outcome.expectations.iter().filter(|one| !one.holds).map(|one| &one.name);
+        let bounds =
+            outcome.expectations.iter().filter(|expectation| !expectation.holds).map(|expectation| &expectation.name);
         also.extend(checks.chain(bounds).filter(|name| *name != by).cloned());
         if let Some(words) = violation(&outcome, by) {
             return Ok(SearchResult { caught: Some((seed, words)), also });
@@ -106,7 +107,9 @@ pub fn search(mutant: Mutant, seeds: u64) -> Result<SearchResult, String> {
 /// The message of a violated check or bound.
 fn violation(outcome: &Outcome, by: &str) -> Option<String> {
     let check = outcome.checks.iter().find(|check| check.name == by && check.failed > 0);
-    let figure = outcome.expectations.iter().find(|one| one.name == by && !one.holds);
+    let figure = outcome.expectations.iter().find(|expectation| expectation.name == by && !expectation.holds);
     let of_check = check.map(|check| check.examples.first().cloned().unwrap_or_else(|| check.what.clone()));
-    of_check.or_else(|| figure.map(|one| one.actual.map_or("not measured".to_owned(), |actual| actual.to_string())))
+    of_check.or_else(|| {
+        figure.map(|expectation| expectation.actual.map_or("not measured".to_owned(), |actual| actual.to_string()))
+    })
 }

@@ -142,7 +142,7 @@ impl RunHash {
                 self.bytes(owner.as_bytes());
                 self.bytes(network.as_bytes());
                 for attachment in [old, new] {
-                    self.body(attachment.as_deref().and_then(|one| Body::of_attachment(one).ok()));
+                    self.body(attachment.as_deref().and_then(|attachment| Body::of_attachment(attachment).ok()));
                 }
             }
             RecordChange::Endpoint { name, old, new } => {
@@ -150,7 +150,7 @@ impl RunHash {
                 self.bytes(name.network.as_bytes());
                 self.bytes(name.id.as_bytes());
                 for endpoint in [old, new] {
-                    self.body(endpoint.as_deref().and_then(|one| Body::of_endpoint(one).ok()));
+                    self.body(endpoint.as_deref().and_then(|endpoint| Body::of_endpoint(endpoint).ok()));
                 }
             }
         }
@@ -193,8 +193,8 @@ impl RunHash {
         self.number(heard.as_micros());
         self.number(rtt.map_or(0, |rtt| micros(rtt) + 1));
         self.number(u64::from(*tcp_only) + 2 * u64::from(*is_unreached));
-        let stamps =
-            [&decided.availability, &decided.role].map(|one| one.as_ref().map_or(0, |one| one.timestamp.at.bits()));
+        let stamps = [&decided.availability, &decided.role]
+            .map(|setting| setting.as_ref().map_or(0, |entry| entry.timestamp.at.bits()));
         stamps.into_iter().for_each(|stamp| self.number(stamp));
         self.number(decided.labels.len() as u64);
         if let Some(record) = record {

@@ -21,7 +21,10 @@ impl Failure {
     pub fn of(outcome: &Outcome) -> Option<Self> {
         let Outcome { verdict, checks, expectations, .. } = outcome;
         let broken = checks.iter().filter(|check| check.failed > 0 && check.name != "Faults").map(|check| &check.name);
-        let missed = expectations.iter().filter(|one| !one.holds && one.actual.is_some()).map(|one| &one.name);
+        let missed = expectations
+            .iter()
+            .filter(|expectation| !expectation.holds && expectation.actual.is_some())
+            .map(|expectation| &expectation.name);
         let what: BTreeSet<_> = broken.chain(missed).cloned().collect();
         (*verdict != Verdict::Passed && !what.is_empty()).then_some(Self { verdict: *verdict, what })
     }
@@ -137,8 +140,7 @@ fn without_hosts(plan: &Plan, at: usize, count: usize) -> Plan {
         fault.hosts = keep(&fault.hosts);
         if let What::Net { path, .. } = &mut fault.what {
             (path.from, path.to) = (keep(&path.from), keep(&path.to));
-            path.pairs =
-                path.pairs.iter().filter_map(|(one, other)| new_number(*one).zip(new_number(*other))).collect();
+            path.pairs = path.pairs.iter().filter_map(|(from, to)| new_number(*from).zip(new_number(*to))).collect();
         }
     }
     let hits = |fault: &Fault| {

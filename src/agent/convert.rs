@@ -112,14 +112,14 @@ pub(super) fn api_conflict(conflict: &store::Conflict) -> Conflict {
 pub(super) fn record_change(change: &RecordChange, was_down: Option<u64>, is_down: Option<u64>) -> Values {
     match change {
         RecordChange::Attachment { owner, network, old, new } => {
-            let value = |one: &Option<Arc<record::Attachment>>, down| {
-                one.as_ref().map(|one| Box::new(api_attachment(*owner, *network, one, down)))
+            let value = |stored: &Option<Arc<record::Attachment>>, down| {
+                stored.as_ref().map(|attachment| Box::new(api_attachment(*owner, *network, attachment, down)))
             };
             Values::Networks { old: value(old, was_down), new: value(new, is_down) }
         }
         RecordChange::Endpoint { name, old, new } => {
-            let value = |one: &Option<Arc<record::Endpoint>>, down| {
-                one.as_ref().map(|one| Box::new(api_endpoint(*name, one, down)))
+            let value = |stored: &Option<Arc<record::Endpoint>>, down| {
+                stored.as_ref().map(|endpoint| Box::new(api_endpoint(*name, endpoint, down)))
             };
             Values::Endpoints { old: value(old, was_down), new: value(new, is_down) }
         }
@@ -128,7 +128,7 @@ pub(super) fn record_change(change: &RecordChange, was_down: Option<u64>, is_dow
 
 /// A change of an address conflict.
 pub(super) fn conflict_change(old: Option<&store::Conflict>, new: Option<&store::Conflict>) -> Values {
-    let value = |one: Option<&store::Conflict>| one.map(|one| Box::new(api_conflict(one)));
+    let value = |stored: Option<&store::Conflict>| stored.map(|conflict| Box::new(api_conflict(conflict)));
     Values::Conflicts { old: value(old), new: value(new) }
 }
 

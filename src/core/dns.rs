@@ -308,8 +308,10 @@ impl Answer {
         flags |= if is_authoritative { FLAG_AUTHORITATIVE } else { 0 };
         flags |= if self.is_for_containers { FLAG_RECURSION_AVAILABLE } else { 0 };
         let sections = [&self.answers, &self.authority, &self.additional];
-        let records =
-            sections.iter().enumerate().flat_map(|(section, records)| records.iter().map(move |one| (section, one)));
+        let records = sections
+            .iter()
+            .enumerate()
+            .flat_map(|(section, records)| records.iter().map(move |record| (section, record)));
         for (section, record) in records {
             let end = writer.bytes.len();
             writer.record(record);

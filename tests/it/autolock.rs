@@ -53,7 +53,7 @@ fn unlock(node: &Node, key: &str) -> crate::harness::Output {
 fn remedy(node: &Node, code: &str) -> Result<String, String> {
     let text = node.get("/v1/status").body;
     let report: StatusReport = serde_json::from_str(&text).unwrap();
-    report.findings.into_iter().find(|one| one.code.word() == code).map(|one| one.remedy).ok_or(text)
+    report.findings.into_iter().find(|finding| finding.code.word() == code).map(|finding| finding.remedy).ok_or(text)
 }
 
 #[track_caller]

@@ -90,7 +90,7 @@ fn restored_member_takes_part_again_with_the_endpoints_of_the_backup() {
             .as_array()
             .unwrap()
             .iter()
-            .map(|one| one["task"].as_str().unwrap().to_owned())
+            .map(|endpoint| endpoint["task"].as_str().unwrap().to_owned())
             .collect();
         tasks.sort();
         tasks
@@ -112,7 +112,7 @@ fn restored_member_takes_part_again_with_the_endpoints_of_the_backup() {
     wait_all_ready(&[&nodes[0], &nodes[1]]);
     wait_for("both to list the restored endpoints", || {
         let listed = [tasks(&nodes[0]), tasks(&nodes[1])];
-        if listed.iter().all(|one| one == &["before"]) { Ok(()) } else { Err(format!("{listed:?}")) }
+        if listed.iter().all(|tasks| tasks == &["before"]) { Ok(()) } else { Err(format!("{listed:?}")) }
     });
     add(&nodes[1], "later");
     assert_eq!(tasks(&nodes[0]), ["before", "later"]);

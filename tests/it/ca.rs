@@ -128,7 +128,7 @@ fn ca_rotation_waits_for_down_nodes_until_they_return_or_are_removed() {
     nodes[0].ctl(&["node", "update", "--wait", "--availability", "pause", "swarm2"]).ok();
     assert_eq!(ca(&nodes[1]).digest, before);
     let waiting =
-        |id: &str| ca(&nodes[0]).change.is_some_and(|change| change.waiting.iter().any(|one| one.to_string() == id));
+        |id: &str| ca(&nodes[0]).change.is_some_and(|change| change.waiting.iter().any(|node| node.to_string() == id));
 
     let absent = [2, 3].map(|n: usize| stored(&nodes[n]));
     assert!(absent.iter().all(|stored| stored["trusted"].as_array().unwrap().len() == 1));

@@ -135,9 +135,9 @@ fn prometheus_scrapes_the_nodes_and_drops_a_killed_one() {
             let targets = get(listen, "/api/v1/targets?state=active").map_err(|error| error.to_string())?;
             let targets: Value = serde_json::from_str(&targets.body).map_err(|error| error.to_string())?;
             let active = targets["data"]["activeTargets"].as_array().cloned().unwrap_or_default();
-            let mut up: Vec<_> = active.iter().filter(|one| one["health"] == "up").collect();
-            up.sort_by_key(|one| one["labels"]["node"].to_string());
-            let names: Vec<_> = up.iter().map(|one| text(&one["labels"]["node"])).collect();
+            let mut up: Vec<_> = active.iter().filter(|target| target["health"] == "up").collect();
+            up.sort_by_key(|target| target["labels"]["node"].to_string());
+            let names: Vec<_> = up.iter().map(|target| text(&target["labels"]["node"])).collect();
             if names == expected && active.len() == expected.len() { Ok(()) } else { Err(format!("{active:?}")) }
         });
     };

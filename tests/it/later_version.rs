@@ -76,8 +76,11 @@ fn members_find_each_other_through_contacts_of_a_later_format() {
     }
     for node in &nodes {
         edit(node, "contacts.json", |value| {
-            let found =
-                value["contacts"].as_array().unwrap().iter().map(|one| json!({ "address": one, "rtt_us": 300 }));
+            let found = value["contacts"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|address| json!({ "address": address, "rtt_us": 300 }));
             *value = json!({ "format": 2, "nodes": found.collect::<Vec<_>>() });
         });
     }
@@ -96,7 +99,7 @@ fn member_without_readable_contacts_reports_it_and_takes_an_address() {
     nodes.iter_mut().for_each(Node::start);
     for node in &nodes {
         let status = node.get("/v1/status").json();
-        let found = status["findings"].as_array().unwrap().iter().find(|one| one["code"] == "not-synced");
+        let found = status["findings"].as_array().unwrap().iter().find(|finding| finding["code"] == "not-synced");
         let remedy = found.unwrap_or_else(|| panic!("{status}"))["remedy"].as_str().unwrap();
         assert!(remedy.contains("write one into contacts.json"), "{remedy}");
         assert_eq!(node.get("/v1/self").json()["cluster"]["joined"], false);
@@ -108,6 +111,10 @@ fn member_without_readable_contacts_reports_it_and_takes_an_address() {
     wait_all_ready(&nodes.iter().collect::<Vec<_>>());
     wait_for("both to be in one cluster", || {
         let joined = nodes.iter().map(|node| node.get("/v1/self").json()["cluster"]["joined"] == true);
-        if joined.clone().all(|one| one) { Ok(()) } else { Err(format!("{:?}", joined.collect::<Vec<_>>())) }
+        if joined.clone().all(|has_joined| has_joined) {
+            Ok(())
+        } else {
+            Err(format!("{:?}", joined.collect::<Vec<_>>()))
+        }
     });
 }

@@ -32,7 +32,7 @@ fn endpoints(node: &Node) -> Result<Vec<Endpoint>, String> {
 fn wait_for_tasks(nodes: &[&Node], tasks: &[&str]) {
     for node in nodes {
         wait_for(&format!("{} to list {tasks:?}", node.name), || {
-            let mut listed: Vec<_> = endpoints(node)?.into_iter().filter_map(|one| one.task).collect();
+            let mut listed: Vec<_> = endpoints(node)?.into_iter().filter_map(|endpoint| endpoint.task).collect();
             listed.sort();
             if listed == tasks { Ok(()) } else { Err(format!("{listed:?}")) }
         });
@@ -174,8 +174,8 @@ fn restart_disables_only_the_endpoints_of_another_boot() {
     nodes[0].kill();
     nodes[0].start();
     wait_for("one disabled endpoint", || {
-        let disabled = endpoints(&nodes[1])?.into_iter().filter(|one| one.state == EndpointState::Disabled);
-        let disabled: Vec<_> = disabled.filter_map(|one| one.task).collect();
+        let disabled = endpoints(&nodes[1])?.into_iter().filter(|endpoint| endpoint.state == EndpointState::Disabled);
+        let disabled: Vec<_> = disabled.filter_map(|endpoint| endpoint.task).collect();
         if disabled == ["earlier"] { Ok(()) } else { Err(format!("{disabled:?}")) }
     });
 }
@@ -296,8 +296,10 @@ async fn watch_reports_each_network_change_once_and_matches_the_listing() {
     let seq = |version: &Option<String>| version.as_ref().unwrap().split_once('.').unwrap().1.parse::<u64>().unwrap();
     assert_eq!(seq(&replaced.seen.version), seq(&written.seen.version) + 1);
     follow(&mut updates, &mut table, "the replacement", |table| {
-        let tasks: Vec<_> = table.endpoints().filter_map(|one| one.task.as_deref()).collect();
-        tasks.len() == 2 && tasks.contains(&"c") && table.endpoints().any(|one| one.addresses == ["10.0.9.7/24"])
+        let tasks: Vec<_> = table.endpoints().filter_map(|endpoint| endpoint.task.as_deref()).collect();
+        tasks.len() == 2
+            && tasks.contains(&"c")
+            && table.endpoints().any(|endpoint| endpoint.addresses == ["10.0.9.7/24"])
     })
     .await;
     // Both nodes write an endpoint with the same address.
@@ -315,12 +317,13 @@ async fn watch_reports_each_network_change_once_and_matches_the_listing() {
     // When the owner is down, its endpoints stay and are marked.
     nodes[0].kill();
     follow(&mut updates, &mut table, "owner_down_since", |table| {
-        table.endpoints().all(|one| one.owner_down_since.is_some())
+        table.endpoints().all(|endpoint| endpoint.owner_down_since.is_some())
     })
     .await;
     let listed =
         two.endpoints(&EndpointFilter { network: Some("web".to_owned()), ..Default::default() }).await.unwrap();
-    let by_id = |all: Vec<Endpoint>| all.into_iter().map(|one| (one.id, one)).collect::<BTreeMap<_, _>>();
+    let by_id =
+        |all: Vec<Endpoint>| all.into_iter().map(|endpoint| (endpoint.id, endpoint)).collect::<BTreeMap<_, _>>();
     assert_eq!(by_id(listed.endpoints), by_id(table.endpoints().cloned().collect()));
 }
 
@@ -608,7 +611,7 @@ fn writes_over_the_wait_limit_take_effect_and_return_503() {
         assert_eq!(endpoints(one).unwrap()[0].state, EndpointState::Enabled);
         two.signal(nix::sys::signal::Signal::SIGCONT);
         let served =
-            waiting.into_iter().map(|one| one.join().unwrap()).filter(|response| response.status == 200).count();
+            waiting.into_iter().map(|thread| thread.join().unwrap()).filter(|response| response.status == 200).count();
         assert!(served >= WAITS_MAX / 2, "{served}");
     });
     one.ctl(&["endpoint", "disable", "--wait", "shop.1"]).ok();

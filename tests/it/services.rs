@@ -217,7 +217,9 @@ fn services_directory_registers_changes_and_removes_endpoints() {
     node.init();
     let expect = |node: &Node, expected: &[&str]| {
         wait_for(&format!("the services {expected:?}"), || {
-            let port = |one: &Endpoint| format!("{}:{}", one.task.clone().unwrap_or_default(), one.ports[0].target);
+            let port = |endpoint: &Endpoint| {
+                format!("{}:{}", endpoint.task.clone().unwrap_or_default(), endpoint.ports[0].target)
+            };
             let found: Vec<_> = listed(node, "")?.iter().map(port).collect();
             if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
         });

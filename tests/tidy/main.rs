@@ -117,9 +117,10 @@ fn modules_use_only_their_allowed_dependencies() {
 /// Membership tells the other parts of the protocol core what has changed. They know the member list, and not membership.
 #[test]
 fn parts_of_the_protocol_core_do_not_import_membership() {
-    let may = ["membership/", "mod.rs", "simulation.rs", "tests"].map(|one| format!("src/core/node/{one}"));
+    let may = ["membership/", "mod.rs", "simulation.rs", "tests"].map(|file| format!("src/core/node/{file}"));
     let files = rust_files("src/core/node");
-    let below: Vec<_> = files.iter().filter(|file| !may.iter().any(|one| name(file).starts_with(one))).collect();
+    let below: Vec<_> =
+        files.iter().filter(|file| !may.iter().any(|allowed| name(file).starts_with(allowed))).collect();
     assert!(below.len() > 20, "{below:?}");
     for file in below {
         let text = fs::read_to_string(file).unwrap();

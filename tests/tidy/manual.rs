@@ -39,7 +39,7 @@ fn links_lead_to_files_and_headings() {
     for page in pages() {
         let text = prose(&page);
         for link in
-            text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).filter(|one| !one.contains("://"))
+            text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).filter(|link| !link.contains("://"))
         {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { page.clone() } else { page.parent().unwrap().join(file) };

@@ -186,7 +186,7 @@ impl OwnAttached {
     /// The engine does not answer.
     pub(crate) async fn needed_networks(&self) -> Result<BTreeSet<String>> {
         let (listed, mut needed) = (self.docker.containers("network", DOCKER_NETWORK, true).await?, BTreeSet::new());
-        for one in listed.iter().filter(|one| !one.labels.contains_key(TASK_LABEL)) {
+        for one in listed.iter().filter(|container| !container.labels.contains_key(TASK_LABEL)) {
             let overlays = match self.docker.container(&one.id).await {
                 Ok(container) => container.overlays(),
                 Err(_) if self.docker.is_gone(&one.id).await => None,
@@ -234,7 +234,7 @@ impl OwnAttached {
 
     /// After a conflict over its subnet, or in another cluster, this node has another one. The engine replaces its network when that is empty.
     async fn move_to(&self, subnet: Subnet, last: &mut Pass) -> Result<()> {
-        let is_old = |one: &mut Running| !subnet.has(one.attached.address);
+        let is_old = |container: &mut Running| !subnet.has(container.attached.address);
         let mut done = Ok(());
         for one in last.running.extract_if(.., is_old) {
             match self.docker.detach(&one.container).await {
@@ -259,7 +259,7 @@ impl OwnAttached {
 
     /// Gives the containers their routes and name servers. What fails is tried again with the next look, and holds up nothing else.
     async fn set_up_namespaces(&self, subnet: Subnet, destinations: &[String], last: &mut Pass) -> Result<()> {
-        last.name_servers.retain(last.running.iter().map(|one| &one.container));
+        last.name_servers.retain(last.running.iter().map(|container| &container.container));
         let mut done = Ok(());
         for one in &mut last.running {
             let is_due = one.set_up.is_none_or(|at| at.elapsed() >= namespace::INTERVAL);
@@ -293,7 +293,7 @@ impl OwnAttached {
     async fn running(&self, me: NodeId, known: &[Running]) -> Result<Vec<Running>> {
         let listed = self.docker.containers("network", DOCKER_NETWORK, false).await?;
         let mut running = Vec::new();
-        for one in listed.iter().filter(|one| !one.labels.contains_key(TASK_LABEL)) {
+        for one in listed.iter().filter(|container| !container.labels.contains_key(TASK_LABEL)) {
             if let Some(known) = known.iter().find(|known| known.is_still(one)) {
                 running.push(known.clone());
                 continue;
@@ -309,26 +309,34 @@ impl OwnAttached {
     fn compare(&self, me: NodeId, asked: Instant, running: &[Running]) -> EndpointsRequest {
         let mut kept = self.lock();
         for Running { attached, .. } in running {
-            let is_other = |one: &Kept| !one.is_newer(asked) && one.held.address != attached.address;
+            let is_other = |entry: &Kept| !entry.is_newer(asked) && entry.held.address != attached.address;
             if kept.get(&attached.id).is_none_or(is_other) {
                 kept.remove(&attached.id);
                 let held = self.local.addresses.hold(attached.address, &attached.overlays.membership);
                 kept.insert(attached.id.clone(), Kept { held, is_starting: false, changed: asked, ended: None });
             }
         }
-        for (id, one) in kept.iter_mut().filter(|(_, one)| !one.is_newer(asked)) {
+        for (id, one) in kept.iter_mut().filter(|(_, entry)| !entry.is_newer(asked)) {
             let is_running = running.iter().any(|running| running.attached.id == *id);
             one.ended = if is_running { None } else { one.ended.or(Some(asked)) };
         }
-        kept.retain(|_, one| one.ended.is_none_or(|ended| ended.elapsed() < RESTART_GRACE));
-        let is_known = |one: &Attached| kept.get(&one.id).is_none_or(|kept| !kept.is_newer(asked));
-        let present: Vec<_> = running.iter().filter(|one| !one.is_restarting).map(|one| &one.attached).collect();
+        kept.retain(|_, entry| entry.ended.is_none_or(|ended| ended.elapsed() < RESTART_GRACE));
+        let is_known = |container: &Attached| kept.get(&container.id).is_none_or(|kept| !kept.is_newer(asked));
+        let present: Vec<_> =
+            running.iter().filter(|container| !container.is_restarting).map(|container| &container.attached).collect();
         let tables = self.tables.snapshot();
-        let published: Vec<_> = tables.attached().iter().filter(|one| one.node == me).collect();
-        let new = present.iter().filter(|one| is_known(one) && !published.contains(one));
-        let is_gone = |one: &&&Attached| is_known(one) && !present.iter().any(|present| present.task() == one.task());
-        let gone = published.iter().filter(is_gone).filter_map(|one| tables.endpoint_id(Some(me), &one.task()));
-        EndpointsRequest { set: new.map(|one| one.endpoint()).collect(), remove: gone.collect(), wait: None }
+        let published: Vec<_> = tables.attached().iter().filter(|container| container.node == me).collect();
+        let new = present.iter().filter(|container| is_known(container) && !published.contains(container));
+        let is_gone = |container: &&&Attached| {
+            is_known(container) && !present.iter().any(|present| present.task() == container.task())
+        };
+        let gone =
+            published.iter().filter(is_gone).filter_map(|container| tables.endpoint_id(Some(me), &container.task()));
+        EndpointsRequest {
+            set: new.map(|container| container.endpoint()).collect(),
+            remove: gone.collect(),
+            wait: None,
+        }
     }
 }
 

@@ -117,7 +117,7 @@ pub(crate) async fn answer(stream: &mut (impl tokio::io::AsyncWrite + Unpin), do
 
 /// Whether a service's tasks need the blob of a secret.
 fn uses(service: &Document, secret: &Document<FileSpec>) -> bool {
-    let is_named = service.spec.secrets.iter().any(|one| one.id == secret.id);
+    let is_named = service.spec.secrets.iter().any(|mounted| mounted.id == secret.id);
     is_named || secret.name == login_name(&service.id)
 }
 
@@ -125,7 +125,7 @@ fn uses(service: &Document, secret: &Document<FileSpec>) -> bool {
 fn wanted(tables: &Tables) -> BTreeMap<String, Kind> {
     let Some(own) = tables.own() else { return BTreeMap::new() };
     let blobs = |documents: &Documents<FileSpec>, kind, is_wanted: &dyn Fn(&Document<FileSpec>) -> bool| {
-        let wanted = documents.all().filter(|one| is_wanted(one)).filter_map(|one| reference(one));
+        let wanted = documents.all().filter(|document| is_wanted(document)).filter_map(|document| reference(document));
         wanted.map(|reference| (reference.hash, kind)).collect::<Vec<_>>()
     };
     let configs = blobs(&tables.configs, Kind::Config, &|_| true);
@@ -137,23 +137,28 @@ fn wanted(tables: &Tables) -> BTreeMap<String, Kind> {
 fn may_have(tables: &Tables, node: NodeId, secret: &Document<FileSpec>) -> bool {
     let Some(member) = tables.members.get(node) else { return false };
     let live = tables.tasks().iter().filter(|task| task.node == node && task.record.state.is_live());
-    let mut services = live.filter_map(|task| tables.services.find(&task.service_id)).filter(|one| uses(one, secret));
+    let mut services =
+        live.filter_map(|task| tables.services.find(&task.service_id)).filter(|service| uses(service, secret));
     services.any(|service| service.spec.placement.allows(member, Rules::V2))
 }
 
 /// What the other nodes lack: the node, the hash and the kind.
 pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
     let me = tables.own().map(|own| own.id);
-    let needs = tables.network.endpoints().filter(|one| one.task.as_deref() == Some(NEEDS) && Some(one.node) != me);
+    let needs = tables
+        .network
+        .endpoints()
+        .filter(|endpoint| endpoint.task.as_deref() == Some(NEEDS) && Some(endpoint.node) != me);
     let mut found = Vec::new();
     // gossipd sends nothing to a locked manager.
-    for endpoint in needs.filter(|one| !tables.members.get(one.node).is_some_and(placement::awaits_rights)) {
+    for endpoint in needs.filter(|endpoint| !tables.members.get(endpoint.node).is_some_and(placement::awaits_rights)) {
         let hashes = endpoint.labels.get(HASHES_LABEL).map(String::as_str).unwrap_or_default();
         for hash in hashes.split(',').take(NEEDS_MAX) {
-            let has_hash =
-                |one: &&Arc<Document<FileSpec>>| reference(one).is_some_and(|reference| reference.hash == hash);
-            let is_manager = tables.members.get(endpoint.node).is_some_and(|one| one.role == Some(Role::Manager));
-            if tables.configs.all().any(|one| has_hash(&one)) {
+            let has_hash = |document: &&Arc<Document<FileSpec>>| {
+                reference(document).is_some_and(|reference| reference.hash == hash)
+            };
+            let is_manager = tables.members.get(endpoint.node).is_some_and(|member| member.role == Some(Role::Manager));
+            if tables.configs.all().any(|config| has_hash(&config)) {
                 found.push((endpoint.node, hash.to_owned(), Kind::Config));
             } else if let Some(secret) = tables.secrets.all().find(has_hash)
                 && (is_manager || may_have(tables, endpoint.node, secret))
@@ -168,15 +173,16 @@ pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
 /// Whether any manager could send a blob now: it is reachable, unlocked, and has its agent.
 pub(crate) fn has_sender(tables: &Tables) -> bool {
     let workers = tables.agents();
-    let sends = |one: &Member| placement::acts_as_manager(one) && one.status.is_up() && workers.contains(&one.id);
-    tables.members.iter().any(|one| sends(one) && (one.is_self || tables.standing() == Standing::Current))
+    let sends =
+        |member: &Member| placement::acts_as_manager(member) && member.status.is_up() && workers.contains(&member.id);
+    tables.members.iter().any(|member| sends(member) && (member.is_self || tables.standing() == Standing::Current))
 }
 
 /// The place of this manager in the order of those that serve a node; none: it is no manager.
 fn turn(tables: &Tables, node: NodeId) -> Option<u32> {
     let (own, workers) = (tables.own()?, tables.agents());
-    let is_manager = |one: &&Member| placement::acts_as_manager(one) && one.status.is_up();
-    let managers = tables.members.iter().filter(is_manager).map(|one| one.id);
+    let is_manager = |member: &&Member| placement::acts_as_manager(member) && member.status.is_up();
+    let managers = tables.members.iter().filter(is_manager).map(|member| member.id);
     let managers: Vec<_> = managers.filter(|id| *id == own.id || workers.contains(id)).collect();
     let order = |id: NodeId| fnv1a(id.as_bytes().iter().chain(node.as_bytes()).copied());
     let before = managers.iter().filter(|id| order(**id) < order(own.id)).count();
@@ -251,11 +257,14 @@ async fn publish(client: &Client, tables: &SharedTables, hashes: &str) -> Result
     let known = {
         let tables = tables.snapshot();
         let own = tables.own().map(|own| own.id);
-        let known = tables.network.endpoints().find(|one| Some(one.node) == own && one.task.as_deref() == Some(NEEDS));
-        if known.and_then(|one| one.labels.get(HASHES_LABEL)).map_or("", String::as_str) == hashes {
+        let known = tables
+            .network
+            .endpoints()
+            .find(|endpoint| Some(endpoint.node) == own && endpoint.task.as_deref() == Some(NEEDS));
+        if known.and_then(|endpoint| endpoint.labels.get(HASHES_LABEL)).map_or("", String::as_str) == hashes {
             return Ok(());
         }
-        known.map(|one| one.id)
+        known.map(|endpoint| endpoint.id)
     };
     let needs = EndpointSpec {
         task: Some(NEEDS.to_owned()),

@@ -76,7 +76,9 @@ async fn settle(client: &Client, managers: &[Member], leaver: NodeId, open: &mut
     }
     match ask(client, leaver, open).await {
         Ok(kept) => open.retain(|hash, _| kept.contains(hash)),
-        Err(_) if managers.iter().any(|one| one.id == leaver && one.services_agent.is_none()) => open.clear(),
+        Err(_) if managers.iter().any(|manager| manager.id == leaver && manager.services_agent.is_none()) => {
+            open.clear()
+        }
         _ => {}
     }
 }

@@ -98,15 +98,18 @@ pub(crate) fn reference(document: &Document<FileSpec>) -> Option<Reference> {
 
 /// All blobs of the cluster.
 pub(crate) fn inventory(tables: &Tables) -> Inventory {
-    let has_logins = tables.secrets.all().any(|one| is_login_name(&one.name));
+    let has_logins = tables.secrets.all().any(|secret| is_login_name(&secret.name));
     let services = tables.services.all().take_while(|_| has_logins);
-    let logins: BTreeMap<_, _> = services.map(|one| (login_name(&one.id), &one.name)).collect();
-    let configs = tables.configs.all().map(|one| (one, Kind::Config, format!("config {}", one.name)));
-    let secrets = tables.secrets.all().map(|one| {
-        let login = logins.get(&one.name).map(|service| format!("the login of service {service}"));
-        (one, Kind::Secret, login.unwrap_or_else(|| format!("secret {}", one.name)))
+    let logins: BTreeMap<_, _> = services.map(|service| (login_name(&service.id), &service.name)).collect();
+    let configs = tables.configs.all().map(|config| (config, Kind::Config, format!("config {}", config.name)));
+    let secrets = tables.secrets.all().map(|secret| {
+        let login = logins.get(&secret.name).map(|service| format!("the login of service {service}"));
+        (secret, Kind::Secret, login.unwrap_or_else(|| format!("secret {}", secret.name)))
     });
-    configs.chain(secrets).filter_map(|(one, kind, name)| Some((reference(one)?.hash, Item { kind, name }))).collect()
+    configs
+        .chain(secrets)
+        .filter_map(|(document, kind, name)| Some((reference(document)?.hash, Item { kind, name })))
+        .collect()
 }
 
 /// The names of blobs, as far as they have room in so many characters.

@@ -59,13 +59,15 @@ impl Tables {
 
     /// The separated services that have no virtual address. Another manager has deleted the address, or has given it to another service.
     pub(crate) fn services_without_address(&self) -> impl Iterator<Item = &Arc<Document>> {
-        self.services.all().filter(|one| self.is_separated(one) && self.virtual_addresses.of(&one.id).is_none())
+        self.services
+            .all()
+            .filter(|service| self.is_separated(service) && self.virtual_addresses.of(&service.id).is_none())
     }
 
     /// The published ports that do not lead to a service that has them.
     pub(crate) fn lost_ports(&self) -> Vec<LostPort<'_>> {
-        let mut services: Vec<_> = self.services.all().filter(|one| !one.spec.ports.is_empty()).collect();
-        services.sort_by_key(|one| (one.created_ms, &one.id));
+        let mut services: Vec<_> = self.services.all().filter(|service| !service.spec.ports.is_empty()).collect();
+        services.sort_by_key(|service| (service.created_ms, &service.id));
         let (mut owners, mut lost) = (BTreeMap::new(), Vec::new());
         for service in services {
             for port in service.spec.published(PublishMode::Ingress) {

@@ -69,7 +69,9 @@ impl Daemon for Client {
 
     fn is_locked(&self) -> Pending<'_, bool> {
         Box::pin(async {
-            timeout(SETTINGS_TIMEOUT, self.settings()).await.is_ok_and(|settings| settings.is_ok_and(|one| one.locked))
+            timeout(SETTINGS_TIMEOUT, self.settings())
+                .await
+                .is_ok_and(|settings| settings.is_ok_and(|settings| settings.locked))
         })
     }
 

@@ -274,11 +274,12 @@ impl<T: Spec> Documents<T> {
             None if self.head(name).is_some() && !self.is_lost(name) => return None,
             None => self.documents.remove(name),
         };
-        if let Some(before) = before.as_ref().filter(|one| self.by_id.get(&one.id).is_some_and(|one| one.name == name))
+        if let Some(before) =
+            before.as_ref().filter(|document| self.by_id.get(&document.id).is_some_and(|indexed| indexed.name == name))
         {
             self.by_id.remove(&before.id);
         }
-        self.by_id.extend(document.iter().map(|one| (one.id.clone(), Arc::clone(one))));
+        self.by_id.extend(document.iter().map(|document| (document.id.clone(), Arc::clone(document))));
         before.filter(|before| document.is_none_or(|document| document.id != before.id))
     }
 
@@ -344,10 +345,10 @@ impl<T: Spec> Documents<T> {
 
     /// A document by name, id, or unique prefix of the id.
     pub(crate) fn find(&self, reference: &str) -> Option<&Arc<Document<T>>> {
-        let merged = || T::MERGES.then(|| self.all().find(|one| one.spec.has_merged(reference)))?;
+        let merged = || T::MERGES.then(|| self.all().find(|document| document.spec.has_merged(reference)))?;
         let by_start = || {
             let later = self.by_id.range::<str, _>((Bound::Included(reference), Bound::Unbounded));
-            let mut matching = later.take_while(|(id, _)| id.starts_with(reference)).map(|(_, one)| one);
+            let mut matching = later.take_while(|(id, _)| id.starts_with(reference)).map(|(_, document)| document);
             matching.next().filter(|_| matching.next().is_none())
         };
         self.with_id(reference).or_else(|| self.documents.get(reference)).or_else(merged).or_else(by_start)
@@ -397,7 +398,10 @@ impl<T: Spec> Documents<T> {
         );
         let before = known.map(|(head, _)| head).filter(|_| !self.is_lost(name));
         let own = writer_name(writer.me);
-        let used = before.iter().flat_map(|head| std::iter::once(&head.text).chain(&head.previous)).map(|one| &one.at);
+        let used = before
+            .iter()
+            .flat_map(|head| std::iter::once(&head.text).chain(&head.previous))
+            .map(|location| &location.at);
         let used: Vec<_> = used.collect();
         // Three places are enough: the present text and the previous one use two at most.
         let free =

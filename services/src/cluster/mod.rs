@@ -179,7 +179,11 @@ impl Tables {
 
     /// The nodes whose agents and engines answer.
     pub(crate) fn agents(&self) -> BTreeSet<NodeId> {
-        self.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER)).map(|one| one.node).collect()
+        self.network
+            .endpoints()
+            .filter(|endpoint| endpoint.task.as_deref() == Some(WORKER))
+            .map(|endpoint| endpoint.node)
+            .collect()
     }
 
     /// The nodes that can run tasks, and tell what becomes of them.
@@ -196,15 +200,17 @@ impl Tables {
 
     /// The generic resources of the nodes that have any.
     pub(crate) fn generic_resources(&self) -> BTreeMap<NodeId, Amounts> {
-        let workers = self.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER));
+        let workers = self.network.endpoints().filter(|endpoint| endpoint.task.as_deref() == Some(WORKER));
         workers
-            .filter_map(|one| Some((one.node, serde_json::from_str(one.labels.get(RESOURCES_LABEL)?).ok()?)))
+            .filter_map(|endpoint| {
+                Some((endpoint.node, serde_json::from_str(endpoint.labels.get(RESOURCES_LABEL)?).ok()?))
+            })
             .collect()
     }
 
     /// The settings that are in force.
     pub(crate) fn settings(&self) -> Settings {
-        self.cluster.find(settings::DOCUMENT).map(|one| one.spec).unwrap_or_default()
+        self.cluster.find(settings::DOCUMENT).map(|document| document.spec).unwrap_or_default()
     }
 
     /// The address of a task that is about to end, if its node can have that address.
@@ -226,10 +232,10 @@ impl Tables {
     pub(crate) fn turn(&self, me: NodeId) -> Option<usize> {
         let workers = self.workers();
         let is_manager = |member: &&Member| placement::acts_as_manager(member) && member.status == Status::Ready;
-        let can_write = |one: &&Member| one.id == me && !self.is_mute(me) || workers.contains(&one.id);
+        let can_write = |member: &&Member| member.id == me && !self.is_mute(me) || workers.contains(&member.id);
         let mut managers: Vec<_> = self.members.iter().filter(is_manager).filter(can_write).collect();
         managers.sort_by_key(|member| (Reverse(placement::agent(member)), member.id));
-        managers.iter().position(|one| one.id == me)
+        managers.iter().position(|manager| manager.id == me)
     }
 
     /// Whether this node has the first [turn](Self::turn).
@@ -263,9 +269,11 @@ impl Tables {
     /// The names of this node's tasks that take traffic.
     pub(crate) fn serving_here(&self) -> Vec<String> {
         let me = self.own().map(|own| own.id);
-        let enabled =
-            self.network.endpoints().filter(|one| Some(one.node) == me && one.state == EndpointState::Enabled);
-        let enabled: BTreeSet<_> = enabled.filter_map(|one| one.task.as_ref()).collect();
+        let enabled = self
+            .network
+            .endpoints()
+            .filter(|endpoint| Some(endpoint.node) == me && endpoint.state == EndpointState::Enabled);
+        let enabled: BTreeSet<_> = enabled.filter_map(|endpoint| endpoint.task.as_ref()).collect();
         let tasks = self.tasks().iter().filter(|task| !task.record.is_unreadable && enabled.contains(&task.name));
         tasks.map(|task| task.name.clone()).collect()
     }
@@ -277,7 +285,7 @@ impl Tables {
 
     /// The services that have such an address.
     pub(crate) fn virtual_services(&self) -> impl Iterator<Item = (Ipv4Addr, &Arc<Document>)> {
-        self.services.all().filter_map(|one| Some((self.virtual_address(one)?, one)))
+        self.services.all().filter_map(|service| Some((self.virtual_address(service)?, service)))
     }
 
     /// Whether the subnet of a node has an address.
@@ -292,7 +300,7 @@ impl Tables {
 
     /// The ids of the overlay networks of a container.
     pub(crate) fn networks<'a>(&'a self, membership: &'a Membership) -> BTreeSet<&'a str> {
-        membership.networks().map(|one| self.overlay_id(one)).collect()
+        membership.networks().map(|network| self.overlay_id(network)).collect()
     }
 
     /// What the planner needs of a service, whose tasks can run on these members at most. Only nodes with WireGuard run tasks in encrypted
@@ -320,13 +328,13 @@ impl Tables {
 
     /// The endpoints with which nodes claim their subnets.
     pub(crate) fn gateways(&self) -> impl Iterator<Item = &Endpoint> {
-        self.network.endpoints().filter(|one| one.task.as_deref() == Some(GATEWAY))
+        self.network.endpoints().filter(|endpoint| endpoint.task.as_deref() == Some(GATEWAY))
     }
 
     /// The nodes whose gateways have one of these labels.
     pub(crate) fn nodes_with(&self, labels: &[&str]) -> BTreeSet<NodeId> {
-        let has_one = |one: &&Endpoint| labels.iter().any(|label| one.labels.contains_key(*label));
-        self.gateways().filter(has_one).map(|one| one.node).collect()
+        let has_one = |endpoint: &&Endpoint| labels.iter().any(|label| endpoint.labels.contains_key(*label));
+        self.gateways().filter(has_one).map(|gateway| gateway.node).collect()
     }
 
     /// The nodes that can run tasks whose traffic is encrypted.
@@ -346,7 +354,7 @@ impl Tables {
 
     /// The overlay subnet of a node, once its agent has claimed it.
     pub(crate) fn subnet(&self, node: NodeId) -> Option<Subnet> {
-        self.gateways().filter(|one| one.node == node).find_map(claimed_subnet)
+        self.gateways().filter(|gateway| gateway.node == node).find_map(claimed_subnet)
     }
 
     /// The addresses of all tasks, beside these.
@@ -362,14 +370,17 @@ impl Tables {
 
     /// The address of a node for the traffic of its tasks.
     pub(crate) fn host_address(&self, node: NodeId) -> Option<IpAddr> {
-        let mut own = self.network.attachments().filter(|one| one.node == node && one.name == NETWORK);
-        own.next().map(|one| one.data_path_addr)
+        let mut own =
+            self.network.attachments().filter(|attachment| attachment.node == node && attachment.name == NETWORK);
+        own.next().map(|attachment| attachment.data_path_addr)
     }
 
     pub(crate) fn endpoint_id(&self, node: Option<NodeId>, task: &str) -> Option<EndpointId> {
-        let mut own =
-            self.network.endpoints().filter(|one| Some(one.node) == node && one.task.as_deref() == Some(task));
-        own.next().map(|one| one.id)
+        let mut own = self
+            .network
+            .endpoints()
+            .filter(|endpoint| Some(endpoint.node) == node && endpoint.task.as_deref() == Some(task));
+        own.next().map(|endpoint| endpoint.id)
     }
 }
 
@@ -488,7 +499,7 @@ mod tests {
             let tables = SharedTables::new();
             tables.apply(&Update::Snapshot {
                 revision: 1,
-                members: members.map(|one| serde_json::from_value(one).unwrap()).collect(),
+                members: members.map(|member| serde_json::from_value(member).unwrap()).collect(),
                 specs: Vec::new(),
                 networks: Vec::new(),
                 endpoints: Vec::new(),

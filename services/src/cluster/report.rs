@@ -33,7 +33,7 @@ impl Reporter {
     pub(crate) async fn tell(&mut self, daemon: &dyn Daemon, problems: Vec<Problem>) {
         for kind in self.kinds {
             let (names, mut own) =
-                (kind.names(), Vec::from_iter(problems.iter().filter(|one| one.kind == *kind).cloned()));
+                (kind.names(), Vec::from_iter(problems.iter().filter(|problem| problem.kind == *kind).cloned()));
             let more = own.len().saturating_sub(names.len());
             if let Some(last) = own.get_mut(names.len() - 1).filter(|_| more > 0) {
                 last.what.push_str(&format!(" (and {more} more)"));

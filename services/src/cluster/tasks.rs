@@ -54,8 +54,8 @@ pub(crate) struct ListedTasks(BTreeMap<(NetworkId, NodeId, EndpointId), Arc<List
 
 impl ListedTasks {
     pub(super) fn apply(&mut self, update: &Update) {
-        let key = |one: &Endpoint| (one.network, one.node, one.id);
-        let listed = |one: &Endpoint| Some((key(one), Arc::new(ListedTask::read(one)?)));
+        let key = |endpoint: &Endpoint| (endpoint.network, endpoint.node, endpoint.id);
+        let listed = |endpoint: &Endpoint| Some((key(endpoint), Arc::new(ListedTask::read(endpoint)?)));
         match update {
             Update::Snapshot { endpoints, .. } => self.0 = endpoints.iter().filter_map(listed).collect(),
             Update::Change(change) => {

@@ -31,15 +31,18 @@ fn failed_alone(tables: &Tables) -> BTreeSet<NodeId> {
         u64::try_from(time.as_millis()).ok()
     };
     let now_ms = now_unix_ms();
-    let member = |one: &Member| failures::Member {
-        id: one.id,
-        joined_ms: one.joined_at.as_deref().and_then(unix_ms).unwrap_or(0),
-        down_since_ms: (one.status == Status::Down).then(|| unix_ms(&one.since).unwrap_or(now_ms)),
+    let member = |member: &Member| failures::Member {
+        id: member.id,
+        joined_ms: member.joined_at.as_deref().and_then(unix_ms).unwrap_or(0),
+        down_since_ms: (member.status == Status::Down).then(|| unix_ms(&member.since).unwrap_or(now_ms)),
     };
-    let members: Vec<_> = tables.members.iter().filter(|one| one.status != Status::Left).map(member).collect();
+    let members: Vec<_> = tables.members.iter().filter(|member| member.status != Status::Left).map(member).collect();
     let told = tables.volumes.announcements.values().flat_map(|told| &told.hearsay.failed);
     let is_still_down = |(id, generation): &(&NodeId, &u64)| {
-        tables.members.get(**id).is_some_and(|one| one.status == Status::Down && one.generation <= **generation)
+        tables
+            .members
+            .get(**id)
+            .is_some_and(|member| member.status == Status::Down && member.generation <= **generation)
     };
     failures::failed_alone(&members, now_ms, told.filter(is_still_down).map(|(id, _)| *id).collect())
 }
@@ -94,14 +97,15 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     let writers = tables.tasks().iter().filter(|task| task.record.state.is_live() && !task.record.data.is_none());
     // A service that this version cannot read exists all the same.
     let orphans = writers.filter(|task| !tables.services.exists(&task.service_id, &task.service_name));
-    let departed = ending.iter().map(|one| &one.service).filter(|id| tables.services.with_id(id).is_none());
+    let departed = ending.iter().map(|writer| &writer.service).filter(|id| tables.services.with_id(id).is_none());
     let removed = orphans.map(|task| &task.service_id).chain(departed).cloned().collect();
     let user = |document: &Arc<Document>| {
         let (version, members) =
-            (Version::of(document), tables.members.iter().filter(|one| nodes.contains_key(&one.id)));
+            (Version::of(document), tables.members.iter().filter(|member| nodes.contains_key(&member.id)));
         service::user(&document.id, version, &tables.resolved(document), members)
     };
-    let users = tables.services.all().filter(|one| !one.spec.mounts.is_empty() && one.spec.problem.is_none());
+    let users =
+        tables.services.all().filter(|document| !document.spec.mounts.is_empty() && document.spec.problem.is_none());
     Storage {
         machines: tables.volumes.machines.clone(),
         users: users.filter_map(user).collect(),

@@ -47,7 +47,8 @@ impl VirtualAddresses {
             } else {
                 self.unmarked.remove(&address);
             }
-            if let Some(Entry::Occupied(mut own)) = self.services.remove(&address).map(|one| self.addresses.entry(one))
+            if let Some(Entry::Occupied(mut own)) =
+                self.services.remove(&address).map(|service| self.addresses.entry(service))
             {
                 own.get_mut().remove(&address);
                 if own.get().is_empty() {

@@ -30,8 +30,8 @@ impl<'a> Writer<'a> {
     /// Earlier writes take too long.
     pub(crate) async fn lock(daemon: &'a dyn Daemon, me: NodeId, tables: &Tables) -> Result<Self> {
         let managers =
-            tables.members.iter().filter(|one| one.role == Some(Role::Manager) && one.status != Status::Left);
-        let turn = managers.filter(|one| one.id < me).count() as u64 % TURNS;
+            tables.members.iter().filter(|member| member.role == Some(Role::Manager) && member.status != Status::Left);
+        let turn = managers.filter(|manager| manager.id < me).count() as u64 % TURNS;
         Ok(Self { daemon, me, turn, _held: daemon.lock_documents().await? })
     }
 

@@ -254,10 +254,15 @@ impl Server {
 /// The networks of the container that has an address.
 fn membership(Known { tables, local }: Known<'_>, address: IpAddr) -> Option<Arc<Membership>> {
     local.addresses.membership(address).or_else(|| {
-        let task = tables.tasks().iter().find(|task| task.addresses().any(|one| one == address));
+        let task = tables.tasks().iter().find(|task| task.addresses().any(|own| own == address));
         let of_service = |task: &ListedTask| Some(&tables.services.find(&task.service_id)?.spec.membership);
-        let attached =
-            || tables.attached().iter().find(|one| one.address == address).map(|one| &one.overlays.membership);
+        let attached = || {
+            tables
+                .attached()
+                .iter()
+                .find(|container| container.address == address)
+                .map(|container| &container.overlays.membership)
+        };
         task.and_then(of_service).or_else(attached).cloned()
     })
 }
@@ -290,7 +295,8 @@ fn own_answer(
     let query = Query::parse(message)?;
     let answer = |code, records| Some(answer(&query, code, records, is_datagram));
     let (tables, asking) = (known.tables, membership(known, client));
-    let is_internal = |one: &Membership| tables.are_internal(one.networks(), tables.is_separated_container(one));
+    let is_internal =
+        |membership: &Membership| tables.are_internal(membership.networks(), tables.is_separated_container(membership));
     match query.question().map_or(Found::Nothing, |question| names::look_up(known, &question.name, asking.as_deref())) {
         Found::Records(mut records) => {
             // Clients take the first one.

@@ -68,8 +68,8 @@ fn find<'a>(tables: &'a Tables, name: &str, seen: &BTreeSet<&str>, stack: Option
 /// The addresses of the containers that users have started with this name, or with this alias.
 fn attached(tables: &Tables, name: &str, seen: &BTreeSet<&str>) -> Option<Vec<Ipv4Addr>> {
     let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
-    let named = tables.attached().iter().filter(|one| one.has_name(name, seen) && is_up(one.node));
-    let addresses: Vec<_> = named.filter_map(|one| only_v4(one.address)).collect();
+    let named = tables.attached().iter().filter(|container| container.has_name(name, seen) && is_up(container.node));
+    let addresses: Vec<_> = named.filter_map(|container| only_v4(container.address)).collect();
     (!addresses.is_empty()).then_some(addresses)
 }
 
@@ -81,7 +81,7 @@ fn by_host_name(tables: &Tables, name: &str, seen: &BTreeSet<&str>, stack: Optio
         short_id
             .into_iter()
             .chain([task.record.hostname.as_str()])
-            .any(|one| !one.is_empty() && one.eq_ignore_ascii_case(name))
+            .any(|alias| !alias.is_empty() && alias.eq_ignore_ascii_case(name))
     };
     let found = |task: &ListedTask| {
         let membership = &tables.services.find(&task.service_id)?.spec.membership;
@@ -107,12 +107,11 @@ pub(crate) fn hidden_names(tables: &Tables, node: NodeId, asking: &Membership) -
         tables.services.find(&task.service_id).is_none_or(|service| !is_visible(tables, service, &seen))
     };
     let of_tasks = tables.tasks().iter().filter(is_named).filter(is_hidden).map(|task| &task.record.hostname);
-    let attached = tables
-        .attached()
-        .iter()
-        .filter(|one| one.node == node && !one.is_in(&seen) && !one.id.starts_with(&one.hostname));
+    let attached = tables.attached().iter().filter(|container| {
+        container.node == node && !container.is_in(&seen) && !container.id.starts_with(&container.hostname)
+    });
     let is_plain = |name: &&String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    let names = of_tasks.chain(attached.map(|one| &one.hostname)).filter(is_plain);
+    let names = of_tasks.chain(attached.map(|container| &container.hostname)).filter(is_plain);
     names.flat_map(|name| [name.clone(), name.to_ascii_lowercase()]).collect()
 }
 
@@ -137,8 +136,8 @@ fn resolve(Known { tables, local }: Known<'_>, name: &str, asking: Option<&Membe
     let in_one_network = || {
         name.rmatch_indices('.').find_map(|(dot, _)| {
             let wanted = name.get(dot + 1..)?;
-            let mut networks = tables.overlays.all().filter(|one| seen.contains(one.id.as_str()));
-            let network = networks.find(|one| one.name.eq_ignore_ascii_case(wanted))?;
+            let mut networks = tables.overlays.all().filter(|network| seen.contains(network.id.as_str()));
+            let network = networks.find(|network| network.name.eq_ignore_ascii_case(wanted))?;
             in_networks(name.get(..dot)?, &[network.id.as_str()].into())
         })
     };
@@ -177,7 +176,8 @@ fn reverse(tables: &Tables, name: &str, asking: Option<&Membership>) -> Option<O
         return None;
     }
     let seen = asking.map(|spec| tables.networks(spec)).unwrap_or_default();
-    if let Some(found) = tables.attached().iter().find(|one| one.address == asked && one.is_in(&seen)) {
+    if let Some(found) = tables.attached().iter().find(|container| container.address == asked && container.is_in(&seen))
+    {
         let network = found.overlays.membership.networks().find(|id| seen.contains(id))?;
         return Some(Some(format!("{}.{}", found.name, tables.overlays.find(network)?.name)));
     }
@@ -223,7 +223,7 @@ pub(super) fn look_up(known: Known<'_>, name: &str, asking: Option<&Membership>)
 
 /// A service with this name or alias, in any network.
 pub(crate) fn service_with_name<'a>(tables: &'a Tables, name: &str) -> Option<&'a Arc<Document>> {
-    let is_name = |one: &str| one.eq_ignore_ascii_case(name);
+    let is_name = |candidate: &str| candidate.eq_ignore_ascii_case(name);
     let has_alias = |service: &Document| service.spec.membership.aliases().any(|(_, alias)| is_name(alias));
     tables.services.all().find(|service| is_name(&service.name) || has_alias(service))
 }
@@ -261,7 +261,7 @@ fn is_ready(task: &ListedTask, has_starting: bool) -> bool {
 /// that are not ready yet, or are about to move.
 fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv4Addr> {
     let traffic = |task: &ListedTask| {
-        tables.members.get(task.node).map_or(Traffic::None, |one| placement::observed(one).traffic())
+        tables.members.get(task.node).map_or(Traffic::None, |member| placement::observed(member).traffic())
     };
     let own = tables.tasks().iter().filter(|task| task.service_id == service.id);
     let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting) && traffic(task) != Traffic::None).collect();
@@ -346,14 +346,14 @@ pub(super) mod tests {
         tables.apply(&Update::Snapshot {
             revision: 1,
             members: vec![serde_json::from_value(member).unwrap()],
-            specs: documents.iter().flatten().cloned().map(|one| serde_json::from_value(one).unwrap()).collect(),
+            specs: documents.iter().flatten().cloned().map(|spec| serde_json::from_value(spec).unwrap()).collect(),
             networks: Vec::new(),
             endpoints: (1..)
                 .zip(tasks)
                 .map(endpoint)
                 .chain(attached)
                 .chain([gateway])
-                .map(|one| serde_json::from_value(one).unwrap())
+                .map(|endpoint| serde_json::from_value(endpoint).unwrap())
                 .collect(),
             conflicts: Vec::new(),
         });
@@ -382,7 +382,7 @@ pub(super) mod tests {
             let addresses = resolve(
                 Known { tables: &tables, local: &Local::default() },
                 name,
-                tables.services.find(asking).map(|one| &*one.spec.membership),
+                tables.services.find(asking).map(|service| &*service.spec.membership),
             );
             addresses.map(|addresses| addresses.iter().map(|address| address.octets()[3]).collect::<Vec<_>>())
         };
@@ -408,8 +408,11 @@ pub(super) mod tests {
         );
         let tables = tables.snapshot();
         let spec = |container: &str| {
-            let attached =
-                tables.attached().iter().find(|one| one.name == container).map(|one| &*one.overlays.membership);
+            let attached = tables
+                .attached()
+                .iter()
+                .find(|attached| attached.name == container)
+                .map(|attached| &*attached.overlays.membership);
             attached.or_else(|| Some(&tables.services.find(container)?.spec.membership))
         };
         let found = |asking: &str, name: &str| {

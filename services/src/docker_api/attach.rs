@@ -118,7 +118,7 @@ impl Api {
             return None;
         }
         let find = |networks: &Documents<NetworkSpec>| {
-            networks.all().find(|one| one.name == reference || one.id == reference).cloned()
+            networks.all().find(|network| network.name == reference || network.id == reference).cloned()
         };
         let known = find(&self.tables.snapshot().overlays);
         match self.local_network(reference).await {
@@ -231,7 +231,7 @@ impl Api {
         };
         // One that is gone has only its id.
         let id = known.as_deref().unwrap_or(network);
-        match container.overlays().filter(|spec| spec.membership.networks().any(|one| one == id)) {
+        match container.overlays().filter(|spec| spec.membership.networks().any(|network| network == id)) {
             Some(spec) => Some(self.disconnect_from(id, &container, spec.text().clone()).await),
             None => known.map(|_| {
                 Err(refuse(404, format!("container {} is not connected to network {network}", container.name())))
@@ -241,7 +241,7 @@ impl Api {
 
     async fn disconnect_from(&self, network: &str, container: &Container, mut spec: Value) -> Reply {
         if let Some(Value::Array(networks)) = field_mut(&mut spec, "Networks") {
-            networks.retain(|one| text(field(one, "Target")) != network);
+            networks.retain(|attachment| text(field(attachment, "Target")) != network);
         }
         let spec = Overlays::new(spec);
         if spec.membership.networks().next().is_none() {

@@ -135,7 +135,9 @@ async fn serve_containers(
                 None => Ok(()),
             }
         }
-        ("POST", [container, "start" | "restart"]) => api.prepare_start(container).await.map(|one| starting = one),
+        ("POST", [container, "start" | "restart"]) => {
+            api.prepare_start(container).await.map(|prepared| starting = prepared)
+        }
         ("POST", [container, "rename"]) => {
             api.check_new_name(container, request.parameter("name").unwrap_or_default()).await
         }

@@ -73,11 +73,11 @@ fn subjects<T: Spec>(
     documents: &Documents<T>,
     attributes: impl Fn(&Document<T>) -> BTreeMap<&'static str, String>,
 ) -> State {
-    let subject = |one: &Arc<Document<T>>| {
-        let (name, labels) = (one.name.clone(), labels(&one.content));
-        ((kind, one.id.clone()), Subject { name, index: one.index, attributes: attributes(one), labels })
+    let subject = |document: &Arc<Document<T>>| {
+        let (name, labels) = (document.name.clone(), labels(&document.content));
+        ((kind, document.id.clone()), Subject { name, index: document.index, attributes: attributes(document), labels })
     };
-    documents.all().filter(|one| !is_login_name(&one.name)).map(subject).collect()
+    documents.all().filter(|document| !is_login_name(&document.name)).map(subject).collect()
 }
 
 /// What this node can tell. None: it is no manager, which can tell nothing, as in a Swarm.
@@ -89,10 +89,10 @@ fn state(api: &Api) -> Option<State> {
     let listing = Listing::new(Arc::clone(&tables));
     let members = tables.members.iter().filter(|member| member.status != Status::Left);
     let mut state: State = members.map(|member| (("node", member.id.to_string()), node(member))).collect();
-    state.extend(subjects("service", &tables.services, |one| {
-        let update = listing.service(one).update.map(|update| update.state).unwrap_or_default();
-        let mut attributes = BTreeMap::from([("image", one.spec.image.clone()), (UPDATE_STATE, update)]);
-        if let (Mode::Replicated(replicas), false) = (one.spec.mode, one.spec.is_job()) {
+    state.extend(subjects("service", &tables.services, |service| {
+        let update = listing.service(service).update.map(|update| update.state).unwrap_or_default();
+        let mut attributes = BTreeMap::from([("image", service.spec.image.clone()), (UPDATE_STATE, update)]);
+        if let (Mode::Replicated(replicas), false) = (service.spec.mode, service.spec.is_job()) {
             attributes.insert("replicas", replicas.to_string());
         }
         attributes
@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn events_tell_what_has_changed_and_filters_choose_among_them() {
         let state = |subjects: &[(&'static str, Subject)]| -> State {
-            subjects.iter().map(|(kind, one)| ((*kind, format!("{}-id", one.name)), one.clone())).collect()
+            subjects.iter().map(|(kind, subject)| ((*kind, format!("{}-id", subject.name)), subject.clone())).collect()
         };
         let before = state(&[("service", subject("web", 1, "2")), ("service", subject("old", 1, "1"))]);
         let after = state(&[("service", subject("web", 2, "3")), ("config", subject("new", 1, "1"))]);

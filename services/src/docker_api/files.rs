@@ -74,7 +74,9 @@ impl Api {
                 && filters.match_labels("label", &labels(&document.content))
         };
         // Data that has not arrived, or that an earlier version has taken without a check, hides no other document.
-        let shown = |one: &Arc<Document<FileSpec>>| self.file(kind, one).unwrap_or_else(|_| Self::shown(one, None));
+        let shown = |document: &Arc<Document<FileSpec>>| {
+            self.file(kind, document).unwrap_or_else(|_| Self::shown(document, None))
+        };
         Ok(documents.iter().filter(matches).map(shown).collect())
     }
 

@@ -360,13 +360,16 @@ impl Api {
         let tables = self.tables.snapshot();
         let has_terminal = |service: &str| {
             let document = tables.services.find(service);
-            document.is_some_and(|one| one.spec.has_terminal)
+            document.is_some_and(|service| service.spec.has_terminal)
         };
         let found = if kind == "services" {
-            tables.services.find(reference).map(|one| (Subject::Service(one.id.clone()), has_terminal(&one.id)))
+            tables
+                .services
+                .find(reference)
+                .map(|service| (Subject::Service(service.id.clone()), has_terminal(&service.id)))
         } else {
             let mut tasks = tables.tasks().iter().filter(|task| TaskName::parse(&task.name).id.starts_with(reference));
-            tasks.next().map(|one| (Subject::Task(one.name.clone()), has_terminal(&one.service_id)))
+            tasks.next().map(|task| (Subject::Task(task.name.clone()), has_terminal(&task.service_id)))
         };
         found.ok_or_else(|| refuse(404, format!("{} {reference} not found", kind.trim_end_matches('s'))))
     }

@@ -41,11 +41,11 @@ fn addresses(content: &Value, pool: Pool) -> Value {
     let (pool, asked) = (json!({ "Subnet": pool.to_string() }), list(path(content, "IPAM.Config")));
     let subnets = asked
         .iter()
-        .map(|one| text(field(one, "Subnet")))
-        .filter(|one| !one.is_empty() && *field(&pool, "Subnet") != *one);
+        .map(|config| text(field(config, "Subnet")))
+        .filter(|subnet| !subnet.is_empty() && *field(&pool, "Subnet") != *subnet);
     let unused: Vec<_> = subnets.chain((*field(content, "EnableIPv6") == true).then_some("IPv6")).collect();
     let options = (!unused.is_empty()).then(|| json!({ WITHOUT_EFFECT_OPTION: unused.join(", ") }));
-    let all: Vec<_> = std::iter::once(&pool).chain(asked.iter().filter(|one| **one != pool)).collect();
+    let all: Vec<_> = std::iter::once(&pool).chain(asked.iter().filter(|config| **config != pool)).collect();
     json!({ "Driver": "default", "Options": options, "Config": all })
 }
 
@@ -153,7 +153,7 @@ impl Api {
                 && filters.match_labels("label", &labels(&document.content))
         });
         if let Some(rows) = listed.as_array_mut() {
-            rows.extend(overlays.map(|one| network(one, self.pool)));
+            rows.extend(overlays.map(|overlay| network(overlay, self.pool)));
         }
         Ok(listed)
     }
@@ -202,11 +202,16 @@ impl Api {
         let tables = self.tables.snapshot();
         let me = tables.own().map(|own| own.id);
         let is_in = |membership: &Membership| tables.networks(membership).contains(network);
-        let attached = tables.attached().iter().filter(|one| Some(one.node) == me && is_in(&one.overlays.membership));
-        let attached = attached.map(|one| (one.id.clone(), one.name.clone(), format!("{}/24", one.address)));
+        let attached = tables
+            .attached()
+            .iter()
+            .filter(|container| Some(container.node) == me && is_in(&container.overlays.membership));
+        let attached = attached
+            .map(|container| (container.id.clone(), container.name.clone(), format!("{}/24", container.address)));
         let tasks = tables.tasks().iter().filter(|task| Some(task.node) == me && task.record.state == State::Running);
-        let tasks =
-            tasks.filter(|task| tables.services.find(&task.service_id).is_some_and(|one| is_in(&one.spec.membership)));
+        let tasks = tasks.filter(|task| {
+            tables.services.find(&task.service_id).is_some_and(|service| is_in(&service.spec.membership))
+        });
         let tasks = tasks.filter_map(|task| {
             Some((task.record.container.clone()?, task.name.clone(), task.addresses.first()?.to_string()))
         });
@@ -223,7 +228,7 @@ impl Api {
         let tables = self.tables.snapshot();
         let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
         let with = tables.nodes_with(&labels);
-        let others = tables.gateways().map(|one| one.node).filter(|node| !with.contains(node));
+        let others = tables.gateways().map(|gateway| gateway.node).filter(|node| !with.contains(node));
         others.filter(|node| !are_up || is_up(*node)).map(|node| tables.host_name(node)).collect()
     }
 
@@ -289,10 +294,13 @@ impl Api {
         // The longest grace period of those tasks.
         let grace = || {
             let listing = Listing::new(self.tables.snapshot());
-            let is_ending = |one: &&Arc<Document>| listing.recorded(one).any(|task| listing.is_ending(task));
-            let inside =
-                listing.tables.removed_services.iter().filter(|one| one.spec.membership.networks().any(&is_meant));
-            inside.filter(is_ending).map(|one| Duration::from_secs(one.spec.stop_grace_s)).max()
+            let is_ending = |document: &&Arc<Document>| listing.recorded(document).any(|task| listing.is_ending(task));
+            let inside = listing
+                .tables
+                .removed_services
+                .iter()
+                .filter(|service| service.spec.membership.networks().any(&is_meant));
+            inside.filter(is_ending).map(|service| Duration::from_secs(service.spec.stop_grace_s)).max()
         };
         let Some(limit) = grace() else { return };
         let ended = async {
@@ -308,15 +316,15 @@ impl Api {
     pub(crate) async fn remove_network(&self, reference: &str) -> Option<Reply> {
         let networks = self.overlays().await;
         let document = networks.find(reference).cloned()?;
-        let is_own = |one: &str| document.is_meant_by(one);
+        let is_own = |reference: &str| document.is_meant_by(reference);
         let what = format!("network {}", document.name);
-        if let Err(refusal) = self.check_unused(&what, |one| one.spec.membership.networks().any(is_own)) {
+        if let Err(refusal) = self.check_unused(&what, |service| service.spec.membership.networks().any(is_own)) {
             return Some(Err(refusal));
         }
         let user = {
             let tables = self.tables.snapshot();
-            let user = tables.attached().iter().find(|one| one.is_in(&[document.id.as_str()].into()));
-            user.map(|one| format!("{} on node {}", one.name, tables.host_name(one.node)))
+            let user = tables.attached().iter().find(|container| container.is_in(&[document.id.as_str()].into()));
+            user.map(|container| format!("{} on node {}", container.name, tables.host_name(container.node)))
         };
         if let Some(user) = user {
             return Some(Err(refuse(400, format!("{what} is in use by container {user}"))));
@@ -325,7 +333,7 @@ impl Api {
         let removed = async {
             let writer = self.writes.writer().await?;
             // A service may have been created in it meanwhile, or another network with its name.
-            self.check_unused(&what, |one| one.spec.membership.networks().any(is_own))?;
+            self.check_unused(&what, |service| service.spec.membership.networks().any(is_own))?;
             let tables = self.tables.snapshot();
             if tables.overlays.find(&document.id).is_some() {
                 tables.overlays.remove(&writer, &document.name).await?;

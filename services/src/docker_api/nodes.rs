@@ -129,10 +129,10 @@ fn node(member: &Member, leads: bool, engine: Option<&String>, generic: Option<&
         },
         "Description": {
             "Hostname": member.hostname,
-            "Platform": { "Architecture": platform.map(|one| &one.arch), "OS": platform.map(|one| &one.os) },
+            "Platform": { "Architecture": platform.map(|platform| &platform.arch), "OS": platform.map(|platform| &platform.os) },
             "Resources": {
-                "NanoCPUs": capacity.map_or(0, |one| u64::from(one.cpus) * 1_000_000_000),
-                "MemoryBytes": capacity.map_or(0, |one| one.memory_bytes),
+                "NanoCPUs": capacity.map_or(0, |capacity| u64::from(capacity.cpus) * 1_000_000_000),
+                "MemoryBytes": capacity.map_or(0, |capacity| capacity.memory_bytes),
             },
             "Engine": { "EngineVersion": engine, "Labels": member.daemon_labels, "Plugins": plugins },
         },
@@ -178,8 +178,8 @@ impl Api {
     /// The version of each node's Docker Engine.
     fn engine_versions(&self) -> BTreeMap<NodeId, String> {
         let tables = self.tables.snapshot();
-        let workers = tables.network.endpoints().filter(|one| one.task.as_deref() == Some(WORKER));
-        workers.filter_map(|one| Some((one.node, one.labels.get(ENGINE_LABEL)?.clone()))).collect()
+        let workers = tables.network.endpoints().filter(|endpoint| endpoint.task.as_deref() == Some(WORKER));
+        workers.filter_map(|endpoint| Some((endpoint.node, endpoint.labels.get(ENGINE_LABEL)?.clone()))).collect()
     }
 
     pub(super) async fn members(&self) -> Result<Vec<Member>, Refusal> {
@@ -334,7 +334,7 @@ impl Api {
         let (availability, role) = (availability(body)?, word::<Role>(body, "Role", "worker or manager")?);
         let has_other = || async {
             let members = self.members().await?;
-            Ok::<_, Refusal>(members.iter().any(|one| one.role == Some(Role::Manager) && one.id != member.id))
+            Ok::<_, Refusal>(members.iter().any(|other| other.role == Some(Role::Manager) && other.id != member.id))
         };
         if role == Some(Role::Worker) && member.role == Some(Role::Manager) && !has_other().await? {
             let message = "attempting to demote the last manager of the swarm";

@@ -33,8 +33,11 @@ fn parse_until(text: &str) -> Option<u64> {
 
 /// Whether a member may have containers in overlay networks. The endpoints of a node that is down may be unknown.
 fn may_have_containers(tables: &Tables, member: &Member) -> bool {
-    let mut tasks =
-        tables.network.endpoints().filter(|one| one.node == member.id).filter_map(|one| one.task.as_deref());
+    let mut tasks = tables
+        .network
+        .endpoints()
+        .filter(|endpoint| endpoint.node == member.id)
+        .filter_map(|endpoint| endpoint.task.as_deref());
     let has_engine = tasks.any(|task| task == WORKER || task.starts_with(VOLUMES_TASK_PREFIX));
     let has_stopped_agent = member.services_agent.is_none() && tables.subnet(member.id).is_some();
     member.status != Status::Left && (!member.status.is_up() || has_engine || has_stopped_agent)
@@ -55,9 +58,9 @@ impl Api {
         let needed = if has_attachable { self.networks_of_containers().await } else { None };
         let is_needed = |network: &Document<NetworkSpec>| {
             network.spec.is_attachable
-                && needed.as_ref().is_none_or(|needed| needed.iter().any(|one| network.is_meant_by(one)))
+                && needed.as_ref().is_none_or(|needed| needed.iter().any(|reference| network.is_meant_by(reference)))
         };
-        for network in overlays.all().filter(|one| one.created_ms <= until_ms && !is_needed(one)) {
+        for network in overlays.all().filter(|network| network.created_ms <= until_ms && !is_needed(network)) {
             let labels = labels(&network.content);
             let is_spared = filters.is_set("label!") && filters.match_labels("label!", &labels);
             // A network that is in use is refused.

@@ -31,12 +31,13 @@ fn warnings_about_others(tables: &Arc<Tables>, service: &Document) -> Vec<String
     };
     // The engine leads to it, in whatever networks it is.
     let name = &service.name;
-    let container = tables.attached().iter().find(|one| one.name.eq_ignore_ascii_case(name)).map(|one| {
-        let node = tables.host_name(one.node);
-        format!(
-            "the name {name} is that of a container on node {node}: until it ends, tasks there reach it by the name"
-        )
-    });
+    let container =
+        tables.attached().iter().find(|container| container.name.eq_ignore_ascii_case(name)).map(|container| {
+            let node = tables.host_name(container.node);
+            format!(
+                "the name {name} is that of a container on node {node}: until it ends, tasks there reach it by the name"
+            )
+        });
     let volumes = (!service.spec.mounts.is_empty()).then(|| Listing::new(Arc::clone(tables)).volume_warnings(service));
     shared_names(tables, service)
         .into_iter()
@@ -50,7 +51,7 @@ impl Api {
     /// The present state, for an answer.
     async fn shown_state(&self) -> Shown {
         let tables = self.tables.snapshot();
-        let uses_host = tables.services.all().any(|one| one.spec.membership.uses_host_network());
+        let uses_host = tables.services.all().any(|service| service.spec.membership.uses_host_network());
         Shown::new(tables, if uses_host { self.host_network().await } else { None })
     }
 
@@ -67,7 +68,7 @@ impl Api {
                 && filters.match_labels("label", &document.spec.labels)
         };
         let mut services: Vec<_> =
-            shown.listing.tables.services.all().filter(matches).map(|one| shown.service(one)).collect();
+            shown.listing.tables.services.all().filter(matches).map(|service| shown.service(service)).collect();
         if request.parameter("status").is_some() && !request.is_set("status") {
             for service in services.iter_mut().filter_map(Value::as_object_mut) {
                 service.remove("ServiceStatus");
@@ -91,8 +92,8 @@ impl Api {
     fn name_started_services(&self, spec: &Value, refusal: Refusal) -> Refusal {
         let Some(stack) = Membership::parse(spec).stack else { return refusal };
         let tables = self.tables.snapshot();
-        let started = tables.services.all().filter(|one| one.spec.membership.stack.as_ref() == Some(&stack));
-        let started: Vec<_> = started.map(|one| one.name.as_str()).collect();
+        let started = tables.services.all().filter(|service| service.spec.membership.stack.as_ref() == Some(&stack));
+        let started: Vec<_> = started.map(|service| service.name.as_str()).collect();
         if started.is_empty() {
             return refusal;
         }
@@ -154,8 +155,11 @@ impl Api {
         let services = services.map_err(|service| refuse(404, format!("service {service} not found")))?;
         let node_id = |node: &str| {
             let present = || tables.members.iter().filter(|member| member.status != Status::Left);
-            let named = present().find(|one| one.id.to_string() == node || one.hostname.as_deref() == Some(node));
-            named.or_else(|| present().find(|one| one.id.to_string().starts_with(node))).map(|one| one.id.to_string())
+            let named =
+                present().find(|member| member.id.to_string() == node || member.hostname.as_deref() == Some(node));
+            named
+                .or_else(|| present().find(|member| member.id.to_string().starts_with(node)))
+                .map(|member| member.id.to_string())
         };
         let nodes = filters.resolve("node", node_id);
         let nodes = nodes.map_err(|node| refuse(404, format!("node {node} not found")))?;
@@ -165,8 +169,8 @@ impl Api {
                 && filters.match_labels("label", &document.spec.labels)
                 && filters.match_start("runtime", "container")
         };
-        let all = tables.services.all().map(|one| (one, false));
-        let all = all.chain(tables.removed_services.iter().map(|one| (one, true)));
+        let all = tables.services.all().map(|service| (service, false));
+        let all = all.chain(tables.removed_services.iter().map(|service| (service, true)));
         let mut tasks = Vec::new();
         for (document, is_removed) in all.filter(|(document, _)| is_meant(document)) {
             let is_wanted = |status: &&TaskStatus<'_>| {
@@ -199,7 +203,8 @@ impl Api {
             let found = tables.services.all().filter(|_| reference.len() >= SHORT_ID_CHARS).find_map(without_record);
             return found.ok_or_else(|| refuse(404, format!("task {reference} not found")));
         };
-        let removed = tables.removed_services.iter().find(|one| one.id == task.service_id && listing.is_ending(task));
+        let removed =
+            tables.removed_services.iter().find(|service| service.id == task.service_id && listing.is_ending(task));
         let document = removed.cloned().map_or_else(|| self.writes.service(&task.service_id), Ok)?;
         Ok(shown.task(&listing.task(task, &document), &document))
     }

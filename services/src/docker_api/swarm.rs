@@ -73,7 +73,11 @@ fn fixed_field(spec: &Value, before: &Value) -> Option<String> {
 impl Api {
     /// The content and the index of a document about the cluster.
     fn cluster_document(&self, name: &str) -> (Value, u64) {
-        self.tables.snapshot().cluster.find(name).map_or((Value::Null, 0), |one| (one.content.clone(), one.index))
+        self.tables
+            .snapshot()
+            .cluster
+            .find(name)
+            .map_or((Value::Null, 0), |document| (document.content.clone(), document.index))
     }
 
     /// Stores the labels of the cluster, the number by which clients ask for a new CA, and the settings. `spec`: that of the request.
@@ -100,8 +104,8 @@ impl Api {
     ) -> Result<(), Refusal> {
         let documents = self.tables.snapshot().cluster.clone();
         let known = documents.find(name);
-        if content != known.map_or(empty, |one| &one.content) {
-            let (id, index) = known.map_or((new_id()?, 0), |one| (one.id.clone(), one.index));
+        if content != known.map_or(empty, |document| &document.content) {
+            let (id, index) = known.map_or((new_id()?, 0), |document| (document.id.clone(), document.index));
             documents.write(writer, (name, &id), (content, index), Change::new(now_unix_ms())).await?;
         }
         Ok(())
@@ -195,7 +199,8 @@ impl Api {
         if role == Role::Worker {
             return Ok(self.client.force_cluster(&ForceClusterRequest::default()).await.map(drop)?);
         }
-        for other in self.members().await?.iter().filter(|one| one.role == Some(Role::Manager) && !one.is_self) {
+        for other in self.members().await?.iter().filter(|member| member.role == Some(Role::Manager) && !member.is_self)
+        {
             let demotion = UpdateRequest { role: Some(Role::Worker), ..UpdateRequest::default() };
             self.client.update_member(&other.id.to_string(), &demotion, None).await?;
         }

@@ -258,7 +258,7 @@ async fn config_that_an_earlier_version_has_not_checked_hides_no_other() {
     documents.write(&agent.api.writes.writer().await.unwrap(), ("bad", "b1"), (&content, 0), change).await.unwrap();
     let listed = agent.get("/configs").await;
     let data: Vec<_> =
-        listed.as_array().unwrap().iter().map(|one| (&one["Spec"]["Name"], &one["Spec"]["Data"])).collect();
+        listed.as_array().unwrap().iter().map(|file| (&file["Spec"]["Name"], &file["Spec"]["Data"])).collect();
     assert_eq!(data, [(&json!("bad"), &Value::Null), (&json!("good"), &json!("eA=="))]);
 }
 

@@ -42,16 +42,20 @@ pub(crate) struct Activation(Option<((u64, i64, i64), Listener)>);
 
 /// Where a process of a program has one of these sockets.
 fn descriptor(program: &str, sockets: &[PathBuf]) -> Option<Descriptor> {
-    let mut links = process::all(program).filter_map(|one| fs::read_dir(one.join("fd")).ok()).flatten().flatten();
-    links.find_map(|link| Some((link.path(), fs::read_link(link.path()).ok().filter(|one| sockets.contains(one))?)))
+    let mut links =
+        process::all(program).filter_map(|process| fs::read_dir(process.join("fd")).ok()).flatten().flatten();
+    links.find_map(|link| {
+        Some((link.path(), fs::read_link(link.path()).ok().filter(|target| sockets.contains(target))?))
+    })
 }
 
 fn listener(socket: &Path) -> Listener {
     let table = fs::read("/proc/net/unix").unwrap_or_default();
     let (table, real) = (String::from_utf8_lossy(&table), fs::canonicalize(socket).unwrap_or_default());
     // `/var/run` is a link. Other folders may be on a file server that hangs.
-    let is_same =
-        |path: &Path| path.file_name() == real.file_name() && fs::canonicalize(path).is_ok_and(|one| one == real);
+    let is_same = |path: &Path| {
+        path.file_name() == real.file_name() && fs::canonicalize(path).is_ok_and(|resolved| resolved == real)
+    };
     let sockets = unix_sockets::listening(&table).filter(|(_, path)| is_same(Path::new(path)));
     let sockets: Vec<_> = sockets.map(|(number, _)| PathBuf::from(format!("socket:[{number}]"))).collect();
     if sockets.is_empty() {

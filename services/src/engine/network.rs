@@ -45,7 +45,9 @@ pub(crate) struct Network {
 impl Network {
     /// The ids of the containers that have addresses, with these.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (&String, IpAddr)> {
-        self.containers.iter().filter_map(|(id, one)| Some((id, one.address.split('/').next()?.parse().ok()?)))
+        self.containers
+            .iter()
+            .filter_map(|(id, container)| Some((id, container.address.split('/').next()?.parse().ok()?)))
     }
 }
 

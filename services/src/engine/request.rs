@@ -53,7 +53,11 @@ impl NewContainer<'_> {
             }
         };
         if let Some(all) = field_mut(&mut request, "Env").filter(|_| !self.variables.is_empty()) {
-            *all = list(all).iter().cloned().chain(self.variables.iter().map(|one| one.as_str().into())).collect();
+            *all = list(all)
+                .iter()
+                .cloned()
+                .chain(self.variables.iter().map(|variable| variable.as_str().into()))
+                .collect();
         }
         let Some(mounts) = path_mut(&mut request, "HostConfig.Mounts") else { return request };
         match agent_socket {

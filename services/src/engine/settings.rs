@@ -81,7 +81,9 @@ mod tests {
                 ("--dns-opt", "dns-opts", &expected.options),
             ] {
                 match ["=", "\0"].get(random(3) as usize) {
-                    Some(between) => line.extend(all.iter().map(|one| format!("{option}{between}{one}\0--debug\0"))),
+                    Some(between) => {
+                        line.extend(all.iter().map(|value| format!("{option}{between}{value}\0--debug\0")))
+                    }
                     None => file[key] = json!(all),
                 }
             }

@@ -109,9 +109,10 @@ fn mounts() -> Mounts {
 }
 
 fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Result<Inventory> {
-    let (mounts, named) = (mounts(), described.iter().filter(|one| !is_anonymous(&one.name)));
-    let volumes: BTreeMap<_, _> =
-        named.map(|one| (one.name.clone(), one.look(&mounts, questions.changes.contains(&one.name)))).collect();
+    let (mounts, named) = (mounts(), described.iter().filter(|volume| !is_anonymous(&volume.name)));
+    let volumes: BTreeMap<_, _> = named
+        .map(|volume| (volume.name.clone(), volume.look(&mounts, questions.changes.contains(&volume.name))))
+        .collect();
     let mark = mark(folder)?;
     let mut unlisted = BTreeSet::new();
     if mark != 0 {
@@ -200,12 +201,17 @@ impl Docker {
 
     pub(crate) async fn mounters(&self, volume: &str) -> Result<Vec<Mounter>> {
         let filters = escape(&json!({ "volume": [volume] }).to_string());
-        let mounter = |one: &Value| Mounter {
-            name: list(field(one, "Names")).first().map(text).unwrap_or_default().trim_start_matches('/').to_owned(),
-            may_write: list(field(one, "Mounts"))
+        let mounter = |container: &Value| Mounter {
+            name: list(field(container, "Names"))
+                .first()
+                .map(text)
+                .unwrap_or_default()
+                .trim_start_matches('/')
+                .to_owned(),
+            may_write: list(field(container, "Mounts"))
                 .iter()
                 .any(|mount| text(field(mount, "Name")) == volume && *field(mount, "RW") != false),
-            is_task: field(one, "Labels").get(TASK_LABEL).is_some(),
+            is_task: field(container, "Labels").get(TASK_LABEL).is_some(),
         };
         Ok(list(&self.get(&format!("/containers/json?filters={filters}")).await?).iter().map(mounter).collect())
     }
@@ -253,7 +259,10 @@ mod tests {
         create(dir.path(), "late", None);
         let questions = Questions { changes: ["full", "device"].map(str::to_owned).into(), ..Questions::default() };
         let found = survey(dir.path(), &volumes, &questions).unwrap();
-        let facts = volumes.each_ref().map(|one| found.volumes[&one.name]).map(|one| (one.is_empty, one.changed));
+        let facts = volumes
+            .each_ref()
+            .map(|volume| found.volumes[&volume.name])
+            .map(|listed| (listed.is_empty, listed.changed));
         let rows = fs::metadata(volumes[1].mountpoint.join("base/1/rows")).unwrap();
         let written = u64::try_from(rows.ctime() * 1_000 + rows.ctime_nsec() / 1_000_000).ok();
         assert_eq!(facts, [(true, None), (false, written), (false, None), (false, None)]);

@@ -103,7 +103,7 @@ mod tests {
         drop(first);
         let others: Vec<_> = (4..=254).map(|_| choose().unwrap()).collect();
         let expected = (4..=254).map(|number| IpAddr::from([10, 210, 1, number]));
-        assert!(others.iter().map(|one| one.address).eq(expected));
+        assert!(others.iter().map(|held| held.address).eq(expected));
         let again = choose().unwrap();
         assert_eq!(again.address, IpAddr::from([10, 210, 1, 2]));
         assert_eq!(choose().unwrap_err().to_string(), "the subnet 10.210.1.0/24 of this node is full");

@@ -54,7 +54,12 @@ pub(crate) struct Headers(Vec<(String, String)>);
 
 impl Headers {
     fn new(parsed: &[httparse::Header<'_>]) -> Self {
-        Self(parsed.iter().map(|one| (one.name.to_owned(), String::from_utf8_lossy(one.value).into_owned())).collect())
+        Self(
+            parsed
+                .iter()
+                .map(|header| (header.name.to_owned(), String::from_utf8_lossy(header.value).into_owned()))
+                .collect(),
+        )
     }
 
     /// The first value with this name, in any case.

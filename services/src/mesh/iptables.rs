@@ -113,7 +113,7 @@ fn changes(saved: &str, subnet: Subnet, config: &NetworkConfig) -> (Vec<Rule>, V
     // Docker appends its rule, but an upgrade may put it first.
     let raw = || present.iter().filter(|rule| rule.table == "raw");
     let drop = |rule: &Rule| rule.text.ends_with(&format!("! -i {BRIDGE} -j DROP"));
-    let is_late = |rule: &Rule| raw().take_while(|one| *one != rule).any(drop) && rule.table == "raw";
+    let is_late = |rule: &Rule| raw().take_while(|earlier| *earlier != rule).any(drop) && rule.table == "raw";
     // gossipd 0.3.0 has rules for its name server in `INPUT`.
     let known = |rule: &&Rule| rule.is_own() && (rule.table == "raw" || rule.text.contains("--dport 53 "));
     let surplus: Vec<_> =

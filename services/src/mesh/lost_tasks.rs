@@ -45,7 +45,7 @@ impl LostTasks {
         let lost: BTreeSet<_> = after.lost.iter().map(SocketAddr::ip).collect();
         let has_node = |address: &IpAddr| {
             after.nodes.contains(address)
-                || only_v4(*address).is_some_and(|v4| after.subnets().any(|one| one.contains(v4)))
+                || only_v4(*address).is_some_and(|v4| after.subnets().any(|subnet| subnet.contains(v4)))
         };
         // A task that is no longer lost is back, unless its node was removed.
         self.0.retain(|address, _| lost.contains(address) || !has_node(address));

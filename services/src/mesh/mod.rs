@@ -312,7 +312,7 @@ impl Agent {
             table: &tables.network,
             members: &tables.members,
             machines: &self.silent_nodes.machines(),
-            services: &tables.virtual_services().map(|(address, one)| (address, one.id.clone())).collect(),
+            services: &tables.virtual_services().map(|(address, service)| (address, service.id.clone())).collect(),
             workers: &tables.agents(),
             lost_ports: &tables.lost_ports().into_iter().map(|lost| (lost.loser.id.as_str(), lost.port)).collect(),
         };

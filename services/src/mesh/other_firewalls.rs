@@ -28,7 +28,7 @@ const COUNTING: Duration = Duration::from_secs(5);
 
 /// What a list of nftables has of one kind.
 fn objects<'a>(listed: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
-    listed.get("nftables").and_then(Value::as_array).into_iter().flatten().filter_map(move |one| one.get(kind))
+    listed.get("nftables").and_then(Value::as_array).into_iter().flatten().filter_map(move |object| object.get(kind))
 }
 
 fn list(what: &str) -> Value {

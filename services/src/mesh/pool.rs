@@ -44,8 +44,8 @@ impl Overlaps {
 /// A running node whose subnet is outside of this node's pool. There is no tunnel to that node.
 pub(super) fn of_other_pool(pool: Pool, tables: &Tables) -> Option<Problem> {
     let is_outside = |address: &Ipv4Addr| pool.subnet_of(*address).is_none();
-    let others = tables.members.iter().filter(|one| one.status.is_up() && !one.is_self);
-    let mut subnets = others.filter_map(|one| Some((one.id, tables.subnet(one.id)?)));
+    let others = tables.members.iter().filter(|member| member.status.is_up() && !member.is_self);
+    let mut subnets = others.filter_map(|member| Some((member.id, tables.subnet(member.id)?)));
     let (node, subnet) = subnets.find(|(_, subnet)| is_outside(&subnet.gateway()))?;
     Some(Problem::new(
         Kind::Mesh,

@@ -78,12 +78,16 @@ pub(super) struct Probes {
 
 /// The bridges of the nodes whose tunnels have to work: gossip reaches these nodes, and they have an agent or tasks.
 fn targets(config: &NetworkConfig, tables: &Tables) -> BTreeMap<NodeId, Ipv4Addr> {
-    let enabled = tables.network.endpoints().filter(|one| one.state == EndpointState::Enabled);
-    let in_use: BTreeSet<_> = enabled.map(|one| one.node).chain(tables.agents()).collect();
-    let answers = |one: &&Member| {
-        one.services_agent.is_some() && one.status == Status::Ready && !one.is_unreached() && in_use.contains(&one.id)
+    let enabled = tables.network.endpoints().filter(|endpoint| endpoint.state == EndpointState::Enabled);
+    let in_use: BTreeSet<_> = enabled.map(|endpoint| endpoint.node).chain(tables.agents()).collect();
+    let answers = |member: &&Member| {
+        member.services_agent.is_some()
+            && member.status == Status::Ready
+            && !member.is_unreached()
+            && in_use.contains(&member.id)
     };
-    let subnets = tables.members.iter().filter(answers).filter_map(|one| Some((one.id, tables.subnet(one.id)?)));
+    let subnets =
+        tables.members.iter().filter(answers).filter_map(|member| Some((member.id, tables.subnet(member.id)?)));
     let with_tunnel = subnets.filter(|(_, subnet)| config.remotes.contains_key(subnet));
     with_tunnel.map(|(node, subnet)| (node, subnet.gateway())).collect()
 }

@@ -21,7 +21,7 @@ pub(super) struct Ruleset {
 /// The numbers that the kernel has given to present tables, by family and name.
 fn numbers() -> Option<BTreeMap<String, u64>> {
     let listed: Value = serde_json::from_str(&run_line("nft -j list tables").ok()?).ok()?;
-    let tables = listed.get("nftables")?.as_array()?.iter().filter_map(|one| one.get("table"));
+    let tables = listed.get("nftables")?.as_array()?.iter().filter_map(|object| object.get("table"));
     let number = |table| {
         Some((format!("{} {}", field(table, "family")?, field(table, "name")?), table.get("handle")?.as_u64()?))
     };

@@ -43,7 +43,7 @@ impl SecureLink {
     pub(super) fn update(&mut self, tables: &SharedTables) {
         let is_wanted = || {
             let tables = tables.snapshot();
-            let of_services = tables.services.all().flat_map(|one| one.spec.membership.networks());
+            let of_services = tables.services.all().flat_map(|service| service.spec.membership.networks());
             tables.are_encrypted(tables.overlays.all().map(|network| network.id.as_str()).chain(of_services))
         };
         if self.is_possible && (self.exists() || is_wanted()) {

@@ -41,7 +41,7 @@ pub(super) fn separate(
         .services
         .all()
         .chain(&tables.removed_services)
-        .map(|one| (one.id.as_str(), (networks(&one.spec.membership), tables.is_separated(one))))
+        .map(|service| (service.id.as_str(), (networks(&service.spec.membership), tables.is_separated(service))))
         .collect();
     let mut all = BTreeMap::new();
     // The address of a task that has taken its place counts.
@@ -187,7 +187,7 @@ mod tests {
 
     fn group(networks: &[&str], is_separated: bool, is_internal: bool) -> Group {
         Group {
-            networks: networks.iter().map(|one| (*one).to_owned()).collect(),
+            networks: networks.iter().map(|network| (*network).to_owned()).collect(),
             is_separated,
             is_internal,
             is_encrypted: false,

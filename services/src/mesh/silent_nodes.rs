@@ -30,8 +30,8 @@ impl SilentNodes {
     /// is declared down.
     pub(super) async fn ask(&mut self, members: &MemberTable) {
         let now = Instant::now();
-        let silent = members.iter().filter(|one| matches!(one.status, Status::Suspect | Status::Down));
-        let silent: BTreeMap<_, _> = silent.map(|one| (one.id, one.address)).collect();
+        let silent = members.iter().filter(|member| matches!(member.status, Status::Suspect | Status::Down));
+        let silent: BTreeMap<_, _> = silent.map(|member| (member.id, member.address)).collect();
         self.restarting.retain(|node, _| silent.contains_key(node));
         let mut probes = JoinSet::new();
         for (node, address) in silent.iter().filter(|(node, _)| !self.silent.contains(*node)) {

@@ -57,7 +57,7 @@ impl Table {
 
     /// Adds a set of this type.
     pub(super) fn set(&mut self, name: &str, kind: &'static str, all: impl IntoIterator<Item = impl Display>) {
-        let elements = all.into_iter().map(|one| (one.to_string(), None)).collect();
+        let elements = all.into_iter().map(|element| (element.to_string(), None)).collect();
         self.sets.insert(name.to_owned(), Set { kind, elements });
     }
 

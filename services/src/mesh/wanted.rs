@@ -47,7 +47,7 @@ struct Candidate<'a> {
 
 /// The tasks behind a published port on the node `me`, from those that take traffic.
 fn backends(candidates: &[Candidate<'_>], me: NodeId, nearness: &Nearness) -> Backends {
-    let is_any_set = |label| candidates.iter().any(|one| is_set(one.endpoint, label));
+    let is_any_set = |label| candidates.iter().any(|candidate| is_set(candidate.endpoint, label));
     let local = [(PREFER_LABEL.to_owned(), Preference::Node.word().to_owned())].into();
     let prefers_local = is_any_set(LOCAL_LABEL);
     let settings = candidates
@@ -55,7 +55,7 @@ fn backends(candidates: &[Candidate<'_>], me: NodeId, nearness: &Nearness) -> Ba
         .map(|Candidate { endpoint, .. }| (endpoint.node, if prefers_local { &local } else { &endpoint.labels }));
     let priorities = nearness.priorities(settings);
     // No address is in an invalid value, which gossipd 0.2.0 does not refuse.
-    let subnets = candidates.iter().filter_map(|one| one.endpoint.labels.get(PUBLISH_ADDRESS_LABEL));
+    let subnets = candidates.iter().filter_map(|candidate| candidate.endpoint.labels.get(PUBLISH_ADDRESS_LABEL));
     let subnets = subnets.map(|value| publish_subnets(value).unwrap_or_default()).collect();
     let mut backends = Backends { is_sticky: is_any_set(STICKY_LABEL), subnets, ..Backends::default() };
     for (Candidate { endpoint, sockets }, priority) in candidates.iter().zip(priorities) {
@@ -112,18 +112,21 @@ pub(crate) struct Inputs<'a> {
 impl Inputs<'_> {
     /// The network for overlay subnets, if this node is attached.
     pub(crate) fn ingress(&self) -> Option<NetworkId> {
-        self.table.attachments().find(|one| one.name == NETWORK && one.node == self.me).map(|one| one.network)
+        self.table
+            .attachments()
+            .find(|attachment| attachment.name == NETWORK && attachment.node == self.me)
+            .map(|attachment| attachment.network)
     }
 
     /// The endpoints that claim subnets.
     fn gateways(&self) -> impl Iterator<Item = &Endpoint> {
         let ingress = self.ingress();
-        self.table.endpoints().filter(move |one| Some(one.network) == ingress && is_gateway(one))
+        self.table.endpoints().filter(move |endpoint| Some(endpoint.network) == ingress && is_gateway(endpoint))
     }
 
     /// The endpoint that claims the subnet of a node.
     pub(crate) fn gateway(&self, node: NodeId) -> Option<&Endpoint> {
-        self.gateways().find(|one| one.node == node)
+        self.gateways().find(|gateway| gateway.node == node)
     }
 
     /// The public key of a node's WireGuard device.
@@ -133,9 +136,10 @@ impl Inputs<'_> {
 
     /// All IPv4 addresses of all nodes, as far as they tell them.
     fn hosts(&self) -> BTreeSet<Ipv4Addr> {
-        let told = self.gateways().filter_map(|one| one.labels.get(ADDRESSES_LABEL)).flat_map(|all| all.split(','));
-        let known = self.table.attachments().map(|one| one.data_path_addr);
-        let known = known.chain(self.members.iter().map(|one| one.address.ip())).filter_map(only_v4);
+        let told =
+            self.gateways().filter_map(|gateway| gateway.labels.get(ADDRESSES_LABEL)).flat_map(|all| all.split(','));
+        let known = self.table.attachments().map(|attachment| attachment.data_path_addr);
+        let known = known.chain(self.members.iter().map(|member| member.address.ip())).filter_map(only_v4);
         told.filter_map(|address| address.parse().ok()).chain(known).collect()
     }
 
@@ -162,7 +166,7 @@ impl Inputs<'_> {
 
     /// The addresses of an endpoint that this machine can reach.
     fn reachable(&self, endpoint: &Endpoint, subnets: &BTreeMap<NodeId, Subnet>) -> Vec<IpAddr> {
-        let host = self.table.attachment(endpoint.network, endpoint.node).map(|one| one.data_path_addr);
+        let host = self.table.attachment(endpoint.network, endpoint.node).map(|attachment| attachment.data_path_addr);
         let subnet = subnets.get(&endpoint.node);
         let is_reachable = |addr: &IpAddr| {
             let IpAddr::V4(v4) = addr else { return false };
@@ -192,7 +196,7 @@ impl Inputs<'_> {
     fn add_services(&self, config: &mut NetworkConfig, subnets: &BTreeMap<NodeId, Subnet>, nearness: &Nearness) {
         let mut tasks = BTreeMap::<&str, Tiers<'_>>::new();
         let known: BTreeSet<_> = self.services.values().map(String::as_str).collect();
-        for endpoint in self.table.endpoints().filter(|one| one.state == EndpointState::Enabled) {
+        for endpoint in self.table.endpoints().filter(|endpoint| endpoint.state == EndpointState::Enabled) {
             let id = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
             let Some(id) = id.filter(|id| known.contains(id)) else { continue };
             let addresses = self.reachable(endpoint, subnets);
@@ -219,11 +223,15 @@ impl Inputs<'_> {
     /// Adds the tasks behind each published port.
     fn add_tasks(&self, config: &mut NetworkConfig, subnets: &BTreeMap<NodeId, Subnet>, nearness: &Nearness) {
         let mut published: BTreeMap<PublishedPort, Tiers<'_>> = BTreeMap::new();
-        let enabled = self.table.endpoints().filter(|one| one.state == EndpointState::Enabled && !one.ports.is_empty());
+        let enabled = self
+            .table
+            .endpoints()
+            .filter(|endpoint| endpoint.state == EndpointState::Enabled && !endpoint.ports.is_empty());
         for endpoint in enabled {
             let is_local = endpoint.node == self.me;
             let service = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
-            let host = self.table.attachment(endpoint.network, endpoint.node).map(|one| one.data_path_addr);
+            let host =
+                self.table.attachment(endpoint.network, endpoint.node).map(|attachment| attachment.data_path_addr);
             let addresses = self.reachable(endpoint, subnets);
             let (tier, is_lost) = (self.traffic(endpoint), self.is_lost(endpoint.node));
             for port in endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress || is_local) {
@@ -262,10 +270,13 @@ impl Inputs<'_> {
 
     /// Whether the process that listens on a published port is a task itself, enabled or not, in the network `host`.
     fn is_own_process(&self, (protocol, port): PublishedPort) -> bool {
-        let mut own = self.table.endpoints().filter(|one| one.node == self.me);
+        let mut own = self.table.endpoints().filter(|endpoint| endpoint.node == self.me);
         own.any(|endpoint| {
-            let host = self.table.attachment(endpoint.network, self.me).map(|one| one.data_path_addr);
-            endpoint.ports.iter().any(|one| (one.protocol, one.published, one.target) == (protocol, port, port))
+            let host = self.table.attachment(endpoint.network, self.me).map(|attachment| attachment.data_path_addr);
+            endpoint
+                .ports
+                .iter()
+                .any(|offered| (offered.protocol, offered.published, offered.target) == (protocol, port, port))
                 && self.table.addresses(endpoint).any(|addr| Some(addr) == host)
         })
     }
@@ -296,7 +307,7 @@ impl Inputs<'_> {
 
     /// The other ends of this node's tunnels.
     pub(crate) fn remotes(&self, subnets: &BTreeMap<NodeId, Subnet>) -> BTreeMap<Subnet, Remote> {
-        let keeps_clients = |node| self.members.get(node).is_some_and(|one| one.services_agent.is_some());
+        let keeps_clients = |node| self.members.get(node).is_some_and(|member| member.services_agent.is_some());
         let inner_key = |node| self.gateway(node)?.labels.get(INNER_KEY_LABEL).filter(|key| wireguard::is_key(key));
         let remote = |(node, Place { subnet, address })| {
             let keeps_clients = keeps_clients(node);
@@ -312,7 +323,8 @@ impl Inputs<'_> {
             settings;
         let subnets = self.subnets();
         let (own, others) = self.places(&subnets);
-        let can_encrypt = |node| self.gateway(node).is_some_and(|one| one.labels.contains_key(CAN_ENCRYPT_LABEL));
+        let can_encrypt =
+            |node| self.gateway(node).is_some_and(|gateway| gateway.labels.contains_key(CAN_ENCRYPT_LABEL));
         let runs = |node| self.observed(node).traffic() != Traffic::None;
         let securable = others.iter().filter(|(node, _)| self.has_secure_link && runs(**node) && can_encrypt(**node));
         let mut config = NetworkConfig {
@@ -330,7 +342,7 @@ impl Inputs<'_> {
             remotes: self.remotes(&subnets),
             mismatched: others.keys().copied().filter(|node| !self.is_matched(*node)).collect(),
             hosts: self.hosts(),
-            nodes: self.table.attachments().map(|one| one.data_path_addr).collect(),
+            nodes: self.table.attachments().map(|attachment| attachment.data_path_addr).collect(),
             ..NetworkConfig::default()
         };
         let nearness = nearness(self.members.iter());
@@ -494,7 +506,7 @@ mod tests {
         cluster.statuses[2] = "down";
         assert_eq!(tasks(&cluster), ["10.210.1.2:0"]);
         assert_eq!(cluster.config().lost, ["10.210.3.2:0".parse().unwrap()].into());
-        cluster.endpoints.retain(|one| one.node != id(1) || one.task.as_deref() == Some(GATEWAY));
+        cluster.endpoints.retain(|endpoint| endpoint.node != id(1) || endpoint.task.as_deref() == Some(GATEWAY));
         assert_eq!(tasks(&cluster), ["10.210.2.2:0"], "better than none");
     }
 
@@ -541,7 +553,8 @@ mod tests {
     fn subnet_that_two_nodes_claim_belongs_to_the_owner_of_the_address() {
         let mut cluster = Cluster::new();
         let claim = endpoint(3, "gateway", "10.210.2.1/24", json!([]));
-        let owners = [&cluster.endpoints[1], &claim].map(|one| EndpointRef { node: one.node, id: one.id });
+        let owners =
+            [&cluster.endpoints[1], &claim].map(|endpoint| EndpointRef { node: endpoint.node, id: endpoint.id });
         let address = [10, 210, 2, 1].into();
         cluster.conflicts =
             vec![Conflict { network: claim.network, address, endpoints: owners.into(), services: Vec::new() }];

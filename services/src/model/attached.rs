@@ -108,7 +108,7 @@ impl Attached {
 
     /// Whether it is found by this name in one of these networks. An alias counts in its own one only.
     pub(crate) fn has_name(&self, name: &str, networks: &BTreeSet<&str>) -> bool {
-        let is_own = |one: &str| one.eq_ignore_ascii_case(name);
+        let is_own = |candidate: &str| candidate.eq_ignore_ascii_case(name);
         let is_alias = |(network, alias)| networks.contains(network) && is_own(alias);
         let has_fixed_name = is_own(&self.name) || is_own(&self.hostname) || is_own(self.short_id());
         self.overlays.membership.aliases().any(is_alias) || has_fixed_name && self.is_in(networks)

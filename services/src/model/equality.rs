@@ -46,7 +46,7 @@ fn normal(value: &Value, shape: &Shape, name: &str, sorting: Sorting) -> Value {
             match sorting {
                 Sorting::Kept => {}
                 Sorting::Sorted => values.sort_by_key(Value::to_string),
-                Sorting::ByName => values.sort_by(|one, other| variable(one).cmp(variable(other))),
+                Sorting::ByName => values.sort_by(|left, right| variable(left).cmp(variable(right))),
             }
             values.into()
         }
@@ -68,7 +68,7 @@ fn tasks(spec: &Value, network_id: &dyn Fn(&str) -> Option<String>) -> Value {
     let template = field(spec, "TaskTemplate");
     let present = list(field(template, "Networks"));
     let mut networks = if present.is_empty() { list(field(spec, "Networks")) } else { present }.to_vec();
-    for target in networks.iter_mut().filter_map(|one| field_mut(one, "Target")) {
+    for target in networks.iter_mut().filter_map(|network| field_mut(network, "Target")) {
         if let Some(id) = network_id(text(target)) {
             *target = id.into();
         }

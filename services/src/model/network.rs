@@ -88,9 +88,9 @@ impl Spec for Membership {
     fn parse(content: &Value) -> Self {
         // Older clients have the networks in another place.
         let networks = list(path(content, "TaskTemplate.Networks")).iter().chain(list(field(content, "Networks")));
-        let network = |one| {
-            let aliases = list(field(one, "Aliases")).iter().map(|alias| text(alias).to_owned());
-            (text(field(one, "Target")).to_owned(), aliases.collect())
+        let network = |network| {
+            let aliases = list(field(network, "Aliases")).iter().map(|alias| text(alias).to_owned());
+            (text(field(network, "Target")).to_owned(), aliases.collect())
         };
         let servers = list(path(content, "TaskTemplate.ContainerSpec.DNSConfig.Nameservers")).iter();
         let stack = field(content, "Labels").get("com.docker.stack.namespace");
@@ -98,7 +98,7 @@ impl Spec for Membership {
             service: field(content, "Name").as_str().map(str::to_owned),
             stack: stack.and_then(Value::as_str).map(str::to_owned),
             networks: networks.map(network).collect(),
-            name_servers: servers.filter_map(|one| text(one).parse().ok()).collect(),
+            name_servers: servers.filter_map(|server| text(server).parse().ok()).collect(),
         }
     }
 }

@@ -39,7 +39,7 @@ impl<'a> Constraint<'a> {
             (None, Some((key, value))) => (key, true, value),
             (None, None) => return Err(format!("constraint {text:?}: expected KEY==VALUE or KEY!=VALUE")),
         };
-        let is_name = !key.is_empty() && key.bytes().all(|one| one.is_ascii_alphanumeric() || b"-_.".contains(&one));
+        let is_name = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         if !is_name && !is_label(key) {
             return Err(format!("constraint {text:?}: {key:?} is not one of {}, node.labels.NAME", KEYS.join(", ")));
         }
@@ -121,17 +121,19 @@ impl Placement {
     pub(super) fn parse(placement: &Value) -> Self {
         let all = |name| list(field(placement, name)).iter();
         // Docker and Rust have different words for architectures.
-        let platform = |one| {
-            let architecture = match text(field(one, "Architecture")) {
+        let platform = |platform| {
+            let architecture = match text(field(platform, "Architecture")) {
                 "amd64" => "x86_64",
                 "arm64" => "aarch64",
                 other => other,
             };
-            (text(field(one, "OS")).to_owned(), architecture.to_owned())
+            (text(field(platform, "OS")).to_owned(), architecture.to_owned())
         };
         Self {
-            constraints: all("Constraints").map(|one| text(one).to_owned()).collect(),
-            preferences: all("Preferences").map(|one| text(path(one, "Spread.SpreadDescriptor")).to_owned()).collect(),
+            constraints: all("Constraints").map(|constraint| text(constraint).to_owned()).collect(),
+            preferences: all("Preferences")
+                .map(|preference| text(path(preference, "Spread.SpreadDescriptor")).to_owned())
+                .collect(),
             platforms: all("Platforms").map(platform).collect(),
             per_node_max: count(field(placement, "MaxReplicas")).filter(|max| *max > 0),
         }
@@ -156,11 +158,12 @@ impl Placement {
     /// The constraints that no member meets; or all of them, if no member meets all.
     pub(crate) fn unmet_constraints(&self, rules: Rules, members: &[&Member]) -> Vec<&str> {
         let parsed: Vec<_> = self.constraints().collect();
-        if members.iter().any(|member| parsed.iter().all(|(_, one)| one.is_met(member, rules))) {
+        if members.iter().any(|member| parsed.iter().all(|(_, constraint)| constraint.is_met(member, rules))) {
             return Vec::new();
         }
-        let is_unmet = |one: &Constraint<'_>| !members.iter().any(|member| one.is_met(member, rules));
-        let unmet: Vec<_> = parsed.iter().filter(|(_, one)| is_unmet(one)).map(|(text, _)| *text).collect();
+        let is_unmet = |constraint: &Constraint<'_>| !members.iter().any(|member| constraint.is_met(member, rules));
+        let unmet: Vec<_> =
+            parsed.iter().filter(|(_, constraint)| is_unmet(constraint)).map(|(text, _)| *text).collect();
         if unmet.is_empty() { parsed.into_iter().map(|(text, _)| text).collect() } else { unmet }
     }
 
@@ -170,7 +173,7 @@ impl Placement {
         let has_platform = member.platform.as_ref().filter(|_| !self.platforms.is_empty()).is_none_or(|own| {
             self.platforms.iter().any(|(system, architecture)| fits(system, &own.os) && fits(architecture, &own.arch))
         });
-        has_platform && self.constraints().all(|(_, one)| one.is_met(member, rules))
+        has_platform && self.constraints().all(|(_, constraint)| constraint.is_met(member, rules))
     }
 
     /// Where the preferences put each node. Nodes without a label are one group. Empty: there are no preferences.
@@ -200,9 +203,9 @@ pub(crate) fn awaits_rights(member: &Member) -> bool {
 
 /// What the machine of a member has. A node that has not told it yet gets no reservations.
 pub(crate) fn capacity(member: &Member) -> Resources {
-    let of = |one: &Capacity| Resources {
-        nano_cpus: u64::from(one.cpus) * NANO,
-        memory_bytes: one.memory_bytes,
+    let of = |capacity: &Capacity| Resources {
+        nano_cpus: u64::from(capacity.cpus) * NANO,
+        memory_bytes: capacity.memory_bytes,
         ..Resources::default()
     };
     member.capacity.as_ref().map(of).unwrap_or_default()

@@ -244,7 +244,7 @@ pub(crate) fn outdated<'a>(
         let is_kept = |(n, (age, _, has_room, _)): &(usize, (usize, Reverse<u64>, bool, &str))| {
             exists(service) && (*age == 0 || *has_room && *n < HISTORY_SLOTS * history)
         };
-        outdated.extend(tasks.into_iter().enumerate().filter(|one| !is_kept(one)).map(|(_, (.., id))| id.to_owned()));
+        outdated.extend(tasks.into_iter().enumerate().filter(|task| !is_kept(task)).map(|(_, (.., id))| id.to_owned()));
     }
     outdated
 }
@@ -286,9 +286,10 @@ mod tests {
         for text in cut.chain(changed) {
             let labels = [(TASK_LABEL.to_owned(), text.clone())].into();
             let found = TaskRecord::read(&labels, "my.web.2.k94o", true);
-            let is_kept = |one: &TaskRecord| !one.is_unreadable || one.slot == 2 && one.state == State::Running;
+            let is_kept =
+                |record: &TaskRecord| !record.is_unreadable || record.slot == 2 && record.state == State::Running;
             assert!(found.as_ref().is_some_and(is_kept), "{text}: {found:?}");
-            unreadable += usize::from(found.is_some_and(|one| one.is_unreadable));
+            unreadable += usize::from(found.is_some_and(|record| record.is_unreadable));
         }
         assert!(unreadable > text.len(), "{unreadable}");
         assert_eq!(TaskRecord::read(&BTreeMap::new(), "my.web.2.k94o", true), None);

@@ -195,7 +195,9 @@ fn parse_port(port: &Value) -> Option<Port> {
 fn parse_reservations(reservations: &Value) -> Resources {
     let number = |name| field(reservations, name).as_u64().unwrap_or(0);
     let mut generic = Amounts::new();
-    for one in list(field(reservations, "GenericResources")).iter().map(|one| field(one, "DiscreteResourceSpec")) {
+    for one in
+        list(field(reservations, "GenericResources")).iter().map(|resource| field(resource, "DiscreteResourceSpec"))
+    {
         if let Some(amount) = field(one, "Value").as_u64().filter(|amount| *amount > 0) {
             let sum = generic.entry(text(field(one, "Kind")).to_owned()).or_default();
             *sum = sum.saturating_add(amount);
@@ -306,7 +308,7 @@ impl Spec for ServiceSpec {
         let container = |name| field(field(template, "ContainerSpec"), name);
         let word = |name| text(container(name)).to_owned();
         let files =
-            |key, id, name| list(container(key)).iter().map(|one| FileReference::parse(one, id, name)).collect();
+            |key, id, name| list(container(key)).iter().map(|file| FileReference::parse(file, id, name)).collect();
         let (mode, job_concurrency) = parse_mode(field(content, "Mode"));
         let spec = Self {
             name: text(field(content, "Name")).to_owned(),

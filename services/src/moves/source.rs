@@ -22,7 +22,7 @@ impl Session {
     /// A volume to which no container can write. `but_tasks`: the hold will stop tasks.
     async fn unwritten(&self, name: &str, but_tasks: bool) -> Result<PlainVolume> {
         let mounters = self.docker.mounters(name).await?;
-        if let Some(writer) = mounters.iter().find(|one| one.may_write && !(but_tasks && one.is_task)) {
+        if let Some(writer) = mounters.iter().find(|mounter| mounter.may_write && !(but_tasks && mounter.is_task)) {
             bail!("container {0} can write to volume {name}: stop it first with 'docker stop {0}'", writer.name);
         }
         self.docker.plain_volume(name).await?.with_context(|| format!("the Docker Engine has no volume {name}"))

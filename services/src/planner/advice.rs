@@ -80,21 +80,23 @@ impl Advice<'_> {
         let volume = self.machines.volume(*node, name);
         let changed =
             volume.and_then(last_change).map_or("last change unknown".to_owned(), |at| format!("changed {at}"));
-        let last = volume.and_then(|volume| volume.uses.iter().max_by_key(|one| one.stamp));
-        let used = last.map(|one| format!(", last used by {}.{}", one.service, one.slot)).unwrap_or_default();
+        let last = volume.and_then(|volume| volume.uses.iter().max_by_key(|used| used.stamp));
+        let used = last.map(|used| format!(", last used by {}.{}", used.service, used.slot)).unwrap_or_default();
         let given_up = if self.machines.is_given_up(*node, name) { ", given up" } else { "" };
         format!("{} ({changed}{used}{given_up})", self.machines.name(*node))
     }
 
     /// The remedy for copies that may be one volume of a file server.
     fn if_shared<'b>(&self, mut copies: impl Iterator<Item = (NodeId, &'b String)>) -> String {
-        let may_be = copies
-            .any(|(node, name)| self.machines.volume(node, name).is_some_and(|one| one.backing() != Backing::Plain));
+        let may_be = copies.any(|(node, name)| {
+            self.machines.volume(node, name).is_some_and(|volume| volume.backing() != Backing::Plain)
+        });
         if may_be { format!(" If all machines reach the volume: '{}'.", self.label("shared")) } else { String::new() }
     }
 
     fn of_home(&self, node: NodeId, volumes: &[String], cause: Cause) -> Problem {
-        let is_missing = |name: &String| self.machines.volume(node, name).is_some_and(|one| one.on_disk().is_missing());
+        let is_missing =
+            |name: &String| self.machines.volume(node, name).is_some_and(|volume| volume.on_disk().is_missing());
         let volumes =
             &Vec::from_iter(volumes.iter().filter(|name| cause != Cause::Missing || is_missing(name)).cloned());
         let (name, all, (state, cure)) = (self.machines.name(node), volumes.join(", "), self.state(node, cause));

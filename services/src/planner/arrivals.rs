@@ -27,7 +27,8 @@ impl Nodes {
         let node = |(id, node): (NodeId, Node)| {
             let since =
                 |of: fn(&Node) -> Option<u64>| of(&node).map(|now| self.all.get(&id).and_then(of).unwrap_or(now));
-            let (down_since_ms, awaited_since_ms) = (since(|one| one.down_since_ms), since(|one| one.awaited_since_ms));
+            let (down_since_ms, awaited_since_ms) =
+                (since(|node| node.down_since_ms), since(|node| node.awaited_since_ms));
             (id, Node { down_since_ms, awaited_since_ms, ..node })
         };
         let all: BTreeMap<_, _> = members.into_iter().map(node).collect();
@@ -118,7 +119,7 @@ impl Arrivals {
         });
         let tasks = tasks.collect();
         self.seen.retain(|_, seen| {
-            seen.retain(|_, one| one.round == self.round);
+            seen.retain(|_, task| task.round == self.round);
             !seen.is_empty()
         });
         tasks

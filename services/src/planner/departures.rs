@@ -54,7 +54,7 @@ impl Departures {
             let gone_for_ms = writer.gone_ms.map_or(0, |since| now_ms.saturating_sub(since));
             // Then the node itself has removed the record, after its task had ended.
             let is_there =
-                nodes.get(&writer.ending.node).is_some_and(|one| one.down_since_ms.is_none() && one.has_announced);
+                nodes.get(&writer.ending.node).is_some_and(|node| node.down_since_ms.is_none() && node.has_announced);
             gone_for_ms <= if is_there { DROP_MS } else { EXCLUSIVE_GRACE_MS.saturating_add(writer.grace_ms) }
         });
     }

@@ -54,7 +54,7 @@ impl Month {
         let starting: Vec<_> = starting.map(|(id, _)| id.clone()).collect();
         let ends = if self.healthy.contains(&me) { State::Running } else { State::Failed };
         starting.iter().for_each(|id| self.set(me, id, ends));
-        let all = self.tasks.iter().flat_map(|(owner, tasks)| tasks.iter().map(|(id, one)| (*owner, id, one)));
+        let all = self.tasks.iter().flat_map(|(owner, tasks)| tasks.iter().map(|(id, record)| (*owner, id, record)));
         let all = all.map(|(owner, id, record)| (owner, id.clone(), "web".to_owned(), record.clone()));
         let (arrivals, nodes) = self.seen.get_mut(&me).unwrap();
         let tasks = arrivals.update(self.now_ms, all);
@@ -91,7 +91,7 @@ impl Month {
                     let mut record = TaskRecord::new(slot, (service.version, rank), State::Claimed);
                     (record.is_move, record.at_ms) = (is_move, self.now_ms);
                     let earlier =
-                        self.tasks.iter().flat_map(|(of, tasks)| tasks.values().map(move |one| (*of == me, one)));
+                        self.tasks.iter().flat_map(|(of, tasks)| tasks.values().map(move |record| (*of == me, record)));
                     record.count_failures(earlier);
                     self.started += 1;
                     self.last_start_ms = self.now_ms;
@@ -106,7 +106,7 @@ impl Month {
         let own = self.tasks.get_mut(&me).unwrap();
         let old = outdated(own.iter().map(|(id, record)| ("web", record, id.as_str())), |_| true, 5);
         old.iter().for_each(|id| _ = own.remove(id));
-        self.ended_max = self.ended_max.max(own.values().filter(|one| !one.state.is_live()).count());
+        self.ended_max = self.ended_max.max(own.values().filter(|record| !record.state.is_live()).count());
         !is_idle
     }
 

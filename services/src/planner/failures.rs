@@ -23,8 +23,10 @@ pub(crate) fn failed_alone(members: &[Member], now_ms: u64, mut alone: BTreeSet<
     let mut down: Vec<_> = members.iter().filter_map(|member| Some((member.down_since_ms?, member.id))).collect();
     down.sort_unstable();
     for (since_ms, id) in down.into_iter().filter(|(since_ms, _)| now_ms.saturating_sub(*since_ms) >= COUNTS_MS) {
-        let others = members.iter().filter(|one| one.id != id && one.joined_ms <= since_ms && !alone.contains(&one.id));
-        let stays = |one: &&Member| one.down_since_ms.is_none_or(|later_ms| later_ms > since_ms + TOGETHER_MS);
+        let others = members
+            .iter()
+            .filter(|member| member.id != id && member.joined_ms <= since_ms && !alone.contains(&member.id));
+        let stays = |member: &&Member| member.down_since_ms.is_none_or(|later_ms| later_ms > since_ms + TOGETHER_MS);
         if 2 * others.clone().filter(stays).count() > others.count() {
             alone.insert(id);
         }

@@ -76,7 +76,7 @@ fn is_exclusive(spec: &ServiceSpec, version: Version) -> bool {
     spec.is_job()
         || shares_data(spec, version)
         || spec.mode != Mode::Global && runs_once(spec)
-        || volumes("", spec, version).is_some_and(|one| !one.written.is_empty())
+        || volumes("", spec, version).is_some_and(|volumes| !volumes.written.is_empty())
 }
 
 /// Whether a node has a part in a job that began at this time. As in a Swarm, a global job runs on the nodes that were there.

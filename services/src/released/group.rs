@@ -42,7 +42,7 @@ fn volumes(machines: &Machines) -> Vec<String> {
                 None if machines.is_given_up(node, name) => "given up",
                 None => "blank",
             };
-            let slots: Vec<_> = volume.uses.iter().map(|one| format!(" {}.{}", one.service, one.slot)).collect();
+            let slots: Vec<_> = volume.uses.iter().map(|used| format!(" {}.{}", used.service, used.slot)).collect();
             all.push(format!("{} {name}: {state}{}", machine.hostname, slots.concat()));
         }
     }

@@ -42,7 +42,12 @@ async fn tables(daemon: &FakeDaemon) -> (Client, SharedTables) {
 /// The names of the documents, which all have to be readable.
 fn names<T: Spec>(documents: &Documents<T>) -> String {
     assert_eq!(documents.unreadable().count(), 0);
-    documents.all().map(|one| one.name.as_str()).filter(|name| !is_login_name(name)).collect::<Vec<_>>().join(" ")
+    documents
+        .all()
+        .map(|document| document.name.as_str())
+        .filter(|name| !is_login_name(name))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// What the recorder has made with a version: services, overlay networks, configs, secrets.
@@ -212,7 +217,7 @@ fn without_open_nodes(mut answer: Value) -> Value {
 fn without_pool(mut answer: Value) -> Value {
     let networks =
         if let Value::Array(all) = &mut answer { all.as_mut_slice() } else { std::slice::from_mut(&mut answer) };
-    for subnets in networks.iter_mut().filter_map(|one| one.pointer_mut("/IPAM/Config")?.as_array_mut()) {
+    for subnets in networks.iter_mut().filter_map(|network| network.pointer_mut("/IPAM/Config")?.as_array_mut()) {
         assert_eq!(subnets.remove(0)["Subnet"], "10.210.0.0/16");
     }
     answer

@@ -118,8 +118,8 @@ impl Shared {
             } else if let Some(forget) = command_in(remedy, "forget").filter(|_| with_row.is_none()) {
                 // The disk is gone for good, and so are the rows of all slots on it.
                 let lost: Vec<_> =
-                    world.rows.keys().filter(|one| world.machine_with_row(one).is_none()).cloned().collect();
-                lost.iter().for_each(|one| _ = world.rows.remove(one));
+                    world.rows.keys().filter(|writer| world.machine_with_row(writer).is_none()).cloned().collect();
+                lost.iter().for_each(|writer| _ = world.rows.remove(writer));
                 forget.to_owned()
             } else {
                 let count = world.machines.len();

@@ -34,7 +34,7 @@ impl World {
     /// Rule 3.
     fn wrong_tasks(&self) -> Option<String> {
         let (mut wanted, mut running) = (BTreeMap::new(), BTreeMap::new());
-        for service in self.tables(0).services.all().filter(|one| one.spec.restart.after_success) {
+        for service in self.tables(0).services.all().filter(|service| service.spec.restart.after_success) {
             let count = if let Mode::Replicated(replicas) = service.spec.mode {
                 replicas as usize
             } else {
@@ -51,7 +51,8 @@ impl World {
     /// Rule 4.
     fn broken_object(&self, machine: usize) -> Option<String> {
         let (tables, first) = (self.tables(machine), self.tables(0));
-        let indexes = |tables: &Tables| Vec::from_iter(tables.services.all().map(|one| (one.id.clone(), one.index)));
+        let indexes =
+            |tables: &Tables| Vec::from_iter(tables.services.all().map(|service| (service.id.clone(), service.index)));
         let ghost = tables.services.unreadable().chain(tables.services.lost()).next();
         if ghost.is_some() || indexes(&tables) != indexes(&first) {
             return Some(format!("broken object: node{machine} has {:?}, and cannot read {ghost:?}", indexes(&tables)));
@@ -59,7 +60,7 @@ impl World {
         if let Some(piece) = tables.services.stray_pieces(&|_| true).first() {
             return Some(format!("stray piece: {piece}"));
         }
-        let without_address = tables.services.all().find(|one| tables.virtual_addresses.of(&one.id).is_none());
+        let without_address = tables.services.all().find(|service| tables.virtual_addresses.of(&service.id).is_none());
         without_address.map(|service| format!("no address: {} on node{machine}", service.name))
     }
 
@@ -67,10 +68,10 @@ impl World {
     pub(super) fn open_service(&self) -> Option<String> {
         self.machines.iter().filter_map(|machine| machine.agent.as_ref()).find_map(|(_, tables)| {
             let tables = tables.snapshot();
-            let mut inner = tables.services.all().filter(|one| one.name.starts_with("inner"));
-            let open = inner.find(|one| {
-                !tables.is_separated(one)
-                    || !tables.are_internal(one.spec.membership.networks(), tables.is_separated(one))
+            let mut inner = tables.services.all().filter(|service| service.name.starts_with("inner"));
+            let open = inner.find(|service| {
+                !tables.is_separated(service)
+                    || !tables.are_internal(service.spec.membership.networks(), tables.is_separated(service))
             });
             open.map(|service| format!("open: {} reaches the outside", service.name))
         })
@@ -79,7 +80,7 @@ impl World {
     /// Rule 5.
     fn open_job(&self) -> Option<String> {
         let tables = self.tables(0);
-        let job = tables.services.all().find(|one| one.spec.is_job())?;
+        let job = tables.services.all().find(|service| service.spec.is_job())?;
         let Mode::Replicated(total) = job.spec.mode else { return None };
         let done = self.machines.iter().flat_map(|machine| &machine.dockerd.done);
         let done: BTreeSet<_> = done.filter(|(image, _)| *image == job.spec.image).map(|(_, slot)| *slot).collect();
@@ -90,7 +91,7 @@ impl World {
     pub(super) fn note_deployment(&mut self, service: &str, present: Option<String>, version: String) {
         let (last, changes) = &mut self.deployed;
         let earlier = last.insert(service.to_owned(), version.clone());
-        if [earlier, present].iter().any(|one| one.as_ref() != Some(&version)) {
+        if [earlier, present].iter().any(|known| known.as_ref() != Some(&version)) {
             *changes.entry((service.to_owned(), version)).or_default() += 1;
         }
     }
@@ -108,7 +109,9 @@ impl World {
     /// The runs that the services want whose tasks can complete, each with whether it is the only run of its slot.
     fn wanted_runs(&self) -> Vec<(Run, bool)> {
         let (tables, mut runs) = (self.tables(0), Vec::new());
-        for service in tables.services.all().filter(|one| !one.spec.restart.after_success && !one.spec.is_job()) {
+        for service in
+            tables.services.all().filter(|service| !service.spec.restart.after_success && !service.spec.is_job())
+        {
             let Mode::Replicated(replicas) = service.spec.mode else { continue };
             let run = |slot: u32| (service.id.clone(), version_of(&service.content), slot.to_string());
             runs.extend((1..=replicas).map(|slot| (run(slot), !service.spec.restart.after_failure)));
@@ -119,19 +122,20 @@ impl World {
     /// Rule 9.
     fn open_run(&self) -> Option<String> {
         let has_result = |(run, is_only): &(Run, bool)| {
-            self.machines
-                .iter()
-                .any(|one| one.dockerd.completed.contains(run) || *is_only && one.dockerd.failed.contains(run))
+            self.machines.iter().any(|machine| {
+                machine.dockerd.completed.contains(run) || *is_only && machine.dockerd.failed.contains(run)
+            })
         };
-        self.wanted_runs().into_iter().find(|one| !has_result(one)).map(|(run, _)| format!("work is not done: {run:?}"))
+        self.wanted_runs().into_iter().find(|run| !has_result(run)).map(|(run, _)| format!("work is not done: {run:?}"))
     }
 
     /// Rule 6.
     fn wrong_findings(&self, machine: usize) -> Option<String> {
         let tables = self.tables(machine);
-        let with_port = tables.services.all().filter(|one| !one.spec.ports.is_empty()).count();
+        let with_port = tables.services.all().filter(|service| !service.spec.ports.is_empty()).count();
         let is_gone = |network| tables.overlays.find(network).is_none();
-        let without_network = tables.services.all().filter(|one| one.spec.membership.networks().any(is_gone)).count();
+        let without_network =
+            tables.services.all().filter(|service| service.spec.membership.networks().any(is_gone)).count();
         let (found, wanted) = (self.conflicts(machine), with_port.saturating_sub(1) + without_network);
         (found.len() != wanted).then(|| format!("wrong findings: node{machine} has {found:?}, not {wanted}"))
     }
@@ -167,7 +171,7 @@ impl Shared {
             sleep(Duration::from_secs(2)).await;
             let mut waits = self.volume_findings(0);
             let lacks_disk = |(what, _): &(String, String)| what.contains("no longer has that copy");
-            let of_reader = waits.iter().find(|one| lacks_disk(one)).cloned();
+            let of_reader = waits.iter().find(|finding| lacks_disk(finding)).cloned();
             waits.retain(|(what, _)| {
                 (what.contains(" waits ") || what.contains(" waits:")) && !what.contains("its writer")
             });

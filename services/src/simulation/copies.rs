@@ -44,7 +44,9 @@ impl Shared {
     /// The machines on which containers of a service run.
     fn running(&self, service: &str) -> Vec<usize> {
         let world = self.lock();
-        let of = |n: usize| world.machines[n].dockerd.running().filter(|one| one.spec.name == service).map(move |_| n);
+        let of = |n: usize| {
+            world.machines[n].dockerd.running().filter(|program| program.spec.name == service).map(move |_| n)
+        };
         (0..MACHINES).flat_map(of).collect()
     }
 
@@ -114,7 +116,7 @@ fn finding_names_the_copy_of_a_former_slot_until_it_is_given_up() {
         world.follow(&finding, "forget", 0).await;
         world.assert_no_finding().await;
         assert_eq!(
-            world.lock().machines.iter().filter(|one| one.dockerd.disk.volumes.contains_key("volume")).count(),
+            world.lock().machines.iter().filter(|machine| machine.dockerd.disk.volumes.contains_key("volume")).count(),
             2
         );
     });
@@ -360,7 +362,10 @@ fn new_stack_whose_services_share_volumes_starts_on_one_node() {
             }
             pause(15).await;
             let machines = stack.map(|(name, _)| world.running(name));
-            assert!(machines.iter().all(|one| one.len() == 1 && *one == machines[0]), "{stack:?}: {machines:?}");
+            assert!(
+                machines.iter().all(|places| places.len() == 1 && *places == machines[0]),
+                "{stack:?}: {machines:?}"
+            );
         });
     }
 }

@@ -38,13 +38,13 @@ fn any<T: Clone>(random: Random<'_>, all: &[T]) -> T {
 /// As many elements as have room in so many bytes.
 fn many(bytes: usize, element: impl Fn(usize) -> Value) -> Vec<Value> {
     let mut left = bytes;
-    let fits = |one: &Value| left.checked_sub(one.to_string().len() + 12).map(|rest| left = rest).is_some();
+    let fits = |element: &Value| left.checked_sub(element.to_string().len() + 12).map(|rest| left = rest).is_some();
     (0..).map(element).take_while(fits).collect()
 }
 
 /// The same as an object. Its keys have up to eight bytes.
 fn named(bytes: usize, element: impl Fn(usize) -> Value) -> Map<String, Value> {
-    many(bytes, element).into_iter().enumerate().map(|(n, one)| (format!("v{n}"), one)).collect()
+    many(bytes, element).into_iter().enumerate().map(|(n, volume)| (format!("v{n}"), volume)).collect()
 }
 
 fn template(random: Random<'_>) -> String {
@@ -119,7 +119,7 @@ fn announcement(random: Random<'_>) -> Announcement {
             told["absent"] = many(bytes * 3 / 4, |n| machine(json!({ "v0": volume(n) })))
                 .into_iter()
                 .enumerate()
-                .map(|(n, one)| (id(n).to_string(), one))
+                .map(|(n, machine)| (id(n).to_string(), machine))
                 .collect()
         }
         3 => {
@@ -158,7 +158,7 @@ fn snapshot(spec: &Value, record: &Value, told: &Announcement) -> Update {
     let mut endpoints = Vec::new();
     for (n, told) in [&Announcement::default(), told, &Announcement::default()].into_iter().enumerate() {
         let own = told.endpoints().unwrap().into_iter().chain([of_task(WORKER, [].into())]);
-        endpoints.extend(own.map(|one| endpoint(n, Value::Null, one)));
+        endpoints.extend(own.map(|spec| endpoint(n, Value::Null, spec)));
     }
     let task = of_task("web.1.t1", [(TASK_LABEL.to_owned(), record.to_string())].into());
     endpoints.push(endpoint(1, json!({ "id": "s1", "name": "web" }), task));

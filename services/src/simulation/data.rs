@@ -91,7 +91,8 @@ impl World {
         let disk = &self.machines[machine].dockerd.disk;
         // The copy of an interrupted move has the rows of tasks that run on at its source.
         let others = self.machines.iter().enumerate().filter(|(other, _)| *other != machine);
-        let running = Vec::from_iter(others.flat_map(|(_, other)| other.dockerd.running()).map(|one| &one.name));
+        let running =
+            Vec::from_iter(others.flat_map(|(_, other)| other.dockerd.running()).map(|program| &program.name));
         self.rows.retain(|writer, row| {
             writer.volume != volume || !disk.has(volume, row) || !is_meant(writer) || running.contains(&&*row)
         });
@@ -99,7 +100,8 @@ impl World {
 
     /// `docker volume rm`, which the engine refuses while a container needs the volume.
     pub(super) fn remove_volume(&mut self, machine: usize, volume: &str) {
-        let has_it = |one: &Program| !one.has_ended() && volumes(&one.spec).any(|mount| mount.source == volume);
+        let has_it =
+            |program: &Program| !program.has_ended() && volumes(&program.spec).any(|mount| mount.source == volume);
         if !self.machines[machine].dockerd.programs.iter().any(has_it) {
             self.note(&format!("node{machine}: an operator removes volume {volume}"));
             self.release(machine, volume, |_| true);
@@ -140,13 +142,14 @@ impl World {
 
     /// Rule 7.
     pub(super) fn reader_without_rows(&self) -> Option<String> {
-        let running = || self.all().flat_map(|n| self.machines[n].dockerd.running().map(move |one| (n, one)));
+        let running = || self.all().flat_map(|n| self.machines[n].dockerd.running().map(move |program| (n, program)));
         running().find_map(|(machine, reader)| {
             let unread =
                 volumes(&reader.spec).filter(|mount| !mount.is_written && !reader.spec.has_caches()).find(|read| {
-                    let writes =
-                        |one: &Program| volumes(&one.spec).any(|mount| mount.is_written && mount.source == read.source);
-                    let mut writers = running().filter(|(_, one)| writes(one)).peekable();
+                    let writes = |program: &Program| {
+                        volumes(&program.spec).any(|mount| mount.is_written && mount.source == read.source)
+                    };
+                    let mut writers = running().filter(|(_, program)| writes(program)).peekable();
                     writers.peek().is_some()
                         && !self.rows.iter().any(|(writer, row)| {
                             writer.volume == read.source && self.machines[machine].dockerd.disk.has(&read.source, row)

@@ -41,7 +41,7 @@ impl Trial<'_> {
         let holds = |world: &Shared| {
             let world = world.lock();
             let healthy: Vec<_> = world.programs(service).filter(|(machine, _)| *machine != self.sick).collect();
-            healthy.len() == count && healthy.iter().all(|(_, one)| one.spec.image == image)
+            healthy.len() == count && healthy.iter().all(|(_, program)| program.spec.image == image)
         };
         if !self.world.within(PATIENCE_S, holds).await {
             let Self { sick, fault, .. } = self;

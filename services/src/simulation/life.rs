@@ -177,8 +177,11 @@ impl Shared {
             let mut world = self.lock();
             let chosen = world.below(4);
             let own = &mut world.machines[machine];
-            let victim =
-                own.dockerd.running().nth(chosen % own.dockerd.running().count().max(1)).map(|one| one.id.clone());
+            let victim = own
+                .dockerd
+                .running()
+                .nth(chosen % own.dockerd.running().count().max(1))
+                .map(|program| program.id.clone());
             match fault {
                 Fault::Gossipd => own.gossipd.stop(),
                 Fault::Engine(condition) => own.dockerd.condition = condition,
@@ -187,8 +190,8 @@ impl Shared {
                     own.gossipd.stop();
                     own.dockerd.restart();
                 }
-                Fault::Crash => own.dockerd.end(137, |one| Some(&one.id) == victim.as_ref()),
-                Fault::Unhealthy => own.dockerd.sicken(|one| Some(&one.id) == victim.as_ref()),
+                Fault::Crash => own.dockerd.end(137, |program| Some(&program.id) == victim.as_ref()),
+                Fault::Unhealthy => own.dockerd.sicken(|program| Some(&program.id) == victim.as_ref()),
                 Fault::FullDisk => own.gossipd.is_full = true,
                 Fault::FullEngineDisk => own.dockerd.is_full = true,
                 Fault::Deaf => own.gossipd.is_slow = true,

@@ -195,12 +195,15 @@ fn substitute_runs_on_when_a_node_returns_from_a_power_cut_before_its_engine() {
         world.calm().await;
         let running = || {
             let world = world.lock();
-            Vec::from_iter(world.machines.iter().flat_map(|one| one.dockerd.running()).map(|one| one.id.clone()))
+            Vec::from_iter(
+                world.machines.iter().flat_map(|machine| machine.dockerd.running()).map(|program| program.id.clone()),
+            )
         };
-        let set_slow = |is_slow| world.lock().machines.iter_mut().for_each(|one| one.gossipd.is_slow = is_slow);
+        let set_slow = |is_slow| world.lock().machines.iter_mut().for_each(|machine| machine.gossipd.is_slow = is_slow);
         // From the second round on, the lost task is a substitute itself.
         for (engine_s, news_ms) in [2, 8, 30].into_iter().flat_map(|s| [0, 500, 2_000].map(|ms| (s, ms))) {
-            let victim = world.lock().machines.iter().position(|one| one.dockerd.running().count() > 0).unwrap();
+            let victim =
+                world.lock().machines.iter().position(|machine| machine.dockerd.running().count() > 0).unwrap();
             world.clone().suffer(victim, Fault::PowerCut, 20).await;
             let substitute = running();
             assert_eq!(substitute.len(), 1);
@@ -228,7 +231,7 @@ fn engine_that_dies_while_a_task_starts_does_not_pause_the_update() {
         first.deploy(&pausing(1)).await.unwrap();
         world.calm().await;
         first.deploy(&pausing(2)).await.unwrap();
-        let is_new = |one: &Program| one.spec.image == "life:2";
+        let is_new = |program: &Program| program.spec.image == "life:2";
         let starting = || world.lock().machines.iter().position(|machine| machine.dockerd.programs.iter().any(is_new));
         while starting().is_none() {
             sleep(Duration::from_millis(1)).await;
@@ -502,7 +505,7 @@ fn tasks_without_data_of_a_dead_agent_run_elsewhere_and_its_finding_ends_with_it
         }
         world.calm().await;
         let running = |machine: usize, name: &str| {
-            world.lock().machines[machine].dockerd.running().filter(|one| one.spec.name == name).count()
+            world.lock().machines[machine].dockerd.running().filter(|program| program.spec.name == name).count()
         };
         let dead = (0..MACHINES).find(|machine| running(*machine, "volume") == 1).unwrap();
         let elsewhere =

@@ -45,8 +45,8 @@ impl Links {
         sleep(ORDER).await;
         self.steps_left = self.steps_left.checked_sub(1).context("the command is killed")?;
         let world = self.world.lock();
-        let is_cut = |one: usize| {
-            !world.machines[one].gossipd.is_running || world.machines[one].is_cut_off && machine != self.here
+        let is_cut = |end: usize| {
+            !world.machines[end].gossipd.is_running || world.machines[end].is_cut_off && machine != self.here
         };
         let (agent, _) = world.machines[machine].agent.as_ref().context("no agent answers")?;
         let (first, _) = self.agents.entry(machine).or_insert_with(|| (agent.clone(), None));
@@ -61,8 +61,8 @@ impl Links {
 
     fn check_unused(&self, machine: usize, volume: &str, is_meant: impl Fn(bool) -> bool) -> Result<()> {
         let world = self.world.lock();
-        let mut mounts = world.machines[machine].dockerd.running().flat_map(|one| &one.spec.mounts);
-        ensure!(!mounts.any(|one| one.source == volume && is_meant(one.is_written)), "a container uses {volume}");
+        let mut mounts = world.machines[machine].dockerd.running().flat_map(|program| &program.spec.mounts);
+        ensure!(!mounts.any(|mount| mount.source == volume && is_meant(mount.is_written)), "a container uses {volume}");
         Ok(())
     }
 
@@ -83,8 +83,9 @@ impl Links {
                 return Ok(Report::Measured { volumes, root });
             }
             Order::Check(stamps) => {
-                let found =
-                    stamps.into_iter().map(|(name, stamp)| self.content(machine, &name, stamp).map(|one| (name, one)));
+                let found = stamps
+                    .into_iter()
+                    .map(|(name, stamp)| self.content(machine, &name, stamp).map(|content| (name, content)));
                 return Ok(Report::Checked { volumes: found.collect::<Result<_>>()?, free_bytes: 1, root });
             }
             Order::Hold { volumes, .. } => {

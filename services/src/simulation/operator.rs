@@ -110,9 +110,13 @@ impl Operator {
             // The agent would ask its engine for the network.
             return Err("no network".to_owned());
         }
-        let present = tables.services.find(name).filter(|one| one.name == name);
-        self.world.lock().note_deployment(name, present.map(|one| version_of(&one.content)), version_of(spec));
-        let present = present.map(|one| one.index);
+        let present = tables.services.find(name).filter(|document| document.name == name);
+        self.world.lock().note_deployment(
+            name,
+            present.map(|document| version_of(&document.content)),
+            version_of(spec),
+        );
+        let present = present.map(|document| document.index);
         let mut request = Request::with_parameters(&[("version", &present.unwrap_or(0).to_string())]);
         request.body = spec.clone();
         match present {

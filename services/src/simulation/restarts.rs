@@ -125,7 +125,8 @@ fn task_that_the_platform_has_stopped_has_not_completed() {
             }
             wait(1).await;
             world.have(worker, fault, 3).await;
-            let is_done = |world: &Shared| world.lock().machines.iter().any(|one| !one.dockerd.completed.is_empty());
+            let is_done =
+                |world: &Shared| world.lock().machines.iter().any(|machine| !machine.dockerd.completed.is_empty());
             assert!(world.within(40, is_done).await, "{fault:?} {has_folder}");
         });
     }

@@ -30,9 +30,10 @@ pub(super) async fn wait(seconds: u64) {
 impl World {
     /// The running containers of a service, each with its machine.
     pub(super) fn programs<'a>(&'a self, service: &'a str) -> impl Iterator<Item = (usize, &'a Program)> {
-        let all =
-            self.all().flat_map(|machine| self.machines[machine].dockerd.running().map(move |one| (machine, one)));
-        all.filter(move |(_, one)| one.spec.name == service)
+        let all = self
+            .all()
+            .flat_map(|machine| self.machines[machine].dockerd.running().map(move |program| (machine, program)));
+        all.filter(move |(_, program)| program.spec.name == service)
     }
 }
 
@@ -67,7 +68,7 @@ impl Shared {
     /// Kills the containers of a service on a machine.
     pub(super) fn crash(&self, machine: usize, service: &str) {
         self.lock().note(&format!("node{machine}: {service} crashes"));
-        self.lock().machines[machine].dockerd.end(137, |one| one.spec.name == service);
+        self.lock().machines[machine].dockerd.end(137, |program| program.spec.name == service);
     }
 
     /// Changes the member of each machine, in the lists of all machines.

@@ -17,7 +17,7 @@ fn healthy(world: &Shared, service: &str, stamp: u32) -> usize {
     world
         .lock()
         .programs(service)
-        .filter(|(machine, one)| *machine < 2 && one.spec.image == format!("life:{stamp}"))
+        .filter(|(machine, program)| *machine < 2 && program.spec.image == format!("life:{stamp}"))
         .count()
 }
 
@@ -48,7 +48,7 @@ fn update_goes_on_beside_a_node_that_does_not_act() {
                 world.begin(sick, fault);
                 last.deploy(&spec("careful", 2, count)).await.unwrap();
                 let new = |world: &Shared| {
-                    world.lock().programs("careful").filter(|(_, one)| one.spec.image == "life:2").count()
+                    world.lock().programs("careful").filter(|(_, program)| program.spec.image == "life:2").count()
                 };
                 assert!(world.within(45, |world| new(world) == wanted).await, "{fault:?} {count}");
                 world.end(sick, fault);

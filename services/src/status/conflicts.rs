@@ -24,7 +24,7 @@ pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infall
     loop {
         sleep(INTERVAL).await;
         let present = findings(&tables.snapshot());
-        reporter.tell(daemon, present.iter().filter(|one| found.contains(*one)).cloned().collect()).await;
+        reporter.tell(daemon, present.iter().filter(|problem| found.contains(*problem)).cloned().collect()).await;
         found = present;
     }
 }
@@ -36,7 +36,7 @@ pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let files = tables.services.all().filter_map(|service| of_file(tables, service));
     let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables)).chain(of_full_disks(tables));
     agents
-        .chain(tables.services.all().filter_map(|one| of_spec(one)))
+        .chain(tables.services.all().filter_map(|service| of_spec(service)))
         .chain(ports)
         .chain(networks)
         .chain(files)
@@ -55,19 +55,19 @@ fn of_spec(service: &Document) -> Option<Problem> {
 
 /// The host names of some members, as a list for people. None: there is no such member.
 fn host_names(tables: &Tables, is_meant: impl Fn(&&Member) -> bool) -> Option<String> {
-    let names: Vec<_> = tables.members.iter().filter(is_meant).map(|one| tables.host_name(one.id)).collect();
+    let names: Vec<_> = tables.members.iter().filter(is_meant).map(|member| tables.host_name(member.id)).collect();
     Some(names.join(", ")).filter(|names| !names.is_empty())
 }
 
 /// A node whose agent does not answer cannot report that itself.
 fn of_silent_agents(tables: &Tables) -> Option<Problem> {
     let workers = tables.agents();
-    let is_silent = |one: &&Member| {
-        let has_tasks = || tables.tasks().iter().any(|task| task.node == one.id && task.record.state.is_live());
-        one.status == Status::Ready
-            && !one.is_self
-            && !one.is_shutting_down()
-            && !workers.contains(&one.id)
+    let is_silent = |member: &&Member| {
+        let has_tasks = || tables.tasks().iter().any(|task| task.node == member.id && task.record.state.is_live());
+        member.status == Status::Ready
+            && !member.is_self
+            && !member.is_shutting_down()
+            && !workers.contains(&member.id)
             && has_tasks()
     };
     let nodes = host_names(tables, is_silent)?;
@@ -82,7 +82,7 @@ fn of_silent_agents(tables: &Tables) -> Option<Problem> {
 
 /// Each such node has the finding `storage`. This finding says what follows for the tasks.
 fn of_full_disks(tables: &Tables) -> Option<Problem> {
-    let is_full = |one: &&Member| one.status.is_up() && !one.is_self && tables.is_mute(one.id);
+    let is_full = |member: &&Member| member.status.is_up() && !member.is_self && tables.is_mute(member.id);
     let nodes = host_names(tables, is_full)?;
     Some(Problem::new(
         Kind::Conflicts,
@@ -95,8 +95,8 @@ fn of_full_disks(tables: &Tables) -> Option<Problem> {
 
 fn of_port(LostPort { port: (protocol, port), winner, loser }: &LostPort<'_>) -> Problem {
     let (winner, name) = (&winner.name, &loser.name);
-    let target = loser.spec.ports.iter().find(|one| (one.protocol, one.published) == (*protocol, *port));
-    let target = target.map_or(*port, |one| one.target);
+    let target = loser.spec.ports.iter().find(|mapping| (mapping.protocol, mapping.published) == (*protocol, *port));
+    let target = target.map_or(*port, |mapping| mapping.target);
     Problem::new(
         Kind::Conflicts,
         format!("port {port}/{protocol} does not lead to service {name}: the older service {winner} has the same port"),
@@ -145,8 +145,8 @@ fn of_earlier_agents(tables: &Tables) -> Option<Problem> {
         service.spec.membership.networks().any(is_protected)
     };
     let is_damaged = |service: &Document| {
-        let is_merged = |network| tables.overlays.find(network).is_none_or(|one| one.spec.is_merged());
-        tables.services_without_address().any(|one| one.id == service.id)
+        let is_merged = |network| tables.overlays.find(network).is_none_or(|overlay| overlay.spec.is_merged());
+        tables.services_without_address().any(|document| document.id == service.id)
             || service.spec.membership.networks().any(is_merged)
     };
     [Rules::V3, Rules::V4].into_iter().find_map(|rules| {

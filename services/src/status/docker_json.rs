@@ -39,7 +39,8 @@ fn with(mut object: Value, more: Value) -> Value {
 impl Shown {
     /// `host_network`: the id that the local engine has for the network `host`. None: specs show its name.
     pub(crate) fn new(tables: Arc<Tables>, host_network: Option<String>) -> Self {
-        let virtual_addresses = tables.virtual_services().map(|(address, one)| (one.id.clone(), address)).collect();
+        let virtual_addresses =
+            tables.virtual_services().map(|(address, service)| (service.id.clone(), address)).collect();
         Self { listing: Listing::new(tables), virtual_addresses, host_network }
     }
 
@@ -100,7 +101,8 @@ impl Shown {
     /// The networks of a service, each with its one address.
     fn virtual_addresses_of(&self, document: &Document, address: Ipv4Addr) -> Vec<Value> {
         let is_published = document.spec.ports.iter().any(|port| port.mode == PublishMode::Ingress);
-        let overlays = document.spec.membership.networks().filter_map(|one| self.listing.tables.overlays.find(one));
+        let overlays =
+            document.spec.membership.networks().filter_map(|network| self.listing.tables.overlays.find(network));
         let networks = is_published.then_some(NETWORK).into_iter().chain(overlays.map(|network| network.id.as_str()));
         networks.map(|id| json!({ "NetworkID": id, "Addr": format!("{address}/16") })).collect()
     }
@@ -111,7 +113,7 @@ impl Shown {
     fn attachments(&self, task: &ListedTask, spec: &ServiceSpec) -> Vec<Value> {
         let addresses: Vec<_> = task.addresses.iter().map(Cidr::to_string).collect();
         let attachment = |(id, name): (&str, &str)| json!({ "Network": { "ID": id, "Spec": { "Name": name } }, "Addresses": addresses });
-        let overlays = spec.membership.networks().filter_map(|one| self.listing.tables.overlays.find(one));
+        let overlays = spec.membership.networks().filter_map(|network| self.listing.tables.overlays.find(network));
         let overlays: Vec<_> = overlays.map(|network| (network.id.as_str(), network.name.as_str())).collect();
         let ports = &spec.ports;
         let is_of_node = !ports.is_empty() && ports.iter().all(|port| port.mode == PublishMode::Host);

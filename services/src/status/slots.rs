@@ -47,7 +47,7 @@ pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infall
             since.insert(key.clone(), begun);
             begun.elapsed() >= *limit
         };
-        let problems = troubles.into_iter().filter(|one| lasts(one)).map(|(.., problem)| problem).collect();
+        let problems = troubles.into_iter().filter(|trouble| lasts(trouble)).map(|(.., problem)| problem).collect();
         reporter.tell(daemon, problems).await;
         if since.is_empty() {
             // The sender lives as long as the tables.
@@ -69,17 +69,18 @@ fn some_of(names: impl ExactSizeIterator<Item = String>) -> String {
 
 impl Listing {
     fn troubles(&self) -> Vec<Trouble> {
-        let services = || self.tables.services.all().filter(|one| one.spec.problem.is_none());
+        let services = || self.tables.services.all().filter(|service| service.spec.problem.is_none());
         if let Some(other) = self.unheard_node() {
-            let waits = |one: &Document| {
-                self.unrecorded(one).iter().any(|task| task.state == "pending")
-                    || one.spec.mode == Mode::Global && !self.idle_nodes(one).is_empty()
+            let waits = |document: &Document| {
+                self.unrecorded(document).iter().any(|task| task.state == "pending")
+                    || document.spec.mode == Mode::Global && !self.idle_nodes(document).is_empty()
             };
-            let waiting: Vec<_> = services().filter(|one| waits(one)).map(|one| one.name.clone()).collect();
+            let waiting: Vec<_> =
+                services().filter(|service| waits(service)).map(|service| service.name.clone()).collect();
             return Vec::from_iter((!waiting.is_empty()).then(|| of_survivor(&other, waiting)));
         }
         let services = services().filter(|_| self.tables.standing() == Standing::Current);
-        services.flat_map(|one| self.of_lost_run(one).into_iter().chain(self.of_pending(one))).collect()
+        services.flat_map(|service| self.of_lost_run(service).into_iter().chain(self.of_pending(service))).collect()
     }
 
     /// The first slot of a service whose only run has begun, has no result, and does not go on.
@@ -135,7 +136,7 @@ impl Listing {
             (format!("{name} on {}", self.tables.host_name(node)), vec![node])
         } else {
             let slot =
-                self.unrecorded(document).iter().find(|one| one.state == "pending" && one.reason.is_empty())?.slot;
+                self.unrecorded(document).iter().find(|task| task.state == "pending" && task.reason.is_empty())?.slot;
             let (view, service) = (self.planner.view(), self.planned(document));
             let home = homes(view, &service, &[slot]).remove(&slot);
             let takes_it = |node: &NodeId| {

@@ -59,8 +59,11 @@ impl Listing {
         Some(match unplaced(view, service)? {
             Unplaced::Minority => format!("waits: {up} of {} nodes are reachable", view.nodes.len()),
             Unplaced::Refused(Refusal::Excluded, _) => {
-                let nodes =
-                    self.tables.members.iter().filter(|one| one.status.is_up() && self.workers.contains(&one.id));
+                let nodes = self
+                    .tables
+                    .members
+                    .iter()
+                    .filter(|member| member.status.is_up() && self.workers.contains(&member.id));
                 let nodes: Vec<_> = nodes.collect();
                 let unmet = document.spec.placement.unmet_constraints(Version::of(document).rules, &nodes);
                 if unmet.is_empty() || nodes.is_empty() {

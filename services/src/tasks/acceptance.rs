@@ -87,8 +87,8 @@ impl TaskContainer {
             let is_same = (other.slot, other.version) == (own.slot, own.version) && other.cut >= own.cut;
             *service_id == self.service.id && *name != self.name && is_same && other.container.is_some()
         };
-        let present = tables.services.with_id(&self.service.id).filter(|one| one.version == own.version);
-        present.is_some_and(|one| tables.past(one).run(own.slot) > Some(Run::Begun))
+        let present = tables.services.with_id(&self.service.id).filter(|service| service.version == own.version);
+        present.is_some_and(|service| tables.past(service).run(own.slot) > Some(Run::Begun))
             || tables.tasks().iter().any(is_run)
     }
 }

@@ -171,7 +171,7 @@ impl TaskContainer {
     /// Tells all nodes the address of a container that is about to start, if only those of its networks reach it.
     async fn announce(&self, address: IpAddr) {
         let tables = self.access.tables.snapshot();
-        let is_separated = tables.services.find(&self.service.id).is_some_and(|one| tables.is_separated(one));
+        let is_separated = tables.services.find(&self.service.id).is_some_and(|service| tables.is_separated(service));
         if is_separated && let Err(error) = self.publish(Some(address), false, Vec::new(), Some(MESH_WAIT)).await {
             tracing::warn!("task {}: {error:#}", self.name);
         }
@@ -209,7 +209,7 @@ impl TaskContainer {
         let is_wanted = || {
             let tables = self.access.tables.snapshot();
             let is_present =
-                tables.services.find(&self.service.id).is_some_and(|one| one.version == self.record.version);
+                tables.services.find(&self.service.id).is_some_and(|service| service.version == self.record.version);
             is_present && !tables.is_shutting_down() && !self.access.local.is_leaving()
         };
         let end = Instant::now() + LINGER;
@@ -268,7 +268,7 @@ impl TaskContainer {
     /// Stops what is left of earlier tasks of the slot: the engine or the agent may have been away when they had to stop.
     async fn stop_earlier(&self) -> Result<()> {
         let listed = self.access.engine.list(&format!("{SERVICE_LABEL}={}", self.service.id), false).await?;
-        let names = listed.iter().filter_map(|one| one.names().next());
+        let names = listed.iter().filter_map(|container| container.names().next());
         for name in names.filter(|name| TaskName::parse(name).shares_slot(TaskName::parse(&self.name))) {
             self.access.engine.stop(name).await.with_context(|| format!("the earlier task {name} does not stop"))?;
         }
@@ -342,7 +342,7 @@ impl TaskContainer {
         let chosen = self.choose_address(task, place.subnet).await?;
         let address = chosen.as_ref().map(|held| held.address).or(place.host);
         let address = address.context("this node has no address for its tasks")?;
-        check_volumes(&*self.access.engine, self.volumes.iter().filter(|one| one.exists)).await?;
+        check_volumes(&*self.access.engine, self.volumes.iter().filter(|volume| volume.exists)).await?;
         let created = self.create(task, files, place, address).await;
         if let (true, Err(error)) = (self.is_only_run, &created)
             // The disk may have room again by now.
@@ -378,8 +378,10 @@ impl TaskContainer {
     pub(crate) async fn start_container(&self, container: &str, subnet: Option<Subnet>) -> Result<()> {
         self.access.engine.start(container).await?;
         let tables = self.access.tables.snapshot();
-        let mtu =
-            tables.services.find(&self.service.id).and_then(|one| tables.mtu(&one.spec.membership, &self.access.local));
+        let mtu = tables
+            .services
+            .find(&self.service.id)
+            .and_then(|service| tables.mtu(&service.spec.membership, &self.access.local));
         if let Some((mtu, subnet)) = mtu.zip(subnet)
             && let Err(error) = self.access.engine.limit_packets(container, subnet.gateway(), mtu).await
         {
@@ -406,7 +408,7 @@ impl TaskContainer {
                 let error = self.access.classify(error).await;
                 self.end().await?;
                 let tables = self.access.tables.snapshot();
-                if tables.services.find(&self.service.id).is_none_or(|one| one.spec.restart.after_failure) {
+                if tables.services.find(&self.service.id).is_none_or(|service| service.spec.restart.after_failure) {
                     return Err(error);
                 }
                 // The record keeps the container, which may have run.

@@ -50,7 +50,7 @@ pub(crate) struct ReadyFiles {
 }
 
 fn find<'a>(documents: &'a Documents<FileSpec>, what: &str, id: &str) -> Result<&'a Arc<Document<FileSpec>>> {
-    documents.find(id).filter(|one| one.id == id).with_context(|| format!("{what} {id} does not exist"))
+    documents.find(id).filter(|document| document.id == id).with_context(|| format!("{what} {id} does not exist"))
 }
 
 impl TaskFiles {
@@ -59,8 +59,8 @@ impl TaskFiles {
     /// # Errors
     /// A config or secret does not exist.
     pub(crate) fn of(tables: &Tables, spec: &ServiceSpec) -> Result<Self> {
-        let configs = spec.configs.iter().map(|one| (one, Kind::Config, "config", ""));
-        let secrets = spec.secrets.iter().map(|one| (one, Kind::Secret, "secret", "/run/secrets"));
+        let configs = spec.configs.iter().map(|config| (config, Kind::Config, "config", ""));
+        let secrets = spec.secrets.iter().map(|secret| (secret, Kind::Secret, "secret", "/run/secrets"));
         let file = |(reference, kind, word, dir): (&FileReference, Kind, &str, &str)| {
             let documents = if kind == Kind::Config { &tables.configs } else { &tables.secrets };
             let document = find(documents, word, &reference.id)?;

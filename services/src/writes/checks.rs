@@ -174,21 +174,24 @@ fn check_agents(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -> Re
 /// `before`: the spec that this one replaces. What it has is not refused later.
 fn check_references(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refused> {
     let is_new = |id: &&String| before.configs.iter().chain(&before.secrets).all(|known| known.id != **id);
-    if let Some(id) = spec.configs.iter().map(|one| &one.id).filter(is_new).find(|id| tables.configs.find(id).is_none())
+    if let Some(id) =
+        spec.configs.iter().map(|config| &config.id).filter(is_new).find(|id| tables.configs.find(id).is_none())
     {
         return Err(Cause::Missing.refuse(format!("config {id} not found")));
     }
-    if let Some(id) = spec.secrets.iter().map(|one| &one.id).filter(is_new).find(|id| tables.secrets.find(id).is_none())
+    if let Some(id) =
+        spec.secrets.iter().map(|secret| &secret.id).filter(is_new).find(|id| tables.secrets.find(id).is_none())
     {
         return Err(Cause::Missing.refuse(format!("secret {id} not found")));
     }
-    let is_mixed = |one: &ServiceSpec| one.membership.uses_host_network() && one.membership.networks().next().is_some();
+    let is_mixed =
+        |spec: &ServiceSpec| spec.membership.uses_host_network() && spec.membership.networks().next().is_some();
     if is_mixed(spec) && !is_mixed(before) {
         return Err(
             Cause::Invalid.refuse("--network host cannot be combined with other networks: leave one of them out")
         );
     }
-    let [ports, known] = [spec, before].map(|one| BTreeSet::from_iter(one.published(PublishMode::Ingress)));
+    let [ports, known] = [spec, before].map(|spec| BTreeSet::from_iter(spec.published(PublishMode::Ingress)));
     let ports = &ports - &known;
     let others = tables.services.all().filter(|other| other.name != spec.name);
     for other in others {
@@ -221,10 +224,10 @@ fn assign_ports(
         let is_free = |port: u16| !taken.contains(&(protocol, port));
         let known = known
             .iter()
-            .find(|one| one.protocol == protocol && u64::from(one.target) == target && is_free(one.published));
+            .find(|port| port.protocol == protocol && u64::from(port.target) == target && is_free(port.published));
         let count = RANDOM_PORTS.end() - RANDOM_PORTS.start() + 1;
         let free = (0..count).map(|n| RANDOM_PORTS.start() + (start % count + n) % count);
-        let free = known.map(|one| one.published).or_else(|| free.into_iter().find(|one| is_free(*one)));
+        let free = known.map(|port| port.published).or_else(|| free.into_iter().find(|port| is_free(*port)));
         let free = free
             .ok_or_else(|| Cause::Invalid.refuse("all ports from 30000 to 32767 are in use: name a published port"))?;
         taken.insert((protocol, free));

@@ -50,8 +50,8 @@ impl Kind {
     /// Whether a service has a file of this document.
     pub(crate) fn is_used(self, service: &Document, id: &str) -> bool {
         match self {
-            Self::Config => service.spec.configs.iter().any(|one| one.id == id),
-            Self::Secret => service.spec.secrets.iter().any(|one| one.id == id),
+            Self::Config => service.spec.configs.iter().any(|config| config.id == id),
+            Self::Secret => service.spec.secrets.iter().any(|secret| secret.id == id),
         }
     }
 }
@@ -137,9 +137,11 @@ impl Writes {
         let (managers, stored) = {
             let tables = self.tables.snapshot();
             let workers = tables.workers();
-            let managers = tables.members.iter().filter(|one| placement::acts_as_manager(one) && one.status.is_up());
-            let managers: Vec<_> = managers.map(|one| one.id).filter(|id| *id != me && workers.contains(id)).collect();
-            let apart = tables.configs.all().chain(tables.secrets.all()).filter_map(|one| reference(one));
+            let managers =
+                tables.members.iter().filter(|member| placement::acts_as_manager(member) && member.status.is_up());
+            let managers: Vec<_> =
+                managers.map(|manager| manager.id).filter(|id| *id != me && workers.contains(id)).collect();
+            let apart = tables.configs.all().chain(tables.secrets.all()).filter_map(|document| reference(document));
             (managers, apart.map(|reference| reference.bytes).sum::<usize>())
         };
         if stored + data.len() > BLOBS_BYTES_MAX {
@@ -182,12 +184,12 @@ impl Writes {
         let name = login_name(service);
         let present = self.tables.snapshot().secrets.find(&name).cloned();
         // A login whose data is lost is replaced.
-        if let Some(known) = present.as_ref().and_then(|one| data(blobs, Kind::Secret, one).ok())
+        if let Some(known) = present.as_ref().and_then(|document| data(blobs, Kind::Secret, document).ok())
             && **known == *header.as_bytes()
         {
             return Ok(());
         }
-        let (id, index) = present.map_or((new_id()?, 0), |one| (one.id.clone(), one.index));
+        let (id, index) = present.map_or((new_id()?, 0), |document| (document.id.clone(), document.index));
         let body = json!({ "Name": name, "Data": STANDARD.encode(header) });
         self.write_file(writer, blobs, File { kind: Kind::Secret, name: &name, id: &id, body: &body, index }).await
     }

@@ -53,10 +53,11 @@ fn stray_pieces(tables: &Tables) -> BTreeMap<String, u32> {
     let own = writer_name(me);
     let mut pieces: BTreeMap<_, _> = of(&|writer| writer == own, PASSES).collect();
     if tables.decides(me) {
-        let may_have_head = |one: &&Member| {
-            one.status != Status::Left && (one.role != Some(Role::Worker) || one.status != Status::Ready)
+        let may_have_head = |member: &&Member| {
+            member.status != Status::Left && (member.role != Some(Role::Worker) || member.status != Status::Ready)
         };
-        let writers: BTreeSet<_> = tables.members.iter().filter(may_have_head).map(|one| writer_name(one.id)).collect();
+        let writers: BTreeSet<_> =
+            tables.members.iter().filter(may_have_head).map(|member| writer_name(member.id)).collect();
         pieces.extend(of(&|writer| !writers.contains(writer), FOREIGN_PASSES));
     }
     pieces
@@ -110,7 +111,8 @@ impl Writes {
         remove_lost(&tables.overlays, &writer).await?;
         remove_lost(&tables.configs, &writer).await?;
         remove_lost(&tables.secrets, &writer).await?;
-        for service in tables.services_without_address().filter(|one| due.contains(&one.id)).collect::<Vec<_>>() {
+        for service in tables.services_without_address().filter(|service| due.contains(&service.id)).collect::<Vec<_>>()
+        {
             self.assign_address(&writer, &service.id, &service.spec).await?;
         }
         Ok(())

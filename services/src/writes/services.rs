@@ -92,7 +92,7 @@ impl Writes {
     pub(crate) async fn roll_back(&self, failed: &Document) -> Result<(), Refused> {
         let writer = self.writer().await?;
         let is_present =
-            self.tables.snapshot().services.with_id(&failed.id).is_some_and(|one| one.index == failed.index);
+            self.tables.snapshot().services.with_id(&failed.id).is_some_and(|service| service.index == failed.index);
         let Some(previous) = failed.previous.as_ref().filter(|_| is_present) else { return Ok(()) };
         tracing::info!("service {}: the update has failed; the earlier spec comes back", failed.name);
         let change =

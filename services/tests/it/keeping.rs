@@ -47,7 +47,8 @@ fn wait_for_findings(host: &Host, present: &[&str], absent: &[&str]) {
     wait_for("the findings", || {
         let status = http(host.socket().as_ref(), "GET", "/v1/status", "").unwrap().body;
         let status: Value = serde_json::from_str(&status).unwrap();
-        let found: String = status["findings"].as_array().unwrap().iter().map(|one| one["what"].to_string()).collect();
+        let found: String =
+            status["findings"].as_array().unwrap().iter().map(|finding| finding["what"].to_string()).collect();
         let fits = present.iter().all(|text| found.contains(text)) && !absent.iter().any(|text| found.contains(text));
         if fits { Ok(()) } else { Err(found) }
     });
@@ -210,7 +211,7 @@ fn demotion_right_after_a_promotion_waits_for_the_data(swarm: &[Swarm<'_>]) {
 
 fn without_agents_a_manager_goes_only_by_force(swarm: &mut [Swarm<'_>]) {
     let (second, third) = (swarm[1].host, swarm[2].host);
-    swarm.iter_mut().for_each(|one| one.agent = None);
+    swarm.iter_mut().for_each(|machine| machine.agent = None);
     third.ctl("node promote swarm2");
     assert_refused(third, &gossipctl(third, "node demote swarm2"), "no services agent of a manager answers");
     swarm[2].restart();

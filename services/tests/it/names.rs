@@ -50,7 +50,7 @@ fn host_names_and_short_ids_lead_to_their_tasks_from_all_nodes_also_while_an_age
             let asked = ["db", ids[1].as_str()].map(|name| scope.spawn(|| ask(&engines[0], &ids[0], name)));
             thread::sleep(std::time::Duration::from_secs(1));
             swarm[0].restart();
-            for answer in asked.map(|one| one.join().unwrap()) {
+            for answer in asked.map(|thread| thread.join().unwrap()) {
                 assert!(answer.as_ref().is_ok_and(|name| name.starts_with("db-")), "{answer:?}");
             }
         });

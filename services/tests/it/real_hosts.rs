@@ -57,8 +57,9 @@ pub(crate) fn answer(cluster: &Cluster, host: usize) -> String {
 pub(crate) fn remedy(host: &Host, text: &str) -> Result<String, String> {
     let status = http(host.socket().as_ref(), "GET", "/v1/status", "")?.body;
     let parsed: Value = serde_json::from_str(&status).unwrap();
-    let found = parsed["findings"].as_array().unwrap().iter().find(|one| one["what"].to_string().contains(text));
-    found.map(|one| one["remedy"].as_str().unwrap().to_owned()).ok_or(status)
+    let found =
+        parsed["findings"].as_array().unwrap().iter().find(|finding| finding["what"].to_string().contains(text));
+    found.map(|finding| finding["remedy"].as_str().unwrap().to_owned()).ok_or(status)
 }
 
 #[track_caller]

@@ -50,7 +50,7 @@ fn tasks(engines: &[Engine<'_>]) -> Vec<Task> {
         let listed = engine.run(&format!("inspect -f '{format}' {ids}"));
         let task = |line: &str| {
             let [pid, address, name] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
-            let service = SERVICES.iter().position(|(one, ..)| name.starts_with(&format!("/{one}."))).unwrap();
+            let service = SERVICES.iter().position(|(service, ..)| name.starts_with(&format!("/{service}."))).unwrap();
             Task { service, node: at + 1, pid: pid.to_owned(), address: address.parse().unwrap() }
         };
         listed.lines().map(task).collect::<Vec<_>>()

@@ -18,7 +18,8 @@ fn tasks_of_an_agent_that_hangs_run_elsewhere_and_its_restart_ends_the_finding()
             if engines.split_whitespace().count() == 3 { Ok(()) } else { Err(engines) }
         });
         swarm[0].docker("service create --detach --name web --replicas 3 --stop-grace-period 1s small sleep 1000");
-        let count = |engines: &[Engine<'_>]| engines.iter().map(|one| one.run("ps -q").lines().count()).sum::<usize>();
+        let count =
+            |engines: &[Engine<'_>]| engines.iter().map(|engine| engine.run("ps -q").lines().count()).sum::<usize>();
         let wait_for_tasks = |engines, wanted| {
             wait_for("the tasks", || if count(engines) == wanted { Ok(()) } else { Err(count(engines).to_string()) });
         };

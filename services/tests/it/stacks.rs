@@ -61,16 +61,18 @@ fn ask(engines: &[Engine<'_>], path: &str) -> Value {
 /// The addresses of a service's tasks in a network, found with the requests that Traefik's provider for Swarm sends.
 fn addresses(engines: &[Engine<'_>], service: &str, network: &str) -> Vec<String> {
     let listed = ask(engines, "/v1.41/services");
-    let of_name = |one: &&Value| one["Spec"]["Name"] == service;
+    let of_name = |listed: &&Value| listed["Spec"]["Name"] == service;
     let id = listed.as_array().unwrap().iter().find(of_name).unwrap()["ID"].as_str().unwrap().to_owned();
     let networks = ask(engines, r#"/v1.41/networks?filters={"scope":{"swarm":true}}"#);
-    let shared = networks.as_array().unwrap().iter().find(|one| one["Name"] == network).unwrap()["Id"].clone();
+    let shared = networks.as_array().unwrap().iter().find(|listed| listed["Name"] == network).unwrap()["Id"].clone();
     let filters = format!(r#"{{"service":{{"{id}":true}},"desired-state":{{"running":true}}}}"#);
     let tasks = ask(engines, &format!("/v1.41/tasks?filters={filters}"));
     let running = tasks.as_array().unwrap().iter().filter(|task| task["Status"]["State"] == "running");
     let attachments = running.flat_map(|task| task["NetworksAttachments"].as_array().unwrap());
-    let shared = attachments.filter(|one| one["Network"]["ID"] == shared);
-    shared.map(|one| one["Addresses"][0].as_str().unwrap().split('/').next().unwrap().to_owned()).collect()
+    let shared = attachments.filter(|attachment| attachment["Network"]["ID"] == shared);
+    shared
+        .map(|attachment| attachment["Addresses"][0].as_str().unwrap().split('/').next().unwrap().to_owned())
+        .collect()
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn send_over_tcp_and_udp(cluster: &Cluster, engines: &[Engine<'_>], swarm: &Swar
         engine.run(&format!("wait {id}"));
         let answers = read_answers(&engine.run(&format!("logs {id}")));
         assert_no_failure("updates", &answers);
-        assert!(answers.iter().all(|one| one.tasks.len() == 2), "both versions have answered: {answers:?}");
+        assert!(answers.iter().all(|answer| answer.tasks.len() == 2), "both versions have answered: {answers:?}");
     }
 
     // Otherwise the host itself has no way to the address.

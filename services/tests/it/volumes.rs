@@ -218,14 +218,16 @@ fn replicas_keep_a_volume_each_until_it_is_removed() {
     on_three_machines(present_programs(), |machines| {
         let slots = |machines: &[Machine<'_>]| {
             wait_for_replicas(&machines[0].swarm, "db", "3/3");
-            let names = machines.iter().map(|one| one.engine.run("ps --filter name=db --format {{.Names}}"));
+            let names = machines.iter().map(|machine| machine.engine.run("ps --filter name=db --format {{.Names}}"));
             let slots = names.map(|names| names.lines().map(|name| &name[3..4]).collect::<String>());
             slots.collect::<Vec<_>>()
         };
         // The service is there before the agents of two nodes are.
         let token = machines[0].host.ctl("join-token -q worker");
-        machines[1..].iter().for_each(|one| _ = one.host.ctl("leave"));
-        machines[1..].iter().for_each(|one| _ = one.host.ctl(&format!("join --token {} 10.130.0.1", token.trim())));
+        machines[1..].iter().for_each(|machine| _ = machine.host.ctl("leave"));
+        machines[1..]
+            .iter()
+            .for_each(|machine| _ = machine.host.ctl(&format!("join --token {} 10.130.0.1", token.trim())));
         let options = "--replicas 3 --mount source=data,target=/data --mount 'source=own-{{.Task.Slot}},target=/own'";
         create(machines, "db", options);
         let first = slots(machines);
@@ -258,7 +260,7 @@ fn replicas_keep_a_volume_each_until_it_is_removed() {
 
         remove(machines);
         assert_eq!(with_volume(machines, "data"), [0, 1, 2], "gossipd deletes no volume");
-        machines.iter().for_each(|one| _ = one.engine.run("volume rm data"));
+        machines.iter().for_each(|machine| _ = machine.engine.run("volume rm data"));
         machines[0].wait_for_no_text("gossipctl service volume ls", "data ");
         ["swarm2", "swarm3"].iter().for_each(|node| _ = machines[0].host.ctl(&format!("node pause {node} --wait")));
         create(machines, "db", "--mount source=data,target=/data");
@@ -475,7 +477,7 @@ fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_h
         machines[0].install(present_programs());
         move_between_both_versions(machines);
         deploy_through_both_versions(machines);
-        machines[1..].iter_mut().for_each(|one| one.install(present_programs()));
+        machines[1..].iter_mut().for_each(|machine| machine.install(present_programs()));
         assert_eq!(task(machines, "db", "").1, db.container);
         db.kill(machines);
         db.assert_next_task_has_the_row(machines, "a crash after the upgrade");
@@ -485,7 +487,7 @@ fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_h
 
         // The released agent reads the records of this agent, and finds the chosen copy.
         let store = task(machines, "mix_store", "");
-        machines.iter_mut().for_each(|one| one.install(&released));
+        machines.iter_mut().for_each(|machine| machine.install(&released));
         machines[0].swarm.docker("service scale --detach db=1");
         db.home = other;
         db.assert_next_task_has_the_row(machines, "the way back");

@@ -71,7 +71,7 @@ pub(crate) fn report(flags: &ReportFlags, out: &mut impl Write) -> anyhow::Resul
 fn outcomes_of(path: &Path) -> anyhow::Result<Vec<Outcome>> {
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     let many = serde_json::from_str::<Vec<Outcome>>(&text);
-    many.or_else(|_| serde_json::from_str::<Outcome>(&text).map(|one| vec![one]))
+    many.or_else(|_| serde_json::from_str::<Outcome>(&text).map(|outcome| vec![outcome]))
         .map_err(|error| anyhow!("{} is no result file: {error}", path.display()))
 }
 

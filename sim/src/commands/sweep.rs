@@ -220,7 +220,7 @@ fn print_results(
         writeln!(out, "checks that no scenario makes: {}", idle.join(" "))?;
         worst = worst.max(Verdict::OutOfBounds);
     }
-    if aggregates.iter().any(|one| !one.holds) {
+    if aggregates.iter().any(|aggregate| !aggregate.holds) {
         worst = worst.max(Verdict::OutOfBounds);
     }
     // The summary comes last.

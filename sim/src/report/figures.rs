@@ -156,13 +156,14 @@ pub(crate) fn verdict(outcome: &Outcome) -> (&'static str, String) {
     if outcome.verdict != Verdict::Passed || outcome.regions.is_empty() {
         return (mark, word.to_owned());
     }
-    let bounds = || outcome.expectations.iter().filter(|one| one.at_least.or(one.at_most).is_some());
+    let bounds =
+        || outcome.expectations.iter().filter(|expectation| expectation.at_least.or(expectation.at_most).is_some());
     let word = if bounds().next().is_some() { word } else { "all nodes agree in the end" };
     let Some(failures) = failed_requests(outcome) else {
         let requests = if outcome.requests.is_empty() { "" } else { ", and all requests succeeded" };
         return (mark, format!("{word}{requests}"));
     };
-    if bounds().any(|one| one.name.starts_with("requests_")) {
+    if bounds().any(|expectation| expectation.name.starts_with("requests_")) {
         (mark, format!("{word}; {failures}"))
     } else {
         (WARNING, format!("{failures}; {word}"))

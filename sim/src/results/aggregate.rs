@@ -71,14 +71,15 @@ pub fn aggregate<'a>(
 
 fn of_scenario(scenario: &str, protocol: Protocol, runs: &[&Outcome], bounds: &[SweepBound]) -> Vec<Aggregate> {
     let Some(first) = runs.first() else { return Vec::new() };
-    let alone = bounds.iter().filter(|bound| first.expectations.iter().all(|one| one.name != bound.name));
-    let names = first.expectations.iter().map(|one| &one.name).chain(alone.map(|bound| &bound.name));
+    let alone =
+        bounds.iter().filter(|bound| first.expectations.iter().all(|expectation| expectation.name != bound.name));
+    let names = first.expectations.iter().map(|expectation| &expectation.name).chain(alone.map(|bound| &bound.name));
     let one = |name: &String| {
-        let each = first.expectations.iter().find(|one| one.name == *name);
+        let each = first.expectations.iter().find(|expectation| expectation.name == *name);
         let over_all = bounds.iter().find(|bound| bound.name == *name);
         let actual = |run: &&Outcome| {
-            let bounded = run.expectations.iter().find(|one| one.name == *name);
-            bounded.map_or_else(|| run.figures.get(name).copied(), |one| one.actual)
+            let bounded = run.expectations.iter().find(|expectation| expectation.name == *name);
+            bounded.map_or_else(|| run.figures.get(name).copied(), |expectation| expectation.actual)
         };
         let mut values: Vec<_> = runs.iter().filter_map(actual).collect();
         values.sort_unstable();
@@ -87,7 +88,11 @@ fn of_scenario(scenario: &str, protocol: Protocol, runs: &[&Outcome], bounds: &[
             (over_all.and_then(|bound| bound.median), over_all.and_then(|bound| bound.max));
         let unmeasured = runs.len() - values.len();
         let kept = |value: Option<u64>, most: Option<u64>| most.is_none_or(|most| value.is_some_and(|is| is <= most));
-        let each_holds = runs.iter().flat_map(|run| &run.expectations).filter(|one| one.name == *name).all(|e| e.holds);
+        let each_holds = runs
+            .iter()
+            .flat_map(|run| &run.expectations)
+            .filter(|expectation| expectation.name == *name)
+            .all(|e| e.holds);
         Aggregate {
             scenario: scenario.to_owned(),
             protocol,
@@ -165,7 +170,7 @@ mod tests {
         let over = |median, max| move |_: &str| vec![SweepBound { name: "x_us".to_owned(), median, max }];
         let found = |median, max| {
             let all = aggregate(&runs, over(median, max));
-            all.into_iter().find(|one| one.name == "x_us").unwrap()
+            all.into_iter().find(|aggregate| aggregate.name == "x_us").unwrap()
         };
         let kept = found(Some(2), Some(3));
         assert_eq!((kept.n, kept.median, kept.max, kept.holds), (3, Some(2), Some(3), true));
@@ -178,7 +183,7 @@ mod tests {
         let (ours, _) = sample::deaf();
         let bounds = |_: &str| vec![SweepBound { name: "none".to_owned(), median: None, max: None }];
         let all = aggregate([&ours], bounds);
-        let none = all.iter().find(|one| one.name == "none").unwrap();
+        let none = all.iter().find(|aggregate| aggregate.name == "none").unwrap();
         assert!(!none.holds && none.unmeasured == 1);
     }
 }

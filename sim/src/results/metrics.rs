@@ -191,7 +191,7 @@ fn verdict(checks: &[CheckResult], converged: bool, expectations: &[Expectation]
         Verdict::Violated
     } else if !converged {
         Verdict::NotConverged
-    } else if expectations.iter().any(|one| !one.holds) || checks.iter().any(|check| check.failed > 0) {
+    } else if expectations.iter().any(|expectation| !expectation.holds) || checks.iter().any(|check| check.failed > 0) {
         Verdict::OutOfBounds
     } else {
         Verdict::Passed

@@ -20,7 +20,7 @@ const PAUSE_US: u64 = 3_000_000;
 /// The share of requests that succeed, in parts per million, if each goes to a random endpoint of these. `answers`:
 /// whether each endpoint would answer.
 pub fn successful_ppm(answers: impl Iterator<Item = bool>) -> u32 {
-    let (all, reached) = answers.fold((0_u64, 0_u64), |(all, reached), one| (all + 1, reached + u64::from(one)));
+    let (all, reached) = answers.fold((0_u64, 0_u64), |(all, reached), answer| (all + 1, reached + u64::from(answer)));
     (reached * u64::from(PPM)).checked_div(all).and_then(|ppm| u32::try_from(ppm).ok()).unwrap_or_default()
 }
 

@@ -115,7 +115,9 @@ fn is_file(name: &str) -> bool {
 fn in_catalogue(name: &str) -> Result<Scenario, String> {
     let all = all()?;
     let names = |scenario: &Scenario| [scenario.number().to_owned(), scenario.name().to_owned()];
-    if let Some(found) = all.iter().find(|one| names(one).iter().any(|known| known.eq_ignore_ascii_case(name))) {
+    if let Some(found) =
+        all.iter().find(|scenario| names(scenario).iter().any(|known| known.eq_ignore_ascii_case(name)))
+    {
         return Ok(found.clone());
     }
     let known: Vec<_> = all.iter().flat_map(names).collect();

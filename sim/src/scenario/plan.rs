@@ -646,7 +646,7 @@ impl Plan {
         for fault in &self.faults {
             known("a fault", Box::new(fault.hosts.iter().copied()))?;
             if let What::Net { path, .. } = &fault.what {
-                let pairs = path.pairs.iter().flat_map(|(one, other)| [*one, *other]);
+                let pairs = path.pairs.iter().flat_map(|(from, to)| [*from, *to]);
                 known("a path", Box::new(path.from.iter().chain(&path.to).copied().chain(pairs)))?;
             }
             let flap_is_right = fault.flap.is_none_or(|flap| flap.on_us > 0 && flap.off_us > 0);

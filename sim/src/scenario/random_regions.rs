@@ -37,11 +37,11 @@ pub(super) fn add(plan: &mut Plan, rng: RngStreams) {
     of.shuffle(&mut rng);
     plan.hosts.iter_mut().zip(&of).for_each(|(host, region)| host.region = *region);
     let delays_us: Vec<_> = (0..count * count).map(|_| rng.random_range(BETWEEN_US)).collect();
-    let delay_us = |one: usize, other: usize| {
-        let between = delays_us.get(one.min(other) * count + one.max(other)).copied();
-        between.filter(|_| one != other).unwrap_or(WITHIN_US)
+    let delay_us = |from: usize, to: usize| {
+        let between = delays_us.get(from.min(to) * count + from.max(to)).copied();
+        between.filter(|_| from != to).unwrap_or(WITHIN_US)
     };
-    plan.network.latency_us = (0..count).map(|one| (0..count).map(|other| delay_us(one, other)).collect()).collect();
+    plan.network.latency_us = (0..count).map(|from| (0..count).map(|to| delay_us(from, to)).collect()).collect();
     let (cuts, restarts) = (rng.random_range(CUTS), rng.random_range(RESTARTS));
     plan.faults.extend((0..cuts).map(|n| cut(FIRST_ID + n, &mut rng, &of, count)));
     plan.faults.extend((cuts..cuts + restarts).map(|n| restart(FIRST_ID + n, &mut rng, nodes)));

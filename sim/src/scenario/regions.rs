@@ -184,11 +184,11 @@ fn latencies(files: &[RegionFile], names: &[String]) -> Result<Vec<Vec<u64>>, Mi
             }
         }
     }
-    let rtt_ms = |one: &RegionFile, other: &RegionFile| {
-        one.rtt_ms.get(&other.name).or_else(|| other.rtt_ms.get(&one.name)).copied().unwrap_or(RTT_MS)
+    let rtt_ms = |from: &RegionFile, to: &RegionFile| {
+        from.rtt_ms.get(&to.name).or_else(|| to.rtt_ms.get(&from.name)).copied().unwrap_or(RTT_MS)
     };
-    let row = |one: &RegionFile| {
-        let delay = |other: &RegionFile| if one.name == other.name { WITHIN_US } else { rtt_ms(one, other) * 500 };
+    let row = |from: &RegionFile| {
+        let delay = |to: &RegionFile| if from.name == to.name { WITHIN_US } else { rtt_ms(from, to) * 500 };
         files.iter().map(delay).collect()
     };
     Ok(files.iter().map(row).collect())

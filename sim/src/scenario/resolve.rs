@@ -434,7 +434,7 @@ const PPM_KINDS: [&str; 7] = ["loss", "burst", "reorder", "duplicate", "corrupt"
 fn touched(path: &Path) -> Vec<usize> {
     let Path { from, to, pairs, .. } = path;
     if !pairs.is_empty() {
-        let both: BTreeSet<_> = pairs.iter().flat_map(|(one, other)| [*one, *other]).collect();
+        let both: BTreeSet<_> = pairs.iter().flat_map(|(from, to)| [*from, *to]).collect();
         return both.into_iter().collect();
     }
     match from.len().cmp(&to.len()) {
@@ -446,13 +446,11 @@ fn touched(path: &Path) -> Vec<usize> {
 
 /// All pairs of hosts whose distance on a ring is above `reach`.
 fn ring(nodes: usize, reach: usize) -> Vec<(usize, usize)> {
-    let apart = |one: usize, other: usize| {
-        let step = other - one;
+    let apart = |from: usize, to: usize| {
+        let step = to - from;
         step.min(nodes - step) > reach
     };
-    (0..nodes)
-        .flat_map(|one| (one + 1..nodes).filter(move |other| apart(one, *other)).map(move |other| (one, other)))
-        .collect()
+    (0..nodes).flat_map(|from| (from + 1..nodes).filter(move |to| apart(from, *to)).map(move |to| (from, to))).collect()
 }
 
 fn what(event: &ScenarioEvent, path: &Path) -> Result<What, String> {

@@ -37,7 +37,7 @@ impl SelectorContext<'_> {
             },
             Selector::Number(host) => vec![*host],
             Selector::List(all) => {
-                let selected = all.iter().map(|one| self.nested(one, seed, depth + 1));
+                let selected = all.iter().map(|selector| self.nested(selector, seed, depth + 1));
                 selected.collect::<Result<Vec<_>, _>>()?.concat()
             }
             Selector::Rule(rule) => match rule {

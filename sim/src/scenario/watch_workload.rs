@@ -75,7 +75,7 @@ impl StreamChange {
         let (revision, key, old, new) = match event {
             Event::Member { revision, old, new, .. } => {
                 let id = new.as_ref().or(old.as_ref())?.swim.identity.id;
-                let value = |one: &Option<Box<Member>>| one.as_deref().map(member_hash);
+                let value = |member: &Option<Box<Member>>| member.as_deref().map(member_hash);
                 (*revision, Key::Member(id), value(old), value(new))
             }
             Event::Spec { revision, old, new, .. } => {
@@ -84,13 +84,17 @@ impl StreamChange {
             }
             Event::Endpoints { revision, change, down_since_ms: (was_down, is_down), .. } => match change {
                 RecordChange::Attachment { owner, network, old, new } => {
-                    let (old, new) =
-                        (old.as_deref().map(|one| (one, *was_down)), new.as_deref().map(|one| (one, *is_down)));
+                    let (old, new) = (
+                        old.as_deref().map(|endpoint| (endpoint, *was_down)),
+                        new.as_deref().map(|endpoint| (endpoint, *is_down)),
+                    );
                     (*revision, Key::Attachment(*owner, *network), old.map(hash), new.map(hash))
                 }
                 RecordChange::Endpoint { name, old, new } => {
-                    let (old, new) =
-                        (old.as_deref().map(|one| (one, *was_down)), new.as_deref().map(|one| (one, *is_down)));
+                    let (old, new) = (
+                        old.as_deref().map(|endpoint| (endpoint, *was_down)),
+                        new.as_deref().map(|endpoint| (endpoint, *is_down)),
+                    );
                     (*revision, Key::Endpoint(*name), old.map(hash), new.map(hash))
                 }
             },

@@ -213,13 +213,13 @@ impl World {
         };
         let (scope, key, old, new) = match change {
             RecordChange::Attachment { network, old, new, .. } => {
-                let body = |one: &Attachment| Body::of_attachment(one).ok();
-                let [old, new] = [old, new].map(|one| one.as_deref().and_then(body));
+                let body = |attachment: &Attachment| Body::of_attachment(attachment).ok();
+                let [old, new] = [old, new].map(|endpoint| endpoint.as_deref().and_then(body));
                 (Scope::Attachments, *network.as_bytes(), old, new)
             }
             RecordChange::Endpoint { name, old, new } => {
-                let body = |one: &Endpoint| Body::of_endpoint(one).ok();
-                let [old, new] = [old, new].map(|one| one.as_deref().and_then(body));
+                let body = |endpoint: &Endpoint| Body::of_endpoint(endpoint).ok();
+                let [old, new] = [old, new].map(|endpoint| endpoint.as_deref().and_then(body));
                 (Scope::Network(name.network), *name.id.as_bytes(), old, new)
             }
         };

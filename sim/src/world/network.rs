@@ -50,7 +50,7 @@ impl PathMatcher {
         if path.pairs.is_empty() {
             return Self::Sets { from: set(&path.from), to: set(&path.to), both: path.both };
         }
-        Self::Pairs(path.pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect())
+        Self::Pairs(path.pairs.iter().flat_map(|(from, to)| [(*from, *to), (*to, *from)]).collect())
     }
 
     fn matches(&self, from: HostId, to: HostId) -> bool {

@@ -73,7 +73,8 @@ fn far_machine_that_was_replaced_during_a_cut_is_not_taken_for_a_paused_process(
         world.run_for(15 * SECOND);
         let first_us = |status| {
             let mut changes = world.observations().changes().iter().filter(|change| change.at_us >= healed_us);
-            let found = changes.find(|one| (one.observer, one.subject, one.new) == (observer, replaced, Some(status)));
+            let found = changes
+                .find(|change| (change.observer, change.subject, change.new) == (observer, replaced, Some(status)));
             found.unwrap().at_us
         };
         // Two rounds of probes take up to 2.1 s here. The wait for a paused process would add two more rounds.

@@ -99,7 +99,7 @@ fn shrunk_plan_fails_in_the_same_way() {
     plan.faults[0].hosts = vec![3, 7];
     let (small, _) = shrink(&plan, &mut |_, _| {}).expect("it fails");
     assert!(small.faults.is_empty() && small.hosts.len() <= 2, "{} {}", small.faults.len(), small.hosts.len());
-    assert!(run_plan(&small).expectations.iter().any(|one| !one.holds));
+    assert!(run_plan(&small).expectations.iter().any(|expectation| !expectation.holds));
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn spec_reaches_all_nodes_at_once_and_is_acknowledged() {
         .expect("at once");
     world.run_for(SECOND);
     assert!(world.spec_oracle().ack_requests()[0].acked_us().expect("acknowledged") < 300 * MS);
-    assert!(world.spec_oracle().all().iter().all(|one| one.all_us().is_some_and(|us| us < 100 * MS)));
+    assert!(world.spec_oracle().all().iter().all(|write| write.all_us().is_some_and(|us| us < 100 * MS)));
     assert_sound(&mut world);
 }
 

@@ -142,5 +142,10 @@ impl Completion {
 /// The other members that have been in the cluster for the longest time.
 fn oldest_others(mut members: Vec<Member>, trust: &Trust) -> Vec<Identity> {
     members.sort_by_key(|member| member.meta.as_ref().map_or(u64::MAX, |meta| meta.joined_at_ms));
-    members.iter().map(|member| member.swim.identity).filter(|one| one.id != trust.me).take(ASKED_MAX).collect()
+    members
+        .iter()
+        .map(|member| member.swim.identity)
+        .filter(|identity| identity.id != trust.me)
+        .take(ASKED_MAX)
+        .collect()
 }

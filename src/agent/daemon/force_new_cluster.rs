@@ -119,7 +119,7 @@ impl Daemon {
         // Before the membership: until the new CA is trusted, these entries are not valid and have no effect.
         let writes: Vec<_> = specs
             .iter()
-            .filter_map(|one| Some(DatabaseWrite::Spec(one.slot()?, InSlot::Entry(one.to_bytes()))))
+            .filter_map(|spec| Some(DatabaseWrite::Spec(spec.slot()?, InSlot::Entry(spec.to_bytes()))))
             .collect();
         let database = lock(&self.state).database();
         tokio::task::spawn_blocking(move || database.write(&writes))

@@ -96,7 +96,7 @@ impl Daemon {
         let outside: Vec<_> = found.iter().copied().filter(|addr| has_seen_newer_ca || is_outside(addr)).collect();
         let (answers, _) = seeds::survey(&outside, |_| false).await;
         let (mut aliases, mut copy) = (BTreeMap::new(), None);
-        for addr in answers.iter().filter(|one| is_trusted(ca_tag(&one.ca))).map(|one| one.addr) {
+        for addr in answers.iter().filter(|answer| is_trusted(ca_tag(&answer.ca))).map(|answer| answer.addr) {
             let Ok(connection) = standing::connect(&of.trust, addr).await else { continue };
             let id = connection.peer.id;
             if id == of.trust.me {
@@ -110,16 +110,16 @@ impl Daemon {
             aliases.extend(member.map(|member| (addr, member.swim.identity.addr)));
         }
         memory.aliases = aliases;
-        let newer = || answers.iter().filter(|one| has_newer_ca(one, &stored));
-        let newer_ca = newer().map(|one| one.addr).min();
+        let newer = || answers.iter().filter(|answer| has_newer_ca(answer, &stored));
+        let newer_ca = newer().map(|answer| answer.addr).min();
         let other_managers =
-            reached().filter(|one| one.swim.identity.id != of.trust.me && one.role() == Some(Role::Manager));
+            reached().filter(|member| member.swim.identity.id != of.trust.me && member.role() == Some(Role::Manager));
         // A worker always reaches the manager that it would name to a joiner, so that manager does not count.
         let is_stray = other_managers.count() <= usize::from(stored.role == Role::Worker);
         of.surroundings.newer_ca.send_replace(newer_ca.filter(|_| is_stray));
         let mut state = lock(&self.seed_state);
         (state.newer_ca, state.copy) = (newer_ca, copy);
-        state.has_newer_manager = newer().any(|one| one.role == Role::Manager);
+        state.has_newer_manager = newer().any(|answer| answer.role == Role::Manager);
         Some(answers)
     }
 
@@ -134,9 +134,9 @@ impl Daemon {
         let stored = of.trust.stored();
         // A manager renews its own certificate.
         let is_expired = stored.role == Role::Worker && has_expired(&stored);
-        let is_trusted = |one: &Answer| stored.trusted.iter().any(|ca| ca.certificate == one.ca);
+        let is_trusted = |answer: &Answer| stored.trusted.iter().any(|ca| ca.certificate == answer.ca);
         let useful: Vec<_> =
-            answers.iter().filter(|one| has_newer_ca(one, &stored) || is_expired && is_trusted(one)).collect();
+            answers.iter().filter(|answer| has_newer_ca(answer, &stored) || is_expired && is_trusted(answer)).collect();
         // Such a founder has never been in that cluster.
         if useful.is_empty() || self.is_lone_founder() {
             return Ok(());
@@ -150,7 +150,7 @@ impl Daemon {
             return refused("its founder's token has no join token for workers");
         };
         let remotes: Vec<_> =
-            useful.iter().filter(|one| ca_digest(&one.ca) == token.ca_digest).map(|one| one.addr).collect();
+            useful.iter().filter(|answer| ca_digest(&answer.ca) == token.ca_digest).map(|answer| answer.addr).collect();
         if remotes.is_empty() {
             return refused("its token is outdated");
         }

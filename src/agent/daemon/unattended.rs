@@ -133,9 +133,9 @@ impl Daemon {
         }
         let (found, mut tried) = seeds::look_up(&self.settings.join_remotes, self.settings.remote_port()).await;
         let is_ours = |answer: &Answer| ca_digest(&answer.ca) == token.ca_digest;
-        let (answers, failed) = seeds::survey(&found, |one| is_ours(one) && one.role == Role::Manager).await;
+        let (answers, failed) = seeds::survey(&found, |answer| is_ours(answer) && answer.role == Role::Manager).await;
         let (mut members, others): (Vec<_>, Vec<_>) = answers.into_iter().partition(is_ours);
-        members.sort_by_key(|one| one.role != Role::Manager);
+        members.sort_by_key(|answer| answer.role != Role::Manager);
         *newer_ca = newer_ca_than((&token, founder.as_ref()), &members, &others).await;
         if let Some(addr) = newer_ca {
             return Err(ProblemKind::Refused.problem(format!("{addr} has a newer CA than the token of this node")));
@@ -144,7 +144,7 @@ impl Daemon {
             return Ok(());
         }
         let problem = if members.is_empty() {
-            tried.extend(others.iter().map(|one| format!("{} ({})", one.addr, StreamError::WrongCluster)));
+            tried.extend(others.iter().map(|answer| format!("{} ({})", answer.addr, StreamError::WrongCluster)));
             tried.extend(failed.iter().map(|(addr, error)| format!("{addr} ({error})")));
             if tried.is_empty() {
                 tried.push(format!("{} (no address yet)", self.settings.join_remotes.join(", ")));
@@ -152,13 +152,13 @@ impl Daemon {
             let unanswered = failed.iter().find(|(_, error)| error.outcome() == RpcError::Unreachable);
             join_problem(JoinError::Unreachable { tried, unanswered: unanswered.map(|(addr, _)| *addr) }, Vec::new())
         } else {
-            let remotes = members.iter().map(|one| one.addr.to_string()).collect();
+            let remotes = members.iter().map(|answer| answer.addr.to_string()).collect();
             let request = JoinRequest { token: token.to_string(), remotes, node: NodeOptions::default() };
             let Err(problem) = Box::pin(self.join(request)).await else { return Ok(()) };
             problem
         };
         let has_no_manager = problem.known_kind() == Some(ProblemKind::Unreachable)
-            && members.iter().all(|one| one.role != Role::Manager);
+            && members.iter().all(|answer| answer.role != Role::Manager);
         let Some(founder) = founder.filter(|_| has_no_manager) else { return Err(problem) };
         if matches!(mark, Some(Mark::Removed(_))) {
             let why = format!("this machine was removed from its cluster, so it founds none; {}", problem.detail);
@@ -170,8 +170,8 @@ impl Daemon {
             let why = format!("this founder starts no cluster while it cannot read its seeds: {failure}");
             return Err(ProblemKind::Refused.problem(why));
         }
-        let local = members.first().map(|one| one.local).or_else(|| found.iter().find_map(source_address));
-        self.found(&founder, local, members.iter().map(|one| one.addr).collect()).await
+        let local = members.first().map(|answer| answer.local).or_else(|| found.iter().find_map(source_address));
+        self.found(&founder, local, members.iter().map(|answer| answer.addr).collect()).await
     }
 
     /// Makes this node a manager. It writes no spec entry: the settings come from the `workers`, or from nodes that it meets later.
@@ -225,9 +225,9 @@ async fn newer_ca_than(
     };
     let cluster = Anchor::new(ca).ok()?.cluster()?;
     // During a change of the CA, the members trust the new CA already.
-    let is_trusted = |one: &Answer| told.as_ref().is_some_and(|told| told.trusted.contains(&ca_tag(&one.ca)));
-    let newer = others.iter().filter(|one| one.has_newer_ca(cluster, ca) && !is_trusted(one));
-    newer.map(|one| one.addr).min().or(told.and_then(|told| told.newer_ca))
+    let is_trusted = |answer: &Answer| told.as_ref().is_some_and(|told| told.trusted.contains(&ca_tag(&answer.ca)));
+    let newer = others.iter().filter(|answer| answer.has_newer_ca(cluster, ca) && !is_trusted(answer));
+    newer.map(|answer| answer.addr).min().or(told.and_then(|told| told.newer_ca))
 }
 
 /// The address from which this machine would send to a seed. Sends nothing. A machine's own name often resolves to loopback.

@@ -192,7 +192,7 @@ impl Writer<'_> {
         let (is_joined, has_cursor, me) =
             (self.membership.is_joined(), self.cursor.is_some(), self.membership.trust.me);
         let take = move |node: &Node| {
-            let listed: BTreeSet<_> = node.members().iter().map(|one| one.swim.identity.id).collect();
+            let listed: BTreeSet<_> = node.members().iter().map(|member| member.swim.identity.id).collect();
             let is_whole =
                 is_joined && node.known_members().iter().all(|known| listed.contains(&known.meta.head.owner));
             (is_whole || !has_cursor).then(|| (node.revision(), snapshot(node, &filter()), is_whole))

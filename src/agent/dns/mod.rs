@@ -211,8 +211,12 @@ impl Server {
         let (shared, asked) = (Arc::clone(directory), name.to_owned());
         let part = membership.core.query(move |node| Part::of(node, &lock(&shared), &asked)).await.ok()?;
         let serial = u32::try_from(changes & u64::from(u32::MAX)).unwrap_or_default();
-        let zone =
-            Zone::new(&self.domain, serial, &part.hosts(), part.endpoints.iter().map(|(name, one)| (name.owner, one)));
+        let zone = Zone::new(
+            &self.domain,
+            serial,
+            &part.hosts(),
+            part.endpoints.iter().map(|(name, endpoint)| (name.owner, endpoint)),
+        );
         let zone = Arc::new(zone.with_address_limit(self.daemon.settings.dns_address_limit).partial(is_partial));
         let built =
             Built { zone: Arc::clone(&zone), stamp: part.stamp, at: Instant::now(), bytes: name.len() + zone.bytes() };

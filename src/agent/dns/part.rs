@@ -45,7 +45,7 @@ impl<'a> Needs<'a> {
         names: &Names<T>,
         usable: impl Fn(T) -> Option<Endpoint>,
     ) -> BTreeMap<T, Endpoint> {
-        let usable = |one: T| Some((one, usable(one)?));
+        let usable = |item: T| Some((item, usable(item)?));
         let witness = |(name, protocol): &(&str, Option<Protocol>)| {
             let end = format!(".{name}");
             let fits = |(_, endpoint): &(T, Endpoint)| {

@@ -552,7 +552,8 @@ mod tests {
             let bytes = zone.answer(&query, Transport::Datagram, random.wrapping_mul(0x9e37_79b9_7f4a_7c15)).unwrap();
             let reply = Packet::parse(&bytes).unwrap();
             let is_address = |record: &&ResourceRecord<'_>| matches!(record.rdata, RData::A(_));
-            let addresses: Vec<_> = reply.answers.iter().filter(is_address).map(|one| format!("{one:?}")).collect();
+            let addresses: Vec<_> =
+                reply.answers.iter().filter(is_address).map(|record| format!("{record:?}")).collect();
             assert_eq!((addresses.len(), reply.answers.len()), (1, 4), "records of services are complete");
             addresses.concat()
         };
@@ -705,7 +706,7 @@ mod tests {
             for (at, endpoint) in endpoints.iter().enumerate() {
                 names_of(endpoint).for_each(|name| names.insert(name, at));
             }
-            let zone = |endpoints: Vec<&Endpoint>| Zone::new("gossip.internal", 7, &members, endpoints.into_iter().map(|one| (ME, one)));
+            let zone = |endpoints: Vec<&Endpoint>| Zone::new("gossip.internal", 7, &members, endpoints.into_iter().map(|endpoint| (ME, endpoint)));
             let whole = zone(endpoints.iter().collect());
             for name in asked {
                 let part = Needs::of(&name).endpoints(&names, |at| Some(endpoints[at].clone()));

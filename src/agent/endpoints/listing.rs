@@ -136,7 +136,10 @@ fn of_services<'a>(
     let named: BTreeSet<_> = services.iter().flat_map(|service| directory.endpoints.at(service)).collect();
     let named = named.into_iter().filter_map(|name| Some((name, tables.endpoint(name)?)));
     all.chain(named.filter(|(_, endpoint)| {
-        endpoint.service.as_ref().is_some_and(|one| services.contains(&one.id) || services.contains(&one.name))
+        endpoint
+            .service
+            .as_ref()
+            .is_some_and(|service| services.contains(&service.id) || services.contains(&service.name))
     }))
 }
 

@@ -28,11 +28,11 @@ impl Autolock {
         members: &[Member],
         token_file: impl FnOnce() -> Option<PathBuf>,
     ) -> Self {
-        let locked = members.iter().filter(|one| one.swim.identity.id != trust.me && registers.is_locked(one));
+        let locked = members.iter().filter(|member| member.swim.identity.id != trust.me && registers.is_locked(member));
         let is_on = registers.key_id().is_some();
         Self {
             is_locked_here: trust.is_locked(),
-            locked: locked.filter_map(|one| Some(one.meta.as_ref()?.hostname.clone())).collect(),
+            locked: locked.filter_map(|member| Some(member.meta.as_ref()?.hostname.clone())).collect(),
             is_open_here: is_on && trust.cert_expiry_s().is_some() && trust.unlock_key().is_none(),
             earlier: if is_on { earlier_managers(members) } else { Vec::new() },
             token_file: is_on.then(token_file).flatten(),

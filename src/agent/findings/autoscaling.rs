@@ -35,7 +35,7 @@ pub(super) struct Autoscaling {
 pub(super) fn orphaned_rotations(node: &Node, members: &[Member]) -> Vec<(Role, Timestamp)> {
     let rotation = |role: &Role| {
         let made = node.spec(&SpecKey { subject: Subject::Cluster, field: SpecField::Token(*role) })?.timestamp;
-        let is_there = members.iter().any(|one| one.swim.identity.id == made.signer && one.status.is_up());
+        let is_there = members.iter().any(|member| member.swim.identity.id == made.signer && member.status.is_up());
         // A revoked token has no secret to lose.
         let has_secret = token_spec(node, *role)?.secret_digest.is_some();
         (has_secret && !is_there).then_some((*role, made))

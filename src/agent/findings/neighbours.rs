@@ -28,7 +28,7 @@ fn bits(ip: IpAddr) -> u128 {
 
 /// The mask of the subnet of an address of this machine. `None`: its interface has no neighbours, as a tunnel.
 fn mask(own: IpAddr) -> Option<IpAddr> {
-    let interface = getifaddrs().ok()?.find(|one| one.address.as_ref().and_then(socket_ip) == Some(own))?;
+    let interface = getifaddrs().ok()?.find(|interface| interface.address.as_ref().and_then(socket_ip) == Some(own))?;
     let has_neighbours = !interface.flags.intersects(InterfaceFlags::IFF_LOOPBACK | InterfaceFlags::IFF_NOARP);
     interface.netmask.as_ref().and_then(socket_ip).filter(|_| has_neighbours)
 }
@@ -47,7 +47,8 @@ impl Neighbours {
         if members.len() <= DEFAULT_ENTRIES {
             return None;
         }
-        let addresses = members.iter().filter(|one| one.status.is_up()).map(|one| one.swim.identity.addr.ip());
+        let addresses =
+            members.iter().filter(|member| member.status.is_up()).map(|member| member.swim.identity.addr.ip());
         let is_ipv6 = own.is_ipv6();
         let limit = std::fs::read_to_string(format!("/proc/sys/net/{}/neigh/default/gc_thresh3", family(is_ipv6)));
         Some(Self {

@@ -20,7 +20,7 @@ const fn code_of(kind: ReportKind) -> FindingCode {
 
 /// What the reports of a finding say, and their remedies.
 pub(super) fn report(all: &[Reported], code: FindingCode) -> Option<(String, String)> {
-    let own = all.iter().filter(|one| code == FindingCode::ProgramReport || one.kind.map(code_of) == Some(code));
-    let (what, remedies): (Vec<_>, Vec<_>) = own.map(|one| (one.what.as_str(), one.remedy.as_str())).unzip();
+    let own = all.iter().filter(|report| code == FindingCode::ProgramReport || report.kind.map(code_of) == Some(code));
+    let (what, remedies): (Vec<_>, Vec<_>) = own.map(|report| (report.what.as_str(), report.remedy.as_str())).unzip();
     (!what.is_empty()).then(|| (what.join("; "), remedies.join("; ")))
 }

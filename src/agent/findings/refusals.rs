@@ -73,10 +73,10 @@ impl Refusals {
         let all: Vec<_> = others.iter().filter_map(|member| refusal(&member)).collect();
         let is_accepted = others
             .iter()
-            .any(|member| member.status.is_up() && all.iter().all(|one| one.id != member.swim.identity.id));
+            .any(|member| member.status.is_up() && all.iter().all(|refusal| refusal.id != member.swim.identity.id));
         // With a manager, the newer CA is that of the cluster, whichever manager this node still reaches.
-        let is_behind =
-            has_newer_manager || all.iter().any(|one| one.role == Role::Manager && one.cause == Cause::Ca(Side::Here));
+        let is_behind = has_newer_manager
+            || all.iter().any(|refusal| refusal.role == Role::Manager && refusal.cause == Cause::Ca(Side::Here));
         let found = Self { all, is_accepted, restored_manager: None };
         if is_behind { found } else { found.following_managers(trust.role(), others) }
     }
@@ -86,7 +86,7 @@ impl Refusals {
     fn following_managers(mut self, role: Role, others: &[&Member]) -> Self {
         let is_accepted = |member: &&&Member| {
             let is_manager = member.status.is_up() && member.role() == Some(Role::Manager);
-            is_manager && self.all.iter().all(|one| one.id != member.swim.identity.id)
+            is_manager && self.all.iter().all(|refusal| refusal.id != member.swim.identity.id)
         };
         let has_manager = role == Role::Manager || others.iter().any(|member| is_accepted(&member));
         for one in self.all.iter_mut().filter(|_| role == Role::Worker) {
@@ -103,7 +103,7 @@ impl Refusals {
     }
 
     fn names(&self, fits: impl Fn(&Refusal) -> bool) -> Vec<String> {
-        self.all.iter().filter(|one| fits(one)).map(|one| one.name.clone()).collect()
+        self.all.iter().filter(|refusal| fits(refusal)).map(|refusal| refusal.name.clone()).collect()
     }
 
     /// Whether this node has to do something, so that a finding of its own says why the member is not reached.
@@ -116,23 +116,23 @@ impl Refusals {
 
     /// Whether a finding about this node explains why the member is down here.
     pub(in crate::agent) fn is_explained(&self, member: &Member) -> bool {
-        self.all.iter().any(|one| one.id == member.swim.identity.id && self.is_here(one))
+        self.all.iter().any(|refusal| refusal.id == member.swim.identity.id && self.is_here(refusal))
     }
 
     /// Whether managers may run though this node reaches none: then no new one is needed.
     pub(in crate::agent) fn explain_missing_managers(&self) -> bool {
-        self.all.iter().any(|one| one.role == Role::Manager || self.is_here(one))
+        self.all.iter().any(|refusal| refusal.role == Role::Manager || self.is_here(refusal))
     }
 
     /// What is wrong if this node has to join again, and the remedy.
     pub(in crate::agent) fn unknown_ca(&self, role: Role) -> Option<(String, String)> {
-        let is_unknown = |one: &Refusal| one.cause == Cause::Ca(Side::Here);
+        let is_unknown = |refusal: &Refusal| refusal.cause == Cause::Ca(Side::Here);
         let names = self.names(is_unknown);
         if names.is_empty() {
             return None;
         }
-        let managers = self.names(|one| is_unknown(one) && one.role == Role::Manager);
-        let is_removed = self.all.iter().any(|one| is_unknown(one) && one.is_removal);
+        let managers = self.names(|refusal| is_unknown(refusal) && refusal.role == Role::Manager);
+        let is_removed = self.all.iter().any(|refusal| is_unknown(refusal) && refusal.is_removal);
         let remedy = match (role, &self.restored_manager, managers.first()) {
             (_, Some(restored), _) => leave_or_follow(restored),
             (Role::Manager, None, None) if !is_removed => RESTORED_MANAGER.to_owned(),
@@ -147,10 +147,10 @@ impl Refusals {
 
     /// What is wrong with the clocks, and the remedy, if no member accepts this node's certificate for that reason.
     pub(in crate::agent) fn clock_here(&self) -> Option<(String, String)> {
-        let differing = self.all.iter().filter(|one| self.is_here(one));
+        let differing = self.all.iter().filter(|refusal| self.is_here(refusal));
         let (one, ahead_ms) = differing
-            .filter_map(|one| match one.cause {
-                Cause::Clock(ahead_ms) => Some((one, ahead_ms)),
+            .filter_map(|refusal| match refusal.cause {
+                Cause::Clock(ahead_ms) => Some((refusal, ahead_ms)),
                 _ => None,
             })
             .next()?;
@@ -163,7 +163,7 @@ impl Refusals {
 
     /// What has to be done on the machines of other members, and how many these are.
     pub(in crate::agent) fn needs_there(&self) -> (String, usize) {
-        let there: Vec<_> = self.all.iter().filter(|one| one.is_down && !self.is_here(one)).collect();
+        let there: Vec<_> = self.all.iter().filter(|refusal| refusal.is_down && !self.is_here(refusal)).collect();
         let needs: Vec<_> = there
             .iter()
             .map(|Refusal { name, role, cause, .. }| {

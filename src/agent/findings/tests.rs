@@ -111,7 +111,7 @@ const OF_AGENT: [(FindingCode, ReportKind); 7] = [
 fn report_of_the_agent_has_its_own_finding_too_and_is_a_problem_only_for_lost_data_or_an_open_service() {
     for kind in ReportKind::ALL {
         let (general, own): (Vec<_>, Vec<_>) =
-            reported(Some(kind)).findings().into_iter().partition(|one| one.code == FindingCode::ProgramReport);
+            reported(Some(kind)).findings().into_iter().partition(|finding| finding.code == FindingCode::ProgramReport);
         let ([general], [own]) = (&general[..], &own[..]) else { panic!("{kind:?}: {own:?}") };
         assert_eq!((&general.what, general.severity, degrades(own.code)), (&own.what, Severity::Warning, false));
         assert_eq!(

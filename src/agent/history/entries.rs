@@ -128,13 +128,13 @@ impl Cluster {
                     (Some(old), None) => self.last_gone = self.set_node(old.id, None).map(|name| (old.id, name)),
                     (None, None) => {}
                 }
-                [old, new].map(|one| one.as_ref().map(|one| self.changed_node(one, change.cause, &concerned)))
+                [old, new].map(|value| value.as_ref().map(|member| self.changed_node(member, change.cause, &concerned)))
             }
-            Values::Specs { old, new } => [old, new].map(|one| one.as_ref().map(|one| self.setting(one))),
+            Values::Specs { old, new } => [old, new].map(|value| value.as_ref().map(|spec| self.setting(spec))),
             Values::Endpoints { old, new } => {
-                old.iter().for_each(|one| self.count(one, -1));
-                new.iter().for_each(|one| self.count(one, 1));
-                [old, new].map(|one| one.as_ref().map(|one| self.endpoint(one)))
+                old.iter().for_each(|endpoint| self.count(endpoint, -1));
+                new.iter().for_each(|endpoint| self.count(endpoint, 1));
+                [old, new].map(|value| value.as_ref().map(|endpoint| self.endpoint(endpoint)))
             }
             _ => [None, None],
         };
@@ -155,7 +155,7 @@ impl Cluster {
                 self.endpoints.get(&node.id).into_iter().flatten().map(|(name, _)| name.to_string()).collect()
             }
             Values::Endpoints { old, new } => {
-                old.iter().chain(new).filter_map(|one| Some(one.service.as_ref()?.name.clone())).collect()
+                old.iter().chain(new).filter_map(|endpoint| Some(endpoint.service.as_ref()?.name.clone())).collect()
             }
             _ => Vec::new(),
         };

@@ -54,7 +54,7 @@ impl Recorder {
             "gap" | "finding" => _ = conditions.insert(entry.id.clone(), entry),
             _ => _ = known.insert(hasher.hash_one(&entry.id), hasher.hash_one(standing(&entry))),
         })?;
-        let has_ended = conditions.values().any(|one| [NOT_RUNNING, NO_CLUSTER].contains(&one.state.as_str()));
+        let has_ended = conditions.values().any(|entry| [NOT_RUNNING, NO_CLUSTER].contains(&entry.state.as_str()));
         let (seq, last_time) = last.unzip();
         let last_time = last_time.filter(|_| self.seq.is_none());
         let why = Some("a crash or a power cut, unless the disk was full; counted from the last entry");
@@ -109,7 +109,7 @@ impl Recorder {
 
     /// Records the begin and the end of the gaps, or of the findings.
     pub(crate) fn set_conditions(&mut self, kind: &str, present: Vec<Entry>, time: &str) {
-        let is_over = |one: &&Entry| one.kind == kind && present.iter().all(|other| other.id != one.id);
+        let is_over = |entry: &&Entry| entry.kind == kind && present.iter().all(|other| other.id != entry.id);
         for over in Vec::from_iter(self.conditions.values().filter(is_over).cloned()) {
             self.conditions.remove(&over.id);
             self.add(ended(over, time));

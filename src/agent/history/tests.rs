@@ -46,16 +46,17 @@ fn drain_stays_and_the_size_holds_while_endpoints_flap_and_churn() {
     recorder.close(gap(NOT_RUNNING, None, &now())).unwrap();
 
     let all = selected(dir.path(), &HistoryQuery::default());
-    let flaps: Vec<_> = all.iter().filter(|one| one.id == "flaps").map(|one| (&*one.state, one.count)).collect();
+    let flaps: Vec<_> =
+        all.iter().filter(|entry| entry.id == "flaps").map(|entry| (&*entry.state, entry.count)).collect();
     assert_eq!((flaps.len(), flaps[10]), (11, ("unhealthy", Some(99_990))));
     for state in ["drain", "earlier changes of endpoints are deleted"] {
-        assert!(all.iter().any(|one| one.state == state), "{state}");
+        assert!(all.iter().any(|entry| entry.state == state), "{state}");
     }
     let bytes: u64 = fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum();
     assert!(bytes < BYTES_MAX, "{bytes}");
     // The only entry of this endpoint is deleted, and its end is still noticed.
     started(dir.path()).write(Instant::now()).unwrap();
-    let old = selected(dir.path(), &HistoryQuery::default()).into_iter().find(|one| one.id == "old").unwrap();
+    let old = selected(dir.path(), &HistoryQuery::default()).into_iter().find(|entry| entry.id == "old").unwrap();
     assert!(old.state == HistoryEntry::GONE && old.after.is_some(), "{old:?}");
 }
 
@@ -70,7 +71,7 @@ fn file_that_is_cut_at_any_byte_keeps_its_whole_lines_and_takes_new_ones() {
         fs::write(&file, &whole[..length]).unwrap();
         started(dir.path()).write(Instant::now()).unwrap();
         let all = selected(dir.path(), &HistoryQuery::default());
-        let count = |state: &str| all.iter().filter(|one| one.state == state).count();
+        let count = |state: &str| all.iter().filter(|entry| entry.state == state).count();
         let lines = whole[..length].iter().filter(|byte| **byte == b'}').count();
         assert_eq!((count("down"), count(NOT_RUNNING)), (lines, 1), "{length}: {all:?}");
     }

@@ -93,7 +93,7 @@ fn name_or_id(
         return Ok(reference.to_owned());
     }
     let mut matches: Vec<_> = nodes.into_iter().filter(|(id, _)| id.starts_with(reference)).collect();
-    matches.dedup_by(|one, other| one.0 == other.0);
+    matches.dedup_by(|left, right| left.0 == right.0);
     let found =
         only(matches, reference, Kind { plural: "nodes", remedy: "use an id" }, |(id, name)| format!("{id} {name}"))?;
     Ok(found.map_or_else(|| reference.to_owned(), |(id, _)| id))

@@ -79,8 +79,9 @@ async fn lease(membership: &Membership, request: LeaseRequest, keeps_states: boo
         };
         endpoints = membership.core.query(with_states).await?;
     }
-    let ping = endpoints.values().find_map(|one| {
-        let call = ProgramCall { request: format!("{}\n", one.labels.get(PING_LABEL)?), task: one.task.clone()? };
+    let ping = endpoints.values().find_map(|endpoint| {
+        let call =
+            ProgramCall { request: format!("{}\n", endpoint.labels.get(PING_LABEL)?), task: endpoint.task.clone()? };
         Some((membership.core.clone(), call))
     });
     let ids: Vec<_> = endpoints.keys().copied().collect();

@@ -186,8 +186,9 @@ mod tests {
         assert!(document["openapi"].as_str().unwrap().starts_with("3.1."), "{}", document["openapi"]);
         let paths = document["paths"].as_object().unwrap();
         assert!(!paths.is_empty());
-        let operations =
-            paths.iter().flat_map(|(path, methods)| methods.as_object().unwrap().iter().map(move |one| (path, one)));
+        let operations = paths
+            .iter()
+            .flat_map(|(path, methods)| methods.as_object().unwrap().iter().map(move |method| (path, method)));
         for (path, (method, operation)) in operations {
             let responses = operation["responses"].as_object().unwrap();
             assert!(

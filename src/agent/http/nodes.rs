@@ -95,7 +95,7 @@ async fn update(membership: &Membership, reference: &str, request: UpdateRequest
         check_unlocked(membership)?;
     }
     let would_be_open = move |known: &core_node::Node| {
-        let is_earlier = |one: &core_node::Member| one.swim.identity.id == node && has_earlier_version(one);
+        let is_earlier = |member: &core_node::Member| member.swim.identity.id == node && has_earlier_version(member);
         Registers::of(known).key_id().is_some() && known.members().iter().any(is_earlier)
     };
     if role == Some(Role::Manager) && membership.core.query(would_be_open).await? {

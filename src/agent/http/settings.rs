@@ -144,9 +144,10 @@ async fn key(membership: &Membership) -> Result<UnlockKey, Problem> {
     if registers.key_id().is_some_and(|id| key.as_ref().is_none_or(|key| key.id() != id)) {
         return Err(ProblemKind::Conflict.problem("this manager does not have the unlock key yet: ask another manager"));
     }
-    let is_away =
-        |one: &&Member| one.role() == Some(Role::Manager) && one.status == Status::Down || registers.is_locked(one);
-    shown.away = members.iter().filter(is_away).map(|one| one.swim.identity.id).collect();
+    let is_away = |member: &&Member| {
+        member.role() == Some(Role::Manager) && member.status == Status::Down || registers.is_locked(member)
+    };
+    shown.away = members.iter().filter(is_away).map(|member| member.swim.identity.id).collect();
     shown.key = key.map(|key| key.text());
     Ok(shown)
 }

@@ -109,7 +109,10 @@ pub(crate) fn peer_of(certificate: &CertificateDer<'_>) -> Option<Peer> {
 
 /// Whether a verified chain is that of a locked manager.
 pub(crate) fn is_standby(chain: Option<&[CertificateDer<'_>]>) -> bool {
-    chain.and_then(<[_]>::first).and_then(|own| certificate::certified_member(own)).is_some_and(|one| one.is_standby())
+    chain
+        .and_then(<[_]>::first)
+        .and_then(|own| certificate::certified_member(own))
+        .is_some_and(|certified| certified.is_standby())
 }
 
 /// A private key in rustls' type.

@@ -220,8 +220,9 @@ pub(in crate::agent) async fn answer(core: &CoreHandle, slots: &Slots, mut reque
 
 /// Tells the programs that have asked for it ([`LEAVE_LABEL`]) that this node is about to leave, and waits until they are done.
 pub(in crate::agent) async fn before_leave(core: &CoreHandle) {
-    let call =
-        |one: Endpoint| Some(ProgramCall { request: format!("{}\n", one.labels.get(LEAVE_LABEL)?), task: one.task? });
+    let call = |endpoint: Endpoint| {
+        Some(ProgramCall { request: format!("{}\n", endpoint.labels.get(LEAVE_LABEL)?), task: endpoint.task? })
+    };
     let calls = core.query(move |node| own_endpoints(node).filter_map(call).take(CALLS_MAX).collect::<Vec<_>>()).await;
     let mut waiting = JoinSet::new();
     for call in calls.unwrap_or_default() {
@@ -258,8 +259,8 @@ async fn open_program(core: &CoreHandle, call: ProgramCall, is_two_way: bool) ->
     let wanted = task.clone();
     let find = move |node: &Node| {
         own_endpoints(node)
-            .filter(|one| one.task.as_ref() == Some(&wanted))
-            .find_map(|one| one.labels.get(SOCKET_LABEL).cloned())
+            .filter(|endpoint| endpoint.task.as_ref() == Some(&wanted))
+            .find_map(|endpoint| endpoint.labels.get(SOCKET_LABEL).cloned())
     };
     let socket = core.query(find).await.map_err(|error| error.to_string())?;
     let socket = socket.ok_or_else(|| format!("no endpoint {task:?} of this node has the label {SOCKET_LABEL}"))?;

@@ -196,14 +196,14 @@ impl WriteBehind {
         let deltas = std::mem::take(&mut self.deltas);
         let (database, done) = (Arc::clone(&self.database), self.done.clone());
         tokio::task::spawn_blocking(move || {
-            let own = own_specs.iter().flat_map(|pending| &pending.specs).filter_map(|one| Some((one.slot()?, one)));
+            let own = own_specs.iter().flat_map(|pending| &pending.specs).filter_map(|spec| Some((spec.slot()?, spec)));
             let to_bytes = |new: &InSlot<Arc<SignedSpec>>| match new {
                 InSlot::Entry(spec) => InSlot::Entry(spec.to_bytes()),
                 InSlot::Deleted(at) => InSlot::Deleted(*at),
                 InSlot::Nothing => InSlot::Nothing,
             };
             let mut slots: BTreeMap<u64, _> = specs.iter().map(|(slot, new)| (*slot, to_bytes(new))).collect();
-            slots.extend(own.map(|(slot, one)| (slot, InSlot::Entry(one.to_bytes()))));
+            slots.extend(own.map(|(slot, spec)| (slot, InSlot::Entry(spec.to_bytes()))));
             let slots = slots.into_iter().map(|(slot, new)| DatabaseWrite::Spec(slot, new));
             let tables = deltas
                 .iter()

@@ -118,7 +118,7 @@ impl Trust {
             let is_known = manager.cas.iter().any(|ca| ca.certificate == certificate);
             let is_trusted = inner.stored.trusted.iter().any(|anchor| anchor.certificate == certificate);
             let public = NodeKey::from_der(&key)?.public();
-            let fits = Anchor::new(&certificate).is_ok_and(|one| one.has_key(&public));
+            let fits = Anchor::new(&certificate).is_ok_and(|anchor| anchor.has_key(&public));
             if is_trusted && fits && !is_known {
                 manager.cas.push(StoredCa { certificate, key });
             }

@@ -18,7 +18,7 @@ const HOSTNAME_BYTES_MAX: usize = 44;
 /// The entries of trusted CAs.
 fn entries(node: &Node, trusted: &[Vec<u8>]) -> BTreeMap<NodeId, LostManager> {
     let LostManagers(mut entries) = read(node).unwrap_or_default();
-    entries.retain(|_, lost| trusted.iter().any(|one| ca_tag(one) == lost.ca));
+    entries.retain(|_, lost| trusted.iter().any(|ca| ca_tag(ca) == lost.ca));
     entries
 }
 
@@ -27,9 +27,10 @@ pub(crate) fn to_note(node: &Node) -> Option<SpecChange> {
     let (trusted, members) = (node.authorities().trusted, node.members());
     let newest = ca_tag(trusted.last()?);
     let mut noted = entries(node, &trusted);
-    noted.retain(|id, _| !members.iter().any(|one| one.swim.identity.id == *id && one.status.is_up()));
+    noted.retain(|id, _| !members.iter().any(|member| member.swim.identity.id == *id && member.status.is_up()));
     let before = noted.clone();
-    for manager in members.iter().filter(|one| one.status == Status::Down && one.role() == Some(Role::Manager)) {
+    for manager in members.iter().filter(|member| member.status == Status::Down && member.role() == Some(Role::Manager))
+    {
         let (id, Some(meta)) = (manager.swim.identity.id, &manager.meta) else { continue };
         let has_newest = [meta.details.certificate_ca, meta.details.reserve_ca].contains(&newest);
         let is_due = if noted.contains_key(&id) { has_newest } else { noted.len() < ENTRIES_MAX };

@@ -100,7 +100,8 @@ pub(crate) async fn take_settings(trust: &Trust, core: &CoreHandle, manager: Soc
 pub(super) async fn settings(trust: &Trust, core: &CoreHandle, ca: &[u8], specs: Vec<Batch>) -> Reply {
     let stored = trust.stored();
     let newest = stored.trusted.iter().filter_map(|anchor| expires_at_s(&anchor.certificate)).max();
-    let is_newer = Anchor::new(ca).is_ok_and(|one| one.belongs_to(stored.cluster_id)) && expires_at_s(ca) > newest;
+    let is_newer =
+        Anchor::new(ca).is_ok_and(|anchor| anchor.belongs_to(stored.cluster_id)) && expires_at_s(ca) > newest;
     let compare = move |node: &Node| {
         let theirs: Vec<SignedSpec> = specs.into_iter().flat_map(Batch::into_specs).collect();
         let (own, lost) = node.compare_unproven(&theirs);

@@ -53,10 +53,11 @@ pub(crate) fn has_earlier_version(member: &Member) -> bool {
 
 /// The host names of the managers that do not follow these settings.
 pub(crate) fn earlier_managers(members: &[Member]) -> Vec<String> {
-    let managers = members.iter().filter(|one| one.status != Status::Left && one.role() == Some(Role::Manager));
+    let managers =
+        members.iter().filter(|member| member.status != Status::Left && member.role() == Some(Role::Manager));
     managers
-        .filter(|one| has_earlier_version(one))
-        .filter_map(|one| Some(one.meta.as_ref()?.hostname.clone()))
+        .filter(|member| has_earlier_version(member))
+        .filter_map(|member| Some(member.meta.as_ref()?.hostname.clone()))
         .collect()
 }
 

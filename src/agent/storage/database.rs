@@ -376,8 +376,11 @@ fn read_version(bytes: &[u8]) -> Option<Version> {
 /// Applies a delta to an own table. A network that the delta removes from the attachments loses its table too.
 fn store_delta(transaction: &WriteTransaction, delta: &Delta, history: &[Version]) -> Result<(), redb::Error> {
     let scope = scope_key(delta.scope);
-    let versions: Vec<u8> =
-        history.iter().flat_map(|one| [one.generation.to_be_bytes(), one.seq.to_be_bytes()]).flatten().collect();
+    let versions: Vec<u8> = history
+        .iter()
+        .flat_map(|version| [version.generation.to_be_bytes(), version.seq.to_be_bytes()])
+        .flatten()
+        .collect();
     let mut histories = transaction.open_table(HISTORIES)?;
     let mut records = transaction.open_table(RECORDS)?;
     let all_of = |scope| (scope, [0; 16])..=(scope, [u8::MAX; 16]);
@@ -424,7 +427,7 @@ fn create_tables(transaction: &WriteTransaction) -> Result<(), redb::Error> {
 fn prepare(database: &redb::Database) -> Result<u64, redb::Error> {
     let read = database.begin_read()?;
     let found: Vec<_> = read.list_tables()?.map(|table| table.name().to_owned()).collect();
-    let has = |name: &str| found.iter().any(|one| one == name);
+    let has = |name: &str| found.iter().any(|table| table == name);
     let format = if has(META.name()) {
         read.open_table(META)?.get("format")?.map_or(0, |format| format.value())
     } else {
@@ -516,7 +519,7 @@ mod tests {
         open(dir.path()).unwrap().write(&[entry(1, 1), entry(2, 2), entry(3, 3)]).unwrap();
         let verified = |key: &PrivateKey| {
             let specs = Database::open(dir.path(), key).unwrap().specs().unwrap();
-            specs.iter().map(|one| one.is_verified).collect::<Vec<_>>()
+            specs.iter().map(|spec| spec.is_verified).collect::<Vec<_>>()
         };
         assert_eq!(verified(&key()), [true; 3]);
         for other in [vec![8; 32], Vec::new()] {

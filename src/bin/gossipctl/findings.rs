@@ -47,7 +47,7 @@ pub(crate) fn list(findings: &[Finding]) -> String {
 /// `program-report` repeats the findings about the services agent. People read each text once, and the other findings name `program-report`.
 fn without_repetitions(findings: &[Finding]) -> Vec<Finding> {
     let (general, mut others): (Vec<_>, Vec<_>) =
-        findings.iter().cloned().partition(|one| one.code == FindingCode::ProgramReport);
+        findings.iter().cloned().partition(|finding| finding.code == FindingCode::ProgramReport);
     let without = |all: &str, part: &str| {
         let rest = format!("; {all}; ").replacen(&format!("; {part}; "), "; ", 1);
         rest.trim_matches([';', ' ']).to_owned()
@@ -62,8 +62,9 @@ fn without_repetitions(findings: &[Finding]) -> Vec<Finding> {
         }
         others.extend((!general.what.is_empty()).then_some(general));
     }
-    others
-        .sort_by_key(|one| findings.iter().position(|first| (first.code, first.severity) == (one.code, one.severity)));
+    others.sort_by_key(|finding| {
+        findings.iter().position(|first| (first.code, first.severity) == (finding.code, finding.severity))
+    });
     others
 }
 

@@ -11,9 +11,9 @@ use crate::record::publish::PUBLISH_ADDRESS_LABEL;
 /// # Errors
 /// A sentence that names the label and these nodes.
 pub fn check_publish_agents<'a>(members: impl Iterator<Item = &'a Member>) -> Result<(), String> {
-    let programs = |one: &Member| Programs { agent: one.services_agent, ..Programs::default() };
-    let is_earlier = |one: &&Member| one.status != Status::Left && programs(one).lack(Feature::PublishAddress);
-    let name = |one: &Member| one.hostname.clone().unwrap_or_else(|| one.id.to_string());
+    let programs = |member: &Member| Programs { agent: member.services_agent, ..Programs::default() };
+    let is_earlier = |member: &&Member| member.status != Status::Left && programs(member).lack(Feature::PublishAddress);
+    let name = |member: &Member| member.hostname.clone().unwrap_or_else(|| member.id.to_string());
     let earlier: Vec<_> = members.filter(is_earlier).map(name).collect();
     if earlier.is_empty() {
         return Ok(());

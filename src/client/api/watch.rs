@@ -336,9 +336,9 @@ impl Values {
     /// Network of the changed object, if it has one.
     pub fn network(&self) -> Option<NetworkId> {
         match self {
-            Self::Networks { old, new } => new.as_ref().or(old.as_ref()).map(|one| one.network),
-            Self::Endpoints { old, new } => new.as_ref().or(old.as_ref()).map(|one| one.network),
-            Self::Conflicts { old, new } => new.as_ref().or(old.as_ref()).map(|one| one.network),
+            Self::Networks { old, new } => new.as_ref().or(old.as_ref()).map(|conflict| conflict.network),
+            Self::Endpoints { old, new } => new.as_ref().or(old.as_ref()).map(|conflict| conflict.network),
+            Self::Conflicts { old, new } => new.as_ref().or(old.as_ref()).map(|conflict| conflict.network),
             Self::Members { .. } | Self::Specs { .. } | Self::Other => None,
         }
     }
@@ -493,8 +493,9 @@ mod tests {
     #[test]
     fn label_filter_matches_by_key_or_by_key_and_value() {
         let labels = [("zone", "fra1"), ("disk", "")].map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        let has =
-            |wanted: &[&str]| matches_labels(&wanted.iter().map(|one| (*one).to_owned()).collect::<Vec<_>>(), &labels);
+        let has = |wanted: &[&str]| {
+            matches_labels(&wanted.iter().map(|label| (*label).to_owned()).collect::<Vec<_>>(), &labels)
+        };
         assert!(has(&[]) && has(&["zone"]) && has(&["zone=fra1", "disk"]) && has(&["disk="]));
         assert!(!has(&["zone=ams3"]) && !has(&["zone", "rack"]));
     }

@@ -363,9 +363,10 @@ impl NetworkTable {
     pub fn apply(&mut self, update: &Update) {
         match update {
             Update::Snapshot { revision, networks, endpoints, conflicts, .. } => {
-                self.attachments = networks.iter().map(|one| (attachment_key(one), one.clone())).collect();
-                self.endpoints = endpoints.iter().map(|one| (endpoint_key(one), one.clone())).collect();
-                self.conflicts = conflicts.iter().map(|one| (conflict_key(one), one.clone())).collect();
+                self.attachments =
+                    networks.iter().map(|attachment| (attachment_key(attachment), attachment.clone())).collect();
+                self.endpoints = endpoints.iter().map(|endpoint| (endpoint_key(endpoint), endpoint.clone())).collect();
+                self.conflicts = conflicts.iter().map(|conflict| (conflict_key(conflict), conflict.clone())).collect();
                 self.revision = *revision;
             }
             Update::Change(change) => {

@@ -60,7 +60,7 @@ impl FromStr for Preference {
 
     fn from_str(text: &str) -> Result<Self, RecordError> {
         let found =
-            [Self::Node, Self::Zone, Self::Region].into_iter().find(|one| one.word().eq_ignore_ascii_case(text));
+            [Self::Node, Self::Zone, Self::Region].into_iter().find(|scope| scope.word().eq_ignore_ascii_case(text));
         let (what, expected) = ("a preference", "node, zone, region");
         found.ok_or_else(|| RecordError::Word { what, value: text.to_owned(), expected })
     }

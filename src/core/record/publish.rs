@@ -11,7 +11,7 @@ pub const PUBLISH_SUBNETS_MAX: usize = 16;
 pub fn publish_subnets(value: &str) -> Option<Vec<Cidr>> {
     let subnet = |text: &str| {
         let parsed = if text.contains('/') { text.parse() } else { format!("{text}/32").parse() };
-        parsed.ok().filter(|one: &Cidr| one.addr.is_ipv4() && one.prefix > 0)
+        parsed.ok().filter(|subnet: &Cidr| subnet.addr.is_ipv4() && subnet.prefix > 0)
     };
     let subnets: Option<Vec<_>> = value.split(',').map(subnet).collect();
     subnets.filter(|subnets| subnets.len() <= PUBLISH_SUBNETS_MAX)

@@ -118,7 +118,7 @@ pub fn expires_at_s(certificate: &[u8]) -> Option<u64> {
 pub fn verify_signature(certificate: &[u8], text: &[u8], signature: &[u8]) -> bool {
     let certificate = CertificateDer::from(certificate);
     let certificate = EndEntityCert::try_from(&certificate);
-    certificate.is_ok_and(|one| one.verify_signature(webpki::ring::ED25519, text, signature).is_ok())
+    certificate.is_ok_and(|certificate| certificate.verify_signature(webpki::ring::ED25519, text, signature).is_ok())
 }
 
 /// SHA-256 of a certificate. A join token contains that of the CA, so that the joining node can verify the CA.
@@ -248,7 +248,7 @@ impl Anchors {
     /// # Errors
     /// [`CredentialError::Certificate`] if one is damaged.
     pub fn new<C: AsRef<[u8]>>(certificates: &[C]) -> Result<Self, CredentialError> {
-        Ok(Self(certificates.iter().map(|one| Anchor::new(one.as_ref())).collect::<Result<_, _>>()?))
+        Ok(Self(certificates.iter().map(|certificate| Anchor::new(certificate.as_ref())).collect::<Result<_, _>>()?))
     }
 
     /// The holder of a certificate, and the tag ([`ca_tag`]) of the CA that has issued it. Costs a signature verification the first

@@ -44,7 +44,7 @@ fn text_of(bytes: &[u8]) -> String {
             .to_owned();
     }
     let mut text = String::new();
-    for run in bytes.chunk_by(|one, next| one == next) {
+    for run in bytes.chunk_by(|previous, next| previous == next) {
         let _ = match run {
             [byte, _, _, _, ..] => write!(text, " {byte:02x}*{} ", run.len()),
             few => few.iter().try_for_each(|byte| write!(text, "{byte:02x}")),

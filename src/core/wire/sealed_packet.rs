@@ -297,7 +297,7 @@ impl Own {
             #[cfg(any(test, feature = "simulation"))]
             KeyAgreement::Simulated => {
                 let both = own.public.iter().zip(public).cycle();
-                derived.iter_mut().zip(both).for_each(|(byte, (one, other))| *byte = one ^ other);
+                derived.iter_mut().zip(both).for_each(|(byte, (left, right))| *byte = left ^ right);
             }
         }
         let (key, tag) = derived.split_first_chunk::<32>()?;

@@ -106,7 +106,7 @@ fn check_of(request: &str) -> Check {
     let wanted = words(request);
     let fits = |(pattern, _): &&(&str, Check)| {
         let pattern = words(pattern);
-        pattern.len() == wanted.len() && pattern.iter().zip(&wanted).all(|(one, word)| one == "*" || one == word)
+        pattern.len() == wanted.len() && pattern.iter().zip(&wanted).all(|(part, word)| part == "*" || part == word)
     };
     TYPES.iter().find(fits).unwrap_or_else(|| panic!("TYPES has no line for {request}")).1
 }

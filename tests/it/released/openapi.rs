@@ -53,7 +53,7 @@ fn forms<'a>(document: &'a Value, schema: &'a Value) -> Vec<Form<'a>> {
         return forms.into_iter().map(|form| Form { name: name.to_owned(), ..form }).collect();
     }
     if !schema["oneOf"].is_null() {
-        return list(&schema["oneOf"]).iter().flat_map(|one| forms(document, one)).collect();
+        return list(&schema["oneOf"]).iter().flat_map(|variant| forms(document, variant)).collect();
     }
     if !schema["allOf"].is_null() {
         let mut all = vec![Vec::new()];
@@ -61,7 +61,7 @@ fn forms<'a>(document: &'a Value, schema: &'a Value) -> Vec<Form<'a>> {
             let more = forms(document, part);
             all = all
                 .iter()
-                .flat_map(|one| more.iter().map(move |form| [one.as_slice(), &form.parts].concat()))
+                .flat_map(|base| more.iter().map(move |form| [base.as_slice(), &form.parts].concat()))
                 .collect();
         }
         return all.into_iter().map(|parts| Form { name: String::new(), parts }).collect();
@@ -137,7 +137,7 @@ impl Comparison<'_> {
             }
         }
         // Clients ignore unknown variants, but not an unknown type.
-        let is_unknown = |other: &&Form<'_>| other.tag().is_empty() && !old.iter().any(|one| one.fits(other));
+        let is_unknown = |other: &&Form<'_>| other.tag().is_empty() && !old.iter().any(|form| form.fits(other));
         for other in new.iter().filter(is_unknown).filter(|_| writer == Writer::Daemon) {
             self.lose(format!("{path}: may be {:?} now", other.types()));
         }
@@ -204,7 +204,7 @@ impl Comparison<'_> {
     }
 
     fn operation(&mut self, path: &str, old: &Value, new: &Value) {
-        let same = |one: &Value, other: &Value| one["name"] == other["name"] && one["in"] == other["in"];
+        let same = |left: &Value, right: &Value| left["name"] == right["name"] && left["in"] == right["in"];
         let (old_parameters, new_parameters) = (list(&old["parameters"]), list(&new["parameters"]));
         for one in old_parameters {
             let path = format!("{path} {}", one["name"]);
@@ -214,7 +214,7 @@ impl Comparison<'_> {
             }
         }
         for other in new_parameters.iter().filter(|other| other["required"] == true) {
-            if !old_parameters.iter().any(|one| same(one, other) && one["required"] == true) {
+            if !old_parameters.iter().any(|parameter| same(parameter, other) && parameter["required"] == true) {
                 self.lose(format!("{path} {} is required now", other["name"]));
             }
         }

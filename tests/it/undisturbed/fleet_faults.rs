@@ -246,7 +246,7 @@ fn writes_on_both_sides_of_a_partition_converge_after_it() {
         let has = |word: &&str| all[0].contains(*word);
         let words = ["during.2", "during.4", "before.0", "drain", "pause", "right"];
         let is_complete = words.iter().all(has) && !has(&"before.1") && !has(&"before.4");
-        if is_complete && all.iter().all(|one| *one == all[0]) { Ok(()) } else { Err(all.join("\n")) }
+        if is_complete && all.iter().all(|view| *view == all[0]) { Ok(()) } else { Err(all.join("\n")) }
     });
     print_times("partition 3|2 with writes on both sides: all nodes equal", vec![healed_at.elapsed()]);
     drop(streams);

@@ -497,7 +497,7 @@ impl<B: Build> Node<B> {
         let mut answer: Value =
             serde_json::from_str(&response.body).map_err(|error| format!("{error}: {}", response.body))?;
         let Value::Array(mut members) = answer["members"].take() else { return Err(response.body) };
-        members.sort_by(|one, other| one["id"].as_str().cmp(&other["id"].as_str()));
+        members.sort_by(|left, right| left["id"].as_str().cmp(&right["id"].as_str()));
         Ok(members)
     }
 
@@ -573,7 +573,7 @@ pub fn in_parallel<I: Send, R: Send>(items: impl IntoIterator<Item = I>, work: i
     crate::turn::enter();
     thread::scope(|scope| {
         let running: Vec<_> = items.into_iter().map(|item| scope.spawn(|| work(item))).collect();
-        running.into_iter().map(|one| one.join().expect("a parallel step failed")).collect()
+        running.into_iter().map(|thread| thread.join().expect("a parallel step failed")).collect()
     })
 }
 

@@ -57,7 +57,7 @@ impl<'a> Chosen<'a> {
     }
 
     fn service(&self, name: &str) -> Option<&'a Document> {
-        self.tables.services.find(name).filter(|one| one.name == name).map(AsRef::as_ref)
+        self.tables.services.find(name).filter(|document| document.name == name).map(AsRef::as_ref)
     }
 
     /// The volumes of a service, and the source with which a slot writes one of the chosen volumes.
@@ -107,9 +107,10 @@ impl<'a> Chosen<'a> {
         let parsed = text.rsplit_once('.').and_then(|(service, slot)| Some((service, slot.parse().ok()?)));
         let parsed = parsed.filter(|(service, _)| check_name("service", service, 63).is_ok());
         let (service, slot) = parsed.with_context(|| format!("--slot {text}: expected SERVICE.N, such as db.1"))?;
-        let exists = |one: &Document| {
-            let is_wanted = slots(&one.spec).all().contains(&slot) || one.spec.mode == Mode::Replicated(0) && slot > 0;
-            is_wanted && self.writes_all(one, slot)
+        let exists = |document: &Document| {
+            let is_wanted =
+                slots(&document.spec).all().contains(&slot) || document.spec.mode == Mode::Replicated(0) && slot > 0;
+            is_wanted && self.writes_all(document, slot)
         };
         // The name of a service that does not exist is a mistake if another service waits for the choice.
         let is_known = |(other, _): &Slot| self.service(other).is_some();
@@ -154,7 +155,8 @@ impl<'a> Chosen<'a> {
     /// Another slot that keeps its data in a copy.
     fn neighbour(&self, copy: &Record<'_>) -> Option<&'a Use> {
         self.tables.volumes.machines.uses(copy.node, &copy.name).find(|used| {
-            let is_wanted = self.service(&used.service).is_some_and(|one| slots(&one.spec).all().contains(&used.slot));
+            let is_wanted =
+                self.service(&used.service).is_some_and(|document| slots(&document.spec).all().contains(&used.slot));
             let is_there =
                 || self.last((&used.service, used.slot), &copy.name).is_some_and(|last| last.node == copy.node);
             !used.is_of(&copy.used.service, copy.used.slot) && is_wanted && is_there()

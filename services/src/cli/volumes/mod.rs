@@ -61,7 +61,7 @@ pub(crate) fn table(tables: &Tables) -> Vec<Vec<String>> {
             Presence::Gone => "no member",
         };
         for (name, volume) in &machine.volumes {
-            let slots: BTreeSet<_> = machines.uses(node, name).map(|one| (&one.service, one.slot)).collect();
+            let slots: BTreeSet<_> = machines.uses(node, name).map(|used| (&used.service, used.slot)).collect();
             let slots: Vec<_> = slots.into_iter().map(|(service, slot)| format!("{service}.{slot}")).collect();
             let changed = if volume.on_disk() == OnDisk::Empty {
                 "empty".to_owned()
@@ -138,7 +138,7 @@ fn what_follows(tables: &Tables, registers: &[(String, String)]) -> Vec<String> 
     let (before, mut after) = (ViewData::of(tables), ViewData::of(tables));
     registers.iter().for_each(|(name, value)| _ = after.storage.machines.read_register(name, Some(value)));
     let (machines, mut lines) = (&after.storage.machines, Vec::new());
-    for document in tables.services.all().filter(|one| !one.spec.mounts.is_empty()) {
+    for document in tables.services.all().filter(|document| !document.spec.mounts.is_empty()) {
         let (service, slots) =
             (before.planned(tables, document), Vec::from_iter(slots(&document.spec).all().take(SLOTS_MAX)));
         let earlier = homes(before.view(), &service, &slots);

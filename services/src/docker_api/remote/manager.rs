@@ -64,7 +64,7 @@ impl Execs {
     }
 
     fn with<T>(&self, id: &str, work: impl FnOnce(&mut Exec) -> T) -> Option<T> {
-        self.all().iter_mut().rev().find(|one| one.id == id).map(work)
+        self.all().iter_mut().rev().find(|exec| exec.id == id).map(work)
     }
 }
 

@@ -50,7 +50,7 @@ fn unprivileged(body: &[u8]) -> Result<Value, Refusal> {
         ));
     }
     let known = |(name, value): (String, Value)| {
-        Some((EXEC_FIELDS.into_iter().find(|one| one.eq_ignore_ascii_case(&name))?.to_owned(), value))
+        Some((EXEC_FIELDS.into_iter().find(|known| known.eq_ignore_ascii_case(&name))?.to_owned(), value))
     };
     Ok(sent.into_iter().filter_map(known).collect())
 }

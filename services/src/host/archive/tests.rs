@@ -54,7 +54,10 @@ fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
             format!("{facts:?} {content:?} {link:?} {note:?} {is_large}"),
         );
         open.extend(
-            meta.is_dir().then(|| fs::read_dir(&path).unwrap().map(|one| one.unwrap().path())).into_iter().flatten(),
+            meta.is_dir()
+                .then(|| fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()))
+                .into_iter()
+                .flatten(),
         );
     }
     found

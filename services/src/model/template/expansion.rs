@@ -156,7 +156,8 @@ impl<'a> Expansion<'a> {
                 last?
             }
             Operand::Call(function, arguments) => {
-                let values: Vec<_> = arguments.iter().map(|one| self.value(one, dot)).collect::<Result<_, _>>()?;
+                let values: Vec<_> =
+                    arguments.iter().map(|argument| self.value(argument, dot)).collect::<Result<_, _>>()?;
                 // `join` repeats its first argument.
                 self.budget.spend(
                     values.first().filter(|_| *function == "join").map_or(0, bytes).saturating_mul(values.len()),

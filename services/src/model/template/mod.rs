@@ -45,7 +45,8 @@ pub(crate) struct Names(Value);
 impl Names {
     /// `task`: the name of the task, `SERVICE.SLOT.ID`.
     pub(crate) fn new(spec: &ServiceSpec, service_id: &str, member: &Member, task: &str) -> Self {
-        let platform = member.platform.as_ref().map_or(("", ""), |one| (one.os.as_str(), one.arch.as_str()));
+        let platform =
+            member.platform.as_ref().map_or(("", ""), |platform| (platform.os.as_str(), platform.arch.as_str()));
         let node = (member.id, member.hostname.as_deref().unwrap_or_default(), platform);
         Self::of((service_id, &spec.name, &spec.labels), node, task)
     }
@@ -236,7 +237,7 @@ fn replace_texts(spec: &Value, expand: &mut Replace<'_>) -> Result<Value, String
             options
                 .into_iter()
                 .flat_map(|options| options.values_mut())
-                .try_for_each(|one| replace(Some(one), false))?;
+                .try_for_each(|option| replace(Some(option), false))?;
         }
     }
     Ok(spec)

@@ -40,7 +40,8 @@ fn sample(operand: &Operand<'_>, names: &Value, budget: &mut Budget) -> Result<O
             arguments.iter().take(1).try_for_each(|first| sample(first, names, budget).map(drop)).map(|()| None)
         }
         Operand::Call(function, arguments) => {
-            let values = arguments.iter().map(|one| sample(one, names, budget)).collect::<Result<Vec<_>, _>>()?;
+            let values =
+                arguments.iter().map(|argument| sample(argument, names, budget)).collect::<Result<Vec<_>, _>>()?;
             let values: Option<Vec<_>> = values.into_iter().collect();
             let size = |value: &Value| value.as_str().map_or(0, str::len);
             match (*function, &arguments[..], values) {

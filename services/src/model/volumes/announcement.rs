@@ -157,7 +157,7 @@ mod tests {
     fn announcement_is_read_only_with_all_of_its_pages() {
         for (count, is_paged) in [(0, false), (10, false), (1_000, true), (17_000, true)] {
             let announcement = with_volumes(count);
-            let pages: Vec<_> = announcement.endpoints().unwrap().into_iter().map(|one| one.labels).collect();
+            let pages: Vec<_> = announcement.endpoints().unwrap().into_iter().map(|page| page.labels).collect();
             assert_eq!((Announcement::read(pages.iter()), pages.len() > 1), (Some(announcement), is_paged));
             assert_eq!(Announcement::read(pages[1..].iter()), None);
             assert_eq!(Announcement::read(pages[..pages.len() - 1].iter()), None);

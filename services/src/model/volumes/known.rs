@@ -102,7 +102,7 @@ impl Machines {
     pub(crate) fn uses<'a>(&'a self, node: NodeId, name: &str) -> impl Iterator<Item = &'a Use> + use<'a> {
         let volume = self.get(node).and_then(|machine| machine.volumes.get_key_value(name));
         volume.into_iter().flat_map(move |(name, volume)| {
-            let is_here = move |one: &&Choice| one.volume == *name && self.ids(node).any(|id| id == one.node);
+            let is_here = move |choice: &&Choice| choice.volume == *name && self.ids(node).any(|id| id == choice.node);
             volume.uses.iter().chain(self.choices().filter(is_here).map(|choice| &choice.used))
         })
     }
@@ -110,7 +110,7 @@ impl Machines {
     /// When a volume has appeared, or was last used or chosen.
     pub(crate) fn stamp(&self, node: NodeId, name: &str) -> u64 {
         let stamp = self.volume(node, name).map_or(0, |volume| volume.stamp);
-        self.uses(node, name).map(|one| one.stamp).fold(stamp, u64::max)
+        self.uses(node, name).map(|used| used.stamp).fold(stamp, u64::max)
     }
 
     /// Whether an operator has given up a volume, and it was neither written to nor chosen since.
@@ -129,7 +129,10 @@ impl Machines {
         let chosen = self.choices().filter(|choice| choice.volume == name).map(|choice| &choice.used);
         let sealed = self.iter().filter_map(|(node, _)| Some(self.volume(node, name)?.seal.as_ref()?.stamp));
         let known = self.iter().map(|(node, _)| self.stamp(node, name)).chain(sealed);
-        known.chain(removed.chain(chosen).map(|one| one.stamp)).map(|one| one.saturating_add(1)).fold(now_ms, u64::max)
+        known
+            .chain(removed.chain(chosen).map(|used| used.stamp))
+            .map(|stamp| stamp.saturating_add(1))
+            .fold(now_ms, u64::max)
     }
 
     /// The machines that this node speaks for: those that are away and have volumes, and those that have lost the memory of their homes.
@@ -184,7 +187,7 @@ impl Machines {
     fn had_last_copy(&self, node: NodeId, machine: &Machine) -> bool {
         let mut lost = machine.volumes.iter().map(|(name, volume)| (name, &volume.uses)).chain(&machine.removed);
         lost.any(|(name, uses)| {
-            let last = |one: &Use| self.last((&one.service, one.slot), |_, _| name.clone());
+            let last = |used: &Use| self.last((&used.service, used.slot), |_, _| name.clone());
             uses.iter().filter_map(last).any(|last| last.node == node)
         })
     }
@@ -222,7 +225,7 @@ impl KnownVolumes {
             self.machines.given_up.clear();
             self.machines.choices.clear();
             self.announcements.clear();
-            let pages = network.endpoints().filter(|one| page_number(one) == Some(0));
+            let pages = network.endpoints().filter(|endpoint| page_number(endpoint) == Some(0));
             pages.for_each(|first| self.read(first.node, network));
         }
         each_register(update, |name, value| is_news |= self.machines.read_register(name, value));
@@ -230,7 +233,8 @@ impl KnownVolumes {
             match &change.values {
                 Values::Members { .. } => is_news = true,
                 Values::Endpoints { old, new } => {
-                    if let Some(page) = new.as_ref().or(old.as_ref()).filter(|one| page_number(one).is_some()) {
+                    if let Some(page) = new.as_ref().or(old.as_ref()).filter(|endpoint| page_number(endpoint).is_some())
+                    {
                         self.read(page.node, network);
                         is_news = true;
                     }
@@ -262,8 +266,8 @@ impl KnownVolumes {
 
 /// The endpoints with the announcement of a node, by the numbers of their pages.
 pub(crate) fn pages(network: &NetworkTable, node: NodeId) -> BTreeMap<usize, &Endpoint> {
-    let own = network.endpoints().filter(|one| one.node == node);
-    own.filter_map(|one| Some((page_number(one)?, one))).collect()
+    let own = network.endpoints().filter(|endpoint| endpoint.node == node);
+    own.filter_map(|endpoint| Some((page_number(endpoint)?, endpoint))).collect()
 }
 
 #[cfg(test)]

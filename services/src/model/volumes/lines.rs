@@ -53,26 +53,27 @@ impl Machines {
                 records.push(Record { node, name: name.clone(), used, fate });
             }
         }
-        let (pending, confirmed): (Vec<_>, Vec<_>) = records.into_iter().partition(|one| one.used.is_pending);
-        let began = |one: &Record<'_>| if one.used.line == 0 { one.used.stamp } else { one.used.line };
+        let (pending, confirmed): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.used.is_pending);
+        let began = |record: &Record<'_>| if record.used.line == 0 { record.used.stamp } else { record.used.line };
         let first = confirmed.iter().map(began).min().unwrap_or(0);
-        let order = |one: &Record<'_>| (one.used.stamp, one.fate, one.used.ended, one.node);
-        let last = confirmed.into_iter().filter(|one| one.used.line <= first).max_by_key(order);
+        let order = |record: &Record<'_>| (record.used.stamp, record.fate, record.used.ended, record.node);
+        let last = confirmed.into_iter().filter(|record| record.used.line <= first).max_by_key(order);
         if last.as_ref().is_some_and(|last| last.fate == Fate::Kept) {
             return last;
         }
         // The confirmation may have been lost with its machine.
-        let follows = |one: &Record<'_>| last.as_ref().is_none_or(|last| last.used.stamp < one.used.stamp);
-        pending.into_iter().filter(|one| one.fate == Fate::Kept && follows(one)).max_by_key(order).or(last)
+        let follows = |record: &Record<'_>| last.as_ref().is_none_or(|last| last.used.stamp < record.used.stamp);
+        pending.into_iter().filter(|record| record.fate == Fate::Kept && follows(record)).max_by_key(order).or(last)
     }
 
     /// The line of the next use by a slot, which has this stamp.
     pub(crate) fn line(&self, (service, slot): (&str, u32), stamp: u64) -> u64 {
         let machines = self.iter().map(|(_, machine)| machine);
-        let uses = machines.flat_map(|one| one.volumes.values().map(|one| &one.uses).chain(one.removed.values()));
+        let uses = machines
+            .flat_map(|machine| machine.volumes.values().map(|volume| &volume.uses).chain(machine.removed.values()));
         let uses = uses.flatten().chain(self.choices().map(|choice| &choice.used));
-        let known = uses.filter(|one| one.is_of(service, slot) && !one.is_pending);
-        known.map(|one| if one.line == 0 { OLDEST_LINE } else { one.line }).fold(stamp, u64::min)
+        let known = uses.filter(|used| used.is_of(service, slot) && !used.is_pending);
+        known.map(|used| if used.line == 0 { OLDEST_LINE } else { used.line }).fold(stamp, u64::min)
     }
 }
 

@@ -202,14 +202,18 @@ impl Machine {
         let present = self.volumes.values_mut().map(|volume| &mut volume.uses);
         present.chain(self.removed.values_mut()).for_each(|uses| _ = uses.drain(..uses.len().saturating_sub(USES_MAX)));
         self.former.drain(..self.former.len().saturating_sub(FORMER_MAX));
-        self.volumes.values_mut().flat_map(|one| &mut one.seal).for_each(|seal| seal.slots.truncate(2 * USES_MAX));
+        self.volumes
+            .values_mut()
+            .flat_map(|volume| &mut volume.seal)
+            .for_each(|seal| seal.slots.truncate(2 * USES_MAX));
     }
 
     /// Takes the list of the engine. `is_coming`: whether a task is about to create a volume that the list lacks.
     pub(crate) fn set_listed(&mut self, inventory: &Inventory, is_coming: impl Fn(&str) -> bool, stamp: u64) {
         let before = std::mem::replace(&mut self.folder, inventory.folder);
         for (name, volume) in std::mem::take(&mut self.volumes) {
-            let (folder, listed) = (volume.missing.map_or(before, |one| one.folder), inventory.volumes.get(&name));
+            let (folder, listed) =
+                (volume.missing.map_or(before, |missing| missing.folder), inventory.volumes.get(&name));
             let is_same_folder = folder == inventory.folder;
             // Without a mark, only its content tells a volume that is back from a namesake.
             let is_it = |listed: &&Listed| match folder {
@@ -257,7 +261,7 @@ impl Machine {
     }
 
     fn remember_removed(&mut self, name: String, mut uses: Vec<Use>) {
-        uses.retain(|one| !one.is_pending);
+        uses.retain(|used| !used.is_pending);
         if uses.is_empty() {
             return;
         }
@@ -265,7 +269,7 @@ impl Machine {
         known.retain(|old| !uses.iter().any(|new| new.is_of(&old.service, old.slot)));
         known.append(&mut uses);
         known.drain(..known.len().saturating_sub(USES_MAX));
-        let oldest = self.removed.iter().min_by_key(|(_, uses)| uses.iter().map(|one| one.stamp).max());
+        let oldest = self.removed.iter().min_by_key(|(_, uses)| uses.iter().map(|used| used.stamp).max());
         if let Some(name) = oldest.filter(|_| self.removed.len() > REMOVED_MAX).map(|(name, _)| name.clone()) {
             self.removed.remove(&name);
         }
@@ -288,7 +292,7 @@ impl Machine {
         (volume.is_empty, volume.changed) = (false, 0);
         if let Usage::Slot(Writing { service, slot, line, is_pending, replaces_above }) = usage {
             let stays = |other: u32| other != slot && replaces_above.is_none_or(|last| other <= last);
-            volume.uses.retain(|one| one.service != service || stays(one.slot));
+            volume.uses.retain(|used| used.service != service || stays(used.slot));
             volume.uses.push(Use { service: service.to_owned(), slot, stamp, line, ended: 0, is_pending });
             volume.uses.drain(..volume.uses.len().saturating_sub(USES_MAX));
         }
@@ -298,7 +302,7 @@ impl Machine {
     pub(crate) fn confirm(&mut self, names: &[String], service: &str, slot: u32) {
         for name in names {
             let uses = self.volumes.get_mut(name).into_iter().flat_map(|volume| &mut volume.uses);
-            uses.filter(|one| one.is_of(service, slot)).for_each(|one| one.is_pending = false);
+            uses.filter(|used| used.is_of(service, slot)).for_each(|used| used.is_pending = false);
         }
     }
 
@@ -307,7 +311,7 @@ impl Machine {
         let present = self.volumes.iter_mut().map(|(name, volume)| (name, &mut volume.uses));
         let mut has_ended = false;
         for (name, uses) in present.chain(&mut self.removed) {
-            for one in uses.iter_mut().filter(|one| one.ended == 0 && !runs(name, one)) {
+            for one in uses.iter_mut().filter(|used| used.ended == 0 && !runs(name, used)) {
                 (one.ended, has_ended) = (now_ms, true);
             }
         }
@@ -322,7 +326,7 @@ impl Machine {
             other.volumes.get(name).is_some_and(|volume| !volume.uses.is_empty()) || other.removed.contains_key(name)
         };
         let volumes = (self.folder != 0 && is_other_disk).then_some(&self.volumes).into_iter().flatten();
-        volumes.filter(move |(name, volume)| volume.uses.iter().any(|one| !one.is_pending) && !is_known(name))
+        volumes.filter(move |(name, volume)| volume.uses.iter().any(|used| !used.is_pending) && !is_known(name))
     }
 
     /// Takes the homes that other nodes remember of this machine, as missing volumes. Returns whether there were any.
@@ -366,7 +370,7 @@ impl Machine {
     pub(crate) fn changed_cluster(&mut self) {
         self.former.clear();
         let uses = self.volumes.values_mut().map(|volume| &mut volume.uses).chain(self.removed.values_mut());
-        uses.flatten().for_each(|one| one.line = u64::MAX);
+        uses.flatten().for_each(|used| used.line = u64::MAX);
     }
 
     /// The disk of this machine is a copy of that of another member. The volumes of the other member are the homes.
@@ -379,7 +383,7 @@ impl Machine {
     /// What gossipd 0.4.0 announces of this machine.
     pub(super) fn without_facts(&self) -> Self {
         let plain =
-            |one: &Use| Use { service: one.service.clone(), slot: one.slot, stamp: one.stamp, ..Use::default() };
+            |used: &Use| Use { service: used.service.clone(), slot: used.slot, stamp: used.stamp, ..Use::default() };
         let volume = |(name, Volume { stamp, uses, is_blank, .. }): (&String, &Volume)| {
             let uses = uses.iter().map(plain).collect();
             (name.clone(), Volume { stamp: *stamp, uses, is_blank: *is_blank, ..Volume::default() })

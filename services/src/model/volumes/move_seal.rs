@@ -25,8 +25,8 @@ impl Machines {
     /// The first slot of a seal that waits for a choice.
     pub(crate) fn undecided<'a>(&self, node: NodeId, name: &str, seal: &'a MoveSeal) -> Option<&'a Slot> {
         let is_decided = |(service, slot): &Slot| {
-            let decides = |one: &Choice| one.used.is_of(service, *slot) && one.used.stamp > seal.stamp;
-            self.choices().any(|one| one.volume == name && decides(one))
+            let decides = |choice: &Choice| choice.used.is_of(service, *slot) && choice.used.stamp > seal.stamp;
+            self.choices().any(|choice| choice.volume == name && decides(choice))
         };
         seal.slots.iter().find(|slot| !is_decided(slot)).filter(|_| !self.is_given_up(node, name))
     }
@@ -41,7 +41,7 @@ impl Machines {
 
     /// The slots that have their data in a copy.
     pub(crate) fn slots_at_home(&self, node: NodeId, name: &str) -> Vec<Slot> {
-        let mut slots = Vec::from_iter(self.uses(node, name).map(|one| (one.service.clone(), one.slot)));
+        let mut slots = Vec::from_iter(self.uses(node, name).map(|used| (used.service.clone(), used.slot)));
         slots.sort();
         slots.dedup();
         slots.retain(|(service, slot)| {

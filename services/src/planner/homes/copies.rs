@@ -129,7 +129,7 @@ impl<'a> Search<'a> {
         let global = global.map(|user| Holder { service: &user.volumes.service.name, slot: 0, claim: None });
         let of_task = |task: &'a Task| {
             let user = self.others().find(|user| user.volumes.service.id == task.service)?;
-            let is_new = task.data.volumes.iter().any(|one| one == name) && own(user, task.slot).is_none();
+            let is_new = task.data.volumes.iter().any(|volume| volume == name) && own(user, task.slot).is_none();
             let claim = (task.state == State::Claimed).then_some(task.id.as_str());
             is_new.then_some(Holder { service: &user.volumes.service.name, slot: task.slot, claim })
         };

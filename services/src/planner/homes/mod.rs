@@ -291,7 +291,8 @@ impl<'a> Search<'a> {
 
     /// Why the node of these copies takes no task.
     fn obstacle(&self, node: NodeId, names: &[String]) -> Option<Cause> {
-        let is_missing = |name: &String| self.machines().home(node, name).is_some_and(|one| one.on_disk().is_missing());
+        let is_missing =
+            |name: &String| self.machines().home(node, name).is_some_and(|volume| volume.on_disk().is_missing());
         Some(match self.view.nodes.get(&node) {
             None => Cause::Gone,
             Some(node) if node.down_since_ms.is_some() => Cause::Down,

@@ -42,7 +42,8 @@ impl<'a> Search<'a> {
         let with = |is_meant: fn(&Copy<'_>) -> bool| {
             copies.iter().filter(|copy| is_meant(copy)).map(|copy| copy.node).collect()
         };
-        let claims = copies.iter().flat_map(|copy| copy.holders.iter().filter_map(|one| Some((one.claim?, copy.node))));
+        let claims =
+            copies.iter().flat_map(|copy| copy.holders.iter().filter_map(|holder| Some((holder.claim?, copy.node))));
         let suits_all = |node: &NodeId| partners.iter().all(|user| user.eligible.contains(node));
         // The most certain place first: a home of a partner, data that a partner will take, the claim that wins, the constraints.
         let choices: [BTreeSet<_>; 4] = [

@@ -281,7 +281,8 @@ impl<'a> Search<'a> {
 
     /// Whether an operator has moved a slot from a lost copy to this copy.
     fn is_chosen_instead(&self, copy: &Copy<'_>, lost: &Record<'_>) -> bool {
-        let mut choices = self.machines().choices().filter(|one| one.node == copy.node && one.volume == copy.name);
+        let mut choices =
+            self.machines().choices().filter(|choice| choice.node == copy.node && choice.volume == copy.name);
         choices.any(|choice| self.has_shared(lost, &choice.used.service, choice.used.slot))
     }
 
@@ -297,7 +298,7 @@ impl<'a> Search<'a> {
         // Replicas that have shared a copy can do so again. After `docker volume rm`, they start as in a new service.
         let may_share = lost.fate == Fate::Removed || was_shared || ledger.taken.keys().any(is_shared);
         let is_occupied = |copy: &&Copy<'_>| {
-            copy.is_in_the_way() || copy.holders.iter().any(|one| one.service != service || !may_share)
+            copy.is_in_the_way() || copy.holders.iter().any(|holder| holder.service != service || !may_share)
         };
         let mut nodes: BTreeSet<_> = copies.iter().filter(is_occupied).map(|copy| copy.node).collect();
         // Their volumes are not announced yet. Of two claims for one node, the lower slot stays.

@@ -116,7 +116,7 @@ impl Planner<'_> {
             // The agent of a task that an earlier version has started may not have recorded its use yet.
             let is_recorded = machines
                 .volume(task.node, &name)
-                .is_some_and(|one| one.used_by(&volumes.service.name, task.slot).is_some());
+                .is_some_and(|volume| volume.used_by(&volumes.service.name, task.slot).is_some());
             let last = || volumes.last(machines, source, task.slot);
             task.data.volumes.contains(&name)
                 && is_recorded
@@ -145,14 +145,14 @@ impl Planner<'_> {
                 || (is_here || service.shares_data) && claim.data.shares_folder(&task.data.folders);
             may_run && meets && is_removed(&task.service)
         };
-        let mut ending = view.storage.ending.iter().filter(|one| {
-            let is_before = one.service == service.id && one.slot == claim.slot || is_removed(&one.service);
+        let mut ending = view.storage.ending.iter().filter(|writer| {
+            let is_before = writer.service == service.id && writer.slot == claim.slot || is_removed(&writer.service);
             service.shares_data
                 && is_before
-                && claim.data.shares_folder(&one.folders)
+                && claim.data.shares_folder(&writer.folders)
                 && !Mutant::IgnoresDepartedWriters.is_active()
         });
-        view.tasks.iter().find(writes).map(|task| task.node).or_else(|| ending.next().map(|one| one.node))
+        view.tasks.iter().find(writes).map(|task| task.node).or_else(|| ending.next().map(|writer| writer.node))
     }
 
     fn obstacle(&self, slot: u32) -> Option<Obstacle> {

@@ -154,7 +154,7 @@ impl Containers {
     /// Finds tasks whose containers have ended, and containers without a task.
     async fn compare(&mut self, own: &mut OwnTasks, listed: &[Listed], asked: Instant, was_away: bool) -> Result<()> {
         let containers: BTreeMap<_, _> =
-            listed.iter().filter_map(|one| Some((one.names().next()?.to_owned(), one))).collect();
+            listed.iter().filter_map(|container| Some((container.names().next()?.to_owned(), container))).collect();
         self.told.retain(|name, _| containers.contains_key(name));
         end_unreadable_tasks(own, &containers).await?;
         self.has_strays = false;
@@ -169,17 +169,20 @@ impl Containers {
         let (mut left, mut ended, mut starting) = (Vec::new(), Vec::new(), Vec::new());
         for (id, task) in own.iter().filter(|(_, task)| !task.is_busy && !task.record.is_held && task.changed < asked) {
             let container = containers.get(id);
-            let phase = container.map(|one| one.state);
+            let phase = container.map(|container| container.state);
             let is_alive = phase.is_some_and(Phase::lives);
             match task.record.state {
-                State::Running if !is_alive || container.is_some_and(|one| one.is_unhealthy()) => {
+                State::Running if !is_alive || container.is_some_and(|container| container.is_unhealthy()) => {
                     ended.push((id.clone(), container.is_some()));
                 }
                 // The last process was stopping it.
                 State::Running if task.address.is_none() => left.push(id.clone()),
                 // The last process has started it, or the engine may be doing so.
                 State::Starting if is_alive || phase == Some(Phase::Created) && own.has_data(id) => {
-                    match container.and_then(|one| Some((one, address(own, one)?))).filter(|_| is_alive) {
+                    match container
+                        .and_then(|container| Some((container, address(own, container)?)))
+                        .filter(|_| is_alive)
+                    {
                         Some((one, address)) => starting.push((id.clone(), one.id.clone(), address)),
                         None => left.push(id.clone()),
                     }
@@ -252,7 +255,7 @@ async fn end_tasks_without_engine(own: &mut OwnTasks) -> Result<()> {
 
 /// Tasks whose records this version cannot read end with their containers.
 async fn end_unreadable_tasks(own: &mut OwnTasks, containers: &BTreeMap<String, &Listed>) -> Result<()> {
-    let has_ended = |task: &&ListedTask| !containers.get(&task.name).is_some_and(|one| one.state.lives());
+    let has_ended = |task: &&ListedTask| !containers.get(&task.name).is_some_and(|container| container.state.lives());
     let ended: Vec<_> = {
         let tables = own.access.tables.snapshot();
         tables.tasks().iter().filter(|task| own.is_unreadable(task)).filter(has_ended).cloned().collect()

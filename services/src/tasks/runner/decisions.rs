@@ -147,7 +147,8 @@ impl Decisions {
 
     /// The stacks whose first tasks with volumes wait for further services.
     fn growing_stacks(&mut self, now_ms: u64, tables: &Tables) -> BTreeSet<String> {
-        let services = tables.services.all().filter_map(|one| Some((&one.id, one.spec.membership.stack.as_ref()?)));
+        let services =
+            tables.services.all().filter_map(|document| Some((&document.id, document.spec.membership.stack.as_ref()?)));
         self.stacks.update(now_ms, services)
     }
 
@@ -194,11 +195,13 @@ impl Decisions {
         let (mut decided, mut turns, turn) = (Decided::default(), Vec::new(), tables.turn(me));
         let decides = turn == Some(0);
         let members = || tables.members.iter().filter(|member| member.status != Status::Left);
-        let needs_plan =
-            |one: &&Arc<Document>| one.spec.mode != Mode::Replicated(0) || tasks.of_service(&one.id).next().is_some();
-        for document in tables.services.by_id().filter(needs_plan).filter(|one| is_valid(one)) {
+        let needs_plan = |document: &&Arc<Document>| {
+            document.spec.mode != Mode::Replicated(0) || tasks.of_service(&document.id).next().is_some()
+        };
+        for document in tables.services.by_id().filter(needs_plan).filter(|document| is_valid(document)) {
             let (id, mut service) = (&document.id, tables.planned(document, members()));
-            service.is_stack_growing = document.spec.membership.stack.as_ref().is_some_and(|one| growing.contains(one));
+            service.is_stack_growing =
+                document.spec.membership.stack.as_ref().is_some_and(|stack| growing.contains(stack));
             let is_outdated = |own: &OwnTask| own.service.id == *id && own.record.version < document.version;
             if own.iter().any(|(_, own)| own.record.state.is_live() && is_outdated(own)) {
                 service.runs = Some(tables.fingerprint(document));

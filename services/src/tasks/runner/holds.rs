@@ -18,7 +18,8 @@ impl Runner {
     /// The volumes that a task writes, and those that it follows to read them.
     fn volumes_of(&self, tables: &Tables, id: &str, task: &OwnTask) -> Vec<String> {
         let mut volumes = task.record.data.volumes.clone();
-        if let Some(document) = tables.services.with_id(&task.service.id).filter(|one| depends_on_volumes(one))
+        if let Some(document) =
+            tables.services.with_id(&task.service.id).filter(|document| depends_on_volumes(document))
             && let Some(names) = self.own.names(tables, id, document)
         {
             // An update starts a task with the present spec.

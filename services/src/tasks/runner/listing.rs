@@ -41,8 +41,9 @@ impl Doubts {
         let listed = timeout(ENGINE_GRACE, engine.list(TASK_LABEL, true)).await;
         let mut listed = listed.context("the Docker Engine does not answer")??;
         let (end, mut wrong) = (Instant::now() + QUESTIONS_TIMEOUT, BTreeSet::new());
-        let is_doubtful =
-            |one: &&mut Listed| one.state.lives() && (self.is_general || self.containers.contains(&one.id));
+        let is_doubtful = |container: &&mut Listed| {
+            container.state.lives() && (self.is_general || self.containers.contains(&container.id))
+        };
         for one in listed.iter_mut().filter(is_doubtful) {
             // The engine may be busy with the container, or have removed it. The next list asks again.
             match timeout_at(end, engine.inspect(&one.id)).await {

@@ -210,7 +210,11 @@ impl Runner {
         let published = self.own.publish_rest().await;
         self.unpublished.record(&if published.is_ok() { self.own.note_shared_volumes().await } else { published });
         let is_present = |service: &str, version| {
-            tables.snapshot().services.find(service).is_some_and(|one| one.name == service && one.version == version)
+            tables
+                .snapshot()
+                .services
+                .find(service)
+                .is_some_and(|document| document.name == service && document.version == version)
         };
         self.start_failures.end_deferred(|| has_sender(&tables.snapshot()));
         let of_tasks = self.containers.problem().into_iter().chain(self.start_failures.problem(is_present));
@@ -365,10 +369,12 @@ impl Runner {
                     return Ok(());
                 }
                 // No user has asked for its end.
-                let is_moved = |one: &Document| reason == Reason::Duplicate && one.version == own.record.version;
-                let lingers = document.as_ref().is_some_and(|one| is_moved(one) && one.spec.may_linger());
+                let is_moved =
+                    |document: &Document| reason == Reason::Duplicate && document.version == own.record.version;
+                let lingers =
+                    document.as_ref().is_some_and(|document| is_moved(document) && document.spec.may_linger());
                 // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
-                if document.is_some_and(|one| one.spec.allows_two_on_node(one.is_rollback)) {
+                if document.is_some_and(|document| document.spec.allows_two_on_node(document.is_rollback)) {
                     self.own.set_state(&task, State::Shutdown, None);
                 }
                 self.steps.stop_after(&mut self.own, &task, lingers);

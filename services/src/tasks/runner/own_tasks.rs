@@ -115,11 +115,11 @@ impl OwnTasks {
             let service = ServiceRef { id: task.service_id.clone(), name: task.service_name.clone() };
             let mut record = task.record.clone();
             // gossipd 0.2.0 does not write it.
-            let present = tables.services.find(&service.id).filter(|one| one.version == record.version);
+            let present = tables.services.find(&service.id).filter(|document| document.version == record.version);
             record.runs = record.runs.or_else(|| Some(tables.fingerprint(present?)));
             // Nor does 0.3.0 write that.
             let document = tables.services.find(&service.id).filter(|_| record.data.is_none());
-            record.data = document.and_then(|one| self.data(&tables, &task.name, one)).unwrap_or(record.data);
+            record.data = document.and_then(|document| self.data(&tables, &task.name, document)).unwrap_or(record.data);
             if let Some(present) = present.filter(|_| record.hostname.is_empty()) {
                 record.hostname = self.hostname(&tables, &task.name, present);
             }
@@ -167,7 +167,7 @@ impl OwnTasks {
     fn is_of(&self, id: &str, holds: impl FnOnce(&ServiceSpec) -> bool) -> bool {
         let tables = self.access.tables.snapshot();
         let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
-        document.is_some_and(|one| holds(&one.spec))
+        document.is_some_and(|document| holds(&document.spec))
     }
 
     /// Whether the work of a task is done when its program has ended without an error.
@@ -210,7 +210,10 @@ impl OwnTasks {
     /// The services of this node's tasks that are not gone: their specs may not have arrived yet, or be of a later version.
     pub(super) fn present_services(&self, tables: &Tables) -> BTreeSet<String> {
         let services = self.tasks.values().map(|own| &own.service);
-        services.filter(|one| tables.services.exists(&one.id, &one.name)).map(|one| one.id.clone()).collect()
+        services
+            .filter(|service| tables.services.exists(&service.id, &service.name))
+            .map(|service| service.id.clone())
+            .collect()
     }
 
     /// Whether this node has what another task of a service reserves. `capacity`: what its machine has.
@@ -273,7 +276,7 @@ impl OwnTasks {
     pub(super) fn set_state(&mut self, id: &str, state: State, error: Option<String>) {
         if let Some(own) = self.tasks.get_mut(id) {
             let tables = self.access.tables.snapshot();
-            let window = tables.services.find(&own.service.id).and_then(|one| one.spec.stable_run_ms);
+            let window = tables.services.find(&own.service.id).and_then(|document| document.spec.stable_run_ms);
             let stable_run_ms = window.unwrap_or(STABLE_RUN_MS);
             own.record = own.record.clone().with_state(state, error, now_unix_ms(), stable_run_ms);
             own.address = own.address.filter(|_| state.is_live());
@@ -334,7 +337,9 @@ impl OwnTasks {
         let tables = self.access.tables.snapshot();
         let Some(own) = self.tasks.get_mut(id) else { return (None, Vec::new()) };
         (own.held, own.record.container) = (None, Some(container.to_owned()));
-        let Some(spec) = tables.services.find(&own.service.id).map(|one| &one.spec) else { return (None, Vec::new()) };
+        let Some(spec) = tables.services.find(&own.service.id).map(|document| &document.spec) else {
+            return (None, Vec::new());
+        };
         let hold = || self.access.local.addresses.hold(address, &spec.membership);
         ((!spec.membership.uses_host_network()).then(hold), spec.ports.clone())
     }
@@ -393,7 +398,8 @@ impl OwnTasks {
     pub(super) async fn outdate_lost_specs(&mut self) -> Result<()> {
         let tables = self.access.tables.snapshot();
         let earlier = |own: &OwnTask| {
-            let winner = tables.services.find(&own.service.id).filter(|one| one.version < own.record.version)?;
+            let winner =
+                tables.services.find(&own.service.id).filter(|document| document.version < own.record.version)?;
             (own.record.state.is_live() && !Mutant::KeepsLostSpec.is_active()).then(|| winner.version.saturating_sub(1))
         };
         for id in self.idle(|own| earlier(own).is_some()) {
@@ -410,8 +416,8 @@ impl OwnTasks {
         let tables = self.access.tables.snapshot();
         for id in self.idle(|own| own.record.state == State::Running && !own.record.data.volumes.is_empty()) {
             let Some(OwnTask { service, record, .. }) = self.get(&id) else { continue };
-            let document = tables.services.find(&service.id).filter(|one| one.version == record.version);
-            let mut new = document.and_then(|one| self.data(&tables, &id, one)).unwrap_or_default().folders;
+            let document = tables.services.find(&service.id).filter(|document| document.version == record.version);
+            let mut new = document.and_then(|document| self.data(&tables, &id, document)).unwrap_or_default().folders;
             new.retain(|folder| !record.data.folders.contains(folder));
             if let Some(own) = self.tasks.get_mut(&id).filter(|_| !new.is_empty()) {
                 own.record.data.folders.append(&mut new);
@@ -524,8 +530,8 @@ impl OwnTasks {
         let (service, cancelled) = own.map(|own| (own.service, own.cancelled)).unwrap_or_default();
         let tables = self.access.tables.snapshot();
         let document = tables.services.find(&service.id);
-        let is_pinned = document.is_some_and(|one| is_pinned(&tables.resolved(one), Version::of(one)));
-        let is_alone = document.is_some_and(|one| !one.spec.allows_two_on_node(one.is_rollback));
+        let is_pinned = document.is_some_and(|document| is_pinned(&tables.resolved(document), Version::of(document)));
+        let is_alone = document.is_some_and(|document| !document.spec.allows_two_on_node(document.is_rollback));
         let login = tables.secrets.find(&login_name(&service.id));
         let login = login.and_then(|secret| Reference::parse(&secret.spec.data));
         TaskContainer {
@@ -536,13 +542,13 @@ impl OwnTasks {
             address,
             is_pinned,
             has_data,
-            is_only_run: self.runs_once(id) && document.is_some_and(|one| one.spec.mode != Mode::Global),
+            is_only_run: self.runs_once(id) && document.is_some_and(|document| document.spec.mode != Mode::Global),
             can_complete: self.can_complete(id),
             is_alone,
             login,
             // Services that gossipd 0.2.0 has stored may have other values.
             traffic_labels: document
-                .map(|one| one.spec.traffic_labels())
+                .map(|document| document.spec.traffic_labels())
                 .filter(|labels| check_traffic_labels(labels).is_ok())
                 .unwrap_or_default(),
             cancelled,

@@ -150,7 +150,11 @@ impl OwnVolumes {
             .filter(|(id, task)| may_write(id) && task.record.state != State::Claimed)
             .flat_map(|(_, task)| &task.record.data.volumes)
         {
-            inventory.volumes.get_mut(name).into_iter().for_each(|one| (one.is_empty, one.changed) = (false, Some(0)));
+            inventory
+                .volumes
+                .get_mut(name)
+                .into_iter()
+                .for_each(|listed| (listed.is_empty, listed.changed) = (false, Some(0)));
         }
         self.mounted.retain(|task, volumes| {
             may_write(task) && volumes.iter().any(|name| !inventory.volumes.contains_key(name))
@@ -171,7 +175,7 @@ impl OwnVolumes {
         let (Some(me), tables) = (own.me(), &own.access.tables.snapshot()) else { return Mounting::default() };
         let mut mounting = Recorder { machine: &mut self.machine, own, tables, me }.mount(id, document);
         if !mounting.volumes.is_empty() {
-            self.mounted.insert(id.to_owned(), mounting.volumes.iter().map(|one| one.name.clone()).collect());
+            self.mounted.insert(id.to_owned(), mounting.volumes.iter().map(|volume| volume.name.clone()).collect());
             self.survey.set_old();
         }
         mounting.volumes.retain(|_| self.is_listed && depends_on_volumes(document));

@@ -413,7 +413,7 @@ fn check_ports(own: &OwnTasks, document: &Document) -> Result<()> {
         let is_other = |own: &&OwnTask| own.service.id != document.id && has_begun(own);
         let publishes = |own: &&OwnTask| {
             let of_other = tables.services.find(&own.service.id);
-            of_other.is_some_and(|other| other.spec.published(PublishMode::Host).any(|one| one == port))
+            of_other.is_some_and(|other| other.spec.published(PublishMode::Host).any(|published| published == port))
         };
         let (protocol, number) = port;
         if let Some(other) = own.iter().map(|(_, own)| own).filter(is_other).find(publishes) {

@@ -79,9 +79,9 @@ fn questions(tables: &Tables, me: NodeId, machine: &Machine) -> Questions {
     let others = || tables.volumes.machines.iter().filter(|(node, _)| *node != me).map(|(_, other)| other);
     let is_contested = |name: &String| {
         machine.removed.contains_key(name)
-            || others().any(|one| one.volumes.contains_key(name) || one.removed.contains_key(name))
+            || others().any(|machine| machine.volumes.contains_key(name) || machine.removed.contains_key(name))
     };
-    let idle = machine.volumes.iter().filter(|(_, volume)| volume.uses.iter().all(|one| one.ended_ms().is_some()));
+    let idle = machine.volumes.iter().filter(|(_, volume)| volume.uses.iter().all(|used| used.ended_ms().is_some()));
     let changes = idle
         .filter(|(name, volume)| volume.backing() == Backing::Plain && is_contested(name))
         .map(|(name, _)| name.clone());

@@ -39,8 +39,9 @@ impl Recorder<'_> {
         };
         let (version, slot) = (Version::of(document), task.record.slot);
         let sharing = Sharing::new(&tables.volumes.machines, &document.id, &document.spec, version);
-        let sources =
-            |is_written| document.spec.volumes_of_node(version.rules, is_written).map(move |one| (one, is_written));
+        let sources = |is_written| {
+            document.spec.volumes_of_node(version.rules, is_written).map(move |source| (source, is_written))
+        };
         for (source, is_written) in sources(false).chain(sources(true)) {
             let Ok(name) = names.expand(source) else { continue };
             let stamp = tables.volumes.machines.next_stamp(&name, now_unix_ms());
@@ -76,9 +77,9 @@ impl Recorder<'_> {
     ) -> (Writing<'b>, bool) {
         let machines = &self.tables.volumes.machines;
         let mut uses = self.machine.volumes.get(name).into_iter().flat_map(|volume| &volume.uses);
-        let before = uses.find(|one| one.is_of(service, slot) && !one.is_pending);
+        let before = uses.find(|used| used.is_of(service, slot) && !used.is_pending);
         let is_new = before.is_none() || machines.is_given_up(self.me, name);
-        let is_chosen = before.is_some_and(|one| self.choices().any(|choice| choice.used.stamp == one.stamp));
+        let is_chosen = before.is_some_and(|used| self.choices().any(|choice| choice.used.stamp == used.stamp));
         let writing = Writing {
             service,
             slot,
@@ -103,7 +104,7 @@ impl Recorder<'_> {
         let runs = |name: &str, used: &Use| {
             own.iter().any(|(_, task)| {
                 let is_meant = used.is_of(&task.service.name, task.record.slot) && task.record.state.has_begun();
-                is_meant && task.record.data.volumes.iter().any(|one| one == name)
+                is_meant && task.record.data.volumes.iter().any(|volume| volume == name)
             })
         };
         self.machine.note_ends(runs, now_unix_ms())
@@ -120,7 +121,7 @@ impl Recorder<'_> {
             });
             is_due
                 && !self.tables.volumes.machines.is_given_up(self.me, name)
-                && removed.all(|one| one.stamp < used.stamp)
+                && removed.all(|removal| removal.stamp < used.stamp)
         };
         let mut open: Vec<_> = self.choices().filter(is_open).cloned().collect();
         open.sort_by_key(|choice| choice.used.stamp);
@@ -138,7 +139,8 @@ impl Recorder<'_> {
         let (own, tables, me) = (self.own, self.tables, self.me);
         let machines = &tables.volumes.machines;
         for (_, task) in own.iter().filter(|(_, task)| !task.record.data.volumes.is_empty()) {
-            let Some(document) = tables.services.find(&task.service.id).filter(|one| depends_on_volumes(one)) else {
+            let Some(document) = tables.services.find(&task.service.id).filter(|document| depends_on_volumes(document))
+            else {
                 continue;
             };
             let (service, slot) = (document.name.as_str(), task.record.slot);
@@ -146,7 +148,8 @@ impl Recorder<'_> {
                 self.machine.confirm(&task.record.data.volumes, service, slot);
             }
             for name in task.record.data.volumes.iter().filter(|name| !machines.is_given_up(me, name)) {
-                let Some(volume) = self.machine.volumes.get(name).filter(|one| !one.on_disk().is_missing()) else {
+                let Some(volume) = self.machine.volumes.get(name).filter(|volume| !volume.on_disk().is_missing())
+                else {
                     continue;
                 };
                 let is_unknown = volume.uses.is_empty() && !self.machine.removed.contains_key(name);

@@ -61,7 +61,7 @@ fn most_at_once(side: &Side<'_>, name: &str) -> usize {
     let time = |text: &str| humantime::parse_rfc3339(text).unwrap();
     let spans: Vec<_> = times.lines().map(|line| line.split_once(' ').unwrap()).collect();
     let spans: Vec<_> = spans.into_iter().map(|(start, end)| time(start)..time(end)).collect();
-    spans.iter().map(|one| spans.iter().filter(|other| other.contains(&one.start)).count()).max().unwrap()
+    spans.iter().map(|span| spans.iter().filter(|other| other.contains(&span.start)).count()).max().unwrap()
 }
 
 fn completions(side: &Side<'_>) -> String {
@@ -100,7 +100,7 @@ fn again(side: &Side<'_>) -> String {
         iterations.push(iteration());
     }
     side.docker("service rm repeated");
-    shown.push(format!("iterations go up: {}", iterations.is_sorted_by(|one, next| one < next)));
+    shown.push(format!("iterations go up: {}", iterations.is_sorted_by(|previous, next| previous < next)));
     shown.join("; ")
 }
 
@@ -109,7 +109,7 @@ fn global(side: &Side<'_>) -> String {
     side.docker_until_done("service create --name each --mode global-job small true");
     let (first, before) = (shown(), all_containers(side, "each"));
     side.docker_until_done("service update --force each");
-    let has_run_again = all_containers(side, "each").iter().any(|one| !before.contains(one));
+    let has_run_again = all_containers(side, "each").iter().any(|container| !before.contains(container));
     let again = if has_run_again { "runs again" } else { "does not run" };
     let second = shown();
     side.docker("service rm each");

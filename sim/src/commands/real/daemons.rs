@@ -172,7 +172,7 @@ pub(super) fn in_parallel<I: Send, R: Send>(
 ) -> anyhow::Result<Vec<R>> {
     thread::scope(|scope| {
         let running: Vec<_> = items.into_iter().map(|item| scope.spawn(|| work(item))).collect();
-        running.into_iter().map(|one| one.join().map_err(|_| anyhow!("a thread has failed"))?).collect()
+        running.into_iter().map(|thread| thread.join().map_err(|_| anyhow!("a thread has failed"))?).collect()
     })
 }
 

@@ -91,10 +91,10 @@ pub(super) fn outcome(
     let detections = replay.detections();
     // Most figures exist in the simulator only.
     let mut expectations = expectations(&plan.bounds, &figures);
-    expectations.retain(|one| one.actual.is_some());
+    expectations.retain(|expectation| expectation.actual.is_some());
     let verdict = if !agrees {
         Verdict::NotConverged
-    } else if checks.iter().any(|check| check.failed > 0) || expectations.iter().any(|one| !one.holds) {
+    } else if checks.iter().any(|check| check.failed > 0) || expectations.iter().any(|expectation| !expectation.holds) {
         Verdict::OutOfBounds
     } else {
         Verdict::Passed

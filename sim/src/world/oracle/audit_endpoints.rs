@@ -108,7 +108,8 @@ impl World {
         let Some(node) = self.node(host).filter(|_| !self.oracle.endpoints.is_empty()) else { return };
         let (held, view, me) = (self.held(node), self.oracle.view(host), self.owner(host));
         let (shown, oracle) = (view.endpoints(), &self.oracle.endpoints);
-        let odd = held.iter().find(|(table, key, hash)| shown.get(*table, key).map(|one| one.hash) != Some(*hash));
+        let odd =
+            held.iter().find(|(table, key, hash)| shown.get(*table, key).map(|record| record.hash) != Some(*hash));
         let odd = odd.map(|(table, ..)| *table);
         let equals_events = odd.is_none() && shown.iter().count() == held.len();
         let unmarked = shown.iter().find(|(table, _, record)| {
@@ -139,7 +140,7 @@ impl World {
         let running: Vec<_> = self.running().collect();
         let others = running.iter().cycle().skip(apart % running.len().max(1));
         let pairs: Vec<_> = running.iter().copied().zip(others.copied()).take(pairs_max).collect();
-        for (one, other) in pairs.into_iter().filter(|(one, other)| one != other) {
+        for (one, other) in pairs.into_iter().filter(|(left, right)| left != right) {
             self.check_pair(one, other);
         }
     }
@@ -160,7 +161,7 @@ impl World {
                 })
                 .collect();
             let is_complete = both.len() == mine.len() && both.len() == theirs.len();
-            let same_tables = both.iter().all(|(one, other)| one == other);
+            let same_tables = both.iter().all(|(left, right)| left == right);
             found.push((scope, !same_digest || same_tables, same_digest || !same_tables || !is_complete));
         }
         for (scope, equal_digest_is_right, different_digest_is_right) in found {

@@ -47,16 +47,17 @@ impl World {
             return self.oracle.deletions.undisturbed_s.clear();
         }
         let (now_us, managers) = (self.now_us(), self.lasting_managers());
-        let is_undisturbed = |(one, other): &(HostId, HostId)| {
-            self.is_healthy(*one)
+        let is_undisturbed = |(manager, other): &(HostId, HostId)| {
+            self.is_healthy(*manager)
                 && self.is_healthy(*other)
-                && self.status(*one, *other) == Some(Status::Ready)
-                && self.net.is_sound_since(*one, *other, now_us.saturating_sub(1_000_000))
+                && self.status(*manager, *other) == Some(Status::Ready)
+                && self.net.is_sound_since(*manager, *other, now_us.saturating_sub(1_000_000))
         };
-        let pairs = managers.iter().flat_map(|one| managers.iter().map(|other| (*one, *other)));
+        let pairs = managers.iter().flat_map(|manager| managers.iter().map(|other| (*manager, *other)));
         let before = |pair| self.oracle.deletions.undisturbed_s.get(&pair).copied().unwrap_or_default();
         let undisturbed_s: BTreeMap<_, _> = pairs.filter(is_undisturbed).map(|pair| (pair, before(pair) + 1)).collect();
-        for (deletion, host) in deletions.iter().flat_map(|one| managers.iter().map(move |host| (one, *host))) {
+        for (deletion, host) in deletions.iter().flat_map(|deletion| managers.iter().map(move |host| (deletion, *host)))
+        {
             let hands_over = |keeper: &HostId| {
                 undisturbed_s.get(&(host, *keeper)).is_some_and(|seconds| *seconds >= HANDOVER_S)
                     && self.keeper_since_us(deletion, *keeper).is_some_and(|us| us <= self.host(host).started_us())

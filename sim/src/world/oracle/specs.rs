@@ -148,7 +148,8 @@ impl SpecOracle {
 
     fn is_repeated(&self, spec: &SpecEntry) -> bool {
         let mut others = self.by_key.get(&spec.key()).into_iter().flatten().filter_map(|number| self.all.get(*number));
-        spec.is_deletion() && others.any(|one| one.spec.is_deletion() && one.spec.timestamp.at == spec.timestamp.at)
+        spec.is_deletion()
+            && others.any(|write| write.spec.is_deletion() && write.spec.timestamp.at == spec.timestamp.at)
     }
 
     /// The entry `back` places before the latest one.
@@ -240,12 +241,13 @@ impl SpecOracle {
         nonce: u32,
         now_us: u64,
     ) -> Option<(Vec<Arc<SpecEntry>>, AskedMembers)> {
-        let is_meant = |one: &&mut AckRequest| one.by == by && one.process == process && one.nonce == nonce;
+        let is_meant =
+            |request: &&mut AckRequest| request.by == by && request.process == process && request.nonce == nonce;
         let mut requests = self.ack_requests.iter_mut().rev().filter(is_meant);
-        let request = requests.find(|one| one.acked_us.is_none())?;
+        let request = requests.find(|request| request.acked_us.is_none())?;
         request.acked_us = Some(now_us - request.at_us);
         let (timestamps, members) = (request.timestamps.clone(), request.members.clone());
-        let specs = timestamps.iter().filter_map(|timestamp| self.get(*timestamp)).map(|one| Arc::clone(&one.spec));
+        let specs = timestamps.iter().filter_map(|timestamp| self.get(*timestamp)).map(|write| Arc::clone(&write.spec));
         Some((specs.collect(), members))
     }
 

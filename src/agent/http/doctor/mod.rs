@@ -174,5 +174,8 @@ async fn run_tests(
 }
 
 fn interface_of(addresses: &Addresses) -> Option<String> {
-    interface_addrs().into_iter().find(|one| one.ip == addresses.advertise.ip()).map(|one| one.name)
+    interface_addrs()
+        .into_iter()
+        .find(|interface| interface.ip == addresses.advertise.ip())
+        .map(|interface| interface.name)
 }

@@ -126,7 +126,7 @@ pub(crate) async fn run(socket: &Path, args: &AskArgs) -> Result<Outcome, Failur
         }
         lines.push(line);
     }
-    lines.sort_by(|one, other| one.hostname.cmp(&other.hostname));
+    lines.sort_by(|left, right| left.hostname.cmp(&right.hostname));
     let out = if args.format == LineFormat::Table { table(&lines) + &summary(&lines, without) } else { String::new() };
     let findings_exit = lines.iter().any(|line| line.reply.result != Verdict::Ok).then_some(Exit::Failed);
     Ok(Outcome { findings_exit, ..Outcome::data(out) })
@@ -175,8 +175,11 @@ async fn nodes(client: &Client, args: &AskArgs, task: &str) -> Result<(Vec<Targe
         ..EndpointFilter::default()
     };
     let endpoints = client.endpoints(&filter).await?.endpoints;
-    let offering: BTreeSet<_> =
-        endpoints.iter().filter(|one| one.task.as_deref() == Some(task)).map(|one| one.node).collect();
+    let offering: BTreeSet<_> = endpoints
+        .iter()
+        .filter(|endpoint| endpoint.task.as_deref() == Some(task))
+        .map(|endpoint| endpoint.node)
+        .collect();
     if !members.iter().any(|member| member.status != Status::Left && offering.contains(&member.id)) {
         let (name, count) = (&args.name, members.iter().filter(|member| member.status != Status::Left).count());
         return refuse(&format!("none of {count} nodes offers {name}: run 'gossipctl answer {name} -- COMMAND' there"));
@@ -232,7 +235,9 @@ async fn follow_members(client: Client, up: watch::Sender<Up>) {
         let Ok(notice) = notice else { continue };
         members.follow(&notice);
         let is_whole = matches!(members.standing(), Standing::Current | Standing::Isolated);
-        up.send_replace(is_whole.then(|| members.iter().filter(|one| one.status.is_up()).map(|one| one.id).collect()));
+        up.send_replace(
+            is_whole.then(|| members.iter().filter(|member| member.status.is_up()).map(|member| member.id).collect()),
+        );
     }
 }
 

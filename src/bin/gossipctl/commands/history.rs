@@ -110,7 +110,7 @@ fn short_suspicions(entries: &[HistoryEntry]) -> HashSet<usize> {
 fn rows(entries: &[HistoryEntry]) -> Vec<Row<'_>> {
     let (mut rows, mut troubles) = (Vec::<Row<'_>>::new(), HashMap::<&str, usize>::new());
     let (mut suspects, short) = (Vec::new(), short_suspicions(entries));
-    for (at, entry) in entries.iter().enumerate().filter(|(_, one)| !TOLD_ELSEWHERE.contains(&one.id.as_str())) {
+    for (at, entry) in entries.iter().enumerate().filter(|(_, entry)| !TOLD_ELSEWHERE.contains(&entry.id.as_str())) {
         let was_suspect = suspects.extract_if(.., |id| *id == &entry.id).count() > 0;
         if short.contains(&at) {
             suspects.push(&entry.id);

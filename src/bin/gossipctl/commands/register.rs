@@ -119,7 +119,7 @@ async fn ls(client: &Client, all: bool, list: &ListArgs) -> Result<Outcome, Fail
     registers.retain(|spec| {
         spec.field == "register" && spec.value.is_some() && (all || reserved_prefix(&name(spec)).is_none())
     });
-    registers.sort_by(|one, other| one.key.cmp(&other.key));
+    registers.sort_by(|left, right| left.key.cmp(&right.key));
     let out = match list.text(&registers, |all| all.iter().map(|spec| name(spec) + "\n").collect())? {
         Some(text) => text,
         None => {

@@ -207,7 +207,8 @@ impl Context {
         let services = self.services.iter().filter_map(|service| {
             let known = former.services.iter().find(|known| known.name == service.name)?;
             let both = |known: &[EndpointView], present: &[EndpointView]| {
-                let present: BTreeMap<_, _> = present.iter().map(|one| (one.key(), one.priority)).collect();
+                let present: BTreeMap<_, _> =
+                    present.iter().map(|instance| (instance.key(), instance.priority)).collect();
                 let known = known
                     .iter()
                     .filter_map(|known| Some(EndpointView { priority: *present.get(&known.key())?, ..known.clone() }));

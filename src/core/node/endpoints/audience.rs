@@ -132,7 +132,7 @@ mod tests {
                 next.extend(parts.into_iter().filter_map(|(first, rest)| Some((first, rest?))));
             }
             reached.sort();
-            let expected = ring.iter().copied().filter(|one| *one != id(owner) && range.distance(id(me), *one).is_some());
+            let expected = ring.iter().copied().filter(|node| *node != id(owner) && range.distance(id(me), *node).is_some());
             prop_assert_eq!(reached, Vec::from_iter(expected));
         }
     }

@@ -224,9 +224,11 @@ impl LazyRepair {
     /// Asks for missing deltas that are due.
     pub(super) fn send_iwant(&mut self, core: &mut Context, store: &EndpointStore, members: &MemberList, now: Now) {
         let missing = &mut self.missing;
-        missing.retain(|table, one| one.tries < TRIES && store.lacks(table.scope, table.owner, one.version.version));
+        missing.retain(|table, repair| {
+            repair.tries < TRIES && store.lacks(table.scope, table.owner, repair.version.version)
+        });
         let (mut small, mut large): (BTreeMap<NodeId, Vec<IWant>>, BTreeMap<NodeId, Vec<IWant>>) = Default::default();
-        for (TableId { scope, owner }, one) in missing.iter_mut().filter(|(_, one)| one.due <= now.mono) {
+        for (TableId { scope, owner }, one) in missing.iter_mut().filter(|(_, repair)| repair.due <= now.mono) {
             one.tries += 1;
             one.asked = one.is_large.then_some(one.from);
             one.due = now.mono + if one.is_large { FETCH_TIMEOUT } else { RETRY };
@@ -234,7 +236,7 @@ impl LazyRepair {
             let since = store.version(*scope, *owner);
             wants.entry(one.from).or_default().push(IWant { scope: *scope, owner: *owner, since });
         }
-        if let Some(next) = missing.values().map(|one| one.due).min() {
+        if let Some(next) = missing.values().map(|repair| repair.due).min() {
             core.timers.set_by(next, Alarm::IWant);
         }
         let known: BTreeSet<_> = small.keys().chain(large.keys()).copied().collect();

@@ -43,7 +43,7 @@ pub(super) struct Detours {
 
 /// Whether two members may be in one region, by their round trips. Those that were not measured form a group of their own.
 fn is_alike(one: Option<Duration>, other: Option<Duration>) -> bool {
-    one.zip(other).map_or(one == other, |(one, other)| one.abs_diff(other) <= one.max(other) / 5)
+    one.zip(other).map_or(one == other, |(left, right)| left.abs_diff(right) <= left.max(right) / 5)
 }
 
 /// Those of the candidates, in their order, at whose distance there are too few detours. `present`: the distances of the detours.

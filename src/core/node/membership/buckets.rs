@@ -63,7 +63,10 @@ impl Members {
     /// The members in some of `count` buckets.
     pub(super) fn versions_in(&self, core: &Context, count: usize, buckets: &[u16]) -> Vec<MemberVersion> {
         let buckets: BTreeSet<_> = buckets.iter().copied().map(usize::from).collect();
-        self.versions(core).map(|(one, _)| one).filter(|one| buckets.contains(&bucket_of(one.id, count))).collect()
+        self.versions(core)
+            .map(|(member, _)| member)
+            .filter(|member| buckets.contains(&bucket_of(member.id, count)))
+            .collect()
     }
 
     fn digests(&self, core: &Context, salt: u64, count: usize) -> Vec<[u8; 4]> {

@@ -133,7 +133,7 @@ pub(super) struct ListMerge {
 
 impl ListMerge {
     fn is_busy(&self) -> bool {
-        self.running.is_some() || !self.offers.is_empty() || self.received.iter().any(|one| !one.is_push())
+        self.running.is_some() || !self.offers.is_empty() || self.received.iter().any(|list| !list.is_push())
     }
 
     /// Whether this node has begun to take its first list, and has only a part of it.
@@ -358,8 +358,9 @@ impl Members {
     fn ask_for_page(&mut self, parts: &mut Parts<'_>, now: Now, mut comparison: Comparison) {
         let Comparison { sync, number, theirs, left, is_listed, .. } = &mut comparison;
         if left.is_empty() {
-            let has_entry =
-                |members: &Self, id| members.list.identity(id).is_some_and(|one| members.list.is_signed(&one));
+            let has_entry = |members: &Self, id| {
+                members.list.identity(id).is_some_and(|identity| members.list.is_signed(&identity))
+            };
             let is_listed = |members: &Self, id| is_listed.get(&id).copied().unwrap_or_else(|| has_entry(members, id));
             self.compare_known_members(parts, now, &sync.meta, is_listed);
             return self.finish(parts, now, sync);

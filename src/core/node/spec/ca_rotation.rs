@@ -62,7 +62,7 @@ impl Spec {
         let base = cas.base.as_deref().unwrap_or(oldest);
         let used = self.own_ca_in_use();
         let introduced = cas.introduced.iter().chain(used.as_ref().filter(|used| !cas.introduced.contains(used)));
-        let others = introduced.map(Vec::as_slice).filter(|one| *one != base);
+        let others = introduced.map(Vec::as_slice).filter(|ca| *ca != base);
         let wanted: Vec<_> = std::iter::once(base).chain(others).collect();
         // An entry with a malformed certificate changes nothing.
         if let Ok(anchors) = Anchors::new(&wanted) {

@@ -138,7 +138,7 @@ impl TrustedCas {
         let is_latest = self.introduced.last() == Some(certificate);
         match phase {
             CaPhase::Trust => {
-                self.introduced.retain(|one| one != certificate);
+                self.introduced.retain(|ca| ca != certificate);
                 self.introduced.push(certificate.clone());
                 self.is_used = false;
             }

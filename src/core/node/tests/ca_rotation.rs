@@ -189,7 +189,7 @@ fn restarted_node_loads_resigned_entries() {
         let mut restarted = Harness::new();
         restarted.node.spec.set_anchors(harness.node.spec.anchors().clone());
         restarted.node.load_specs(
-            stored.values().map(|one| LoadedSpec { signed: one.clone(), is_verified }).collect(),
+            stored.values().map(|spec| LoadedSpec { signed: spec.clone(), is_verified }).collect(),
             Vec::new(),
         );
         assert_eq!(restarted.node.spec_count(), 21);

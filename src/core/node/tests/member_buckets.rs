@@ -85,7 +85,7 @@ fn exchange(one: &mut Node, others: &mut [Node], mut alter: impl FnMut(&mut Requ
 
 fn list(node: &Node) -> Vec<(SwimState, Status, Option<Version>)> {
     let version = |id| node.metas_of(&[id]).first().map(|meta| meta.head.version);
-    node.members().iter().map(|one| (one.swim, one.status, version(one.swim.identity.id))).collect()
+    node.members().iter().map(|member| (member.swim, member.status, version(member.swim.identity.id))).collect()
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn sync_of_lists_with_one_difference_costs_a_small_part_of_a_list() {
 #[test]
 fn node_that_starts_gets_the_list_once_in_short_steps_and_joins_with_all_of_it() {
     let members = Vec::from_iter((0..600).map(|n| other(n, 1)));
-    let bytes: usize = members.iter().map(|one| crate::wire::codec::encode(one).len()).sum();
+    let bytes: usize = members.iter().map(|member| crate::wire::codec::encode(member).len()).sum();
     for failing_page in [0, 1, 2] {
         // Node 2 has just started, too, and knows no member.
         let mut others = [node(2, &[], Vec::new()), node(3, &[], members.clone()), node(4, &[], members.clone())];

@@ -15,7 +15,8 @@ type Answers = BTreeMap<String, Value>;
 fn snapshot(answers: &Answers) -> String {
     let list = |path: &str, name: &str| answers[path][name].as_array().unwrap().clone();
     let networks = list("/v1/networks", "networks");
-    let of_networks = |name: &str| networks.iter().flat_map(|one| one[name].as_array().unwrap().clone()).collect();
+    let of_networks =
+        |name: &str| networks.iter().flat_map(|network| network[name].as_array().unwrap().clone()).collect();
     let topics: [(&str, Vec<Value>); 5] = [
         ("members", list("/v1/members", "members")),
         ("specs", list("/v1/specs", "specs")),

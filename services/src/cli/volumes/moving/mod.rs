@@ -97,7 +97,7 @@ impl<'a, A: Agents> Move<'a, A> {
             own == root,
             "the two Docker Engines map the users of containers differently (userns-remap): copy the data by hand"
         );
-        let bytes = volumes.values().map(|one| one.bytes).fold(0, u64::saturating_add);
+        let bytes = volumes.values().map(|measure| measure.bytes).fold(0, u64::saturating_add);
         ensure!(
             bytes <= free_bytes,
             "the data has {}, and {to} has {} free: make room there",
@@ -149,7 +149,7 @@ impl<'a, A: Agents> Move<'a, A> {
             let machines = &tables.volumes.machines;
             seals.iter().all(|(name, seal)| {
                 machines.seal(source.0, name) == Some(seal)
-                    && machines.volume(target.0, name).is_some_and(|one| !one.on_disk().is_missing())
+                    && machines.volume(target.0, name).is_some_and(|volume| !volume.on_disk().is_missing())
             })
         };
         ensure!(

@@ -41,7 +41,8 @@ fn find_node(tables: &Tables, reference: &str) -> Result<NodeId> {
     let is_named = |id: NodeId| {
         tables.host_name(id) == reference || !reference.is_empty() && id.to_string().starts_with(reference)
     };
-    let named = Vec::from_iter(tables.members.iter().filter(|one| one.status != Status::Left && is_named(one.id)));
+    let named =
+        Vec::from_iter(tables.members.iter().filter(|member| member.status != Status::Left && is_named(member.id)));
     match named[..] {
         [member] => Ok(member.id),
         [] => bail!("no node is {reference:?}: 'gossipctl members' lists them"),
@@ -52,7 +53,7 @@ fn find_node(tables: &Tables, reference: &str) -> Result<NodeId> {
 fn users(tables: &Tables, data: &ViewData, from: NodeId) -> Vec<User> {
     let (machines, mut found) = (&tables.volumes.machines, Vec::new());
     let Some(machine) = machines.get(from) else { return found };
-    for document in tables.services.all().filter(|one| !one.spec.mounts.is_empty()) {
+    for document in tables.services.all().filter(|document| !document.spec.mounts.is_empty()) {
         let service = data.planned(tables, document);
         let Some(volumes) = &service.volumes else { continue };
         let sources = || volumes.written.iter().chain(&volumes.read);
@@ -183,14 +184,16 @@ impl Plan {
             }
         }
         let stays = |task: &&ListedTask| {
-            let service =
-                tables.services.with_id(&task.service_id).map(|one| (one, tables.planned(one, std::iter::empty())));
-            service.is_some_and(|(one, service)| {
-                service.job.is_some() || service.runs_once || one.spec.mode == Mode::Global
+            let service = tables
+                .services
+                .with_id(&task.service_id)
+                .map(|document| (document, tables.planned(document, std::iter::empty())));
+            service.is_some_and(|(document, service)| {
+                service.job.is_some() || service.runs_once || document.spec.mode == Mode::Global
             })
         };
         let mut writers =
-            live_tasks(tables, self.from).filter(|task| task.record.data.volumes.iter().any(|one| one == name));
+            live_tasks(tables, self.from).filter(|task| task.record.data.volumes.iter().any(|volume| volume == name));
         writers.find(stays).map_or(Ok(()), |task| Err(unmovable(&task.name, name)))
     }
 
@@ -230,11 +233,11 @@ impl Plan {
     /// The registers that give up the copies on the source which all slots have left for the target.
     pub(super) fn left_copies(&self, machines: &Machines) -> Vec<(String, String)> {
         let has_moved = |name: &&String| {
-            let is_chosen = machines.choices().any(|one| {
-                one.volume == **name
-                    && one.node == self.to
-                    && machines.uses(self.from, name).any(|used| used.is_of(&one.used.service, one.used.slot))
-                    && machines.stamp(self.from, name) < one.used.stamp
+            let is_chosen = machines.choices().any(|choice| {
+                choice.volume == **name
+                    && choice.node == self.to
+                    && machines.uses(self.from, name).any(|used| used.is_of(&choice.used.service, choice.used.slot))
+                    && machines.stamp(self.from, name) < choice.used.stamp
             });
             is_chosen && machines.is_left(self.from, name) && !machines.is_given_up(self.from, name)
         };

@@ -12,7 +12,7 @@ const ERASE: &str = "\r\x1b[K";
 /// A number of bytes for people.
 pub(super) fn size(bytes: u64) -> String {
     let units = [("TB", 1_000_000_000_000), ("GB", 1_000_000_000), ("MB", 1_000_000)];
-    let (unit, one) = units.into_iter().find(|(_, one)| bytes >= *one).unwrap_or(("kB", 1_000));
+    let (unit, one) = units.into_iter().find(|(_, size)| bytes >= *size).unwrap_or(("kB", 1_000));
     format!("{}.{} {unit}", bytes / one, bytes % one / (one / 10))
 }
 

@@ -126,7 +126,8 @@ mod tests {
             let endpoint = Endpoint { ports, ..endpoint("web", "enabled") };
             let catalog = Catalog::of(Changes::of([member(1, "ready")].iter(), [endpoint].iter()), "dc1", false);
             let listed = catalog.answer(&parse("/v1/catalog/service/web", "", "dc1").unwrap().0);
-            let listed: Value = listed.as_array().unwrap().iter().map(|one| one["ServicePort"].clone()).collect();
+            let listed: Value =
+                listed.as_array().unwrap().iter().map(|instance| instance["ServicePort"].clone()).collect();
             assert_eq!(listed, json!(expected));
         }
     }

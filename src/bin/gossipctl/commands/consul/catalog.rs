@@ -56,8 +56,8 @@ impl Changes {
         endpoints: impl Iterator<Item = &'a Endpoint>,
     ) -> Self {
         Self {
-            members: members.map(|one| (one.id, Some(one.clone()))).collect(),
-            endpoints: endpoints.map(|one| (key(one), Some(one.clone()))).collect(),
+            members: members.map(|member| (member.id, Some(member.clone()))).collect(),
+            endpoints: endpoints.map(|endpoint| (key(endpoint), Some(endpoint.clone()))).collect(),
         }
     }
 }
@@ -191,7 +191,8 @@ impl Catalog {
     fn give_name(&mut self, name: &str) -> BTreeSet<NodeId> {
         let ids = self.namesakes.remove(name).unwrap_or_default();
         let members = ids.iter().filter_map(|id| self.nodes.get(id)).map(|node| &node.member);
-        let first = members.min_by_key(|member| Reverse((member.status.is_up(), &member.joined_at))).map(|one| one.id);
+        let first =
+            members.min_by_key(|member| Reverse((member.status.is_up(), &member.joined_at))).map(|member| member.id);
         let last_word = name.rsplit_once('-').and_then(|(_, word)| word.parse().ok());
         // Such a name belongs to the node with that id.
         let first = first.filter(|_| last_word.is_none_or(|id| !self.nodes.contains_key(&id)));
@@ -229,7 +230,7 @@ impl Catalog {
     fn tags_of(&self, service: &str) -> BTreeSet<(String, Option<String>)> {
         let tags = self
             .instances_of(service)
-            .flat_map(|one| one.tags.iter().map(Some).chain([None]).map(|tag| (&one.service, tag)));
+            .flat_map(|instance| instance.tags.iter().map(Some).chain([None]).map(|tag| (&instance.service, tag)));
         BTreeSet::from_iter(tags).into_iter().map(|(name, tag)| (name.clone(), tag.cloned())).collect()
     }
 
@@ -243,32 +244,38 @@ impl Catalog {
             nodes.into_iter()
         };
         let named = |name: &String| nodes().find(|node| node.name.to_lowercase() == *name || node.uuid() == *name);
-        let on = |id: NodeId| all().filter(move |(_, one)| one.node == id);
+        let on = |id: NodeId| all().filter(move |(_, instance)| instance.node == id);
         match &query.route {
-            Route::HealthOfService(name) => Value::from_iter(of_service(name).filter_map(|(node, one)| {
-                let checks = [node.checks(), one.checks(node)].concat();
+            Route::HealthOfService(name) => Value::from_iter(of_service(name).filter_map(|(node, instance)| {
+                let checks = [node.checks(), instance.checks(node)].concat();
                 let is_listed = !query.passing || checks.iter().all(|check| has_state(check, "passing"));
-                is_listed
-                    .then(|| json!({ "Node": node.json(datacenter, "Meta"), "Service": one.json(), "Checks": checks }))
+                is_listed.then(
+                    || json!({ "Node": node.json(datacenter, "Meta"), "Service": instance.json(), "Checks": checks }),
+                )
             })),
             Route::Checks(state) => {
-                let checks = nodes().flat_map(Node::checks).chain(all().flat_map(|(node, one)| one.checks(node)));
+                let checks =
+                    nodes().flat_map(Node::checks).chain(all().flat_map(|(node, instance)| instance.checks(node)));
                 checks.filter(|check| state == "any" || has_state(check, state)).collect()
             }
-            Route::ChecksOfService(name) => of_service(name).flat_map(|(node, one)| one.checks(node)).collect(),
+            Route::ChecksOfService(name) => {
+                of_service(name).flat_map(|(node, instance)| instance.checks(node)).collect()
+            }
             Route::ChecksOfNode(name) => Value::from_iter(named(name).into_iter().flat_map(|node| {
-                node.checks().into_iter().chain(on(node.member.id).flat_map(|(node, one)| one.checks(node)))
+                node.checks().into_iter().chain(on(node.member.id).flat_map(|(node, instance)| instance.checks(node)))
             })),
             Route::Services => {
                 let mut services = BTreeMap::<_, BTreeSet<_>>::new();
-                all().for_each(|(_, one)| services.entry(&one.service).or_default().extend(&one.tags));
+                all().for_each(|(_, instance)| services.entry(&instance.service).or_default().extend(&instance.tags));
                 json!(services)
             }
-            Route::Service(name) => of_service(name).map(|(node, one)| one.with_node(node, datacenter)).collect(),
+            Route::Service(name) => {
+                of_service(name).map(|(node, instance)| instance.with_node(node, datacenter)).collect()
+            }
             Route::Nodes => nodes().map(|node| node.json(datacenter, "Meta")).collect(),
             Route::Node(name) => {
                 json!(named(name).map(|node| {
-                    let services = on(node.member.id).map(|(_, one)| (&one.id, one.json()));
+                    let services = on(node.member.id).map(|(_, instance)| (&instance.id, instance.json()));
                     json!({ "Node": node.json(datacenter, "Meta"), "Services": BTreeMap::from_iter(services) })
                 }))
             }
@@ -292,11 +299,13 @@ impl Catalog {
         query: &Query,
         all: impl Iterator<Item = &'a Instance>,
     ) -> std::vec::IntoIter<(&'a Node, &'a Instance)> {
-        let has_tags =
-            |one: &&Instance| query.tags.iter().all(|tag| one.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)));
-        let with_node = |one: &'a Instance| Some((self.nodes.get(&one.node).filter(|node| node.fits(query))?, one));
+        let has_tags = |instance: &&Instance| {
+            query.tags.iter().all(|tag| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
+        };
+        let with_node =
+            |instance: &'a Instance| Some((self.nodes.get(&instance.node).filter(|node| node.fits(query))?, instance));
         let mut selected: Vec<_> = all.filter(has_tags).filter_map(with_node).collect();
-        selected.sort_by_key(|(node, one)| (self.rank(query, node), &one.id));
+        selected.sort_by_key(|(node, instance)| (self.rank(query, node), &instance.id));
         selected.into_iter()
     }
 
@@ -321,8 +330,8 @@ fn check(node: &Node, of: Option<&Instance>, [id, name, kind]: [&str; 3], failur
     json!({
         "Node": node.name, "CheckID": id, "Name": name, "Type": kind, "Definition": {}, "CreateIndex": 1, "ModifyIndex": 1,
         "Status": failure.map_or("passing", |_| "critical"), "Notes": notes.unwrap_or_default(), "Output": output.unwrap_or(well),
-        "ServiceID": of.map_or("", |one| &one.id), "ServiceName": of.map_or("", |one| &one.service),
-        "ServiceTags": of.map_or(&[][..], |one| &one.tags),
+        "ServiceID": of.map_or("", |instance| &instance.id), "ServiceName": of.map_or("", |instance| &instance.service),
+        "ServiceTags": of.map_or(&[][..], |instance| &instance.tags),
     })
 }
 

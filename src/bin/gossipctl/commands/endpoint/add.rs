@@ -186,7 +186,8 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
                 "{service} had {ports} here until now; to have both, add one of them with --task and another name"
             ));
         }
-        let mut outcome = Outcome::data(endpoints.iter().map(|one| format!("{}\n", one.id)).collect::<String>());
+        let mut outcome =
+            Outcome::data(endpoints.iter().map(|endpoint| format!("{}\n", endpoint.id)).collect::<String>());
         outcome.failures.extend(unconfirmed(&client, service, &seen.unconfirmed).await);
         return Ok(outcome);
     }

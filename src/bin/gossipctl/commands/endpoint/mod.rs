@@ -87,7 +87,7 @@ pub(crate) async fn run(socket: &Path, command: EndpointCommand) -> Result<Outco
 
 /// Refuses endpoints whose published ports would have more addresses on some nodes than they say.
 async fn check_agents(client: &Client, endpoints: &[EndpointSpec]) -> Result<(), Failure> {
-    if !endpoints.iter().any(|one| one.labels.contains_key(PUBLISH_ADDRESS_LABEL)) {
+    if !endpoints.iter().any(|endpoint| endpoint.labels.contains_key(PUBLISH_ADDRESS_LABEL)) {
         return Ok(());
     }
     let listed = client.members(&MemberFilter::default()).await?;

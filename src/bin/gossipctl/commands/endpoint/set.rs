@@ -95,7 +95,7 @@ pub(crate) async fn run(socket: &Path, args: SetArgs) -> Result<Outcome, Failure
     check_agents(&client, &set).await?;
     let request = EndpointsRequest { set, ..EndpointsRequest::default() };
     let EndpointsResponse { endpoints, seen } = client.set_endpoints(&network, &request, wait).await?;
-    let mut outcome = Outcome::data(endpoints.iter().map(|one| format!("{}\n", one.id)).collect::<String>());
+    let mut outcome = Outcome::data(endpoints.iter().map(|endpoint| format!("{}\n", endpoint.id)).collect::<String>());
     outcome.failures.extend(unconfirmed(&client, &network, &seen.unconfirmed).await);
     Ok(outcome)
 }

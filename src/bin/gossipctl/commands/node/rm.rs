@@ -67,7 +67,10 @@ pub(crate) async fn run(socket: &Path, args: RmArgs) -> Result<Outcome, Failure>
                 }
                 let label = format!("{REMOVAL_LABEL_PREFIX}{node_id}");
                 outcome.warnings.extend(
-                    endpoints.iter().find_map(|one| one.labels.get(&label)).map(|text| printable(text).to_string()),
+                    endpoints
+                        .iter()
+                        .find_map(|endpoint| endpoint.labels.get(&label))
+                        .map(|text| printable(text).to_string()),
                 );
                 outcome.warnings.extend(changes_ca.then(|| ca::rotation_warning(node)));
                 outcome.failures.extend(unconfirmed(&client, node, &missing).await);

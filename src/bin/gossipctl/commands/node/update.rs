@@ -161,10 +161,10 @@ pub(crate) async fn drain(socket: &Path, args: DrainArgs) -> Result<Outcome, Fai
             return Ok(outcome);
         }
         // There is nothing to wait for if all of them stay.
-        if Instant::now() >= end || left.iter().all(|one| one.labels.contains_key(STAYS_LABEL)) {
-            let name = |one: &Endpoint| {
-                let reason = one.labels.get(STAYS_LABEL).map_or_else(String::new, |reason| format!(" ({reason})"));
-                one.task.clone().unwrap_or_else(|| one.id.to_string()) + &reason
+        if Instant::now() >= end || left.iter().all(|endpoint| endpoint.labels.contains_key(STAYS_LABEL)) {
+            let name = |endpoint: &Endpoint| {
+                let reason = endpoint.labels.get(STAYS_LABEL).map_or_else(String::new, |reason| format!(" ({reason})"));
+                endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string()) + &reason
             };
             let names = left.iter().take(ENDPOINTS_NAMED_MAX).map(name).collect::<Vec<_>>().join(", ");
             let message = format!("drained, but {} endpoints are still enabled there: {names}", left.len());

@@ -180,7 +180,8 @@ fn endpoint_text(names: &Names, old: Option<&Endpoint>, new: Option<&Endpoint>) 
 fn conflict_text(names: &Names, old: Option<&Conflict>, new: Option<&Conflict>) -> Option<String> {
     let Conflict { network, address, endpoints, services } = new.or(old)?;
     let services = services.iter().map(|service| format!("service {}", printable(service)));
-    let endpoints = endpoints.iter().map(|one| format!("endpoint {} on {}", one.id, names.host(one.node)));
+    let endpoints =
+        endpoints.iter().map(|endpoint| format!("endpoint {} on {}", endpoint.id, names.host(endpoint.node)));
     let all: Vec<String> = services.chain(endpoints).collect();
     let network = names.network(*network);
     Some(match new {
