@@ -54,8 +54,11 @@ impl Machine {
 
 /// Containers keep the socket of the services agent, so systemd holds it while the agent restarts.
 fn check_services_agent(machine: &Machine) {
-    // `cargo test --workspace` builds it beside the daemon.
+    // `cargo test --workspace --test it` builds it beside the daemon.
     let program = Path::new(env!("CARGO_BIN_EXE_gossipd")).with_file_name("gossipctl-service");
+    if !program.exists() {
+        return crate::skip::skip("needs the services agent: cargo test --workspace --test it");
+    }
     fs::copy(program, machine.0.path("/usr/bin/gossipctl-service")).unwrap();
     for unit in ["gossipd-services.service", "gossipd-services-api.socket"] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("services/deploy").join(unit);

@@ -7,7 +7,7 @@ pub(crate) use testkit::services::cluster::{Cluster, Host, Running, wait_for};
 
 pub(crate) const AGENT: &str = env!("CARGO_BIN_EXE_gossipctl-service");
 
-/// The folder of the programs under test. `cargo test --workspace` builds those of gossipd beside the agent.
+/// The folder of the programs under test. `cargo test --workspace --test it` builds those of gossipd beside the agent.
 pub(crate) fn present_programs() -> &'static Path {
     Path::new(AGENT).parent().unwrap()
 }
