@@ -139,16 +139,19 @@ pub(super) struct Dockerd {
 
 impl Dockerd {
     fn find(&mut self, reference: &str) -> Result<&mut Program> {
-        self.programs.iter_mut().find(|one| one.name == reference || one.id == reference).context("no such container")
+        self.programs
+            .iter_mut()
+            .find(|program| program.name == reference || program.id == reference)
+            .context("no such container")
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = &Program> {
-        self.programs.iter().filter(|one| one.phase.lives())
+        self.programs.iter().filter(|program| program.phase.lives())
     }
 
     /// Ends the containers for which a condition holds.
     pub(super) fn end(&mut self, exit_code: i64, ends: impl Fn(&Program) -> bool) {
-        for one in self.programs.iter_mut().filter(|one| one.phase.lives() && ends(one)) {
+        for one in self.programs.iter_mut().filter(|program| program.phase.lives() && ends(program)) {
             (one.phase, one.exit_code, one.is_end_seen) = (Phase::Exited, exit_code, true);
             one.is_end_unlisted = self.is_full;
             self.failed.extend((exit_code != 0).then(|| one.run()));
@@ -158,19 +161,22 @@ impl Dockerd {
 
     /// The health checks of some containers fail from now on.
     pub(super) fn sicken(&mut self, is_meant: impl Fn(&Program) -> bool) {
-        for one in self.programs.iter_mut().filter(|one| is_meant(one)) {
+        for one in self.programs.iter_mut().filter(|program| is_meant(program)) {
             one.is_unhealthy = true;
             self.failed.insert(one.run());
         }
     }
 
     pub(super) fn tick(&mut self) {
-        let is_done = |one: &Program| one.done_at.is_some_and(|at| at <= Instant::now());
-        self.done.extend(self.programs.iter().filter(|one| one.phase.lives() && is_done(one)).map(Program::work));
-        self.completed.extend(self.programs.iter().filter(|one| one.phase.lives() && is_done(one)).map(Program::run));
+        let is_done = |program: &Program| program.done_at.is_some_and(|at| at <= Instant::now());
+        self.done.extend(
+            self.programs.iter().filter(|program| program.phase.lives() && is_done(program)).map(Program::work),
+        );
+        self.completed
+            .extend(self.programs.iter().filter(|program| program.phase.lives() && is_done(program)).map(Program::run));
         self.end(0, is_done);
-        let is_over = |one: &Program| one.ends_at.is_some_and(|at| at <= Instant::now());
-        self.end(1, |one| is_over(one) && one.is_broken);
+        let is_over = |program: &Program| program.ends_at.is_some_and(|at| at <= Instant::now());
+        self.end(1, |program| is_over(program) && program.is_broken);
         // As nginx does after its stop signal.
         self.end(0, is_over);
     }
@@ -179,19 +185,19 @@ impl Dockerd {
     pub(super) fn restart(&mut self) {
         self.end(0, |_| true);
         self.forget_events();
-        self.programs.iter_mut().for_each(|one| one.is_end_unlisted = false);
+        self.programs.iter_mut().for_each(|program| program.is_end_unlisted = false);
         (self.condition, self.process) = (Condition::Works, self.process + 1);
         self.happened.anything();
     }
 
     /// The engine keeps only its last events.
     pub(super) fn forget_events(&mut self) {
-        self.programs.iter_mut().for_each(|one| one.is_end_seen = false);
+        self.programs.iter_mut().for_each(|program| program.is_end_seen = false);
     }
 
     /// Sends the stop signal. Returns whether the container had ended.
     fn signal(&mut self, reference: &str) -> bool {
-        let Some(one) = self.find(reference).ok().filter(|one| one.phase.lives()) else { return true };
+        let Some(one) = self.find(reference).ok().filter(|program| program.phase.lives()) else { return true };
         one.ends_at.get_or_insert(Instant::now() + if one.spec.mounts.is_empty() { INTERVAL } else { FLUSH });
         false
     }
@@ -276,20 +282,23 @@ impl Engine for Socket {
         if self.ignores(Call::List) {
             return Box::pin(pending());
         }
-        let has_label = move |one: &&Program| {
-            one.labels.iter().any(|(key, value)| label == key || label == format!("{key}={value}"))
+        let has_label = move |program: &&Program| {
+            program.labels.iter().any(|(key, value)| label == key || label == format!("{key}={value}"))
         };
-        let listed = |one: &Program| {
-            let status = if one.is_unhealthy && one.phase.lives() { "Up (unhealthy)" } else { "" }.to_owned();
+        let listed = |program: &Program| {
+            let status = if program.is_unhealthy && program.phase.lives() { "Up (unhealthy)" } else { "" }.to_owned();
             let mut listed = Listed {
-                id: one.id.clone(),
-                names: vec![format!("/{}", one.name)],
-                state: if one.is_end_unlisted { Phase::Running } else { one.phase },
+                id: program.id.clone(),
+                names: vec![format!("/{}", program.name)],
+                state: if program.is_end_unlisted { Phase::Running } else { program.phase },
                 status,
                 ..Listed::default()
             };
-            let address =
-                one.address.filter(|_| one.phase.lives()).map(|address| address.to_string()).unwrap_or_default();
+            let address = program
+                .address
+                .filter(|_| program.phase.lives())
+                .map(|address| address.to_string())
+                .unwrap_or_default();
             listed
                 .network_settings
                 .networks
@@ -297,7 +306,13 @@ impl Engine for Socket {
             listed
         };
         self.ask(move |engine| {
-            Ok(engine.programs.iter().filter(has_label).filter(|one| all || one.phase.lives()).map(listed).collect())
+            Ok(engine
+                .programs
+                .iter()
+                .filter(has_label)
+                .filter(|program| all || program.phase.lives())
+                .map(listed)
+                .collect())
         })
     }
 
@@ -352,7 +367,7 @@ impl Engine for Socket {
     }
 
     fn ensure_network(&self, _: Subnet) -> Pending<'_, Result<BTreeSet<IpAddr>>> {
-        self.ask(|engine| Ok(engine.running().filter_map(|one| one.address).collect()))
+        self.ask(|engine| Ok(engine.running().filter_map(|program| program.address).collect()))
     }
 
     fn create<'a>(
@@ -427,7 +442,7 @@ impl Engine for Socket {
             return Box::pin(pending());
         }
         self.ask(move |engine| {
-            engine.programs.retain(|one| one.name != container);
+            engine.programs.retain(|program| program.name != container);
             Ok(())
         })
     }
@@ -437,7 +452,7 @@ impl Engine for Socket {
     }
 
     fn has_no_process(&self, id: &str) -> bool {
-        self.with(|engine| !engine.find(id).is_ok_and(|one| one.phase.lives()))
+        self.with(|engine| !engine.find(id).is_ok_and(|program| program.phase.lives()))
     }
 
     fn stop_processes<'a>(&'a self, id: &'a str, _: Option<&'a str>, _: Duration) -> Pending<'a, Result<()>> {

@@ -216,8 +216,9 @@ impl Gossipd {
             set_down(&mut self.members[other], self.clock_ahead_ms);
         }
         let mut own = self.known.tables[me].clone();
-        let earlier = own.endpoints.values_mut().filter(|one| has_booted && one.labels.contains_key(BOOT_LABEL));
-        earlier.for_each(|one| one.state = EndpointState::Disabled);
+        let earlier =
+            own.endpoints.values_mut().filter(|endpoint| has_booted && endpoint.labels.contains_key(BOOT_LABEL));
+        earlier.for_each(|endpoint| endpoint.state = EndpointState::Disabled);
         self.set_table(me, &Table { version: own.version + 1, ..own });
         self.revision += 1;
         self.subscribe(reader);
@@ -495,8 +496,10 @@ impl Daemon for Socket {
         Box::pin(async move {
             let limit = Duration::from_secs(if request.wait.is_some() { 5 } else { 0 });
             let version = self.ask(|daemon| daemon.write_register(name, request)).await?;
-            self.confirm(limit, |other| other.known.registers.get(name).is_some_and(|one| one.version >= version))
-                .await;
+            self.confirm(limit, |other| {
+                other.known.registers.get(name).is_some_and(|register| register.version >= version)
+            })
+            .await;
             Ok(version)
         })
     }

@@ -246,8 +246,10 @@ impl World {
                 own.shares_slot(other) || !is_volume && own.service != other.service
             };
             let rivals = running.filter(|other| is_rival(TaskName::parse(task), TaskName::parse(&other.name)));
-            let writers: Vec<_> =
-                rivals.filter(|one| one.spec.mounts.contains(mount)).map(|one| one.name.clone()).collect();
+            let writers: Vec<_> = rivals
+                .filter(|program| program.spec.mounts.contains(mount))
+                .map(|program| program.name.clone())
+                .collect();
             if let Some(other) = writers.first() {
                 self.report(format!("two writers: {task} starts beside {other}"));
             }
@@ -271,7 +273,7 @@ impl Drop for Witness {
                 tasks.for_each(|task| eprintln!("node{n}: {} {}", task.name, task.record.label().1));
                 eprintln!(
                     "node{n}: {:?}\n{:?}",
-                    tables.as_ref().map(|one| one.volumes.machines.get(node_id(n))),
+                    tables.as_ref().map(|tables| tables.volumes.machines.get(node_id(n))),
                     machine.gossipd.reports
                 );
             }
@@ -340,7 +342,7 @@ fn lives_keep_the_rules() {
     };
     let (seeds, broken) = (Mutex::new(seeds), Mutex::new(Vec::new()));
     let next = || seeds.lock().unwrap().next();
-    let work = || std::iter::from_fn(next).filter_map(broken_by).for_each(|one| broken.lock().unwrap().push(one));
+    let work = || std::iter::from_fn(next).filter_map(broken_by).for_each(|seed| broken.lock().unwrap().push(seed));
     thread::scope(|scope| (0..thread::available_parallelism().unwrap().get()).for_each(|_| _ = scope.spawn(work)));
     let broken = broken.into_inner().unwrap();
     assert!(broken.is_empty(), "lives that break a rule: {broken:?}");
