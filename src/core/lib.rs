@@ -6,7 +6,7 @@
 //! ```text
 //! record <- wire <- node, ca
 //! record <- reserved, traffic
-//! dns
+//! dns, telemetry
 //! ```
 #![forbid(unsafe_code)]
 
@@ -17,6 +17,8 @@ pub mod dns;
 pub mod node;
 pub mod record;
 pub mod reserved;
+#[cfg(feature = "telemetry")]
+pub mod telemetry;
 pub mod traffic;
 #[cfg(feature = "node")]
 pub mod wire;
