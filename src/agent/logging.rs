@@ -16,7 +16,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use gossipd_core::record::is_hidden;
+use gossipd_core::telemetry::journal;
+use tracing::{Level, Metadata};
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, fmt, reload};
@@ -80,13 +83,25 @@ impl Reload {
     }
 }
 
-/// Stderr for log lines. Marks for the direction of writing are escaped as in JSON, because names and reasons come from other
+/// Stderr for log lines of a level. Marks for the direction of writing are escaped as in JSON, because names and reasons come from other
 /// nodes. The formatter escapes control characters.
-struct LogOutput;
+struct LogOutput(Level);
+
+impl MakeWriter<'_> for LogOutput {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(self.0)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        Self(*event.level())
+    }
+}
 
 impl Write for LogOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(escape_marks(&String::from_utf8_lossy(bytes)).as_bytes())?;
+        journal::write(self.0.as_str(), &escape_marks(&String::from_utf8_lossy(bytes)))?;
         Ok(bytes.len())
     }
 
@@ -115,9 +130,16 @@ pub fn start(filter: &str, format: LogFormat) -> Result<Reload, String> {
     let registry = tracing_subscriber::registry().with(filter);
     let started = match format {
         LogFormat::Text => registry
-            .with(fmt::layer().with_writer(|| LogOutput).with_ansi(io::stderr().is_terminal()).with_target(false))
+            .with(
+                fmt::layer()
+                    .with_writer(LogOutput(Level::INFO))
+                    .with_ansi(io::stderr().is_terminal())
+                    .with_target(false),
+            )
             .try_init(),
-        LogFormat::Json => registry.with(fmt::layer().json().flatten_event(true).with_writer(|| LogOutput)).try_init(),
+        LogFormat::Json => {
+            registry.with(fmt::layer().json().flatten_event(true).with_writer(LogOutput(Level::INFO))).try_init()
+        }
     };
     started.map_err(|error| error.to_string())?;
     Ok(Reload(Arc::new(handle)))

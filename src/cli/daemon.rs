@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use gossipd_client::api::shorten;
+use gossipd_core::telemetry::journal;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -195,9 +196,8 @@ fn run(args: RunArgs) -> ExitCode {
 }
 
 fn failed(error: &RunError) -> ExitCode {
-    use std::io::Write as _;
     // A failed write to stderr cannot be reported.
-    let _ = writeln!(std::io::stderr(), "Error: {}", shorten(error.to_string()));
+    let _ = journal::write("ERROR", &format!("Error: {}\n", shorten(error.to_string())));
     ExitCode::from(error.exit_code())
 }
 

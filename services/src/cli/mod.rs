@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Parser as _;
 use gossipd::client::{Client, Update, WatchOptions};
 use gossipd::record::NodeId;
+use gossipd_core::telemetry::journal;
 use tokio::time::timeout;
 
 use self::volumes::moving::links::Links;
@@ -68,7 +69,7 @@ pub async fn run() -> ExitCode {
     match done.await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("Error: {error:#}");
+            let _ = journal::write("ERROR", &format!("Error: {error:#}\n"));
             ExitCode::FAILURE
         }
     }

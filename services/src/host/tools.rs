@@ -52,7 +52,7 @@ pub(crate) fn run_line(line: &str) -> Result<String> {
     run(program, &words.collect::<Vec<_>>(), "")
 }
 
-/// Prints and runs many commands of `ip` or `bridge`. Continues after an error, so that one refused entry does not block the
+/// Logs and runs many commands of `ip` or `bridge`. Continues after an error, so that one refused entry does not block the
 /// others.
 ///
 /// # Errors
@@ -61,7 +61,7 @@ pub(crate) fn batch(program: &str, lines: &[String]) -> Result<()> {
     if lines.is_empty() {
         return Ok(());
     }
-    lines.iter().for_each(|line| tracing::info!("{program} {line}"));
+    lines.iter().for_each(|line| tracing::debug!("{program} {line}"));
     run(program, &["-force", "-batch", "-"], &format!("{}\n", lines.join("\n"))).map(drop)
 }
 
