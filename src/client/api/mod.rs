@@ -19,6 +19,7 @@ mod problem;
 mod publish;
 #[cfg(feature = "schema")]
 pub mod schema;
+mod services;
 mod settings;
 mod spec;
 mod status;
@@ -53,6 +54,7 @@ pub use self::network::{
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::publish::check_publish_agents;
+pub use self::services::{ServiceRow, ServiceState, ServicesStatus};
 pub use self::settings::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{
     LeaderLine, LeaderRequest, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse, SpecEntry, Specs,

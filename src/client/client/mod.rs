@@ -46,7 +46,8 @@ use crate::api::{
     ForceClusterResponse, Health, HistoryEntry, HistoryQuery, InitRequest, InitResponse, JoinRequest, JoinResponse,
     JoinToken, LeaveOptions, LeaveOutcome, LeaveRequest, LeaveResponse, Member, MemberFilter, Members, Metadata,
     NamedAppliedReport, ProgramReport, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse,
-    RotateCaRequest, RotateRequest, SelfInfo, SpecEntry, Specs, StatusReport, UpdateRequest, UpdateResponse,
+    RotateCaRequest, RotateRequest, SelfInfo, ServicesStatus, SpecEntry, Specs, StatusReport, UpdateRequest,
+    UpdateResponse,
 };
 use crate::record::Role;
 
@@ -128,6 +129,14 @@ impl Client {
     /// See [`ClientError`].
     pub async fn status(&self) -> Result<StatusReport, ClientError> {
         self.get("/v1/status").await
+    }
+
+    /// Returns the services of containers that do not run as wanted. Only a manager knows them.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. A daemon before 0.6.0 does not have the route.
+    pub async fn services_status(&self) -> Result<ServicesStatus, ClientError> {
+        self.get("/v1/status/services").await
     }
 
     /// Lists the nodes that match the filter, at one revision.
