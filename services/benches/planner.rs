@@ -1,4 +1,4 @@
-//! What one pass of the planner costs in a large cluster. Prints the figures of `docs/benchmarks.md`:
+//! What one pass of the planner costs in a large cluster, and what the judge of outages costs. Prints the figures of `docs/benchmarks.md`:
 //!
 //! ```console
 //! $ cargo bench -p gossipd-services --features bench --bench planner
@@ -13,7 +13,7 @@ use gossipd::api::EndpointSpec;
 use gossipd::client::{Client, Update};
 use gossipd::record::NodeId;
 use gossipd_core::reserved::{TASK_LABEL, WORKER};
-use gossipd_services::Planning;
+use gossipd_services::{Judging, Planning};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -93,8 +93,32 @@ fn measure(planning: &mut Planning, first: &Update, ago: Duration) -> (Duration,
     passes.swap_remove(PASSES / 2)
 }
 
+/// The mean CPU time of some work, so that a busy machine does not count.
+fn cpu_time<T>(mut work: impl FnMut() -> T) -> Duration {
+    let used = || {
+        // The kernel adds the time up when the thread sleeps.
+        sleep(Duration::from_millis(1));
+        let counters = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+        Duration::from_nanos(counters.split(' ').next().unwrap().parse().unwrap())
+    };
+    let before = used();
+    (0..PASSES).for_each(|_| _ = std::hint::black_box(work()));
+    (used() - before).div_f64(PASSES as f64)
+}
+
+fn measure_judge() {
+    let judging = Judging::new(&snapshot(25, 1_000, 3));
+    let [changed, idle] = [true, false].map(|is_changed| cpu_time(|| judging.look(is_changed)));
+    assert_eq!(judging.scrape().matches("state=\"as-wanted\"").count(), 1_000);
+    let scrape = cpu_time(|| judging.scrape());
+    println!(
+        "1,000 services, CPU time: a scrape {scrape:.1?}, a look after a change {changed:.1?}, without a change {idle:.1?}\n"
+    );
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
+    measure_judge();
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("unused");
     let _listener = UnixListener::bind(&socket).unwrap();

@@ -34,4 +34,6 @@ mod writes;
 
 pub use crate::cli::run;
 #[cfg(feature = "bench")]
+pub use crate::status::outages::bench::Judging;
+#[cfg(feature = "bench")]
 pub use crate::tasks::runner::bench::Planning;

@@ -23,6 +23,7 @@ use crate::docker_api::{self, events};
 use crate::engine::{Docker, watcher};
 use crate::host::local::Local;
 use crate::host::{logging, metrics, names_link};
+use crate::status::outages::Judge;
 use crate::status::{conflicts, slots};
 use crate::tasks::access::Access;
 use crate::tasks::{hidden_names, runner};
@@ -92,12 +93,14 @@ async fn run_mesh_only(client: Client, tables: SharedTables, args: AgentArgs) ->
 pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     logging::start(args.log_level, args.log_format);
     tokio::spawn(watchdog::notify());
+    let (tables, judge) = (SharedTables::new(), Judge::default());
+    tokio::spawn(judge.clone().follow(tables.clone()));
     if let Some(address) = args.metrics_listen {
-        metrics::start(address).await?;
+        let judge = judge.clone();
+        metrics::start(address, move || judge.metrics()).await?;
     }
     let engine =
         args.docker.clone().or_else(|| args.docker_api.as_ref().map(|_| PathBuf::from("/var/run/docker.sock")));
-    let tables = SharedTables::new();
     let Some(engine) = engine else {
         return run_mesh_only(Client::connect(socket).await?, tables, args).await;
     };
@@ -108,7 +111,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     docker.task_socket = tasks.as_ref().map(|socket| socket.path.clone());
     let client = connect(socket, &docker, tasks.as_ref()).await?;
     let (blobs, state_dir) = (Blobs::new(&args.state_dir), args.state_dir.clone());
-    let api = api_of(&args, Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone()));
+    let api = api_of(&args, Api { judge, ..Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone()) });
     let tasks = sockets::serve_tasks(tasks, api.clone());
     let serve = |path: Option<PathBuf>, is_readonly| {
         let api = Api { is_readonly, ..api.clone() };

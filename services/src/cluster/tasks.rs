@@ -68,6 +68,13 @@ impl ListedTasks {
         }
     }
 
+    /// The tasks of each service, by its id.
+    pub(crate) fn by_service(&self) -> BTreeMap<String, Vec<Arc<ListedTask>>> {
+        let mut services = BTreeMap::<_, Vec<_>>::new();
+        self.0.values().for_each(|task| services.entry(task.service_id.clone()).or_default().push(Arc::clone(task)));
+        services
+    }
+
     /// By network, node and endpoint.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &ListedTask> + Clone {
         self.0.values().map(AsRef::as_ref)

@@ -101,6 +101,7 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
     match request {
         AgentRequest::Leave(_) => end_tasks(stream, &api).await,
         AgentRequest::Ping(_) => Ok(()),
+        AgentRequest::Services(()) => write_line(&mut stream, &api.judge.status()).await,
         AgentRequest::Networks(()) => write_line(&mut stream, &api.attached.needed_networks().await?).await,
         AgentRequest::Kept(asked) => {
             if api.blobs.follow_lock(&api.client).await.is_err() || api.blobs.is_locked() {

@@ -16,6 +16,7 @@ use crate::engine::Docker;
 use crate::host::local::Local;
 use crate::model::document::Document;
 use crate::model::net::{DATA_PATH_PORT, Pool};
+use crate::status::outages::Judge;
 use crate::writes::{Writes, check_index, unreadable};
 
 /// What the handlers need.
@@ -31,6 +32,7 @@ pub(crate) struct Api {
     pub(crate) events: Events,
     pub(crate) attached: OwnAttached,
     pub(crate) execs: Execs,
+    pub(crate) judge: Judge,
     /// The options of this agent for the addresses of tasks, and for the tunnels.
     pub(crate) pool: Pool,
     pub(crate) data_path_port: u16,
@@ -68,6 +70,7 @@ impl Api {
             events,
             attached,
             execs: Execs::default(),
+            judge: Judge::default(),
             pool: Pool::TASKS,
             data_path_port: DATA_PATH_PORT,
             is_readonly,

@@ -1,11 +1,11 @@
-//! The Prometheus metrics of the agent. A new one needs a static, its place in [`ALL`], and a row in `docs/monitoring.md`.
+//! The Prometheus metrics of the agent about its own node, and their port. A new metric needs a static, its place in [`ALL`], and a row in `docs/monitoring.md`.
 
-use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use gossipd_core::telemetry::recorder::{Kind, Metric, Recorder, row};
+use metrics::{Label, counter, gauge};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -20,99 +20,94 @@ const SCRAPES_MAX: usize = 16;
 /// Pause after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// Values of a label, at most.
-const VALUES_MAX: usize = 6;
-
-/// A metric with one label. The names of counters end with `_total`; all others are gauges.
+/// A metric with one label.
 #[derive(Debug)]
-pub(crate) struct Metric {
-    name: &'static str,
-    label: &'static str,
+pub(crate) struct Family {
+    metric: Metric,
     /// All values of the label. Their series exist from the start, so that the first increase is visible.
     values: &'static [&'static str],
-    meaning: &'static str,
-    /// By the place of the value.
-    numbers: [AtomicU64; VALUES_MAX],
 }
 
-const fn zeros() -> [AtomicU64; VALUES_MAX] {
-    [const { AtomicU64::new(0) }; VALUES_MAX]
-}
-
-pub(crate) static TASKS: Metric = Metric {
-    name: "gossipd_services_tasks",
-    label: "state",
+pub(crate) static TASKS: Family = Family {
+    metric: row(
+        "gossipd_services_tasks",
+        Kind::Gauge,
+        &["state"],
+        "tasks of this node, with the ended ones that it keeps",
+    ),
     values: &["claimed", "starting", "running", "shutdown", "complete", "failed"],
-    meaning: "tasks of this node, with the ended ones that it keeps",
-    numbers: zeros(),
 };
-pub(crate) static STARTS: Metric = Metric {
-    name: "gossipd_services_task_starts_total",
-    label: "result",
+pub(crate) static STARTS: Family = Family {
+    metric: row(
+        "gossipd_services_task_starts_total",
+        Kind::Counter,
+        &["result"],
+        "tasks that this node has started, or that have failed before they could serve",
+    ),
     values: &["started", "failed"],
-    meaning: "tasks that this node has started, or that have failed before they could serve",
-    numbers: zeros(),
 };
-pub(crate) static MESH_PASSES: Metric = Metric {
-    name: "gossipd_services_mesh_passes_total",
-    label: "result",
+pub(crate) static MESH_PASSES: Family = Family {
+    metric: row(
+        "gossipd_services_mesh_passes_total",
+        Kind::Counter,
+        &["result"],
+        "passes that compare the network of this machine with the cluster",
+    ),
     values: &["done", "failed"],
-    meaning: "passes that compare the network of this machine with the cluster",
-    numbers: zeros(),
 };
-pub(crate) static DNS_QUERIES: Metric = Metric {
-    name: "gossipd_services_dns_queries_total",
-    label: "result",
+pub(crate) static DNS_QUERIES: Family = Family {
+    metric: row(
+        "gossipd_services_dns_queries_total",
+        Kind::Counter,
+        &["result"],
+        "queries of containers: answered by the agent, by another server, by none, or dropped as too many",
+    ),
     values: &["answered", "forwarded", "failed", "dropped"],
-    meaning: "queries of containers: answered by the agent, by another server, by none, or dropped as too many",
-    numbers: zeros(),
 };
 
-static ALL: [&Metric; 4] = [&TASKS, &STARTS, &MESH_PASSES, &DNS_QUERIES];
+static ALL: [&Family; 4] = [&TASKS, &STARTS, &MESH_PASSES, &DNS_QUERIES];
 
-impl Metric {
-    fn series(&self) -> impl Iterator<Item = (&'static str, &AtomicU64)> {
-        self.values.iter().copied().zip(&self.numbers)
+impl Family {
+    fn labels(&self, value: &'static str) -> Vec<Label> {
+        self.metric.labels.iter().map(|key| Label::from_static_parts(key, value)).collect()
     }
 
     /// Adds one to a counter.
-    pub(crate) fn count(&self, value: &str) {
-        self.series()
-            .filter(|(known, _)| *known == value)
-            .for_each(|(_, number)| _ = number.fetch_add(1, Ordering::Relaxed));
+    pub(crate) fn count(&self, value: &'static str) {
+        counter!(self.metric.name, self.labels(value)).increment(1);
     }
 
     /// Sets a gauge.
-    pub(crate) fn set(&self, value: &str, count: usize) {
-        self.series()
-            .filter(|(known, _)| *known == value)
-            .for_each(|(_, number)| number.store(count as u64, Ordering::Relaxed));
+    pub(crate) fn set(&self, value: &'static str, count: usize) {
+        gauge!(self.metric.name, self.labels(value)).set(count as f64);
     }
 
-    /// The metric in the text format of Prometheus.
-    fn render(&self) -> String {
-        let Self { name, label, meaning, .. } = self;
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let mut text = format!("# HELP {name} {meaning}\n# TYPE {name} {kind}\n");
-        for (value, number) in self.series() {
-            let _ = writeln!(text, "{name}{{{label}=\"{value}\"}} {}", number.load(Ordering::Relaxed));
+    fn register(&self) {
+        for value in self.values {
+            match self.metric.kind {
+                Kind::Counter => counter!(self.metric.name, self.labels(value)).increment(0),
+                Kind::Gauge | Kind::Histogram => self.set(value, 0),
+            }
         }
-        text
     }
 }
 
-/// Answers `GET /metrics` on this address until the program ends.
+/// Answers `GET /metrics` on this address until the program ends. `further` gives the text of further metrics.
 ///
 /// # Errors
 /// The address is in use, or not one of this machine.
-pub(crate) async fn start(address: SocketAddr) -> Result<()> {
+pub(crate) async fn start(address: SocketAddr, further: impl Fn() -> String + Clone + Send + 'static) -> Result<()> {
     let refused = || format!("cannot serve metrics on {address}: choose another address with --metrics-listen");
     let listener = TcpListener::bind(address).await.with_context(refused)?;
+    let recorder = Recorder::default();
+    metrics::set_global_recorder(recorder.clone())?;
+    ALL.into_iter().for_each(Family::register);
+    let render = move || recorder.render(&ALL.map(|family| family.metric)) + &further();
     tokio::spawn(async move {
         let mut scrapes = JoinSet::new();
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => _ = scrapes.spawn(timeout(TIMEOUT, answer(stream))),
+                Ok((stream, _)) => _ = scrapes.spawn(timeout(TIMEOUT, answer(stream, render.clone()))),
                 Err(_) => sleep(ACCEPT_RETRY).await,
             }
             while scrapes.try_join_next().is_some() {}
@@ -124,11 +119,11 @@ pub(crate) async fn start(address: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-async fn answer(stream: TcpStream) -> Result<()> {
+async fn answer(stream: TcpStream, render: impl FnOnce() -> String) -> Result<()> {
     let mut stream = BufReader::new(stream);
     let head = Head::read(&mut stream).await?;
     let (status, body) = match (head.method.as_str(), head.target.split('?').next()) {
-        ("GET", Some("/metrics")) => ("200 OK", ALL.map(Metric::render).concat()),
+        ("GET", Some("/metrics")) => ("200 OK", render()),
         _ => ("404 Not Found", "only GET /metrics is answered here\n".to_owned()),
     };
     let kind = "Content-Type: text/plain; version=0.0.4\r\nConnection: close";
@@ -142,13 +137,14 @@ mod tests {
 
     #[test]
     fn each_series_exists_from_the_start_and_follows_its_calls() {
-        // Other tests change the statics.
-        let [starts, tasks] = [&STARTS, &TASKS].map(|metric| Metric { numbers: zeros(), ..*metric });
-        starts.count("failed");
-        starts.count("failed");
-        tasks.set("running", 3);
-        assert!(ALL.iter().all(|metric| metric.values.len() <= VALUES_MAX));
-        let text = starts.render() + &tasks.render();
+        let recorder = Recorder::default();
+        metrics::with_local_recorder(&recorder, || {
+            ALL.into_iter().for_each(Family::register);
+            STARTS.count("failed");
+            STARTS.count("failed");
+            TASKS.set("running", 3);
+        });
+        let text = recorder.render(&[STARTS.metric, TASKS.metric]);
         for line in [
             "gossipd_services_task_starts_total{result=\"failed\"} 2",
             "gossipd_services_task_starts_total{result=\"started\"} 0",
@@ -162,7 +158,9 @@ mod tests {
     #[test]
     fn manual_dashboard_and_alerts_have_the_metrics_that_exist() {
         let manual = include_str!("../../../docs/monitoring.md");
-        for Metric { name, label, meaning, .. } in ALL {
+        let all = [&ALL.map(|family| family.metric)[..], &crate::status::outages::series::ALL].concat();
+        for Metric { name, labels, meaning, .. } in &all {
+            let label = if labels.is_empty() { "–".to_owned() } else { labels.join(", ") };
             let row = format!("| `{name}` | {label} | {meaning} |");
             assert!(manual.contains(&row), "docs/monitoring.md lacks: {row}");
         }
@@ -174,7 +172,7 @@ mod tests {
             let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
             let used: Vec<_> = words.filter(|word| word.starts_with("gossipd_services_")).collect();
             assert!(
-                used.len() > 2 && used.iter().all(|name| ALL.iter().any(|metric| metric.name == *name)),
+                used.len() > 2 && used.iter().all(|name| all.iter().any(|metric| metric.name == *name)),
                 "{used:?}"
             );
         }

@@ -9,7 +9,8 @@ use gossipd::api::{
     PREFER_LABEL, PREFER_MIN_LABEL, PUBLISH_ADDRESS_LABEL, TAGS_LABEL, WEIGHT_LABEL, check_traffic_labels,
 };
 use gossipd_core::reserved::{
-    DOCKER_SOCKET_LABEL, LABEL_PREFIX, LOCAL_LABEL, PUBLISH_LABEL_PREFIX, REBALANCE_LABEL, STICKY_LABEL, VOLUMES_LABEL,
+    DOCKER_SOCKET_LABEL, LABEL_PREFIX, LOCAL_LABEL, MONITOR_LABEL, PUBLISH_LABEL_PREFIX, REBALANCE_LABEL, STICKY_LABEL,
+    VOLUMES_LABEL,
 };
 use serde_json::Value;
 
@@ -20,7 +21,7 @@ use super::schema::{CHOSEN_PORTS, CLUSTER, DROPPED, EMPTY, Field, Fill, INIT, SE
 pub(super) const CACHE: &str = "cache";
 pub(super) const SHARED: &str = "shared";
 /// The labels of a service that have an effect.
-const LABELS: [&str; 10] = [
+const LABELS: [&str; 11] = [
     PUBLISH_ADDRESS_LABEL,
     LOCAL_LABEL,
     STICKY_LABEL,
@@ -31,6 +32,7 @@ const LABELS: [&str; 10] = [
     VOLUMES_LABEL,
     DOCKER_SOCKET_LABEL,
     REBALANCE_LABEL,
+    MONITOR_LABEL,
 ];
 /// What stands for a field that is no field: the value `sctp` of a port.
 const SCTP: &str = "protocol sctp";
@@ -154,6 +156,10 @@ pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> 
         volumes.filter(|value| ![CACHE, SHARED].contains(&value.as_str()) && volumes != known.get(VOLUMES_LABEL))
     {
         return Err(format!("label {VOLUMES_LABEL}={value}: expected {CACHE} or {SHARED}, or leave the label out"));
+    }
+    let monitor = labels.get(MONITOR_LABEL);
+    if let Some(value) = monitor.filter(|value| value.parse::<bool>().is_err() && monitor != known.get(MONITOR_LABEL)) {
+        return Err(format!("label {MONITOR_LABEL}={value}: expected false or true, or leave the label out"));
     }
     if let Some(key) = unknown_labels(spec, before).find(|key| key.starts_with(PUBLISH_LABEL_PREFIX)) {
         let known: Vec<_> = LABELS.into_iter().filter(|known| known.starts_with(PUBLISH_LABEL_PREFIX)).collect();

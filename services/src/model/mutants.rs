@@ -32,6 +32,8 @@ pub(crate) enum Mutant {
     ReadsAnywhere,
     /// The planner forgets which copy a slot has used last.
     ForgetsSlots,
+    /// The judge of outages leaves out the slots that no node takes.
+    HidesUnplacedSlots,
     /// A head whose text is lost counts as a document.
     KeepsLostText,
     /// The tasks of a spec that has lost against another write run on.

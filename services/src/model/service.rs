@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use gossipd::api::Port;
 use gossipd::record::network::{Protocol, PublishMode};
-use gossipd_core::reserved::{DOCKER_SOCKET_LABEL, REBALANCE_LABEL};
+use gossipd_core::reserved::{DOCKER_SOCKET_LABEL, MONITOR_LABEL, REBALANCE_LABEL};
 use serde_json::Value;
 
 use super::document::Spec;
@@ -140,6 +140,8 @@ pub(crate) struct ServiceSpec {
     pub(crate) stop_signal: Option<String>,
     /// How long a task may take to stop.
     pub(crate) stop_grace_s: u64,
+    /// The start period and one interval of its health check. None: the spec has no check, though its image may.
+    pub(crate) health_start_ms: Option<u64>,
     pub(crate) mounts: Vec<Mount>,
     pub(crate) configs: Vec<FileReference>,
     pub(crate) secrets: Vec<FileReference>,
@@ -190,6 +192,11 @@ fn parse_port(port: &Value) -> Option<Port> {
         target: number("TargetPort")?,
         mode: if text(field(port, "PublishMode")) == "host" { PublishMode::Host } else { PublishMode::Ingress },
     })
+}
+
+fn parse_health_start(check: &Value) -> Option<u64> {
+    let is_off = is_blank(check) || list(field(check, "Test")).first().is_some_and(|kind| kind == "NONE");
+    (!is_off).then(|| milliseconds(field(check, "StartPeriod"), 0) + milliseconds(field(check, "Interval"), 0))
 }
 
 fn parse_reservations(reservations: &Value) -> Resources {
@@ -322,6 +329,7 @@ impl Spec for ServiceSpec {
             is_read_only: *container("ReadOnly") == true,
             stop_signal: Some(word("StopSignal")).filter(|signal| !signal.is_empty()),
             stop_grace_s: milliseconds(container("StopGracePeriod"), defaults::STOP_GRACE_NS).div_ceil(1_000),
+            health_start_ms: parse_health_start(container("Healthcheck")),
             mounts: list(container("Mounts")).iter().filter_map(Mount::parse).collect(),
             configs: files("Configs", "ConfigID", "ConfigName"),
             secrets: files("Secrets", "SecretID", "SecretName"),
@@ -398,6 +406,11 @@ impl ServiceSpec {
     /// Whether tasks move when nodes differ by more than one.
     pub(crate) fn may_move(&self) -> bool {
         !self.has_label(REBALANCE_LABEL, "false")
+    }
+
+    /// Whether `gossipctl status` lists the service when it does not run as wanted.
+    pub(crate) fn is_monitored(&self) -> bool {
+        !self.has_label(MONITOR_LABEL, "false")
     }
 
     pub(crate) fn mounts_engine_socket(&self) -> bool {

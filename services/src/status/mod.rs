@@ -1,11 +1,12 @@
 //! Services and tasks as people see them: how many run, and why the others wait. The Docker API and the command line show the same.
 //!
 //! [`waiting`] has the slots without a task, [`update`] the progress of an update, [`conflicts`] the findings about writes that have met,
-//! and [`slots`] those about slots that get no task.
+//! and [`slots`] those about slots that get no task. [`outages`] judges which services are down, whatever the cause.
 //! [`docker_json`] has services and tasks in the words of Docker.
 
 pub(crate) mod conflicts;
 pub(crate) mod docker_json;
+pub(crate) mod outages;
 pub(crate) mod slots;
 pub(crate) mod update;
 mod waiting;
@@ -75,13 +76,16 @@ pub(crate) struct Listing {
     pub(crate) tables: Arc<Tables>,
     workers: BTreeSet<NodeId>,
     planner: ViewData,
+    /// By the ids of their services. Otherwise a look at all services would go through all tasks for each service.
+    tasks: BTreeMap<String, Vec<Arc<ListedTask>>>,
     /// See [`Listing::obstacle`]: by service and slot.
     obstacles: RefCell<BTreeMap<String, BTreeMap<u32, Obstacle>>>,
 }
 
 impl Listing {
     pub(crate) fn new(tables: Arc<Tables>) -> Self {
-        Self { workers: tables.workers(), planner: ViewData::of(&tables), obstacles: RefCell::default(), tables }
+        let tasks = tables.tasks().by_service();
+        Self { tasks, workers: tables.workers(), planner: ViewData::of(&tables), obstacles: RefCell::default(), tables }
     }
 
     fn planned(&self, document: &Document) -> Service {
@@ -97,7 +101,7 @@ impl Listing {
 
     /// The tasks of a service that have records.
     pub(crate) fn recorded<'a>(&'a self, document: &Document) -> impl Iterator<Item = &'a ListedTask> {
-        self.tables.tasks().iter().filter(|task| task.service_id == document.id)
+        self.tasks.get(&document.id).into_iter().flatten().map(AsRef::as_ref)
     }
 
     /// Why the next task of a slot waits because of its data, or of its spec.
@@ -168,8 +172,7 @@ impl Listing {
     }
 
     fn running<'a>(&'a self, document: &'a Document) -> impl Iterator<Item = &'a ListedTask> {
-        let own = self.tables.tasks().iter().filter(|task| task.service_id == document.id);
-        own.filter(|task| task.record.state == State::Running && self.counts(task))
+        self.recorded(document).filter(|task| task.record.state == State::Running && self.counts(task))
     }
 
     /// Whether the record of a task counts. Without the agent of its node, only a task that may write data does.
@@ -182,7 +185,7 @@ impl Listing {
         let restart = document.spec.restart;
         let is_global = document.spec.mode == Mode::Global;
         let mut last = BTreeMap::<_, &ListedTask>::new();
-        let own = self.tables.tasks().iter().filter(|task| task.service_id == document.id && !task.record.is_move);
+        let own = self.recorded(document).filter(|task| !task.record.is_move);
         for task in own.filter(|task| !task.record.state.is_live() || self.is_up(task.node)) {
             let known = last.entry((task.record.slot, is_global.then_some(task.node))).or_insert(task);
             let order = |task: &ListedTask| (task.record.state.is_live(), task.record.at_ms);

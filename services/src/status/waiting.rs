@@ -13,6 +13,9 @@ use crate::model::task::State;
 use crate::planner::plan::{Refusal, Service, Unplaced, refusal_of, unplaced};
 use crate::planner::service::Version;
 
+/// Why a slot has no task after an end without an error.
+pub(super) const RESTS: &str = "the program has ended; waits for its restart";
+
 /// Why a task waits whose spec earlier agents refuse.
 fn needs_upgrade(service: &Service) -> String {
     format!("no suitable node: the spec needs one with gossipd and gossipd-services 0.{}.0", service.agent_min)
@@ -53,7 +56,7 @@ impl Listing {
     }
 
     /// Why no node starts a task of a replicated service. None: a node will.
-    fn why_unplaced(&self, document: &Document, service: &Service) -> Option<String> {
+    pub(super) fn why_unplaced(&self, document: &Document, service: &Service) -> Option<String> {
         let view = self.planner.view();
         let up = view.nodes.keys().filter(|id| self.is_up(**id)).count();
         Some(match unplaced(view, service)? {
@@ -117,9 +120,7 @@ impl Listing {
         // Clients show the first 75 characters.
         match last.map(|task| (task.record.state, &task.record.error)) {
             Some((State::Failed, Some(error))) => format!("{error}; waits for its restart"),
-            Some((State::Complete, _)) if service.job.is_none() => {
-                "the program has ended; waits for its restart".to_owned()
-            }
+            Some((State::Complete, _)) if service.job.is_none() => RESTS.to_owned(),
             _ => String::new(),
         }
     }

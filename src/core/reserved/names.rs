@@ -66,6 +66,8 @@ names! {
     VOLUMES_LABEL = "gossipd.volumes", Label, User, 4;
     /// Label of a service: `false` if its tasks stay where they are when another node has fewer.
     REBALANCE_LABEL = "gossipd.rebalance", Label, User, 1;
+    /// Label of a service: `false` if `gossipctl status` and the alerts leave it out.
+    MONITOR_LABEL = "gossipd.monitor", Label, User, 6;
     /// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that socket.
     DOCKER_SOCKET_LABEL = "gossipd.docker-socket", Label, User, 2;
     /// Label of an endpoint with its health check: `http://HOST[:PORT]/PATH` or `tcp://HOST:PORT`. The endpoint's node runs the check.

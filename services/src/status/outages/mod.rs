@@ -1,0 +1,147 @@
+//! Which services do not run as wanted. The judge looks at the effect: it takes the slots from the spec, and asks whether a task serves each
+//! slot. So an outage with an unknown cause is listed, too. `docs/monitoring.md` has the rules.
+//!
+//! | module | part |
+//! |---|---|
+//! | [`facts`] | what the tables say about a service now |
+//! | [`slot`] | since when a slot is unserved, and whether that is too long |
+//! | [`service`] | the verdict on a service and on its update, and its rows |
+//! | [`series`] | the verdicts as metrics |
+//!
+//! Each manager judges alone, in memory, and by its own clock. It reads the tables only after a change: verdicts follow from stored times.
+
+#[cfg(feature = "bench")]
+pub(crate) mod bench;
+mod facts;
+pub(crate) mod series;
+mod service;
+mod slot;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gossipd::api::ServicesStatus;
+use gossipd::client::Standing;
+use gossipd::record::Role;
+use tokio::time::{Instant, sleep};
+
+use self::service::{Verdict, Watched};
+use super::Listing;
+use crate::cluster::{SharedTables, Tables};
+use crate::host::clock::now_unix_ms;
+
+/// Interval of looking whether the tables have changed.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Interval of reading unchanged tables during an update, whose state also depends on the time.
+const UPDATE_INTERVAL_MS: u64 = 30_000;
+/// After so long without current tables, the times of the slots begin anew: tasks may have served meanwhile.
+const BLIND_MS_MAX: u64 = 30_000;
+
+/// When the tables are read, in milliseconds.
+#[derive(Debug, Clone, Copy)]
+struct Moment {
+    /// By the clock of the judge.
+    now_ms: u64,
+    /// When the earlier facts were last known to hold, by the same clock.
+    before_ms: u64,
+    unix_ms: u64,
+    /// The judge has not seen how the present state came about.
+    is_first: bool,
+}
+
+#[derive(Debug, Default)]
+struct Memory {
+    standing: Standing,
+    is_worker: bool,
+    /// When the tables were last current, and when they were last read.
+    now_ms: u64,
+    read_ms: Option<u64>,
+    /// By their ids.
+    services: BTreeMap<String, Watched>,
+    has_updates: bool,
+    /// Services whose specs this version cannot read.
+    unreadable: usize,
+}
+
+impl Memory {
+    /// Why there are no verdicts.
+    const fn doubt(&self) -> Option<&'static str> {
+        match self.standing {
+            _ if self.is_worker => Some("this node is a worker; ask a manager"),
+            Standing::Current => None,
+            Standing::Isolated => Some("this manager is isolated; ask another manager"),
+            Standing::NotSynced => Some("this manager has not synced with another node; ask another manager"),
+            _ => Some("the services agent has not caught up with gossipd; ask again in a moment"),
+        }
+    }
+
+    fn read(&mut self, listing: &Listing, now_ms: u64) {
+        let is_first = self.read_ms.is_none() || now_ms.saturating_sub(self.now_ms) > BLIND_MS_MAX;
+        let moment = Moment { now_ms, before_ms: self.now_ms, unix_ms: now_unix_ms(), is_first };
+        let services = &listing.tables.services;
+        self.services.retain(|id, _| services.with_id(id).is_some());
+        for document in services.all() {
+            self.services.entry(document.id.clone()).or_default().take(listing.facts(document), moment);
+        }
+        self.has_updates = self.services.values().any(Watched::is_updating);
+        (self.unreadable, self.read_ms) = (services.unreadable().count(), Some(now_ms));
+    }
+}
+
+/// The verdicts of this node. Copies share them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Judge(Arc<Mutex<Memory>>);
+
+impl Judge {
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the verdicts up to date until the future is dropped.
+    pub(crate) async fn follow(self, tables: SharedTables) -> Infallible {
+        let (begun, mut changes) = (Instant::now(), tables.changes());
+        loop {
+            let is_changed = changes.borrow_and_update().has_changed();
+            self.look(tables.snapshot(), is_changed, u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX));
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Lets the time pass. `is_changed`: the tables are not those of the last look.
+    fn look(&self, tables: Arc<Tables>, is_changed: bool, now_ms: u64) {
+        let mut memory = self.memory();
+        memory.standing = tables.standing();
+        memory.is_worker = tables.own().is_some_and(|own| own.role != Some(Role::Manager));
+        if memory.doubt().is_some() {
+            return;
+        }
+        let is_old = |read_ms| memory.has_updates && now_ms.saturating_sub(read_ms) >= UPDATE_INTERVAL_MS;
+        if is_changed || memory.read_ms.is_none_or(is_old) {
+            memory.read(&Listing::new(tables), now_ms);
+        }
+        memory.now_ms = now_ms;
+    }
+
+    /// The section of `gossipctl status`.
+    pub(crate) fn status(&self) -> ServicesStatus {
+        let memory = self.memory();
+        if let Some(doubt) = memory.doubt() {
+            return ServicesStatus::unknown(doubt);
+        }
+        let mut status = ServicesStatus { not_judged: memory.unreadable, ..ServicesStatus::default() };
+        for service in memory.services.values() {
+            let rows = service.rows(memory.now_ms, now_unix_ms());
+            match service.verdict(memory.now_ms) {
+                Verdict::Exempt => status.exempt += 1,
+                Verdict::Unknown => status.not_judged += 1,
+                Verdict::AsWanted if rows.is_empty() => status.as_wanted += 1,
+                Verdict::AsWanted | Verdict::Listed(_) => {}
+            }
+            status.rows.extend(rows);
+        }
+        status.rows.sort_by(|a, b| (a.state, &a.name).cmp(&(b.state, &b.name)));
+        status
+    }
+}

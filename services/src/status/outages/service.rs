@@ -1,0 +1,269 @@
+//! The verdict on a service and on its update, and its rows in `gossipctl status`. Pure. Times are milliseconds on the clock of the judge.
+
+use std::collections::BTreeMap;
+
+use gossipd::api::{ServiceRow, ServiceState};
+
+use super::Moment;
+use super::facts::{Facts, Place, UpdateFacts};
+use super::slot::{GAP_MS, Slot};
+use crate::cluster::report::TEXT_CHARS_MAX;
+use crate::model::problem::printable;
+use crate::model::record::EXIT_ERROR;
+
+/// How long an automatic rollback is listed.
+const ROLLBACK_MS: u64 = 86_400_000;
+
+/// The state of the tasks of a service. The worst comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    Listed(ServiceState),
+    Unknown,
+    AsWanted,
+    Exempt,
+}
+
+/// An update that has not ended.
+#[derive(Debug, Default)]
+struct Update {
+    /// When it has paused, or has last made progress.
+    since_ms: u64,
+    is_paused: bool,
+    /// See [`UpdateFacts::Going`]. The highest number counts, as a task that fails and starts again is no progress.
+    updated: usize,
+    limit_ms: u64,
+    reason: String,
+}
+
+/// What the judge remembers of a service.
+#[derive(Debug, Default)]
+pub(super) struct Watched {
+    pub(super) name: String,
+    /// The wall-clock time of the spec that the tasks should run.
+    version: u64,
+    is_exempt: bool,
+    is_rollback: bool,
+    slots: BTreeMap<Place, Slot>,
+    done: usize,
+    /// When a slot was last served, or has done its work.
+    served_ms: u64,
+    /// Since the judge knows the service.
+    pub(super) failed_tasks: u64,
+    complete_unix_ms: Option<u64>,
+    update: Option<Update>,
+    /// See [`Facts::rollback`]. It outlasts the record of the failed task.
+    rollback: Option<String>,
+}
+
+/// A duration for people.
+fn span(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ ..60 => format!("{seconds} s"),
+        seconds @ 60..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// The error of a template, `secret NAME: ...`, quotes the text of that secret, or a value that a config has read.
+fn without_template(what: &str) -> String {
+    let mut kept = Vec::new();
+    for part in what.split(": ") {
+        let names_file =
+            |last: &&str| matches!(last.split_once(' '), Some(("secret" | "config", name)) if !name.contains(' '));
+        if kept.last().is_some_and(names_file) {
+            return format!("{} cannot be prepared", kept.join(": "));
+        }
+        kept.push(part);
+    }
+    what.to_owned()
+}
+
+impl Watched {
+    pub(super) fn take(&mut self, facts: Facts<'_>, moment: Moment) {
+        let Facts { document, slots, done, complete_unix_ms, update, rollback } = facts;
+        if self.slots.is_empty() || moment.is_first || done > self.done || self.may_serve(moment.before_ms) {
+            self.served_ms = moment.now_ms;
+        }
+        if self.version != document.version {
+            (self.update, self.rollback, self.complete_unix_ms) = (None, None, None);
+        }
+        self.name.clone_from(&document.name);
+        (self.version, self.done) = (document.version, done);
+        (self.is_exempt, self.is_rollback) = (!document.spec.is_monitored(), document.is_rollback);
+        self.slots.retain(|place, _| slots.contains_key(place));
+        for (place, facts) in slots {
+            self.failed_tasks += self.slots.entry(place).or_default().take(facts, document.version, moment);
+        }
+        let seen_unix_ms = self.complete_unix_ms.unwrap_or(moment.unix_ms);
+        self.complete_unix_ms = complete_unix_ms.map(|unix_ms| if unix_ms > 0 { unix_ms } else { seen_unix_ms });
+        self.rollback = self.rollback.take().or(rollback);
+        let since_ms = moment.now_ms;
+        self.update = match (self.update.take(), update) {
+            (_, UpdateFacts::None) => None,
+            // To Docker's clients, the update goes on for a moment whenever a failing task starts again.
+            (Some(known), _) if known.is_paused => Some(known),
+            (_, UpdateFacts::Paused(reason)) => Some(Update { since_ms, is_paused: true, reason, ..Update::default() }),
+            (Some(known), UpdateFacts::Going { updated, limit_ms, reason })
+                if updated <= known.updated && !moment.is_first =>
+            {
+                Some(Update { limit_ms, reason, ..known })
+            }
+            (_, UpdateFacts::Going { updated, limit_ms, reason }) => {
+                Some(Update { since_ms, is_paused: false, updated, limit_ms, reason })
+            }
+        };
+    }
+
+    fn may_serve(&self, now_ms: u64) -> bool {
+        self.slots.values().any(|slot| slot.is_served(now_ms) || slot.may_serve || slot.rests(now_ms))
+    }
+
+    pub(super) fn is_updating(&self) -> bool {
+        self.update.is_some()
+    }
+
+    /// The numbers of served slots, and of all slots that should be served.
+    pub(super) fn replicas(&self, now_ms: u64) -> (usize, usize) {
+        let complete = self.complete_unix_ms.map_or(0, |_| self.done);
+        (self.slots.values().filter(|slot| slot.is_served(now_ms)).count(), self.slots.len() + complete)
+    }
+
+    pub(super) fn verdict(&self, now_ms: u64) -> Verdict {
+        let is_overdue = self.slots.values().any(|slot| slot.overdue_ms(now_ms).is_some());
+        if self.is_exempt {
+            Verdict::Exempt
+        } else if self.complete_unix_ms.is_some() {
+            Verdict::Listed(ServiceState::Complete)
+        // A short service is not down each time that its last task is replaced.
+        } else if is_overdue && !self.may_serve(now_ms) && now_ms >= self.served_ms + GAP_MS {
+            Verdict::Listed(ServiceState::Down)
+        } else if is_overdue || self.slots.values().any(|slot| slot.keeps_failing(now_ms)) {
+            Verdict::Listed(ServiceState::Short)
+        } else if self.slots.values().any(|slot| slot.is_unknown(now_ms)) {
+            Verdict::Unknown
+        } else {
+            Verdict::AsWanted
+        }
+    }
+
+    /// Why the update is listed, for how long that has been so, and the reason.
+    pub(super) fn update_verdict(&self, now_ms: u64, unix_ms: u64) -> Option<(ServiceState, u64, &str)> {
+        let halted = self.update.as_ref().and_then(|Update { since_ms, is_paused, limit_ms, reason, .. }| {
+            let (for_ms, state) =
+                (now_ms.saturating_sub(*since_ms), if *is_paused { ServiceState::Paused } else { ServiceState::Stuck });
+            (*is_paused || for_ms >= *limit_ms).then_some((state, for_ms, reason.as_str()))
+        });
+        let age_ms = unix_ms.saturating_sub(self.version);
+        let rollback = self.rollback.as_deref().filter(|_| age_ms < ROLLBACK_MS);
+        halted.or(rollback.map(|reason| (ServiceState::RolledBack, age_ms, reason)))
+    }
+
+    pub(super) fn rows(&self, now_ms: u64, unix_ms: u64) -> Vec<ServiceRow> {
+        let (name, (serving, wanted)) = (&self.name, self.replicas(now_ms));
+        let row = |state, for_ms: u64, what: &str, remedy| {
+            let what = printable(&without_template(what.trim_end_matches(": ")), TEXT_CHARS_MAX);
+            ServiceRow {
+                name: name.clone(),
+                state,
+                serving,
+                wanted,
+                for_s: for_ms / 1_000,
+                what,
+                remedy,
+                finding: None,
+            }
+        };
+        let of_tasks = match self.verdict(now_ms) {
+            Verdict::Exempt => return Vec::new(),
+            Verdict::AsWanted | Verdict::Unknown => None,
+            Verdict::Listed(state @ ServiceState::Complete) => {
+                let for_ms = unix_ms.saturating_sub(self.complete_unix_ms.unwrap_or(unix_ms));
+                let what = format!(
+                    "0 of {wanted} tasks for {}: all have ended with 0, and restart only after a failure",
+                    span(for_ms)
+                );
+                Some(row(
+                    state,
+                    for_ms,
+                    &what,
+                    format!("if it should run on: docker service update --restart-condition any {name}"),
+                ))
+            }
+            Verdict::Listed(state) => self.worst_slot(now_ms).map(|slot| {
+                let (reason, remedy) = self.explain(slot, now_ms);
+                let (for_ms, how) = match slot.overdue_ms(now_ms) {
+                    Some(for_ms) if state == ServiceState::Down => (for_ms.min(now_ms - self.served_ms), ""),
+                    Some(for_ms) => (for_ms, ""),
+                    None => (slot.failures(now_ms).last().map_or(0, |(age_ms, _)| age_ms), ", with failures"),
+                };
+                let what = format!("{serving} of {wanted} tasks{how} for {}: {reason}", span(for_ms));
+                ServiceRow { finding: slot.finding, ..row(state, for_ms, &what, remedy) }
+            }),
+        };
+        let of_update = self.update_verdict(now_ms, unix_ms).map(|(state, for_ms, reason)| {
+            let (time, change) = (span(for_ms), if self.is_rollback { "rollback" } else { "update" });
+            let what = match state {
+                ServiceState::Paused => format!("its {change} has been paused for {time}: {reason}"),
+                ServiceState::Stuck => format!("its {change} has made no progress for {time}: {reason}"),
+                _ => format!("its update was rolled back {time} ago: {reason}"),
+            };
+            // A second rollback would bring the failed spec back.
+            let is_back = self.is_rollback || self.rollback.is_some();
+            let back = if is_back { String::new() } else { format!(", or run 'docker service rollback {name}'") };
+            row(state, for_ms, &what, format!("deploy a corrected spec{back}"))
+        });
+        of_tasks.into_iter().chain(of_update).collect()
+    }
+
+    fn worst_slot(&self, now_ms: u64) -> Option<&Slot> {
+        self.slots.values().rev().max_by_key(|slot| (slot.overdue_ms(now_ms), slot.failures(now_ms).count()))
+    }
+
+    /// The reason and the remedy. They stay the same while failing tasks come and go.
+    fn explain(&self, slot: &Slot, now_ms: u64) -> (String, String) {
+        let name = &self.name;
+        let tasks = format!("'docker service ps --no-trunc {name}' lists its tasks");
+        let Some((_, error)) = slot.failures(now_ms).next().filter(|(_, error)| slot.is_retried(error)) else {
+            return (if slot.reason.is_empty() { "a task has just started" } else { &slot.reason }.to_owned(), tasks);
+        };
+        let count =
+            self.slots.values().flat_map(|slot| slot.failures(now_ms)).filter(|(_, other)| *other == error).count();
+        let failed = if count == 1 { "1 task has".to_owned() } else { format!("{count} tasks have") };
+        match error.strip_prefix(EXIT_ERROR).and_then(|rest| rest.strip_suffix(')')) {
+            Some(code) => (
+                format!("{failed} ended with exit code {code}"),
+                format!("'docker service logs --tail 20 {name}' shows their output"),
+            ),
+            None => (format!("{failed} failed: {error}"), tasks),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rolled_back(reason: &str) -> Watched {
+        Watched { version: 1_000, rollback: Some(reason.to_owned()), ..Watched::default() }
+    }
+
+    #[test]
+    fn automatic_rollback_is_listed_for_a_day() {
+        assert_eq!(
+            [0, 86_399, 86_400].map(|seconds| rolled_back("").rows(0, 1_000 + seconds * 1_000).len()),
+            [1, 1, 0]
+        );
+    }
+
+    #[test]
+    fn row_quotes_no_template_of_a_secret() {
+        for (error, shown) in [
+            ("secret db: template {{hunter2: not closed", "secret db cannot be prepared"),
+            ("secret db has not arrived: no manager", "secret db has not arrived: no manager"),
+        ] {
+            let texts = Vec::from_iter(rolled_back(error).rows(0, 0).into_iter().map(|row| row.what));
+            assert_eq!(texts, [format!("its update was rolled back 0 s ago: {shown}")]);
+        }
+    }
+}
