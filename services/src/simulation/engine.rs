@@ -129,6 +129,9 @@ pub(super) struct Dockerd {
     pub(super) failed: BTreeSet<Run>,
     /// The disk with its containers is full.
     pub(super) is_full: bool,
+    /// While these hold, no image arrives, and containers stay in their start periods.
+    pub(super) is_pulling: bool,
+    pub(super) is_warming: bool,
     /// The engine runs with `userns-remap`.
     pub(super) is_remapped: bool,
     /// Grows with each start of the engine.
@@ -323,7 +326,7 @@ impl Engine for Socket {
             found.state.status = one.phase;
             found.state.health.status = if one.is_unhealthy {
                 Health::Unhealthy
-            } else if one.is_warm() {
+            } else if one.is_warm() && !engine.is_warming {
                 Health::Healthy
             } else {
                 Health::Starting
@@ -363,7 +366,12 @@ impl Engine for Socket {
     }
 
     fn ensure_image<'a>(&'a self, _: Image<'a>) -> Pending<'a, Result<()>> {
-        self.ask(|_| Ok(()))
+        Box::pin(async move {
+            while self.with(|engine| engine.is_pulling) {
+                sleep(INTERVAL).await;
+            }
+            self.ask(|_| Ok(())).await
+        })
     }
 
     fn ensure_network(&self, _: Subnet) -> Pending<'_, Result<BTreeSet<IpAddr>>> {

@@ -8,6 +8,7 @@
 //! | [`data`] | what volumes contain; rules 2 and 7 |
 //! | [`checks`] | rules 3 to 6, 8 and 9 |
 //! | [`enduring`] | rule 10 |
+//! | [`outages`], [`verdicts`] | rule 11; stories about what `gossipctl status` says of services |
 //! | [`copies`] | chosen stories about volumes |
 //! | [`moves`] | moves of volumes, in lives and in stories |
 //! | [`meetings`] | chosen writes that meet |
@@ -35,6 +36,8 @@
 //! 8. The slot of a one-shot task starts one container for each change of its spec. A slot that had completed at a time of calm starts no further one.
 //! 9. At a time of calm, each such slot has done its work, or its program has failed. An operator has followed the findings about lost runs.
 //! 10. While one machine has a fault, the others run a new service, and complete or roll back an update. A completed update stays.
+//! 11. When no task of a service has answered for 90 s, each manager that has reached the other nodes meanwhile names the service, unless it wants no
+//!     task. When a task has answered for 30 s, no such manager says that the service is down.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
 //! some seconds on one core. `100..200:25` asks for 25 steps.
@@ -57,12 +60,14 @@ mod meetings;
 mod moves;
 mod once;
 mod operator;
+mod outages;
 mod restarts;
 mod slots;
 mod story;
 mod trial;
 mod turns;
 mod updates;
+mod verdicts;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -283,10 +288,13 @@ impl Drop for Witness {
 
 /// Runs one life. Returns its trace, and the rule that it has broken.
 fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
+    run(seed, shape_of(seed), async |world| world.live(steps).await)
+}
+
+fn shape_of(seed: u64) -> Shape {
     let mut random = numbers(!seed);
     let machines = [2, 2, 3, 3, 3, 3, 4, 4, 5, 6, 7][random(11) as usize];
-    let shape = Shape { machines: machines as usize, managers: 1 + random(machines) as usize };
-    run(seed, shape, async |world| world.live(steps).await)
+    Shape { machines: machines as usize, managers: 1 + random(machines) as usize }
 }
 
 /// Runs a story. Returns its trace, and the rule that it has broken.
@@ -335,7 +343,7 @@ fn lives_keep_the_rules() {
     });
     let (seeds, steps) = asked.unwrap_or((1..9, 30));
     let broken_by = |seed| {
-        let (trace, broken) = live(seed, steps);
+        let (trace, broken) = run(seed, shape_of(seed), async |world| world.live_until_outage(steps).await);
         let end = trace.iter().position(|line| line.contains("BROKEN"))?;
         eprintln!("seed {seed}: {}\n{}\n", broken?, trace[end.saturating_sub(TRACE_LINES)..=end].join("\n"));
         Some(seed)

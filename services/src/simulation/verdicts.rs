@@ -1,0 +1,320 @@
+//! Stories about what `gossipctl status` and the metrics say of services.
+
+use gossipd::api::{FindingCode, ServiceState, ServicesStatus};
+use gossipd::record::Availability;
+use serde_json::{Value, json};
+
+use super::Shared;
+use super::engine::BROKEN_IMAGE;
+use super::life::Fault;
+use super::operator::{Operator, VOLUME, spec};
+use super::story::{tell, wait};
+use crate::status::outages::Judge;
+
+fn judge_of(world: &Shared, machine: usize) -> Judge {
+    let judge = Judge::default();
+    tokio::spawn(judge.clone().follow(world.operator(machine).unwrap().api.tables));
+    judge
+}
+
+/// A story with the judge of the only manager.
+fn judged(machines: usize, story: impl AsyncFnOnce(&Shared, Operator, Judge)) {
+    tell([machines, 1], async |world, first| {
+        let judge = judge_of(world, 0);
+        wait(1).await;
+        story(world, first, judge).await;
+    });
+}
+
+/// A spec with another value at a path.
+fn with(mut spec: Value, path: &str, value: impl Into<Value>) -> Value {
+    *path.split('.').fold(&mut spec, |object, key| &mut object[key]) = value.into();
+    spec
+}
+
+fn broken(spec: Value) -> Value {
+    with(spec, "TaskTemplate.ContainerSpec.Image", BROKEN_IMAGE)
+}
+
+fn on(node: &str, spec: Value) -> Value {
+    with(spec, "TaskTemplate.Placement.Constraints", json!([format!("node.hostname=={node}")]))
+}
+
+/// Asserts the rows, each as `STATE NAME WHAT`. A `*` stands for any text.
+#[track_caller]
+fn assert_rows(judge: &Judge, expected: &[&str]) {
+    let status = judge.status();
+    let rows: Vec<_> =
+        status.rows.iter().map(|row| format!("{} {} {}", row.state.word(), row.name, row.what)).collect();
+    let fits = |(row, pattern): (&String, &&str)| {
+        pattern.split_once('*').map_or(row == pattern, |(start, end)| row.starts_with(start) && row.ends_with(end))
+    };
+    assert!(
+        status.unknown.is_none() && rows.len() == expected.len() && rows.iter().zip(expected).all(fits),
+        "{rows:#?}\n{expected:#?}"
+    );
+}
+
+async fn assert_rows_for(seconds: u64, judge: &Judge, expected: &[&str]) {
+    for _ in 0..seconds {
+        wait(1).await;
+        assert_rows(judge, expected);
+    }
+}
+
+#[track_caller]
+fn assert_series(judge: &Judge, series: &str) {
+    assert!(judge.metrics().contains(&format!("\ngossipd_services_{series}\n")), "{series}\n{}", judge.metrics());
+}
+
+#[test]
+fn program_that_keeps_ending_is_down_until_its_spec_is_corrected_and_its_series_end_with_it() {
+    judged(1, async |_, first, judge| {
+        first.deploy(&broken(spec("web", 1, 2))).await.unwrap();
+        wait(65).await;
+        assert_rows_for(15, &judge, &["down web 0 of 2 tasks for 1 min: * tasks have ended with exit code 1"]).await;
+        assert_series(&judge, r#"state{service="web",state="down"} 1"#);
+        assert_series(&judge, r#"replicas_wanted{service="web"} 2"#);
+        assert_series(&judge, r#"replicas_serving{service="web"} 0"#);
+        first.deploy(&spec("web", 2, 2)).await.unwrap();
+        wait(20).await;
+        assert_eq!(judge.status(), ServicesStatus { as_wanted: 1, ..ServicesStatus::default() });
+        first.remove("web").await.unwrap();
+        wait(3).await;
+        assert!(!judge.metrics().contains("web"));
+    });
+}
+
+#[test]
+fn slot_without_room_is_short_after_a_minute_unless_a_label_exempts_its_service() {
+    judged(1, async |world, first, judge| {
+        let web = with(spec("web", 1, 2), "TaskTemplate.Placement.MaxReplicas", 1);
+        first.deploy(&web).await.unwrap();
+        assert_rows_for(58, &judge, &[]).await;
+        let late = judge_of(world, 0);
+        wait(6).await;
+        assert_rows(
+            &judge,
+            &["short web 1 of 2 tasks for 1 min: no suitable node (max replicas per node reached on all 1)"],
+        );
+        assert_eq!(late.status(), ServicesStatus { not_judged: 1, ..ServicesStatus::default() });
+        let labelled = |value| with(web.clone(), "Labels", json!({ "gossipd.monitor": value }));
+        assert!(first.deploy(&labelled("no")).await.unwrap_err().contains("gossipd.monitor=no: expected false"));
+        first.deploy(&labelled("false")).await.unwrap();
+        wait(3).await;
+        assert_eq!(judge.status(), ServicesStatus { exempt: 1, ..ServicesStatus::default() });
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn third_failure_in_ten_minutes_makes_a_served_slot_short() {
+    judged(1, async |world, first, judge| {
+        first.deploy(&spec("web", 1, 1)).await.unwrap();
+        for _ in 0..3 {
+            assert_rows_for(100, &judge, &[]).await;
+            world.crash(0, "web");
+        }
+        wait(25).await;
+        assert_rows_for(
+            370,
+            &judge,
+            &["short web 1 of 1 tasks, with failures for *: 3 tasks have ended with exit code 137"],
+        )
+        .await;
+        wait(12).await;
+        assert_rows(&judge, &[]);
+        assert_series(&judge, r#"task_failures_total{service="web"} 3"#);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn finished_work_is_as_wanted_and_failed_work_is_down() {
+    judged(1, async |_, first, judge| {
+        let idle = [spec("web", 1, 0), on("none", spec("global", 1, 0))];
+        for spec in [spec("job", 1, 3), spec("once", 1, 2), spec("retry", 1, 2), broken(spec("once2", 1, 1))]
+            .iter()
+            .chain(&idle)
+        {
+            first.deploy(spec).await.unwrap();
+        }
+        wait(80).await;
+        let failed = "down once2 0 of 1 tasks for 1 min: 1 task has ended with exit code 1";
+        assert_rows(&judge, &[failed, "complete retry 0 of 2 tasks for 1 min: all have ended with 0*"]);
+        assert_series(&judge, r#"state{service="retry",state="complete"} 1"#);
+        first.deploy(&with(spec("retry", 1, 2), "TaskTemplate.RestartPolicy.Condition", "any")).await.unwrap();
+        wait(20).await;
+        assert_rows(&judge, &[failed]);
+        assert_series(&judge, r#"replicas_serving{service="retry"} 2"#);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn program_that_ends_with_0_and_restarts_is_as_wanted_only_without_a_port_and_a_health_check() {
+    judged(1, async |world, first, judge| {
+        let slow = |name, stamp| with(spec(name, stamp, 1), "TaskTemplate.RestartPolicy.Delay", 100_000_000_000_u64);
+        let checked = with(slow("canary3", 1), "TaskTemplate.ContainerSpec.Healthcheck.Test", json!(["CMD", "true"]));
+        for spec in
+            [slow("canary", 1), slow("canary", 2), spec("canary2", 1, 1), slow("global", 1), slow("web", 1), checked]
+        {
+            first.deploy(&spec).await.unwrap();
+        }
+        for round in 0..120 {
+            wait(2).await;
+            world.lock().machines[0].dockerd.end(0, |_| true);
+            if round > 35 {
+                assert_rows(&judge, &["down canary3 *the program has ended", "down web *the program has ended"]);
+            }
+        }
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn update_drain_scale_and_reboot_get_no_row() {
+    judged(3, async |world, first, judge| {
+        let changes = async {
+            for stamp in 1..=5 {
+                for name in ["web", "global", "folder"] {
+                    first.deploy(&spec(name, stamp, 3)).await.unwrap();
+                }
+                wait(20).await;
+            }
+            first.scale("web", 6).await.unwrap();
+            world.have(1, Fault::Availability(Availability::Drain), 80).await;
+            for _ in 0..3 {
+                world.have(2, Fault::PowerCut, 30).await;
+                wait(30).await;
+            }
+        };
+        tokio::join!(biased; changes, assert_rows_for(400, &judge, &[]));
+        assert_eq!(judge.status().as_wanted, 3);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn pull_and_start_period_get_ten_minutes_each_and_none_after_a_failed_attempt() {
+    judged(1, async |world, first, judge| {
+        let set = |is_pulling, is_warming| {
+            let engine = &mut world.lock().machines[0].dockerd;
+            (engine.is_pulling, engine.is_warming) = (is_pulling, is_warming);
+        };
+        set(true, true);
+        first.deploy(&spec("web", 1, 1)).await.unwrap();
+        first.deploy(&spec(VOLUME, 1, 1)).await.unwrap();
+        for (seconds, is_warming) in [(400, true), (400, false), (30, true)] {
+            assert_rows_for(seconds, &judge, &[]).await;
+            set(false, is_warming);
+        }
+        world.crash(0, "web");
+        assert_rows_for(100, &judge, &[]).await;
+        world.crash(0, "web");
+        wait(4).await;
+        assert_rows_for(30, &judge, &["down web *2 tasks have ended with exit code 137"]).await;
+        first.remove("web").await.unwrap();
+        set(true, false);
+        first.deploy(&spec("canary", 1, 1)).await.unwrap();
+        wait(630).await;
+        assert_rows(
+            &judge,
+            &["down canary 0 of 1 tasks for 10 min: on node0, the task is starting, and takes no traffic"],
+        );
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn long_move_of_a_volume_gets_no_row() {
+    judged(1, async |world, first, judge| {
+        first.deploy(&spec(VOLUME, 1, 1)).await.unwrap();
+        wait(30).await;
+        let holds = world.lock().machines[0].holds.clone();
+        let hold = holds.take(vec![VOLUME.to_owned()], std::time::Duration::from_secs(60)).await.unwrap();
+        assert_rows_for(700, &judge, &[]).await;
+        assert!(world.places(VOLUME).is_empty());
+        drop(hold);
+        assert_rows_for(40, &judge, &[]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn paused_stuck_and_rolled_back_updates_are_listed_until_the_next_spec() {
+    judged(1, async |world, first, judge| {
+        let pausing = |name, stamp| with(spec(name, stamp, 2), "UpdateConfig.FailureAction", "pause");
+        let slow = |stamp| with(spec("canary2", stamp, 2), "UpdateConfig.Delay", 900_000_000_000_u64);
+        for spec in [pausing("web", 1), pausing("canary", 1), spec("careful", 1, 2), spec("careful2", 1, 1), slow(1)] {
+            first.deploy(&spec).await.unwrap();
+        }
+        wait(20).await;
+        let updates = [broken(pausing("web", 2)), on("none", pausing("canary", 2)), broken(spec("careful", 2, 2))];
+        for spec in updates.iter().chain(&[spec("careful2", 2, 1), slow(2)]) {
+            first.deploy(spec).await.unwrap();
+        }
+        wait(30).await;
+        let roll_back =
+            async |name| first.api.writes.roll_back(&first.api.writes.service(name).unwrap()).await.unwrap();
+        // No task of this service has failed, so an operator has asked for it.
+        roll_back("careful2").await;
+        let listed = |judge: &Judge| {
+            let rows =
+                judge.status().rows.into_iter().filter(|row| (row.state, &*row.name) != (ServiceState::Short, "web"));
+            Vec::from_iter(rows.map(|row| format!("{} {}", row.state.word(), row.name)))
+        };
+        for _ in 0..560 {
+            wait(1).await;
+            assert_eq!(listed(&judge), ["paused web", "rolled-back careful"]);
+        }
+        let late = judge_of(world, 0);
+        wait(60).await;
+        assert_eq!(listed(&judge), ["paused web", "stuck canary", "rolled-back careful"]);
+        assert_eq!(listed(&late), ["paused web", "rolled-back careful"]);
+        assert_series(&judge, r#"update_state{service="canary2",state="updating"} 1"#);
+        roll_back("web").await;
+        roll_back("canary").await;
+        first.deploy(&spec("careful", 3, 2)).await.unwrap();
+        wait(30).await;
+        assert_rows(&judge, &[]);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn services_of_a_failed_node_are_down_and_refer_to_the_findings() {
+    judged(2, async |world, first, judge| {
+        for name in ["global", VOLUME] {
+            first.deploy(&on("node1", spec(name, 1, 1))).await.unwrap();
+        }
+        wait(30).await;
+        world.begin(1, Fault::PowerCut);
+        wait(70).await;
+        assert_rows(
+            &judge,
+            &["down global 0 of 1 tasks for 1 min: on node1, the node is down", "down volume 0 of 1 tasks *"],
+        );
+        let findings = Vec::from_iter(judge.status().rows.iter().map(|row| row.finding));
+        assert_eq!(findings, [FindingCode::MembersDown, FindingCode::VolumeTrouble].map(Some));
+    });
+}
+
+#[test]
+fn isolated_or_unsynced_manager_and_a_worker_do_not_know() {
+    judged(3, async |world, first, judge| {
+        let of_worker = judge_of(world, 1);
+        first.deploy(&spec("web", 1, 0)).await.unwrap();
+        world.begin(0, Fault::Partition);
+        wait(3).await;
+        assert!(of_worker.status().unknown.unwrap().contains("worker") && of_worker.metrics().is_empty());
+        assert!(judge.status().unknown.unwrap().contains("isolated") && !judge.metrics().contains("web"));
+        world.have(0, Fault::Gossipd, 1).await;
+        wait(3).await;
+        assert!(judge.status().unknown.unwrap().contains("not synced"));
+        assert_series(&judge, "known 0");
+        world.end(0, Fault::Partition);
+        wait(3).await;
+        assert_eq!(judge.status().as_wanted, 1);
+    });
+}
