@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use gossipd_core::node::{Member, Node};
 use gossipd_core::record::NodeId;
-use gossipd_core::record::network::{Endpoint, EndpointName};
+use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState};
 
 /// Names share so many stamps. A name that shares its stamp is only looked up more often.
 const STAMPS: usize = 16_384;
@@ -94,6 +94,8 @@ pub(super) struct Directory {
     /// By the names and ids of their services, and by their aliases.
     pub endpoints: Names<EndpointName>,
     pub hosts: Names<NodeId>,
+    /// The number of endpoints in each state, so that a scrape decodes none.
+    pub states: BTreeMap<EndpointState, u32>,
     /// Counts the changes.
     changes: u64,
     /// The last change of the names of each stamp.
@@ -104,8 +106,8 @@ pub(super) struct Directory {
 
 impl Directory {
     pub(super) fn of(node: &Node) -> Self {
-        let (endpoints, hosts) = Default::default();
-        let mut directory = Self { endpoints, hosts, changes: 0, stamps: vec![0; STAMPS], own_change: 0 };
+        let (endpoints, hosts, states) = Default::default();
+        let mut directory = Self { endpoints, hosts, states, changes: 0, stamps: vec![0; STAMPS], own_change: 0 };
         for member in node.members() {
             directory.member_changed(node, None, Some(&member));
         }
@@ -132,6 +134,10 @@ impl Directory {
     }
 
     pub(super) fn endpoint_changed(&mut self, endpoint: EndpointName, old: Option<&Endpoint>, new: Option<&Endpoint>) {
+        for (state, step) in old.map(|old| (old.state, -1)).into_iter().chain(new.map(|new| (new.state, 1))) {
+            let count = self.states.entry(state).or_default();
+            *count = count.saturating_add_signed(step);
+        }
         if let Some((old, new)) = old.zip(new)
             && names_of(old).eq(names_of(new))
         {
@@ -176,8 +182,8 @@ mod tests {
 
     #[test]
     fn change_raises_the_stamps_of_its_names_and_of_the_names_above_them_only() {
-        let (endpoints, hosts) = Default::default();
-        let mut directory = Directory { endpoints, hosts, changes: 0, stamps: vec![0; STAMPS], own_change: 0 };
+        let (endpoints, hosts, states) = Default::default();
+        let mut directory = Directory { endpoints, hosts, states, changes: 0, stamps: vec![0; STAMPS], own_change: 0 };
         let (owner, id) = (NodeId::from_bytes([1; 16]), EndpointId::from_bytes([2; 16]));
         let name = EndpointName { network: NetworkId::HOST, owner, id };
         let named = |alias: &str| Endpoint { aliases: vec![alias.to_owned()], ..Endpoint::default() };

@@ -6,40 +6,19 @@
 //! A new metric needs a constant with its name, a row in [`ALL`], a line in [`copy_from`] or a `counter!` where it
 //! happens, and a row in docs/monitoring.md.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use gossipd_client::api::{FindingCode, Severity};
 use gossipd_core::node::Node;
-use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit, counter, gauge};
+use gossipd_core::record::network::EndpointState;
+use gossipd_core::record::{Availability, Status};
+use gossipd_core::telemetry::recorder::row;
+pub use gossipd_core::telemetry::recorder::{Kind, Metric, Recorder};
+use metrics::{Counter, Histogram, counter, gauge, histogram};
 
-use super::mutex::lock;
-
-/// The kind of a metric.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// Only increases.
-    Counter,
-    /// Increases and decreases.
-    Gauge,
-}
-
-/// One metric.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Metric {
-    /// Its name. The unit is its last word, before `total`.
-    pub name: &'static str,
-    /// Counter or gauge.
-    pub kind: Kind,
-    /// Its labels.
-    pub labels: &'static [&'static str],
-    /// Its meaning.
-    pub meaning: &'static str,
-}
-
+const BUILD_INFO: &str = "gossipd_build_info";
 const HEALTH_SCORE: &str = "gossipd_health_score";
 const FINDINGS: &str = "gossipd_findings";
 const MEMBERS: &str = "gossipd_members";
@@ -77,10 +56,20 @@ const WATCHERS_LAGGED: &str = "gossipd_watchers_lagged_total";
 const CONNECTIONS: &str = "gossipd_connections_total";
 const JOINS: &str = "gossipd_joins_total";
 const CERTIFICATE_EXPIRY: &str = "gossipd_certificate_expiry_timestamp_seconds";
+const AVAILABILITY: &str = "gossipd_members_by_availability";
+const ENDPOINTS: &str = "gossipd_endpoints";
+const DNS_QUERIES: &str = "gossipd_dns_queries_total";
+const PROBE_SECONDS: &str = "gossipd_probe_round_trip_seconds";
+const STEP_SECONDS: &str = "gossipd_protocol_step_seconds";
+const SYNC_SECONDS: &str = "gossipd_disk_sync_seconds";
 
-const fn row(name: &'static str, kind: Kind, labels: &'static [&'static str], meaning: &'static str) -> Metric {
-    Metric { name, kind, labels, meaning }
-}
+/// The results of DNS queries, by their response codes. The last result is that of a query without an answer.
+const DNS_RESULTS: [&str; 7] = ["noerror", "formerr", "servfail", "nxdomain", "notimp", "refused", "dropped"];
+
+// Hot paths keep their handles: looking a series up takes a lock, and allocates.
+static DNS_COUNTERS: LazyLock<[Counter; DNS_RESULTS.len()]> =
+    LazyLock::new(|| DNS_RESULTS.map(|result| counter!(DNS_QUERIES, "result" => result)));
+static STEPS: LazyLock<Histogram> = LazyLock::new(|| histogram!(STEP_SECONDS));
 
 /// All metrics.
 pub const ALL: &[Metric] = &[
@@ -151,98 +140,44 @@ pub const ALL: &[Metric] = &[
     row(CONNECTIONS, Kind::Counter, &["result"], "TCP connections accepted, refused by a limit, failed"),
     row(JOINS, Kind::Counter, &["result"], "join requests admitted and refused by this manager"),
     row(CERTIFICATE_EXPIRY, Kind::Gauge, &[], "expiry of this node's certificate, in seconds since the Unix epoch"),
+    row(BUILD_INFO, Kind::Gauge, &["version"], "1, with the version of this daemon"),
+    row(AVAILABILITY, Kind::Gauge, &["availability"], "members that have not left, by availability"),
+    row(ENDPOINTS, Kind::Gauge, &["state"], "stored endpoints of all nodes, by the state that their owners have set"),
+    row(
+        DNS_QUERIES,
+        Kind::Counter,
+        &["result"],
+        "DNS queries by response code, such as `noerror` and `nxdomain`, or `dropped`",
+    ),
+    row(PROBE_SECONDS, Kind::Histogram, &[], "histogram of the round-trip times of answered probes"),
+    row(
+        STEP_SECONDS,
+        Kind::Histogram,
+        &[],
+        "histogram of the steps of the protocol task; no probe is answered during a step",
+    ),
+    row(SYNC_SECONDS, Kind::Histogram, &[], "histogram of the times until the disk has a transaction or a state file"),
 ];
 
-/// Stores all series of the process. The macros of the `metrics` crate write to it, and [`Recorder::render`] reads it.
+/// Installs the recorder. Must be called once in a process. All label values are constants, so the number of series is limited.
 ///
-/// The values are atomics, so a scrape does not delay the code that counts.
-#[derive(Debug, Clone, Default)]
-pub struct Recorder(Arc<Series>);
-
-#[derive(Debug, Default)]
-struct Series {
-    counters: SeriesMap,
-    gauges: SeriesMap,
-}
-
-/// Values by metric name and rendered labels (`{cause="replay"}`, or nothing). All label values are constants in this
-/// code, so the number of series is limited.
-type SeriesMap = Mutex<BTreeMap<(String, String), Arc<AtomicU64>>>;
-
-impl Recorder {
-    /// Installs the recorder. Must be called once in a process.
-    ///
-    /// # Errors
-    /// A recorder is installed already.
-    pub fn install() -> Result<Self, metrics::SetRecorderError<Self>> {
-        let recorder = Self::default();
-        metrics::set_global_recorder(recorder.clone())?;
-        // Present from the start, so that the first increase is visible.
-        for direction in ["send", "receive"] {
-            counter!(UDP_ERRORS, "direction" => direction, "error" => "none").increment(0);
-        }
-        counter!(DATAGRAMS_REFUSED).increment(0);
-        gauge!(WATCHERS).set(0.0);
-        counter!(WATCH_LINES).increment(0);
-        counter!(WATCHERS_LAGGED).increment(0);
-        Ok(recorder)
+/// # Errors
+/// A recorder is installed already.
+pub fn install() -> Result<Recorder, metrics::SetRecorderError<Recorder>> {
+    let recorder = Recorder::default();
+    metrics::set_global_recorder(recorder.clone())?;
+    gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+    // Present from the start, so that the first increase is visible.
+    for direction in ["send", "receive"] {
+        counter!(UDP_ERRORS, "direction" => direction, "error" => "none").increment(0);
     }
-
-    /// All metrics in Prometheus' text format, version 0.0.4.
-    pub fn render(&self) -> String {
-        let mut text = String::new();
-        for Metric { name, kind, meaning, .. } in ALL {
-            let (word, map) = match kind {
-                Kind::Counter => ("counter", &self.0.counters),
-                Kind::Gauge => ("gauge", &self.0.gauges),
-            };
-            // Writing to a string does not fail.
-            let _ = writeln!(text, "# HELP {name} {meaning}\n# TYPE {name} {word}");
-            let map = lock(map);
-            let first = ((*name).to_owned(), String::new());
-            for ((_, labels), value) in map.range(first..).take_while(|((of, _), _)| of == name) {
-                let bits = value.load(Ordering::Acquire);
-                let _ = match kind {
-                    Kind::Counter => writeln!(text, "{name}{labels} {bits}"),
-                    Kind::Gauge => writeln!(text, "{name}{labels} {}", f64::from_bits(bits)),
-                };
-            }
-        }
-        text
-    }
-}
-
-/// The value of a series; created at its first use.
-fn series(map: &SeriesMap, key: &Key) -> Arc<AtomicU64> {
-    let mut labels = String::new();
-    for label in key.labels() {
-        let value = label.value().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-        let _ = write!(labels, "{}{}=\"{value}\"", if labels.is_empty() { '{' } else { ',' }, label.key());
-    }
-    if !labels.is_empty() {
-        labels.push('}');
-    }
-    let mut map = lock(map);
-    Arc::clone(map.entry((key.name().to_owned(), labels)).or_default())
-}
-
-impl metrics::Recorder for Recorder {
-    // `ALL` describes the metrics.
-    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(series(&self.0.counters, key))
-    }
-
-    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(series(&self.0.gauges, key))
-    }
-
-    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::noop()
-    }
+    counter!(DATAGRAMS_REFUSED).increment(0);
+    gauge!(WATCHERS).set(0.0);
+    counter!(WATCH_LINES).increment(0);
+    counter!(WATCHERS_LAGGED).increment(0);
+    LazyLock::force(&DNS_COUNTERS);
+    let _ = [PROBE_SECONDS, STEP_SECONDS, SYNC_SECONDS].map(|name| histogram!(name));
+    Ok(recorder)
 }
 
 /// Copies the protocol core's counters.
@@ -251,6 +186,12 @@ pub fn copy_from(node: &Node) {
     gauge!(HEALTH_SCORE).set(f64::from(node.health().score));
     for (status, count) in node.count_by_status() {
         gauge!(MEMBERS, "status" => status.word()).set(count as f64);
+    }
+    let present = node.members().into_iter().filter(|member| member.status != Status::Left);
+    let availabilities: Vec<_> = present.filter_map(|member| member.availability()).collect();
+    for availability in Availability::ALL {
+        let count = availabilities.iter().filter(|other| *other == availability).count();
+        gauge!(AVAILABILITY, "availability" => availability.word()).set(count as f64);
     }
     for (queue, depth) in node.queue_depths() {
         gauge!(QUEUE_DEPTH, "queue" => queue).set(depth as f64);
@@ -349,25 +290,35 @@ pub fn certificate_expiry(unix_ms: u64) {
     gauge!(CERTIFICATE_EXPIRY).set((unix_ms / 1_000) as f64);
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Sets the number of endpoints in each state.
+pub fn endpoints(count: impl Fn(EndpointState) -> u32) {
+    EndpointState::ALL.iter().for_each(|state| gauge!(ENDPOINTS, "state" => state.word()).set(count(*state)));
+}
 
-    #[test]
-    fn series_are_rendered_with_escaped_labels() {
-        let recorder = Recorder::default();
-        metrics::with_local_recorder(&recorder, || {
-            gauge!(MEMBERS, "status" => "ready").set(2.0);
-            gauge!(MEMBERS, "status" => "down").increment(0.5);
-            counter!(UDP_ERRORS, "direction" => "send", "error" => "a \"b\"\\").increment(3);
-        });
-        let text = recorder.render();
-        let members =
-            "gossipd_members gauge\ngossipd_members{status=\"down\"} 0.5\ngossipd_members{status=\"ready\"} 2\n";
-        assert!(text.contains(members), "{text}");
-        assert!(
-            text.contains("\ngossipd_udp_errors_total{direction=\"send\",error=\"a \\\"b\\\"\\\\\"} 3\n"),
-            "{text}"
-        );
+/// Counts a DNS query by the response code in the header of its answer.
+pub fn dns_query(answer: Option<&[u8]>) {
+    let code = answer.and_then(|answer| answer.get(3)).map(|flags| usize::from(flags & 0x0f));
+    if let Some(counter) = code.map_or(DNS_COUNTERS.last(), |code| DNS_COUNTERS.get(code)) {
+        counter.increment(1);
     }
+}
+
+/// Gives the protocol core a datagram, and records the round trip of a probe that it answers. The core keeps only a count and a sum.
+pub fn with_round_trips(node: &mut Node, handle: impl FnOnce(&mut Node)) {
+    let (count, sum_us) = (node.stats().probes_answered, node.stats().probe_rtt_us_sum);
+    handle(node);
+    let (count, sum_us) = (node.stats().probes_answered - count, node.stats().probe_rtt_us_sum - sum_us);
+    (0..count).for_each(|_| histogram!(PROBE_SECONDS).record(Duration::from_micros(sum_us / count)));
+}
+
+/// Records a step of the protocol task.
+pub fn protocol_step(took: Duration) {
+    STEPS.record(took);
+}
+
+/// Runs a call that waits for the disk, and records its time.
+pub fn disk_sync<T>(sync: impl FnOnce() -> T) -> T {
+    let (begun, result) = (Instant::now(), sync());
+    histogram!(SYNC_SECONDS).record(begun.elapsed());
+    result
 }

@@ -8,8 +8,8 @@
 //! | `mutex`, `time`, `logging` | locks; times and durations as text; log output |
 //! | `net` | sockets between nodes, TLS, addresses of this machine |
 //! | `config` | configuration file and command line |
-//! | `storage` | the state directory and the database in it |
 //! | `metrics` | Prometheus metrics |
+//! | `storage` | the state directory and the database in it |
 //! | `convert` | protocol core's types to API types |
 //! | `event_log` | recent changes, for the event stream |
 //! | `protocol_task` | the task that owns the `Node`; write-behind to the database |
@@ -18,7 +18,7 @@
 //! | `leases` | endpoints that are tied to connections |
 //! | `membership` | handles of a running membership |
 //! | `endpoints` | which endpoints can take traffic; writes to those of this node, and their health checks |
-//! | `programs` | calls between programs, their reports, and the data of the services agent |
+//! | `programs` | calls between programs, their reports, and the data and the status that the services agent has |
 //! | `member_tasks` | the other tasks of a membership: TCP server, addresses, periodic jobs |
 //! | `history` | the files with what this node has seen |
 //! | `machine` | the boot of this machine, and its place at a provider |
@@ -232,7 +232,7 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
     let state = StateDir::open(&settings.state_dir, NodeId::from_bytes(gossipd_core::ca::random().map_err(internal)?))?;
     let is_member = state.cluster_path().exists();
     let (socket, listener) = ApiSocket::bind(&settings.socket, settings.socket_group.as_deref(), settings.socket_mode)?;
-    let recorder = metrics::Recorder::install().map_err(internal)?;
+    let recorder = metrics::install().map_err(internal)?;
     let metrics_listener = FirstTry::new("metrics.listen", settings.metrics_listen, is_member, TcpListener::bind)
         .await
         .map_err(|(addr, source)| RunError::Metrics { addr, source })?;

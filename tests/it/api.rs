@@ -222,6 +222,7 @@ fn openapi_document_lists_all_routes() {
     let expected = [
         "/v1/self",
         "/v1/status",
+        "/v1/status/services",
         "/v1/members",
         "/v1/members/{reference}",
         "/v1/watch",
@@ -372,12 +373,16 @@ fn every_declared_metric_is_served() {
         let kind = match metric.kind {
             metrics::Kind::Counter => "counter",
             metrics::Kind::Gauge => "gauge",
+            metrics::Kind::Histogram => "histogram",
         };
         let name = metric.name;
         assert!(response.body.contains(&format!("# TYPE {name} {kind}\n")), "{name} is missing in {}", response.body);
         assert!(response.body.contains(&format!("# HELP {name} {}\n", metric.meaning)), "{name} has no description");
-        let sample =
-            response.body.lines().find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));
+        let name = if kind == "histogram" { format!("{name}_count") } else { name.to_owned() };
+        let sample = response
+            .body
+            .lines()
+            .find(|line| line.strip_prefix(&name).is_some_and(|rest| rest.starts_with(['{', ' '])));
         let sample = sample.unwrap_or_else(|| panic!("{name} has no value in {}", response.body));
         for label in metric.labels {
             assert!(sample.contains(&format!("{label}=\"")), "{label} in {sample}");
@@ -386,6 +391,7 @@ fn every_declared_metric_is_served() {
     // No undeclared metric is served.
     for line in response.body.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let name = line.split(['{', ' ']).next().unwrap();
+        let name = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
         assert!(metrics::ALL.iter().any(|metric| metric.name == name), "{name} is not declared");
     }
     assert_eq!(nodes[0].metric("gossipd_members{status=\"ready\"}"), Some(2.0));

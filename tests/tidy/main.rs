@@ -171,8 +171,8 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("logging", &[]),
     ("net", &["time"]),
     ("config", &["logging", "net"]),
-    ("storage", &["mutex", "net"]),
-    ("metrics", &["mutex"]),
+    ("metrics", &[]),
+    ("storage", &["metrics", "mutex", "net"]),
     ("convert", &["time"]),
     ("event_log", &["metrics", "mutex"]),
     ("directory", &[]),
@@ -251,7 +251,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
         "daemon_tasks",
         &["convert", "daemon", "findings", "history", "membership", "mutex", "net", "protocol_task", "time"],
     ),
-    ("dns", &["convert", "daemon", "directory", "endpoints", "mutex"]),
+    ("dns", &["convert", "daemon", "directory", "endpoints", "metrics", "mutex"]),
     ("services_dir", &["convert", "daemon", "endpoints", "membership"]),
     ("fuzzing", &["config", "dns", "history", "machine", "net", "security", "services_dir", "storage"]),
 ];
@@ -392,7 +392,7 @@ fn dashboard_and_alerts_use_existing_metrics() {
         // A test of the services agent checks its metrics.
         let used: Vec<_> = used.into_iter().filter(|name| !name.starts_with("gossipd_services_")).collect();
         assert!(used.len() > 5, "{file}");
-        for name in used {
+        for name in used.into_iter().map(|name| name.trim_end_matches("_bucket")) {
             assert!(gossipd::agent::metrics::ALL.iter().any(|metric| metric.name == name), "{file}: no metric {name}");
         }
     }

@@ -27,6 +27,7 @@ use self::udp::Udp;
 use self::zone::Zone;
 use super::daemon::Daemon;
 use super::directory::{SharedDirectory, Watched};
+use super::metrics;
 use super::mutex::lock;
 
 /// Shortest time between two builds of the zone of a name. Building takes some µs for each of its endpoints.
@@ -185,6 +186,12 @@ fn random() -> u64 {
 
 impl Server {
     async fn answer(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        let answer = self.look_up(query, transport).await;
+        metrics::dns_query(answer.as_deref());
+        answer
+    }
+
+    async fn look_up(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let parsed = Query::parse(query)?;
         let name = parsed.question().ok().and_then(|question| zone::relative(&question.name, &self.domain));
         match self.zone(name.unwrap_or_default()).await {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use gossipd_client::api::{ClusterState, Health, HealthQuery, Problem, StatusReport};
+use gossipd_client::api::{ClusterState, Health, HealthQuery, Problem, ServicesStatus, StatusReport};
 
 use super::extract::{Answer, App, Json, Params};
 #[cfg(test)]
@@ -13,6 +13,8 @@ use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::findings::{self, Facts};
 use crate::agent::metrics;
+use crate::agent::mutex::lock;
+use crate::agent::programs::services_status;
 
 /// How long the protocol task may take to answer a health check.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(2);
@@ -23,6 +25,7 @@ pub(super) const METRICS_TEXT: &str = "text/plain; version=0.0.4";
 pub(super) fn routes() -> Routes {
     Routes::new()
         .routes(routes!("/v1/status", get(get_status)))
+        .routes(routes!("/v1/status/services", get(get_services_status)))
         .routes(routes!("/v1/health", get(health)))
         .routes(routes!("/metrics", get(metrics_text)))
 }
@@ -32,6 +35,22 @@ pub(super) fn routes() -> Routes {
     responses((status = 200, description = "The status. Without findings all is well.", body = StatusReport), openapi::OfSelf)))]
 async fn get_status(State(daemon): App) -> Answer<StatusReport> {
     Ok(Json(findings::status(&daemon).await?))
+}
+
+/// The services of containers that do not run as wanted. They are no findings: a broken service does not make this node unhealthy.
+#[cfg_attr(test, utoipa::path(get, path = "/v1/status/services",
+    responses((status = 200, description = "What the services agent of this node says. Empty without services.", body = ServicesStatus), openapi::OfSelf)))]
+async fn get_services_status(State(daemon): App) -> Answer<ServicesStatus> {
+    let Some(membership) = daemon.membership() else { return Ok(Json(ServicesStatus::default())) };
+    let mut status = services_status::ask(&membership).await?;
+    if status.rows.iter().any(|row| row.finding.is_some()) {
+        // The agent says which finding would explain a row. Only the daemon knows which findings there are.
+        let findings = findings::gather(&daemon).await?.findings();
+        for row in &mut status.rows {
+            row.finding = row.finding.filter(|code| findings.iter().any(|finding| finding.code == *code));
+        }
+    }
+    Ok(Json(status))
 }
 
 /// Whether the daemon works.
@@ -61,10 +80,11 @@ pub(super) async fn metrics_text(State(daemon): App) -> Response {
     if let Some(membership) = daemon.membership() {
         // If the protocol task does not answer, the last values stay.
         let _ = membership.core.query(metrics::copy_from).await;
+        metrics::endpoints(|state| lock(&membership.core.directory).states.get(&state).copied().unwrap_or(0));
     }
     if let Ok(facts) = findings::gather(&daemon).await {
         metrics::findings(facts.table());
     }
     let kind = HeaderValue::from_static(METRICS_TEXT);
-    ([(header::CONTENT_TYPE, kind)], daemon.recorder.render()).into_response()
+    ([(header::CONTENT_TYPE, kind)], daemon.recorder.render(metrics::ALL)).into_response()
 }

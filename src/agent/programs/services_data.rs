@@ -56,7 +56,7 @@ pub(in crate::agent) struct Part {
     pub lacks: Option<String>,
 }
 
-fn request(request: &AgentRequest) -> ProgramCall {
+pub(super) fn request(request: &AgentRequest) -> ProgramCall {
     ProgramCall { task: WORKER.to_owned(), request: serde_json::to_string(request).unwrap_or_default() + "\n" }
 }
 
@@ -237,6 +237,7 @@ mod tests {
     fn requests_have_the_released_bytes() {
         for (asked, name) in [
             (AgentRequest::Backup(()), "request backup"),
+            (AgentRequest::Services(()), "request services"),
             (AgentRequest::Restore(10_240), "request restore"),
             (AgentRequest::Handover("bj8muio9ov1wkkxg7ts1lqozc".parse().unwrap()), "request handover"),
         ] {

@@ -205,6 +205,7 @@ impl Task {
                 }
                 () = wait_until(due) => None,
             };
+            let begun = Instant::now();
             let datagrams_wait = self.receive(&mut buffer);
             self.read_refusals();
             if let Some(input) = first {
@@ -223,6 +224,7 @@ impl Task {
             }
             self.flush();
             self.show_isolation();
+            metrics::protocol_step(begun.elapsed());
             // All tasks share one thread. The API, TCP and signals get their turn however many datagrams wait.
             tokio::task::yield_now().await;
         }
@@ -234,7 +236,9 @@ impl Task {
             match self.udp.try_recv_from(buffer) {
                 Ok((len, _from)) => {
                     if let Some(datagram) = buffer.get_mut(..len) {
-                        self.node.handle_datagram(self.clock.now(), datagram);
+                        metrics::with_round_trips(&mut self.node, |node| {
+                            node.handle_datagram(self.clock.now(), datagram)
+                        });
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,

@@ -29,6 +29,7 @@ use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHand
 use ring::hmac;
 
 use super::files::{StateError, open_no_link};
+use crate::agent::metrics;
 use crate::agent::mutex::lock;
 
 pub(super) const FILE: &str = "store.redb";
@@ -242,7 +243,7 @@ impl Database {
         let outcome = self.with("write", |database| {
             let transaction = database.begin_write()?;
             work(&transaction)?;
-            Ok(transaction.commit()?)
+            Ok(metrics::disk_sync(|| transaction.commit())?)
         });
         *lock(&self.write_error) = outcome.as_ref().err().map(ToString::to_string);
         outcome

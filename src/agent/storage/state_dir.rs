@@ -49,6 +49,7 @@ use zeroize::Zeroizing;
 use super::backup;
 use super::database::Database;
 use super::files::{StateError, lock_file, open_no_link};
+use crate::agent::metrics;
 use crate::agent::net::addresses::InterfaceAddr;
 
 const NODE_FILE: &str = "node.json";
@@ -821,7 +822,7 @@ fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<(), StateErro
         remove_file(&temporary)?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
         file.write_all(&bytes)?;
-        file.sync_all()?;
+        metrics::disk_sync(|| file.sync_all())?;
         fs::rename(&temporary, &path)
     };
     if let Err(source) = attempt() {

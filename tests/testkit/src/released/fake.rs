@@ -41,10 +41,14 @@ fn answer(path: &str, answers: &Answers) -> Vec<u8> {
     match answers.get(path).or(member) {
         Some(answer) => fake::json(200, answer),
         None if path.starts_with("/v1/watch") => fake::stream(&snapshot(answers)),
-        // A route and the registers of a later version.
-        None if path == "/v1/cluster/settings" || path.starts_with("/v1/registers/gossipd.cluster") => fake::refusal(
-            &json!({ "type": "urn:gossipd:problem:not-found", "title": "Not found", "status": 404, "detail": path }),
-        ),
+        // Routes and the registers of a later version.
+        None if ["/v1/cluster/settings", "/v1/status/services"].contains(&path)
+            || path.starts_with("/v1/registers/gossipd.cluster") =>
+        {
+            fake::refusal(
+                &json!({ "type": "urn:gossipd:problem:not-found", "title": "Not found", "status": 404, "detail": path }),
+            )
+        }
         None => panic!("no answer to {path} is recorded"),
     }
 }
