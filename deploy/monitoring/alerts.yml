@@ -65,3 +65,40 @@ groups:
         annotations:
           summary: "DNS queries of containers on {{ $labels.instance }} get no answer"
           description: "Check the name servers of that machine."
+  # These need --metrics-listen of the services agents on the managers. Each manager reports each service, so the rules drop the instance.
+  - name: gossipd-services
+    rules:
+      - alert: GossipdServiceDown
+        # The agent has waited for a minute already.
+        expr: max without (instance, node) (gossipd_services_state{state="down"}) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "Service {{ $labels.service }} has no task that serves"
+          description: "'gossipctl status' on a manager gives the reason."
+      - alert: GossipdServiceShort
+        expr: max without (instance, node) (gossipd_services_state{state="short"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Service {{ $labels.service }} lacks tasks, or its tasks keep failing"
+          description: "'gossipctl status' on a manager gives the reason."
+      - alert: GossipdUpdateFailed
+        expr: >
+          max without (instance, node) (
+            gossipd_services_update_state{state=~"paused|stuck|rolled-back"} unless ignoring (state) gossipd_services_state{state="exempt"}
+          ) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The update of service {{ $labels.service }} is {{ $labels.state }}"
+          description: "'gossipctl status' on a manager gives the reason."
+      - alert: GossipdServicesUnknown
+        # Also if the agents of all managers have stopped answering within the last day.
+        expr: >
+          max without (instance, node) (max_over_time(gossipd_services_known[1d]))
+          unless max without (instance, node) (gossipd_services_known) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "No manager can tell whether the services run"
+          description: "Run 'gossipctl status' on the managers."
