@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::browser::Browser;
 use crate::harness::{Node, start_cluster, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status};
+use crate::monitoring::manager_whose_agent_says;
 use crate::sandbox::has_programs;
 
 /// JavaScript: the names of the visible nodes, in order.
@@ -102,6 +103,19 @@ fn page_shows_findings_and_failed_nodes_first_and_keeps_the_focus() {
     page.browser.wait_until(&format!("{NAMES} === 'node10 node20' && {down}.ariaPressed === 'true'"));
     page.browser.press("Enter", 13, "\r");
     page.browser.wait_until(&format!("{NAMES} === 'node10 node20 node1 node2 node3'"));
+}
+
+#[test]
+fn page_names_a_service_that_is_down() {
+    if !has_programs(&["chromium"]) {
+        return;
+    }
+    let node = manager_whose_agent_says(testkit::contract::line("answer services"));
+    let mut page = Page::of(&node);
+    page.browser.wait_until("$('judged').innerText === 'Services: 7 as wanted, 1 down, 1 exempt'");
+    page.browser.wait_until(
+        "$('outages').querySelector('.problem').innerText.startsWith('down shop 0 of 2 tasks for 2 min: ')",
+    );
 }
 
 #[test]

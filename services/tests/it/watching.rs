@@ -10,7 +10,7 @@ use crate::engine::{Engine, Swarm, pack};
 use crate::skip::skip;
 
 #[test]
-fn slot_that_no_node_takes_names_the_limit() {
+fn slot_that_no_node_takes_names_the_limit_and_status_names_a_program_that_keeps_failing() {
     if let Some(reason) = unmet_requirement(&["dockerd --version", "busybox true"]) {
         return skip(&reason);
     }
@@ -31,6 +31,17 @@ fn slot_that_no_node_takes_names_the_limit() {
             if tasks.matches(reason).count() == 1 { Ok(()) } else { Err(tasks) }
         });
     }
+    swarm.docker(
+        "service create --detach --no-resolve-image --name shop --restart-delay 1s small /bin/busybox cat /private",
+    );
+    let host = &cluster.hosts[0];
+    let status = wait_for("the row", || {
+        let status =
+            host.namespace.sh(&format!("{} --socket {} status || true", host.program("gossipctl"), host.socket()))?;
+        if status.contains("tasks have ended with exit code 1") { Ok(status) } else { Err(status) }
+    });
+    assert!(status.contains("'docker service logs --tail 20 shop'") && !status.contains("/private"), "{status}");
+    assert!(swarm.docker("service logs --tail 20 shop 2>&1").contains("/private"));
 }
 
 #[test]

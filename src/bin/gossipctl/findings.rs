@@ -19,8 +19,12 @@ pub(crate) fn help(command: &str, examples: &str) -> String {
 
 /// Exit code for the most severe finding. `None` without findings.
 pub(crate) fn exit(findings: &[Finding]) -> Option<Exit> {
-    let worst = findings.iter().map(|finding| finding.severity).max();
-    worst.map(|severity| if severity == Severity::Warning { Exit::Warnings } else { Exit::Problems })
+    exit_for(findings.iter().map(|finding| finding.severity))
+}
+
+/// Exit code for the worst severity.
+pub(crate) fn exit_for(severities: impl Iterator<Item = Severity>) -> Option<Exit> {
+    severities.max().map(|severity| if severity == Severity::Warning { Exit::Warnings } else { Exit::Problems })
 }
 
 /// Number of findings by severity.

@@ -36,6 +36,7 @@ mod names;
 mod options;
 mod output;
 mod question;
+mod services;
 mod template;
 #[cfg(test)]
 mod testing;

@@ -233,7 +233,10 @@ impl Ui {
 /// Whether the page makes this request: it reads the state, and changes the availability of nodes.
 fn is_allowed(method: &Method, path: &str) -> bool {
     match *method {
-        Method::GET => ["/v1/members", "/v1/endpoints", "/v1/status", "/v1/watch", "/v1/history"].contains(&path),
+        Method::GET => {
+            ["/v1/members", "/v1/endpoints", "/v1/status", "/v1/status/services", "/v1/watch", "/v1/history"]
+                .contains(&path)
+        }
         Method::POST => {
             let node = path.strip_prefix("/v1/members/").and_then(|path| path.strip_suffix("/update"));
             node.is_some_and(|node| !node.contains('/'))

@@ -5,10 +5,13 @@ const POLL_MS = 3000;
 const SOON_MS = 100;
 const STATUSES = ["down", "suspect", "ready", "left"];
 const SEVERITIES = { problem: "Problem", warning: "Warning", none: "None" };
+const SERVICE_SEVERITIES = { down: "problem", "rolled-back": "none", complete: "none" };
 const $ = id => document.getElementById(id);
 const natural = new Intl.Collator("en", { numeric: true }).compare;
 // The last answer of `/v1/status`, round-trip times by node, and the processes of `gossipd dev` by name.
 let findings = null, roundTrips = new Map(), processes = new Map();
+// The last answer of `/v1/status/services`.
+let judged = null;
 let wantedStatus = null, wasLive = false, frame = 0;
 
 // ---- text: names, labels and reasons come from other machines ----
@@ -153,7 +156,7 @@ function findingRow() {
   line.append(severity, " ", what, remedy);
   return { line, fill: ({ finding }) => {
     setClass(line, finding.severity);
-    setText(severity, SEVERITIES[finding.severity] ?? "Note");
+    setText(severity, finding.title ?? SEVERITIES[finding.severity] ?? "Note");
     setText(what, finding.what);
     setText(remedy, finding.remedy && `What to do: ${finding.remedy}`);
   } };
@@ -162,6 +165,7 @@ function findingRow() {
 const showNodes = list($("nodes"), nodeRow, $("nodes-title"));
 const showServices = list($("services"), serviceRow, $("services-title"));
 const showFindings = list($("findings"), findingRow, $("findings-title"));
+const showOutages = list($("outages"), findingRow, $("findings-title"));
 
 // ---- the page ----
 
@@ -172,6 +176,7 @@ function draw() {
     if (wasLive !== cluster.isLive) refreshSoon();
     wasLive = cluster.isLive;
     drawFindings();
+    drawOutages();
     drawNodes();
     drawServices();
     for (const item of [...$("timeline").children, ...$("earlier").children]) setHidden(item, !fits(item.textContent));
@@ -187,6 +192,22 @@ function drawFindings() {
   showFindings(found.map((finding, place) => {
     const key = `${finding.code} ${finding.node}`;
     return { key, order: `${finding.severity} ${key}`, finding };
+  }));
+}
+
+// As the section "Services" of 'gossipctl status'.
+function drawOutages() {
+  const { unknown, as_wanted, not_judged, exempt, rows = [] } = judged ?? {};
+  const counts = new Map([["as wanted", as_wanted]]);
+  for (const { state } of rows) counts.set(state, (counts.get(state) ?? 0) + 1);
+  const parts = [...counts, ["not judged yet", not_judged], ["exempt", exempt]].filter(([, count]) => count);
+  const summary = unknown ? `unknown: ${unknown}` : parts.map(([word, count]) => `${count} ${word}`).join(", ");
+  setText($("judged"), `Services: ${summary}`);
+  setHidden($("judged"), !summary);
+  showOutages(rows.map(({ name, state, what, remedy, finding }) => {
+    const key = `${state} ${name}`, severity = SERVICE_SEVERITIES[state] ?? "warning";
+    const cause = findings?.find(({ code }) => code === finding);
+    return { key, order: key, finding: { severity, title: key, what, remedy: cause ? `see the finding "${cause.what}"` : remedy } };
   }));
 }
 
@@ -320,6 +341,7 @@ function repeat(task, delay) {
 const json = async path => (await request(path)).json();
 const soon = [
   repeat(async () => { findings = (await json("/v1/status")).findings; }, () => POLL_MS),
+  repeat(async () => { judged = await json("/v1/status/services"); }, () => POLL_MS),
   isDev ? repeat(async () => { processes = new Map(Object.entries(await json("/dev/nodes"))); }, () => POLL_MS) : () => { },
 ];
 function refreshSoon() { soon.forEach(call => call()); }

@@ -1,18 +1,19 @@
 //! `gossipctl status`: a summary of this node and its cluster, with findings.
 //!
-//! The daemon computes the findings.
+//! The daemon computes the findings, and its services agent judges the services.
 
 use std::path::Path;
 
 use clap::Args;
 use gossipd::cli::table::printable;
 use gossipd_core::reserved::TASK_LABEL;
+use serde::Serialize;
 
-use crate::api::{ClusterStatus, EndpointFilter, FindingCode, NodeCounts, StatusReport, Upgrade};
+use crate::api::{ClusterStatus, EndpointFilter, FindingCode, NodeCounts, ServicesStatus, StatusReport, Upgrade};
 use crate::client::Client;
-use crate::findings;
 use crate::options::TextFormat;
 use crate::output::{Failure, Outcome, json};
+use crate::{findings, services};
 
 const DISABLED_NAMED_MAX: usize = 10;
 
@@ -20,6 +21,9 @@ const EXAMPLES: &str = "\
 Examples:
   Check this node in a script:
     gossipctl status > /dev/null || echo 'gossip on this node needs attention'
+
+  Check the services, too, on a manager:
+    gossipctl status --services > /dev/null || echo 'this node or a service needs attention'
 
   Print the codes of all findings:
     gossipctl status --format json | jq -r '.findings[].code'";
@@ -31,21 +35,37 @@ pub(crate) struct StatusArgs {
     /// Output format
     #[arg(long, short = 'o', value_name = "FORMAT", value_enum, default_value_t = TextFormat::Text)]
     format: TextFormat,
+    /// Count services in the exit code: 11 if a service is down; 10 if a service is short, its update is paused or stuck, or this node cannot tell
+    #[arg(long)]
+    services: bool,
+}
+
+/// The output in JSON.
+#[derive(Serialize)]
+struct Whole<'a> {
+    #[serde(flatten)]
+    report: &'a StatusReport,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    services: Option<&'a ServicesStatus>,
 }
 
 /// Runs `status`.
 pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Failure> {
     let client = Client::connect(socket).await?;
     let report = client.status().await?;
+    let services = services::ask(&client, args.services).await;
     let out = match args.format {
-        TextFormat::Json => json(&report)?,
+        TextFormat::Json => json(&Whole { report: &report, services: services.as_ref() })?,
         TextFormat::Text => {
             let has_locked = report.findings.iter().any(|finding| finding.code == FindingCode::ManagerLocked);
             let is_locked = has_locked && client.settings().await.is_ok_and(|settings| settings.locked);
-            text(&report, is_locked, &disabled(&client).await)
+            let section = services.as_ref().map(|status| services::section(status, !report.findings.is_empty()));
+            text(&report, is_locked, &disabled(&client).await) + &section.unwrap_or_default()
         }
     };
-    Ok(Outcome { out, findings_exit: findings::exit(&report.findings), ..Outcome::default() })
+    let counted = services.filter(|_| args.services).and_then(|status| status.severity());
+    let findings_exit = findings::exit_for(report.findings.iter().map(|finding| finding.severity).chain(counted));
+    Ok(Outcome { out, findings_exit, ..Outcome::default() })
 }
 
 /// The disabled services of this node, as `endpoint enable` names them. The services agent disables its tasks itself.
