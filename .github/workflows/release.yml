@@ -16,6 +16,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-file: deploy/release/tools.yml
+      - run: cargo deny --locked check advisories
       - run: cargo install --locked cargo-deb@3.8.0
       - run: gpg --batch --import <<<"$SIGNING_KEY"
         env:
