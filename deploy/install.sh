@@ -20,38 +20,14 @@ cluster_socket=/run/gossipd-docker.sock
 ufw_setup=/usr/share/gossipd/ufw/setup.sh
 folder='' dry_run='' changes=0
 
-usage() {
-  cat <<'END'
-Usage: install.sh [OPTIONS]
-       curl -fsSL SITE/install.sh | sh -s -- [OPTIONS]
-
-Installs gossipd with apt, or from the tarball on other systems with systemd. Prints each step. A second run changes nothing.
-
-Options:
-  --services          also install the services agent, and create the Docker context 'gossipd'; needs a Docker Engine
-  --use-context       make that context the default of the Docker client
-  --firewall IFACE    with ufw: deny incoming traffic, except SSH and gossipd's ports on this private interface
-  --public            accept an interface that holds the default route
-  --init ADDRESS      create a cluster, and advertise this address or interface
-  --join HOST         join the cluster of this member
-  --token TOKEN       the join token; or the variable GOSSIPD_JOIN_TOKEN
-  --token-file FILE   a file with the join token
-  --version X.Y.Z     install this version, or upgrade to it by at most one minor version
-  --packages FOLDER   take the packages from a folder of build-packages.sh [default without a site: the script's folder]
-  --dry-run           print the steps without making a change
-  --uninstall         remove what this script has added; the node's state and configuration stay
-  -h, --help          print this
-
-Exit codes: 0 done or nothing to do, 1 refused or failed, 2 wrong usage
-END
-}
-
 say() { printf '%s: %s\n' "$program" "$*"; }
 # A token in the wrong place of a command must not reach a log.
 complain() { say "$*" | sed 's/GDTKN-\([0-9]\)-[A-Za-z0-9-]\{8,\}/GDTKN-\1-.../g' >&2; }
 fail() { complain "$*"; exit 1; }
 misuse() { complain "$*; see --help"; exit 2; }
 has() { command -v "$1" >/dev/null 2>&1; }
+is_version() { printf '%s\n' "$1" | grep -qxE '[0-9]+\.[0-9]+\.[0-9]+'; }
+is_member() { gossipctl members -q >/dev/null 2>&1; }
 
 # WORDS COMMAND...: each change of the machine goes through here.
 step() {
@@ -218,6 +194,32 @@ version_of() {
 
 # ---- what the options ask for ----------------------------------------------------------------------------------------
 
+usage() {
+  cat <<'END'
+Usage: install.sh [OPTIONS]
+       curl -fsSL SITE/install.sh | sh -s -- [OPTIONS]
+
+Installs gossipd with apt, or from the tarball on other systems with systemd. Prints each step. A second run changes nothing.
+
+Options:
+  --services          also install the services agent, and create the Docker context 'gossipd'; needs a Docker Engine
+  --use-context       make that context the default of the Docker client
+  --firewall IFACE    with ufw: deny incoming traffic, except SSH and gossipd's ports on this private interface
+  --public            accept an interface that holds the default route
+  --init ADDRESS      create a cluster, and advertise this address or interface
+  --join HOST         join the cluster of this member
+  --token TOKEN       the join token; or the variable GOSSIPD_JOIN_TOKEN
+  --token-file FILE   a file with the join token
+  --version X.Y.Z     install this version, or upgrade to it by at most one minor version
+  --packages FOLDER   take the packages from a folder of build-packages.sh [default without a site: the script's folder]
+  --dry-run           print the steps without making a change
+  --uninstall         remove what this script has added; the node's state and configuration stay
+  -h, --help          print this
+
+Exit codes: 0 done or nothing to do, 1 refused or failed, 2 wrong usage
+END
+}
+
 read_options() {
   services='' use_context='' interface='' public='' init='' join='' token='' token_file='' version='' uninstall=''
   while [ $# -gt 0 ]; do
@@ -255,8 +257,6 @@ read_options() {
   [ -z "$version" ] || is_version "$version" || misuse "--version: expected three numbers, such as 0.5.0, not '$version'"
 }
 
-is_version() { printf '%s\n' "$1" | grep -qxE '[0-9]+\.[0-9]+\.[0-9]+'; }
-is_member() { gossipctl members -q >/dev/null 2>&1; }
 # Also while the daemon is stopped or locked.
 is_in_cluster() { is_member || [ -e /var/lib/gossipd/cluster.json ]; }
 
