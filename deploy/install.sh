@@ -192,7 +192,7 @@ version_of() {
   fi
 }
 
-# ---- what the options ask for ----------------------------------------------------------------------------------------
+# ---- what the options ask for; the user data ends before this line ---------------------------------------------------
 
 usage() {
   cat <<'END'

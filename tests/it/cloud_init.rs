@@ -50,7 +50,8 @@ fn user_data_is_valid_and_has_the_present_scripts() {
     assert_eq!(paths, ["/root/gossipd.env", "/usr/local/sbin/gossipd-install", "/usr/local/sbin/gossipd-droplet"]);
     let scripts = [include_str!("../../deploy/install.sh"), include_str!("../../deploy/cloud-init/gossipd-droplet")];
     for (script, (path, embedded)) in scripts.iter().zip(&files[1..]) {
-        let code = script.lines().filter(|line| !line.trim_start().starts_with("# "));
+        let code = script.lines().take_while(|line| !line.contains("the user data ends before this line"));
+        let code = code.filter(|line| !line.trim_start().starts_with("# "));
         assert!(code.eq(embedded.lines()), "{path} is out of date: run deploy/cloud-init/embed.sh");
     }
     let text = fs::read_to_string(USER_DATA).unwrap();
