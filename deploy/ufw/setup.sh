@@ -116,11 +116,25 @@ limit_ssh() {
   # Only rules that are not in force yet can shut out the operator who runs this script.
   if is_active && [ "$(incoming)" != ACCEPT ]; then return; fi
   connection=$(ssh_connection)
-  listening=$(ss -Htlnp 2>/dev/null | awk '/"sshd"/ && $4 !~ /^(127\.|\[::1\])/ { sub(/.*:/, "", $4); print $4 }')
-  for port in $(printf '%s\n' "$listening" "${connection##* }" | grep -vx 22 | sort -nu); do
+  for port in $(ssh_ports | grep -vx 22); do
     [ -n "$(rules_for_ssh "$port")" ] || change ufw limit "$port/tcp"
   done
   [ -z "$connection" ] || admit_client "${connection%% *}" "${connection##* }"
+}
+
+# With socket activation, only systemd listens until the first login. Until then 'sshd -T' may lack /run/sshd, which -G does not need.
+ssh_ports() {
+  {
+    ss -Htlnp | awk '/"sshd"/ { print $4 }'
+    { sshd -T || sshd -G; } | awk '
+      $1 == "port" { ports = ports $2 "\n" }
+      $1 == "listenaddress" { addresses = addresses $2 "\n" }
+      END { printf "%s", addresses ? addresses : ports }'
+    for unit in ssh.socket sshd.socket; do
+      systemctl show --property=Listen "$unit" | sed -n 's/^Listen=\(.*\) (Stream)$/\1/p'
+    done
+    ssh_connection | cut -d ' ' -f 4
+  } 2>/dev/null | grep -vE '^(127\.|\[::1\]|vsock:)' | sed 's/.*:\([0-9]*\).*/\1/' | grep -xE '[0-9]+' | sort -nu
 }
 
 # The SSH_CONNECTION of this process or of an ancestor: sudo drops the variable.
