@@ -14,12 +14,16 @@ Usage: setup.sh --interface IFACE [OPTIONS]
        setup.sh --undo [--dry-run]
 
 Configures ufw to deny all incoming traffic except SSH (rate-limited) and, on one interface, port 7946 (TCP and UDP) for
-gossipd. Applies to IPv4 and IPv6. Prints each change. A second run changes nothing.
+gossipd. Applies to IPv4 and IPv6. Prints each change. A second run changes nothing. Names the ports that programs of
+this machine listen on, and that it closes.
 
 Options:
   --interface IFACE    the private interface, such as eth1
   --overlay            also allow 4789/udp (the tunnels of the services agent, encrypted or not)
   --encrypted          also allow ESP (encrypted overlay networks of Docker Swarm)
+  --keep-ports         keep the listening ports open
+  --close-ports        close them without a warning
+  --list-ports         only print the ufw commands that would keep them open; needs no ufw
   --close-docker-tcp   delete rules that open Docker's ports 2375 and 2376 to all addresses
   --public             accept an interface that holds the default route
   --dry-run            print the changes without making them
@@ -32,9 +36,10 @@ END
 
 say() { printf '%s\n' "$*"; }
 fail() { printf 'Error: %s\n' "$*" >&2; exit 1; }
+has() { command -v "$1" >/dev/null 2>&1; }
 misuse() { printf 'Error: %s; see --help\n' "$*" >&2; exit 2; }
 
-interface='' overlay='' encrypted='' close_docker='' public='' dry_run='' undo=''
+interface='' overlay='' encrypted='' close_docker='' public='' dry_run='' undo='' ports=''
 while [ $# -gt 0 ]; do
   case $1 in
     --interface)
@@ -46,6 +51,10 @@ while [ $# -gt 0 ]; do
     --overlay) overlay=yes ;;
     --encrypted) encrypted=yes ;;
     --close-docker-tcp) close_docker=yes ;;
+    --keep-ports | --close-ports | --list-ports)
+      [ "${ports:-$1}" = "$1" ] || misuse "$ports and $1 exclude each other"
+      ports=$1
+      ;;
     --public) public=yes ;;
     --dry-run) dry_run=yes ;;
     --undo) undo=yes ;;
@@ -60,9 +69,83 @@ done
 # The rules as arguments of ufw, one per line, in order. A rule for both IPv4 and IPv6 appears once.
 rules() { ufw show added | sed -n 's/^ufw //p'; }
 is_rule() { rules | sed "s/ comment '.*//" | grep -qxF -- "$1"; }
-is_active() { ufw status | grep -q '^Status: active'; }
+is_active() { has ufw && ufw status | grep -q '^Status: active'; }
 incoming() { sed -n 's/^DEFAULT_INPUT_POLICY="*\([A-Z]*\)"*.*/\1/p' /etc/default/ufw | tail -n 1; }
+denies_incoming() { is_active && [ "$(incoming)" != ACCEPT ]; }
 remember() { [ -n "$dry_run" ] || printf '%s\n' "$*" >>"$state"; }
+
+# The sockets on which this machine serves others: "listener PROTOCOL PORT ADDRESS DEVICE PROGRAM". "any" stands for all.
+listeners() {
+  sockets=$(ss -Htulnp) || say "Warning: 'ss' fails, so the listening ports are unknown, and close unless ufw has a rule for them" >&2
+  say "$sockets" | awk -v ssh=" 22 $(ssh_ports | tr '\n' ' ')" -v close_docker="$close_docker" '
+    NF < 6 { next }
+    {
+      port = address = $5
+      sub(/.*:/, "", port)
+      sub(/:[0-9]+$/, "", address)
+      gsub(/\[|\]/, "", address)
+      device = split(address, part, "%") > 1 ? part[2] : "any"
+      address = part[1] ~ /^(\*|::|0\.0\.0\.0|fe80:.*)$/ ? "any" : part[1]
+      sub(/^::ffff:/, "", address)
+      program = split($0, part, "\"") > 1 ? part[2] : "kernel"
+      gsub(/[^A-Za-z0-9_.-]/, "_", program)
+      port += 0
+    }
+    address ~ /^(127\.|::1$)/ || device == "lo" { next }
+    $1 == "tcp" && index(ssh, " " port " ") { next }
+    # gossipd and its tunnels; LLMNR, mDNS, and clients of DHCP.
+    port == 7946 || port == 5355 || $1 == "udp" && port ~ /^(4789|5353|68|546)$/ { next }
+    # Clients of NTP and DNS. A high port alone is no sign of a client: WireGuard serves on 51820. chronyd has 123 only as a server.
+    $1 == "udp" && port == 123 && program != "chronyd" { next }
+    $1 == "udp" && port > 1023 && program ~ /^(systemd-(timesyn|resolve)|chronyd|ntpd|dhclient|dhcpcd|avahi-daemon|dnsmasq|unbound|named)$/ { next }
+    # Published ports of Docker bypass ufw. Its API and its metrics do not.
+    program == "docker-proxy" || program == "dockerd" && port !~ /^(237[567]|9323)$/ { next }
+    close_docker && port ~ /^237[56]$/ { next }
+    { print "listener", $1, port, address, device, program }' | sort -u -k 3,3n -k 2,2 -k 4,5
+}
+
+# For each listener that would close, the command that keeps it open: "ufw allow 80/tcp   # nginx".
+closing_ports() {
+  if denies_incoming; then return; fi
+  {
+    ! is_active || echo active
+    ip -o address show | awk '{ sub("/.*", "", $4); print "address", $4, $2 }'
+    # Here ufw has its rules with the ports of applications: "ACTION PROTOCOL PORTS TO SOURCE_PORTS FROM [APP APP] DIRECTION".
+    cat /etc/ufw/user*.rules /var/lib/ufw/user*.rules 2>/dev/null | sed -n 's/ comment=.*//; s/^### tuple ###/rule/p'
+    listeners
+  } | awk '
+    function has_port(ports, port,    part, end, i) {
+      for (i = split(ports, part, ","); i > 0; i--) {
+        if (split(part[i], end, ":") == 1) end[2] = end[1]
+        if (end[1] + 0 <= port && port <= end[2] + 0) return 1
+      }
+      return ports == "any"
+    }
+    $1 == "active" { is_active = 1 }
+    $1 == "address" { device_of[$2] = $3 }
+    $1 == "rule" && $2 !~ /^route/ && $6 == "any" { rules[++count] = $0 }
+    $1 == "listener" {
+      all = $4 ~ /:/ ? "::/0" : "0.0.0.0/0"
+      direction = $5 == "any" ? "in" : "in_" $5
+      verb = "allow"
+      # The first rule for all clients of the listener decides.
+      for (i = 1; i <= count; i++) {
+        last = split(rules[i], rule, " ")
+        if (rule[3] != "any" && rule[3] != $2 || !has_port(rule[4], $3 + 0)) continue
+        if (rule[7] != all || rule[5] != all && rule[5] != $4) continue
+        if (rule[last] != "in" && rule[last] != direction && rule[last] != "in_" device_of[$4]) continue
+        if (rule[2] ~ /^(allow|limit)/ || is_active) next
+        # A denial that is not in force yet. ufw replaces a rule that differs in its action only.
+        if (rule[3] != $2 || rule[4] != $3 || rule[5] != ($4 == "any" ? all : $4) || rule[8] != direction) verb = "prepend allow"
+        break
+      }
+      target = $4 $5 == "anyany" ? $3 "/" $2 : ($5 == "any" ? "" : "in on " $5 " ") "to " $4 " port " $3 " proto " $2
+      print "ufw " verb " " target "   # " $6
+    }'
+}
+
+# The ports of Docker's API that a rule opens to all addresses.
+open_docker_ports() { rules | sed -nE "s/ comment '.*//; s#^allow (237[56](/tcp)?|2375[:,]2376/tcp)\$#\\1#p"; }
 
 # ---- changes ---------------------------------------------------------------------------------------------------------
 
@@ -114,7 +197,7 @@ limit_ssh() {
   # If the operator has any other rule for SSH, keep it and add none.
   [ -n "$(rules_for_ssh 22)" ] || change ufw limit 22
   # Only rules that are not in force yet can shut out the operator who runs this script.
-  if is_active && [ "$(incoming)" != ACCEPT ]; then return; fi
+  if denies_incoming; then return; fi
   connection=$(ssh_connection)
   for port in $(ssh_ports | grep -vx 22); do
     [ -n "$(rules_for_ssh "$port")" ] || change ufw limit "$port/tcp"
@@ -160,9 +243,28 @@ admit_client() {
 }
 
 close_docker_tcp() {
-  for port in 2375 2376 2375/tcp 2376/tcp 2375:2376/tcp; do
-    ! is_rule "allow $port" || change ufw --force delete allow "$port"
-  done
+  for port in $(open_docker_ports); do change ufw --force delete allow "$port"; done
+}
+
+name_docker_ports() {
+  open=$(open_docker_ports | paste -sd ' ' -)
+  [ -z "$open" ] || say "note: ufw keeps Docker's ports $open open to all addresses; --close-docker-tcp closes them"
+}
+
+keep_or_name_ports() {
+  closing=$(closing_ports)
+  [ -n "$closing" ] || return 0
+  if [ "$ports" != --keep-ports ]; then
+    say "Warning: the firewall closes ports that this machine serves. These commands open them:" >&2
+    say "$closing" | sed 's/^/    /' >&2
+    return
+  fi
+  while IFS= read -r line; do
+    # shellcheck disable=SC2086
+    change ${line%%#*}
+  done <<END
+$closing
+END
 }
 
 deny_incoming() {
@@ -219,6 +321,7 @@ check_rules() {
 set_up() {
   check_interface
   check_rules
+  [ "$ports" = --close-ports ] || keep_or_name_ports
   install_profile gossipd
   limit_ssh
   [ -z "$close_docker" ] || close_docker_tcp
@@ -232,6 +335,7 @@ set_up() {
   fi
   deny_incoming
   switch_on
+  [ "$changes" = 0 ] || [ -n "$close_docker" ] || name_docker_ports
 }
 
 # ---- undo ------------------------------------------------------------------------------------------------------------
@@ -289,13 +393,17 @@ END
 
 # ---- main ------------------------------------------------------------------------------------------------------------
 
-for program in ufw ip; do
-  command -v "$program" >/dev/null 2>&1 || fail "$program is not installed"
-done
+has ufw || [ "$ports" = --list-ports ] || fail "ufw is not installed"
+has ip || fail "ip is not installed"
 [ "$(id -u)" = 0 ] || fail "only root can change the firewall"
 if [ -n "$undo" ]; then
-  [ -z "$interface$overlay$encrypted$close_docker$public" ] || misuse "--undo goes with --dry-run only"
+  [ -z "$interface$overlay$encrypted$close_docker$public$ports" ] || misuse "--undo goes with --dry-run only"
   undo_all
+elif [ "$ports" = --list-ports ]; then
+  check_interface
+  ! has ufw || check_rules
+  closing_ports
+  exit
 else
   set_up
 fi
