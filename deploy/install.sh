@@ -23,6 +23,7 @@ folder='' dry_run='' changes=0
 say() { printf '%s: %s\n' "$program" "$*"; }
 # A token in the wrong place of a command must not reach a log.
 complain() { say "$*" | sed 's/GDTKN-\([0-9]\)-[A-Za-z0-9-]\{8,\}/GDTKN-\1-.../g' >&2; }
+warn() { complain "warning: $*"; }
 fail() { complain "$*"; exit 1; }
 misuse() { complain "$*; see --help"; exit 2; }
 has() { command -v "$1" >/dev/null 2>&1; }
@@ -73,6 +74,15 @@ apt_get() {
 add() {
   apt_get install "$@" || { apt_get update || true; apt_get install "$@"; } ||
     fail "cannot install $*; correct that, and run $again"
+}
+
+# Prints what the installation of ufw would remove, if anything. Without lists of packages, apt cannot tell.
+loss_by_ufw() {
+  if plan=$(LC_ALL=C apt-get --simulate install ufw 2>/dev/null); then
+    printf '%s\n' "$plan" | awk '$1 == "Remv" { print $2 }'
+  else
+    for name in iptables-persistent netfilter-persistent; do ! is_installed $name || echo $name; done
+  fi | paste -sd ' ' - | sed -n 's/..*/installing ufw removes the packages &, so their rules are not loaded at the next boot/p'
 }
 
 # ---- the files of a release: all are checked in $work before the first is installed -----------------------------------
@@ -205,6 +215,9 @@ Options:
   --services          also install the services agent, and create the Docker context 'gossipd'; needs a Docker Engine
   --use-context       make that context the default of the Docker client
   --firewall IFACE    with ufw: deny incoming traffic, except SSH and gossipd's ports on this private interface
+  --keep-ports        keep the ports open that programs of this machine listen on
+  --close-ports       close them. With neither option, the script names them, and at a terminal it stops
+  --close-docker-tcp  delete rules of ufw that open Docker's ports 2375 and 2376 to all addresses
   --public            accept an interface that holds the default route
   --init ADDRESS      create a cluster, and advertise this address or interface
   --join HOST         join the cluster of this member
@@ -222,6 +235,7 @@ END
 
 read_options() {
   services='' use_context='' interface='' public='' init='' join='' token='' token_file='' version='' uninstall=''
+  ports='' close_docker=''
   while [ $# -gt 0 ]; do
     case $1 in
       --*=*) option=${1%%=*} value=${1#*=}; shift; set -- "$option" "$value" "$@" ;;
@@ -234,7 +248,11 @@ read_options() {
       --services) services=yes ;;
       --use-context) use_context=yes ;;
       --firewall) interface=$2; shift ;;
-      --public) public=yes ;;
+      --keep-ports | --close-ports)
+        [ "${ports:-$1}" = "$1" ] || misuse "$ports and $1 exclude each other"
+        ports=$1 ;;
+      --close-docker-tcp) close_docker=$1 ;;
+      --public) public=$1 ;;
       --init) init=$2; shift ;;
       --join) join=$2; shift ;;
       --token) token=$2; shift ;;
@@ -251,7 +269,7 @@ read_options() {
   [ -z "$uninstall" ] || [ -z "$services$use_context$interface$init$join$version" ] || misuse "--uninstall goes with --dry-run only"
   [ -z "$init" ] || [ -z "$join" ] || misuse "--init creates a cluster and --join joins one: give one of them"
   [ -z "$use_context" ] || [ -n "$services" ] || misuse "--use-context needs --services"
-  [ -z "$public" ] || [ -n "$interface" ] || misuse "--public needs --firewall"
+  for option in $public $ports $close_docker; do [ -n "$interface" ] || misuse "$option needs --firewall"; done
   [ -z "$token$token_file" ] || [ -n "$join" ] || misuse "a token needs --join HOST"
   [ -z "$token" ] || [ -z "$token_file" ] || misuse "there are two tokens: give --token or --token-file"
   [ -z "$version" ] || is_version "$version" || misuse "--version: expected three numbers, such as 0.5.0, not '$version'"
@@ -335,13 +353,59 @@ choose_packages() {
 }
 
 install_packages() {
-  # shellcheck disable=SC2086
-  [ -z "$packages" ] || fetch_release $packages
   if [ -n "$services" ] && [ ! -e "$agent_options" ]; then
     step "write $agent_options" write_agent_options
     [ "$of_agent" != "$version" ] || step "restart the services agent" systemctl restart gossipd-services
   fi
   for package in $packages; do install_release "$package"; done
+}
+
+# A script of the first boot may write to the console, where no person would read a refusal.
+is_attended() { [ -t 1 ] && [ "$(readlink "/proc/$$/fd/1")" != /dev/console ]; }
+can_list_ports() { grep -sq -e --list-ports "$firewall_script"; }
+firewall() { sh "$firewall_script" --interface "$interface" ${services:+--overlay} ${public:+"$public"} ${close_docker:+"$close_docker"} "$@"; }
+
+# Prints the firewall script of the newest release: an earlier version cannot list the ports.
+newest_firewall_script() (
+  case "$version $packages " in
+    "$site_version gossipd "*) ;;
+    *) version=$site_version; fetch_release gossipd >/dev/null ;;
+  esac
+  if has apt-get; then
+    dpkg-deb --fsys-tarfile "$work/$(deb gossipd)" | tar -xO ".$ufw_setup"
+  else
+    cat "$work/$tarball/packages/gossipd$ufw_setup"
+  fi
+)
+
+check_firewall() {
+  loss=$(has ufw || loss_by_ufw)
+  if [ -n "$loss" ] && is_attended; then
+    fail "$loss. Nothing is changed. Leave --firewall out, and open 7946/tcp, 7946/udp${services:+, 4789/udp} on $interface" \
+      "in your rules; or run 'apt-get install ufw' first"
+  fi
+  [ -z "$loss" ] || warn "$loss"
+  firewall_script=$ufw_setup
+  if ! can_list_ports && newest_firewall_script >"$work/setup.sh" 2>/dev/null; then firewall_script=$work/setup.sh; fi
+  if can_list_ports; then
+    check_ports
+    ports=${ports:---close-ports}
+  else
+    [ "$ports" != --keep-ports ] || fail "the package of $version cannot keep ports open: run 'ufw allow PORT' for each, and leave --keep-ports out"
+    warn "the package of $version cannot name the ports that the firewall closes: 'ss -tulnp' lists the listening ports"
+    ports=''
+  fi
+}
+
+check_ports() {
+  closing=$(firewall --list-ports)
+  [ -n "$closing" ] && [ "$ports" != --keep-ports ] || return 0
+  warn "--firewall closes ports that this machine serves. These commands open them:"
+  printf '%s\n' "$closing" | sed 's/^/    /' >&2
+  [ -z "$ports" ] || return 0
+  choice="--keep-ports keeps them open, and --close-ports closes them"
+  ! is_attended || fail "nothing is changed. Add an option: $choice"
+  complain "going on, as the output is no terminal. On other machines, choose: $choice"
 }
 
 add_ufw() { remember "package ufw" && add ufw; }
@@ -351,9 +415,10 @@ set_up_firewall() {
   # Only in a dry run can they be missing.
   if ! has ufw || [ ! -e "$ufw_setup" ]; then
     step "open gossipd's ports on $interface only, keep SSH open, and enable ufw"
+    [ "$ports" != --keep-ports ] || printf '%s\n' "$closing" | sed -n 's/^ufw/would run: &/p'
     return
   fi
-  set -- sh "$ufw_setup" --interface "$interface" ${services:+--overlay} ${public:+--public}
+  set -- firewall ${ports:+"$ports"}
   planned=$("$@" --dry-run)
   [ "$planned" != "nothing to change" ] || return 0
   step "set up the firewall:" remember firewall
@@ -392,7 +457,10 @@ print_join_line() {
   start="curl -fsSL $site/install.sh | sh -s --"
   [ -z "$folder" ] || start="sh $0 --packages $folder"
   say "on each other machine:"
-  echo "    $start --version $version${services:+ --services}${use_context:+ --use-context}${interface:+ --firewall $interface}${public:+ --public} $line"
+  options="${services:+ --services}${use_context:+ --use-context}${interface:+ --firewall $interface}${public:+ $public}"
+  # Not --close-ports: the next machine serves other ports.
+  [ "$ports" != --keep-ports ] || options="$options $ports"
+  echo "    $start --version $version$options${close_docker:+ $close_docker} $line"
 }
 
 install_all() {
@@ -402,6 +470,9 @@ install_all() {
   [ -z "$join" ] || is_in_cluster || read_token
   unset GOSSIPD_JOIN_TOKEN
   make_work_folder
+  # shellcheck disable=SC2086
+  [ -z "$packages" ] || fetch_release $packages
+  [ -z "$interface" ] || check_firewall
   install_packages
   systemctl is-active --quiet gossipd || step "start gossipd" start_daemon
   [ -z "$interface" ] || set_up_firewall
