@@ -27,7 +27,8 @@ warn() { complain "warning: $*"; }
 fail() { complain "$*"; exit 1; }
 misuse() { complain "$*; see --help"; exit 2; }
 has() { command -v "$1" >/dev/null 2>&1; }
-is_version() { printf '%s\n' "$1" | grep -qxE '[0-9]+\.[0-9]+\.[0-9]+'; }
+matches() { printf '%s\n' "$1" | grep -qxE "$2"; }
+is_version() { matches "$1" '[0-9]+\.[0-9]+\.[0-9]+'; }
 is_member() { gossipctl members -q >/dev/null 2>&1; }
 
 # WORDS COMMAND...: each change of the machine goes through here.
@@ -202,6 +203,15 @@ version_of() {
   fi
 }
 
+# ---- this machine ----------------------------------------------------------------------------------------------------
+
+# INPUT NAME
+check_interface() {
+  ip link show dev "$2" >/dev/null 2>&1 || fail "$1: there is no interface $2 on this machine: it has $(
+    ip -o link show | sed 's/^[0-9]*: \([^:@]*\).*/\1/' | grep -vE '^(lo$|veth)' | paste -sd ' ' -
+  )"
+}
+
 # ---- what the options ask for; the user data ends before this line ---------------------------------------------------
 
 usage() {
@@ -233,9 +243,17 @@ Exit codes: 0 done or nothing to do, 1 refused or failed, 2 wrong usage
 END
 }
 
+without_spaces() { tr -d ' \t\r\n'; }
+
 read_options() {
   services='' use_context='' interface='' public='' init='' join='' token='' token_file='' version='' uninstall=''
   ports='' close_docker=''
+  # A token that was copied from a terminal may have a line break.
+  for word; do
+    shift
+    case $word in *GDTKN-*) word=$(printf %s "$word" | without_spaces) ;; esac
+    set -- "$@" "$word"
+  done
   while [ $# -gt 0 ]; do
     case $1 in
       --*=*) option=${1%%=*} value=${1#*=}; shift; set -- "$option" "$value" "$@" ;;
@@ -254,7 +272,9 @@ read_options() {
       --close-docker-tcp) close_docker=$1 ;;
       --public) public=$1 ;;
       --init) init=$2; shift ;;
-      --join) join=$2; shift ;;
+      --join)
+        [ -z "$join" ] || warn "--join is given twice: $2 replaces $join"
+        join=$2; shift ;;
       --token) token=$2; shift ;;
       --token-file) token_file=$2; shift ;;
       --version) version=$2; shift ;;
@@ -272,6 +292,7 @@ read_options() {
   for option in $public $ports $close_docker; do [ -n "$interface" ] || misuse "$option needs --firewall"; done
   [ -z "$token$token_file" ] || [ -n "$join" ] || misuse "a token needs --join HOST"
   [ -z "$token" ] || [ -z "$token_file" ] || misuse "there are two tokens: give --token or --token-file"
+  case $join in GDTKN-*) misuse "--join takes the address of a member, and --token the token" ;; esac
   [ -z "$version" ] || is_version "$version" || misuse "--version: expected three numbers, such as 0.5.0, not '$version'"
 }
 
@@ -303,16 +324,35 @@ choose_version() {
     say "gossipd $present stays; --version $site_version would replace it"
 }
 
+# 'uname -m' names the kernel: Raspberry Pi OS runs 32-bit programs on a 64-bit kernel.
+is_32_bit() { [ "$(getconf LONG_BIT 2>/dev/null)" = 32 ]; }
+only_64_bit="this is a 32-bit system, and the programs are for 64 bits: build them here with deploy/build-packages.sh"
+
+# apt checks the architecture of a package. The fifth byte of a program is 2 if it has 64 bits.
+check_tarball() {
+  if is_32_bit && [ "$(od -An -j 4 -N 1 -t u1 "$work/$tarball/packages/gossipd/usr/bin/gossipd")" -eq 2 ]; then fail "$only_64_bit"; fi
+}
+
+# The client of a snap is confined. With a default context that it cannot open, each docker command would fail.
+check_snap() {
+  case $(command -v docker) in */snap/bin/*) ;; *) return 0 ;; esac
+  warn "Docker is a snap, which may not reach $cluster_socket or the files of secrets: prefer the package docker.io or docker-ce"
+  [ -z "$use_context" ] || warn "the default context stays: if 'docker --context gossipd node ls' works, run 'docker context use gossipd'"
+  use_context=''
+}
+
 check_machine() {
   [ -d /run/systemd/system ] || fail "systemd does not run this machine: see docs/container.md and docs/without-root.md"
   case $(uname -m) in
     x86_64 | aarch64) ;;
     *) [ -n "$folder" ] || fail "there are no programs for $(uname -m): build them with deploy/build-packages.sh" ;;
   esac
+  if [ -z "$present$folder" ] && is_32_bit; then fail "$only_64_bit"; fi
   # Not through the client's context, which may lead to gossipd.
   swarm=$(docker --host unix:///var/run/docker.sock info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null) || swarm=''
   [ -z "$services" ] || [ -n "$swarm" ] ||
     fail "--services needs a Docker Engine, and none answers at /var/run/docker.sock: install it, or run 'systemctl start docker'"
+  [ -z "$services" ] || check_snap
   if [ -n "$init$join" ] && [ "${swarm:-inactive}" != inactive ] && ! is_in_cluster; then
     fail "the Docker Engine is in a Swarm, which has gossipd's ports: run 'docker swarm leave', or see docs/moving-from-swarm.md"
   fi
@@ -320,16 +360,28 @@ check_machine() {
     has "$tool" || fail "$tool is not installed, and ${interface:+--firewall }${services:+--services }cannot work without it"
   done
   [ -n "$interface" ] || return 0
-  ip link show dev "$interface" >/dev/null 2>&1 || fail "--firewall: there is no interface $interface on this machine"
+  has ip || fail "ip is not installed, and --firewall cannot work without it: it is part of iproute2"
+  check_interface --firewall "$interface"
   if [ -z "$public" ] && [ -n "$(ip -4 route show default dev "$interface"; ip -6 route show default dev "$interface" 2>/dev/null)" ]; then
     fail "--firewall: $interface holds the default route, so it is the public interface; add --public if you want gossipd there"
   fi
 }
 
+check_addresses() {
+  byte='(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])' port='(:[0-9]{1,5})?' ipv6='[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*(%[0-9]+)?'
+  address="($byte\.){3}$byte$port|$ipv6|\[$ipv6\]$port"
+  [ -z "$join" ] || matches "$join" " *($address|[A-Za-z0-9_][A-Za-z0-9_.-]*$port|file:.+) *" || fail "--join: expected HOST or HOST:PORT, not '$join'"
+  [ -z "$init" ] || matches "$init" " *($address) *" || ! has ip || check_interface "--init takes an IP address or an interface" "${init%%:*}"
+}
+
 read_token() {
-  [ -z "$token_file" ] || token=$(tr -d ' \t\r\n' <"$token_file") || fail "cannot read the join token from $token_file"
-  token=${token:-${GOSSIPD_JOIN_TOKEN:-}}
+  # The shell's own error would have the file's name, which may be the token.
+  if [ -n "$token_file" ] && ! token=$(cat 2>/dev/null <"$token_file"); then
+    fail "cannot read the join token from $token_file: --token-file takes the path of a file, and --token the token"
+  fi
+  token=$(printf %s "${token:-${GOSSIPD_JOIN_TOKEN:-}}" | without_spaces)
   case $token in
+    GDTKN-1-*) matches "$token" 'GDTKN-1-[0-9A-Za-z]{50}-[0-9A-Za-z]{25}' || fail "the join token is cut off or mistyped: copy it again" ;;
     GDTKN-*) ;;
     '') fail "--join needs --token, --token-file or GOSSIPD_JOIN_TOKEN: 'gossipctl join-token -q worker' prints it on a manager" ;;
     *) fail "the join token does not begin with GDTKN-: 'gossipctl join-token -q worker' prints it on a manager" ;;
@@ -464,14 +516,16 @@ print_join_line() {
 }
 
 install_all() {
+  make_work_folder
   choose_version
   check_machine
+  is_in_cluster || check_addresses
   choose_packages
   [ -z "$join" ] || is_in_cluster || read_token
   unset GOSSIPD_JOIN_TOKEN
-  make_work_folder
   # shellcheck disable=SC2086
   [ -z "$packages" ] || fetch_release $packages
+  [ -n "$present" ] || has apt-get || check_tarball
   [ -z "$interface" ] || check_firewall
   install_packages
   systemctl is-active --quiet gossipd || step "start gossipd" start_daemon
@@ -537,7 +591,7 @@ uninstall_all() {
 }
 
 main() {
-  PATH=$PATH:/usr/sbin:/sbin
+  PATH=$PATH:/usr/sbin:/sbin:/snap/bin
   umask 022
   read_options "$@"
   [ "$(id -u)" = 0 ] || fail "only root can install gossipd: run 'sudo sh' in place of 'sh'"
