@@ -501,6 +501,24 @@ start_daemon() { systemctl start gossipd || fail "gossipd $version is installed,
 enter_cluster() { gossipctl "$@" >/dev/null || fail "gossipd is installed, but in no cluster; correct that, and run $again"; }
 join_cluster() { printf '%s\n' "$token" | enter_cluster join --token-file - ${interface:+--advertise-addr "$interface"} "$join"; }
 
+# For --join on a member. The token proves nothing, as it changes with the CA. The certificate of the host names its cluster.
+compare_clusters() {
+  comparison="$join does not answer as a member, so its cluster is unknown: gossipctl doctor $join"
+  own_ca=$(gossipctl ca --format json 2>/dev/null | sed -n 's/^  "digest": "\(.*\)".*/\1/p')
+  case $(gossipctl doctor --format json -- "$join" 2>&1) in
+    *'"tcp_out": "open"'* | *"\"ca_digest\": \"$own_ca\""* | *'is this node;'*) comparison="$join is in the same cluster; the token was not used" ;;
+    *'"tcp": "open"'* | *'"tcp_out": "untrusted"'*)
+      # Without a token, this takes the node into no other cluster.
+      comparison=$(gossipctl join -- "$join" 2>&1 | sed 's/^Error: //') ;;
+  esac
+  case $comparison in
+    *"is not in this node's cluster"*)
+      fail "this node is in another cluster than $join. To move it, run 'gossipctl leave', and then $again." \
+        "That stops the node's tasks, and discards its id, certificate, labels and endpoints." \
+        "The last manager needs 'gossipctl leave --force', which discards its cluster with all services and secrets" ;;
+  esac
+}
+
 print_join_line() {
   # Empty on a worker.
   line=$(gossipctl join-token worker 2>/dev/null | sed -n 's/^ *gossipctl join --token \([^ ]*\) \(.*\)/--join \2 --token \1/p')
@@ -523,16 +541,21 @@ install_all() {
   choose_packages
   [ -z "$join" ] || is_in_cluster || read_token
   unset GOSSIPD_JOIN_TOKEN
+  comparison=''
+  if [ -n "$join" ] && is_member; then compare_clusters; fi
   # shellcheck disable=SC2086
   [ -z "$packages" ] || fetch_release $packages
   [ -n "$present" ] || has apt-get || check_tarball
   [ -z "$interface" ] || check_firewall
   install_packages
   systemctl is-active --quiet gossipd || step "start gossipd" start_daemon
+  # A daemon that was stopped can tell only now.
+  if [ -n "$join" ] && [ -z "$comparison" ] && is_member; then compare_clusters; fi
   [ -z "$interface" ] || set_up_firewall
   [ -z "$services" ] || set_up_context
   if [ -n "$init$join" ] && is_in_cluster; then
     say "this node is in a cluster already, and stays there"
+    [ -z "$join" ] || say "note: ${comparison:-the daemon is stopped or locked, so the cluster of $join is unknown}"
   elif [ -n "$init" ]; then
     step "create a cluster" enter_cluster init --advertise-addr "$init"
   elif [ -n "$join" ]; then
