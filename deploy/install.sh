@@ -212,6 +212,27 @@ check_interface() {
   )"
 }
 
+dns_setting() {
+  sed -n "/^ *\[dns\]/,/^ *\[/s/^ */dns./; s/^ *dns\.$1 *= *[\"']\([^\"']*\).*/\1/p" /etc/gossipd/gossipd.toml 2>/dev/null || true
+}
+
+explain_names() {
+  server=$(dns_setting listen) domain=$(dns_setting domain)
+  domain=${domain:-gossip.internal}
+  names="names such as web.service.$domain"
+  # Each member answers this name with the address in it.
+  if is_member && timeout 5 getent hosts "0a000001.addr.${domain%.}." | grep -q '^10\.0\.0\.1 '; then
+    say "programs of this machine resolve $names"
+  elif [ -z "$server" ]; then
+    say "programs do not resolve $names: /etc/gossipd/gossipd.toml has no dns.listen"
+  elif ! is_member && ip link show dev gossip0 >/dev/null 2>&1; then
+    say "once this node is in a cluster, systemd-resolved has $names"
+  else
+    say "programs do not resolve $names: the resolver of this machine does not ask gossipd, which answers at $server"
+    say "forward $domain there (/usr/share/doc/gossipd/docs/discovery.md), or use systemd-resolved and restart gossipd"
+  fi
+}
+
 # ---- what the options ask for; the user data ends before this line ---------------------------------------------------
 
 usage() {
@@ -564,6 +585,7 @@ install_all() {
   [ "$changes" -gt 0 ] || say "nothing to change"
   [ -z "$dry_run" ] || return 0
   say "gossipd $version is running"
+  explain_names
   [ -z "$init" ] || print_join_line
 }
 
