@@ -90,7 +90,8 @@ loss_by_ufw() {
 
 download() { curl -fsSL --retry 5 -o "$work/${1##*/}" "$site/$1" || fail "cannot download $site/$1"; }
 has_sum() { [ "$(sha256sum <"$1")" = "$2  -" ]; }
-repository() { printf 'deb [signed-by=%s] %s/%s ./\n' "$1" "$site" "${version%.*}"; }
+# With './', apt would ask for 0.6/./InRelease, which an object store does not have.
+repository() { printf 'deb [signed-by=%s] %s/%s /\n' "$1" "$site" "${version%.*}"; }
 
 fetch_key() {
   download gossipd.gpg
