@@ -8,6 +8,8 @@ set -eu
 site=''
 site_version=''
 key_sha256=''
+# A release without a site fills in the address of its files.
+downloads=''
 
 program=install.sh
 again='this command again'
@@ -88,7 +90,7 @@ loss_by_ufw() {
 
 # ---- the files of a release: all are checked in $work before the first is installed -----------------------------------
 
-download() { curl -fsSL --retry 5 -o "$work/${1##*/}" "$site/$1" || fail "cannot download $site/$1"; }
+download() { curl -fsSL --retry 5 -o "$work/${1##*/}" "${folder:-$site}/$1" || fail "cannot download ${folder:-$site}/$1"; }
 has_sum() { [ "$(sha256sum <"$1")" = "$2  -" ]; }
 # With './', apt would ask for 0.6/./InRelease, which an object store does not have.
 repository() { printf 'deb [signed-by=%s] %s/%s /\n' "$1" "$site" "${version%.*}"; }
@@ -126,10 +128,16 @@ check_sum() {
     fail "$1 does not have the checksum of SHA256SUMS; nothing is installed"
 }
 
+is_url() { matches "$1" 'https?://.+'; }
+
 copy_from_folder() {
   for name; do
-    [ -r "$folder/$name" ] || fail "there is no $name in $folder"
-    install -m 644 "$folder/$name" "$work"
+    if is_url "$folder"; then
+      download "$name"
+    else
+      [ -r "$folder/$name" ] || fail "there is no $name in $folder"
+      install -m 644 "$folder/$name" "$work"
+    fi
     [ "$name" = SHA256SUMS ] || check_sum "$name"
   done
 }
@@ -256,7 +264,8 @@ Options:
   --token TOKEN       the join token; or the variable GOSSIPD_JOIN_TOKEN
   --token-file FILE   a file with the join token
   --version X.Y.Z     install this version, or upgrade to it by at most one minor version
-  --packages FOLDER   take the packages from a folder of build-packages.sh [default without a site: the script's folder]
+  --packages FOLDER   take the packages from a folder or URL with the files of build-packages.sh or of a release on GitHub
+                      [default without a site: the script's folder]
   --dry-run           print the steps without making a change
   --uninstall         remove what this script has added; the node's state and configuration stay
   -h, --help          print this
@@ -327,9 +336,18 @@ choose_version() {
   if [ -z "$present" ] && has gossipd && ! is_added "package gossipd"; then
     fail "$(command -v gossipd) comes from no package and not from this script: remove it first"
   fi
-  [ -n "$folder$site" ] || folder=$(dirname -- "$0")
+  if [ -z "$folder$site" ]; then
+    folder=$(dirname -- "$0")
+    # After 'curl | sh', the script has no folder.
+    [ -f "$0" ] && grep -sq '  gossipd_' "$folder/SHA256SUMS" || folder=${downloads:-$folder}
+  fi
   if [ -n "$folder" ]; then
-    site_version=$(sed -n 's/.*  gossipd_\([0-9.]*\)-1_.*/\1/p' "$folder/SHA256SUMS" 2>/dev/null | head -n 1)
+    sums=$folder/SHA256SUMS
+    if is_url "$folder"; then
+      folder=${folder%/} sums=$work/SHA256SUMS
+      (download SHA256SUMS) || [ -n "$present" ] || exit 1
+    fi
+    site_version=$(sed -n 's/.*  gossipd_\([0-9.]*\)-1_.*/\1/p' "$sums" 2>/dev/null | head -n 1)
     [ -n "$site_version$present" ] || fail "$folder has no packages: give --packages a folder of deploy/build-packages.sh"
   fi
   version=${version:-${present:-$site_version}}
@@ -367,9 +385,9 @@ check_machine() {
   [ -d /run/systemd/system ] || fail "systemd does not run this machine: see docs/container.md and docs/without-root.md"
   case $(uname -m) in
     x86_64 | aarch64) ;;
-    *) [ -n "$folder" ] || fail "there are no programs for $(uname -m): build them with deploy/build-packages.sh" ;;
+    *) [ -d "$folder" ] || fail "there are no programs for $(uname -m): build them with deploy/build-packages.sh" ;;
   esac
-  if [ -z "$present$folder" ] && is_32_bit; then fail "$only_64_bit"; fi
+  if [ -z "$present" ] && [ ! -d "$folder" ] && is_32_bit; then fail "$only_64_bit"; fi
   # Not through the client's context, which may lead to gossipd.
   swarm=$(docker --host unix:///var/run/docker.sock info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null) || swarm=''
   [ -z "$services" ] || [ -n "$swarm" ] ||
@@ -548,6 +566,7 @@ print_join_line() {
   [ -t 1 ] || { say "'gossipctl join-token worker' prints the token for other machines"; return; }
   start="curl -fsSL $site/install.sh | sh -s --"
   [ -z "$folder" ] || start="sh $0 --packages $folder"
+  ! is_url "$folder" || start="curl -fsSL $folder/install.sh | sh -s -- --packages $folder"
   say "on each other machine:"
   options="${services:+ --services}${use_context:+ --use-context}${interface:+ --firewall $interface}${public:+ $public}"
   # Not --close-ports: the next machine serves other ports.
