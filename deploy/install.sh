@@ -410,8 +410,9 @@ check_machine() {
 check_addresses() {
   byte='(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])' port='(:[0-9]{1,5})?' ipv6='[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*(%[0-9]+)?'
   address="($byte\.){3}$byte$port|$ipv6|\[$ipv6\]$port"
-  [ -z "$join" ] || matches "$join" " *($address|[A-Za-z0-9_][A-Za-z0-9_.-]*$port|file:.+) *" || fail "--join: expected HOST or HOST:PORT, not '$join'"
-  [ -z "$init" ] || matches "$init" " *($address) *" || ! has ip || check_interface "--init takes an IP address or an interface" "${init%%:*}"
+  [ -z "$join" ] || matches "$join" "$address|[[:alnum:]_.-]*[[:alpha:]][[:alnum:]_.-]*$port|file:.+" ||
+    fail "--join: expected HOST or HOST:PORT, not '$join'"
+  [ -z "$init" ] || matches "$init" "$address" || ! has ip || check_interface "--init takes an IP address or an interface" "${init%%:*}"
 }
 
 read_token() {
@@ -457,8 +458,8 @@ is_attended() { [ -t 1 ] && [ "$(readlink "/proc/$$/fd/1")" != /dev/console ]; }
 can_list_ports() { grep -sq -e --list-ports "$firewall_script"; }
 firewall() { sh "$firewall_script" --interface "$interface" ${services:+--overlay} ${public:+"$public"} ${close_docker:+"$close_docker"} "$@"; }
 
-# Prints the firewall script of the newest release: an earlier version cannot list the ports.
-newest_firewall_script() (
+# Prints the firewall script of the newest release: an earlier version cannot list the ports. Needs a subshell.
+newest_firewall_script() {
   case "$version $packages " in
     "$site_version gossipd "*) ;;
     *) version=$site_version; fetch_release gossipd >/dev/null ;;
@@ -468,7 +469,7 @@ newest_firewall_script() (
   else
     cat "$work/$tarball/packages/gossipd$ufw_setup"
   fi
-)
+}
 
 check_firewall() {
   loss=$(has ufw || loss_by_ufw)
@@ -478,7 +479,7 @@ check_firewall() {
   fi
   [ -z "$loss" ] || warn "$loss"
   firewall_script=$ufw_setup
-  if ! can_list_ports && newest_firewall_script >"$work/setup.sh" 2>/dev/null; then firewall_script=$work/setup.sh; fi
+  if ! can_list_ports && (newest_firewall_script) >"$work/setup.sh" 2>/dev/null; then firewall_script=$work/setup.sh; fi
   if can_list_ports; then
     check_ports
     ports=${ports:---close-ports}
