@@ -21,7 +21,7 @@ fail() { printf 'release.sh: %s\n' "$*" >&2; exit 1; }
 misuse() { printf 'release.sh: %s; see --help\n' "$*" >&2; exit 2; }
 step() { printf '== %s (at %s s)\n' "$1" "$(($(date +%s) - start))"; }
 matches() { printf '%s\n' "$1" | grep -qxE "$2"; }
-fingerprint() { gpg --batch --with-colons "$@" 2>/dev/null | awk -F : '$1 == "fpr" { print $10; exit }'; }
+fingerprints() { gpg --batch --with-colons "$@" 2>/dev/null | awk -F : '$1 == "fpr" && last ~ /^(pub|sec)$/ { print $10 } { last = $1 }'; }
 
 start=$(date +%s) site='' key='' contact='' out=''
 while [ $# -gt 0 ]; do
@@ -47,10 +47,10 @@ minor=${version%.*}
 has() { command -v "$1" >/dev/null || fail "$1 is not installed: CONTRIBUTING.md names the tools of a release"; }
 
 has gpg
-signer=$(fingerprint --list-secret-keys -- "$key")
+signer=$(fingerprints --list-secret-keys -- "$key" | head -n 1)
 [ -n "$signer" ] || fail "your keyring has no secret key '$key': 'gpg --list-secret-keys' lists them"
 echo test | gpg --batch --local-user "$signer" --sign >/dev/null || fail "the key '$key' cannot sign"
-if [ -e "$out/gossipd.gpg" ] && [ "$(fingerprint --show-keys "$out/gossipd.gpg")" != "$signer" ]; then
+if [ -e "$out/gossipd.gpg" ] && [ "$(fingerprints --show-keys "$out/gossipd.gpg")" != "$signer" ]; then
   fail "$out is signed with another key, and installed machines would refuse '$key'"
 fi
 [ ! -e "$out/$minor/gossipd_$version-1_amd64.deb" ] || fail "$out has $version already: raise the version in Cargo.toml"
@@ -85,7 +85,7 @@ deploy/release/installers.sh "$site" "$version" "$signer" "$new"
 chmod -R a+rX "$new"
 
 mkdir -p "$out"
-newest=$(find "$out" "$new" -name 'gossipd_*_amd64.deb' | sed 's/.*_\(.*\)-1_.*/\1/' | sort -V | tail -n 1)
+newest=$(cat "$out/install.sh" "$new/install.sh" 2>/dev/null | sed -n "s/^site_version='\(.*\)'$/\1/p" | sort -V | tail -n 1)
 if [ "$newest" = "$version" ]; then
   rm -rf "$out/manual" "$out/playground"
   cp -R "$new/." "$out/"

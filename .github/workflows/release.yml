@@ -21,7 +21,9 @@ jobs:
       - run: gpg --batch --import <<<"$SIGNING_KEY"
         env:
           SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
-      - run: PATH=$PATH:$HOME/.cargo/bin deploy/release.sh --site "$SITE" --key "$KEY" --contact "$CONTACT" site
+      - run: |
+          deploy/release/fetch-site.sh "$SITE" "${GITHUB_REF_NAME#v}" "$KEY" site
+          PATH=$PATH:$HOME/.cargo/bin deploy/release.sh --site "$SITE" --key "$KEY" --contact "$CONTACT" site
         env:
           SITE: ${{ vars.SITE }}
           KEY: ${{ vars.KEY }}
