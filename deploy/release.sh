@@ -65,13 +65,8 @@ trap 'exit 1' HUP INT TERM
 new=$work/site
 mkdir -p "$new/$minor"
 
-step "manual"
-deploy/release/manual.py "$new/manual"
-printf '<!doctype html>\n<meta charset="utf-8">\n<title>gossipd</title>\n<meta http-equiv="refresh" content="0; url=manual/">\n' >"$new/index.html"
-echo '<a href="manual/">manual</a> <a href="playground/">playground</a>' >>"$new/index.html"
-
-step "playground"
-playground/build.sh "$new/playground"
+step "playground and manual"
+deploy/release/pages.sh "$site" "$new"
 
 step "programs and packages"
 deploy/build-packages.sh --portable "$contact" "$work/packages"

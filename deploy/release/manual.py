@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Builds the manual as pages with a search, and checks their links. Needs mdbook.
 
-Usage: manual.py FOLDER
+Usage: manual.py FOLDER [URL]
 
 The pages are the README and all that it leads to. Their order is that of the README's section "Documentation".
+With the URL of a release, the pages install from URL/install.sh, and link to the playground in FOLDER/../playground.
 """
 
 import os
@@ -26,9 +27,13 @@ use-default-preprocessors = false
 [output.html]
 no-section-label = true
 smart-punctuation = false
+additional-css = ["wrap.css"]
 [output.html.print]
 enable = false
 """
+STYLE = "pre > code.wrap { white-space: pre-wrap; overflow-wrap: anywhere; }\n"
+# Characters that fit into a block of code.
+COLUMNS = 80
 
 
 def links(page: Path, text: str) -> list[Path]:
@@ -62,7 +67,28 @@ def summary() -> tuple[str, list[Path]]:
     return "\n".join(lines) + "\n", files
 
 
-def build(out: Path) -> None:
+def for_release(page: Path, text: str, url: str) -> str:
+    """Drops the parts between <!-- checkout --> and <!-- /checkout -->, and shows the text of each <!-- release: TEXT -->."""
+    text = re.sub(r"<!-- checkout -->.*?<!-- /checkout -->\n", "", text, flags=re.DOTALL)
+    text = re.sub(r"<!-- release: (.*?) -->", r"\1", text, flags=re.DOTALL)
+    if page == README:
+        text = text.replace("sh packages/install.sh", "curl -fsSL $SITE/install.sh | sh -s --")
+        start = "**[Try it in the playground](../playground/index.html)** · **[Install it](#try-it-and-install-it)**"
+        text = text.replace("\n```", f"\n{start}\n\n```", 1)
+    return text.replace("$SITE", url)
+
+
+def wrap_commands(text: str) -> str:
+    """Marks the blocks that have a long command. Other blocks scroll, which keeps the columns of their tables."""
+
+    def mark(block: re.Match[str]) -> str:
+        commands = re.findall(r"^ *(?:\S*[$#]) .*", block[1], re.MULTILINE)
+        return f"```console,wrap\n{block[1]}```" if any(len(line) > COLUMNS for line in commands) else block[0]
+
+    return re.sub(r"```console\n(.*?)```", mark, text, flags=re.DOTALL)
+
+
+def build(out: Path, url: str | None) -> None:
     text, files = summary()
     with tempfile.TemporaryDirectory() as work:
         book = Path(work)
@@ -70,7 +96,12 @@ def build(out: Path) -> None:
             (book / "src" / file).parent.mkdir(parents=True, exist_ok=True)
             if not (SOURCE / file).is_file():
                 sys.exit(f"a page links to {file}, which is no file")
-            shutil.copy(SOURCE / file, book / "src" / file)
+            if file.suffix == ".md":
+                page = (SOURCE / file).read_text()
+                (book / "src" / file).write_text(wrap_commands(for_release(file, page, url) if url else page))
+            else:
+                shutil.copy(SOURCE / file, book / "src" / file)
+        (book / "wrap.css").write_text(STYLE)
         (book / "src/SUMMARY.md").write_text(text)
         (book / "book.toml").write_text(BOOK)
         subprocess.run(["mdbook", "build", book], check=True, env={**os.environ, "MDBOOK_LOG": "warn"})
@@ -106,10 +137,10 @@ def dead_links(out: Path) -> list[str]:
 
 
 def main() -> None:
-    if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
+    if len(sys.argv) not in (2, 3) or sys.argv[1].startswith("-"):
         sys.exit(__doc__)
     out = Path(sys.argv[1]).resolve()
-    build(out)
+    build(out, sys.argv[2].rstrip("/") if len(sys.argv) == 3 else None)
     if dead := dead_links(out):
         sys.exit("dead links:\n" + "\n".join(dead))
 
