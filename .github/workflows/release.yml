@@ -1,4 +1,4 @@
-# Needs the variables SITE, KEY and CONTACT, and the secret SIGNING_KEY. CONTRIBUTING.md says what to do with the artifact.
+# CONTRIBUTING.md has the settings of the repository that the jobs "pages" and "site" need.
 name: release
 on:
   push:
@@ -9,7 +9,65 @@ defaults:
   run:
     shell: bash -el {0}
 jobs:
-  release:
+  build:
+    runs-on: ubuntu-latest
+    outputs:
+      is-newest: ${{ steps.tag.outputs.is-newest }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # With all tags.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-file: deploy/release/tools.yml
+      - run: cargo install --locked cargo-deb@3.8.0
+      - run: PATH=$PATH:$HOME/.cargo/bin deploy/release/github.sh build "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME" out
+      - id: tag
+        run: echo "is-newest=$(deploy/release/github.sh is-newest "$GITHUB_REF_NAME")" >>"$GITHUB_OUTPUT"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: files
+          path: out/files
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: out/pages
+
+  # Apart from the build, so that no build script of a dependency can write to the repository.
+  files:
+    needs: build
+    runs-on: ubuntu-latest
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: actions/download-artifact@v4
+        with:
+          name: files
+          path: out/files
+      - run: deploy/release/github.sh publish "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME" out
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  pages:
+    needs: [build, files]
+    if: needs.build.outputs.is-newest == 'true'
+    runs-on: ubuntu-latest
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - id: deploy
+        uses: actions/deploy-pages@v4
+
+  site:
+    needs: build
+    if: vars.SITE != ''
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
