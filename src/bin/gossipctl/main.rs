@@ -13,6 +13,7 @@
 //! | `names`, `findings` | nodes and networks in messages; findings of `status` and `doctor` |
 //! | `follow` | the event stream, for commands that go on |
 //! | `question` | the messages between `ask` and `answer` |
+//! | `resolver` | whether this machine resolves the cluster's names |
 //! | `template` | templates of `render` |
 //!
 //! The types of the API are in [`gossipd::api`], the connection to the daemon in [`gossipd::client`]. The modules belong
@@ -36,6 +37,7 @@ mod names;
 mod options;
 mod output;
 mod question;
+mod resolver;
 mod services;
 mod template;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //!
 //! The daemon tests the network between the nodes. Added here:
 //! - whether `gossipctl` and the daemon have the same version;
+//! - whether programs of this machine resolve the cluster's names;
 //! - whether ufw on this machine allows the gossip port. Only root can read its rules.
 
 use std::path::Path;
@@ -20,6 +21,7 @@ use crate::complete;
 use crate::findings;
 use crate::options::wait;
 use crate::output::{Failure, Outcome, json};
+use crate::resolver;
 
 /// Timeout of `ufw status`.
 const UFW_DEADLINE: Duration = Duration::from_secs(10);
@@ -72,19 +74,28 @@ pub(crate) enum TableFormat {
 /// Runs `doctor`.
 pub(crate) async fn run(socket: &Path, args: DoctorArgs) -> Result<Outcome, Failure> {
     let DoctorArgs { format, timeout, nodes } = args;
-    let mut diagnosis = Client::connect(socket).await?.doctor(&nodes, timeout).await?;
+    let client = Client::connect(socket).await?;
+    let mut diagnosis = client.doctor(&nodes, timeout).await?;
     if let Some(status) = ufw_status().await {
         diagnosis.findings.extend(firewall_finding(&diagnosis, &status));
     }
     diagnosis.findings.sort_by(|a, b| b.severity.cmp(&a.severity).then(a.code.cmp(&b.code)));
     let out = match format {
         TableFormat::Json => json(&diagnosis)?,
-        TableFormat::Table => text(&diagnosis),
+        TableFormat::Table if nodes.is_empty() => text(&diagnosis, names(&client, &diagnosis).await),
+        TableFormat::Table => text(&diagnosis, None),
     };
     Ok(Outcome { out, findings_exit: findings::exit(&diagnosis.findings), ..Outcome::default() })
 }
 
 // ---- this machine ---------------------------------------------------------------------------------------------------
+
+/// How the cluster's names are reached. `None` outside a cluster, and for a trial cluster on loopback.
+async fn names(client: &Client, diagnosis: &Diagnosis) -> Option<String> {
+    let address = Some(diagnosis.node.advertise_addr?.ip()).filter(|address| !address.is_loopback())?;
+    let domain = client.self_info().await.ok()?.dns_domain?;
+    Some(resolver::describe(&domain, address).await)
+}
 
 /// Output of `ufw status verbose`. `None` if ufw is not installed, or the user is not root.
 async fn ufw_status() -> Option<String> {
@@ -179,7 +190,7 @@ fn rule_matches(to: &str, Packet { port, protocol, interface, .. }: Packet<'_>) 
 
 // ---- output ---------------------------------------------------------------------------------------------------------
 
-fn text(diagnosis: &Diagnosis) -> String {
+fn text(diagnosis: &Diagnosis, names: Option<String>) -> String {
     let Diagnosis { node, peers, hosts, findings } = diagnosis;
     let mut tables = Vec::new();
     if !peers.is_empty() || hosts.is_empty() && node.advertise_addr.is_some() {
@@ -195,6 +206,7 @@ fn text(diagnosis: &Diagnosis) -> String {
                 .to_owned(),
         );
     }
+    tables.extend(names);
     tables.push(match findings.as_slice() {
         [] => "No findings.\n".to_owned(),
         findings => format!("{}:\n{}", findings::count(findings), findings::list(findings)),
@@ -341,7 +353,7 @@ To                         Action      From
 
     #[test]
     fn findings_follow_the_table() {
-        insta::assert_snapshot!(text(&diagnosis()), @"
+        insta::assert_snapshot!(text(&diagnosis(), None), @"
         NODE     ADDRESS              STATUS   UDP OUT   UDP IN   TCP OUT   TCP IN   DATAGRAMS   RTT   CLOCK     VERSION
         swarm2   10.130.27.208:7946   Ready    open      silent   open      open     -           -     -1.042s   0.1.0
 
@@ -349,7 +361,7 @@ To                         Action      From
         problem   udp-blocked-in    swarm2 cannot reach this node over UDP
                                     open it
         ");
-        insta::assert_snapshot!(text(&Diagnosis { findings: Vec::new(), ..diagnosis() }).lines().last().unwrap(), @"No findings.");
+        insta::assert_snapshot!(text(&Diagnosis { findings: Vec::new(), ..diagnosis() }, None).lines().last().unwrap(), @"No findings.");
     }
 
     #[test]
@@ -368,7 +380,7 @@ To                         Action      From
         });
         let healthy: Diagnosis = serde_json::from_value(healthy).unwrap();
         assert_eq!(firewall_finding(&healthy, &with_rules("22 ALLOW IN Anywhere")), None);
-        insta::assert_snapshot!(text(&healthy), @"
+        insta::assert_snapshot!(text(&healthy, None), @"
         HOST     ADDRESS              TCP    UDP   ANSWERED BY
         swarm1   10.130.27.207:7946   open   -     gossipd, manager bj8muio9ov1wkkxg7ts1lqozc
 
