@@ -94,7 +94,7 @@ listeners() {
     address ~ /^(127\.|::1$)/ || device == "lo" { next }
     $1 == "tcp" && index(ssh, " " port " ") { next }
     # gossipd and its tunnels; LLMNR, mDNS, and clients of DHCP.
-    port == 7946 || port == 5355 || $1 == "udp" && port ~ /^(4789|479[01]|5353|68|546)$/ { next }
+    port == 7946 || port == 5355 || $1 == "udp" && port ~ /^(478[89]|479[01]|5353|68|546)$/ { next }
     # Clients of NTP and DNS. A high port alone is no sign of a client: WireGuard serves on 51820. chronyd has 123 only as a server.
     $1 == "udp" && port == 123 && program != "chronyd" { next }
     $1 == "udp" && port > 1023 && program ~ /^(systemd-(timesyn|resolve)|chronyd|ntpd|dhclient|dhcpcd|avahi-daemon|dnsmasq|unbound|named)$/ { next }
