@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use gossipd::record::Status;
 
 use crate::harness::{GOSSIPCTL, Node, Output, command, wait_for};
-use crate::install::{can_serve_site, serve_site};
+use crate::install::{NO_RESOLVER, RIVAL_OF_UFW, can_serve_site, serve_site};
 use crate::package::{CHANGED_DIRS, PACKAGE, PROGRAMS};
 use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs};
 
@@ -88,6 +88,7 @@ impl Droplet {
             fs::write(sandbox.path(&path), content).unwrap();
         }
         sandbox.sh("chmod 755 /usr/local/sbin/gossipd-droplet; rm -f /etc/ufw/gossipd.state; ufw --force reset").ok();
+        sandbox.sh(NO_RESOLVER).ok();
         let systemctl = sandbox.path("/usr/local/bin/systemctl");
         fs::write(&systemctl, SYSTEMCTL).unwrap();
         fs::set_permissions(&systemctl, PermissionsExt::from_mode(0o755)).unwrap();
@@ -199,6 +200,22 @@ fn first_droplet_creates_the_cluster() {
     assert!(droplet.sandbox.sh("ss -Hlun src 127.0.0.1:8600").ok().contains("8600"), "no DNS");
     let token = droplet.sandbox.sh("gossipctl join-token -q worker").ok();
     assert!(token.starts_with("GDTKN-1-"), "{token}");
+}
+
+#[test]
+fn droplet_names_what_the_firewall_closes_and_removes_and_goes_on_even_at_a_terminal() {
+    if !can_serve_site() {
+        return;
+    }
+    let droplet = Droplet::new();
+    assert_eq!(droplet.sandbox.sh(RIVAL_OF_UFW).code, 0);
+    let _web = droplet.sandbox.at(None, || std::net::TcpListener::bind("[::]:80").unwrap());
+    droplet.set("GOSSIPD_FOUND", "yes");
+    droplet.set("GOSSIPD_PACKAGE", PACKAGE.1.to_str().unwrap());
+    let said = droplet.sandbox.sh("script -qec 'gossipd-droplet /root/gossipd.env' /dev/null").ok();
+    for text in ["packages iptables-persistent", "ufw allow 80/tcp", "is in a cluster:", "do not resolve names"] {
+        assert!(said.contains(text), "{text} in {said}");
+    }
 }
 
 #[test]

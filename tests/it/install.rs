@@ -1,13 +1,15 @@
 //! `deploy/install.sh` on a host in namespaces, with a signed site beside it. `.ci/machines --tutorial` runs it with systemd.
 
 use std::fs;
+use std::net::TcpListener;
 
 use crate::cloud_init::manager_beside;
 use crate::harness::{Output, command, wait_for};
 use crate::package::{CHANGED_DIRS, PACKAGE, PROGRAMS};
-use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs};
+use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces};
+use crate::ufw::{EVERYWHERE, NOWHERE, reach};
 
-const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
+pub(crate) const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
 pub(crate) const SITE: &str = "http://127.0.0.1:8000";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const TOOLS: &[&str] = &["apt-get", "apt-ftparchive", "gpg", "gpgv", "curl", "python3", "ufw", "script", "docker"];
@@ -18,7 +20,7 @@ mkdir -p /run/systemd/system; rm -rf /etc/apt/sources.list* /etc/ufw/gossipd.sta
 rm -f /usr/bin/systemctl /usr/bin/deb-systemd-invoke; cat >/usr/bin/systemctl <<'end'
 #!/bin/sh
 case "$* " in
-  is-active*) exec gossipctl version >/dev/null 2>&1 ;;
+  is-active*) exec test -S /run/gossipd/gossipd.sock ;;
   *start\ gossipd\ * | *start\ gossipd.service* | *stop\ gossipd.service* | *--now\ gossipd\ *) ;;
   *) exit 0 ;;
 esac
@@ -39,7 +41,7 @@ end
 chmod 755 /usr/bin/systemctl /usr/local/sbin/docker; ln -s systemctl /usr/bin/deb-systemd-invoke
 "#;
 
-/// Makes `/run/site` of the package in `$1`, as `release.sh` does, and serves it. The agent's package is empty.
+/// Makes `/run/site` of the package in `$1`, as `release.sh` does. The agent's package is empty.
 const MAKE_SITE: &str = r#"
 export GNUPGHOME=/run/keys; mkdir -m 700 /run/keys
 gpg --batch --quiet --passphrase '' --quick-generate-key test@example.org ed25519 sign never 2>/dev/null
@@ -52,7 +54,32 @@ mkdir -p $name/packages; [ -z "$TARBALL" ] || dpkg-deb --extract $PACKAGE $name/
 tar -c $name | gzip -1 >$name.tar.gz; rm -r $name
 $SOURCE/deploy/release/sign.sh test@example.org .
 $SOURCE/deploy/release/installers.sh $SITE $VERSION test@example.org /run/site
-setsid python3 -m http.server --bind 127.0.0.1 --directory /run/site 8000 </dev/null >/dev/null 2>&1 &
+"#;
+
+/// Serves `/run/site` as an object store does, for which a path is a name. `/run/absent` may have the status of a missing file.
+const OBJECT_STORE: &str = r#"
+import http.server, os
+class Store(http.server.SimpleHTTPRequestHandler):
+    def send_head(self):
+        if self.path == os.path.normpath(self.path) and os.path.exists("." + self.path):
+            return super().send_head()
+        self.send_error(int(open("/run/absent").read()) if os.path.exists("/run/absent") else 404)
+os.chdir("/run/site")
+http.server.ThreadingHTTPServer(("127.0.0.1", 8000), Store).serve_forever()
+"#;
+
+/// The machine's resolver is on loopback, where a query fails at once.
+pub(crate) const NO_RESOLVER: &str = "rm -f /etc/resolv.conf; echo nameserver 127.0.0.1 >/etc/resolv.conf";
+
+/// The machine has `iptables-persistent`, and apt has a ufw that breaks it. Both packages are stand-ins.
+pub(crate) const RIVAL_OF_UFW: &str = r#"
+mkdir -p /run/mirror /run/ufw/DEBIAN /run/ufw/usr/sbin /run/rival/DEBIAN; cd /run/mirror
+control() { printf 'Package: %s\nVersion: 99\nArchitecture: all\nMaintainer: root\nDescription: stand-in\n' $1; }
+control iptables-persistent >/run/rival/DEBIAN/control
+{ control ufw; echo 'Breaks: iptables-persistent'; } >/run/ufw/DEBIAN/control
+mv /usr/sbin/ufw /run/ufw/usr/sbin; rm /var/lib/dpkg/info/ufw.*; sed -i '/^Package: ufw$/,/^$/d' /var/lib/dpkg/status
+dpkg-deb --build /run/ufw .; dpkg-deb --build /run/rival .; dpkg --install iptables-persistent*; apt-ftparchive packages . >Packages
+rm -rf /etc/apt/sources.list*; echo 'deb [trusted=yes] file:/run/mirror ./' >/etc/apt/sources.list
 "#;
 
 pub(crate) fn can_serve_site() -> bool {
@@ -64,6 +91,11 @@ pub(crate) fn serve_site(sandbox: &Sandbox, has_tarball: bool) {
     sandbox
         .sh(&format!("SOURCE={SOURCE} SITE={SITE} VERSION={VERSION} PACKAGE={package} TARBALL={tarball}{MAKE_SITE}"))
         .ok();
+    start_object_store(sandbox);
+}
+
+pub(crate) fn start_object_store(sandbox: &Sandbox) {
+    sandbox.sh(&format!("setsid python3 -c '{OBJECT_STORE}' </dev/null >/dev/null 2>&1 &")).ok();
     wait_for("the site", || {
         Some(sandbox.sh(&format!("curl -fsI {SITE}/"))).filter(|got| got.code == 0).ok_or_else(String::new)
     });
@@ -75,6 +107,7 @@ impl Machine {
     fn new(has_apt: bool) -> Self {
         let sandbox = Sandbox::new(&[CHANGED_DIRS, &["/root"]].concat(), DROPLET);
         sandbox.sh(STAND_INS).ok();
+        sandbox.sh(NO_RESOLVER).ok();
         serve_site(&sandbox, !has_apt);
         if !has_apt {
             sandbox.sh("rm /usr/bin/apt-get").ok();
@@ -84,6 +117,19 @@ impl Machine {
 
     fn install(&self, options: &str) -> Output {
         self.0.sh(&format!("curl -fsSL {SITE}/install.sh | sh -s -- {options}"))
+    }
+
+    /// Stdout has all that the terminal shows.
+    fn install_at_terminal(&self, options: &str) -> Output {
+        self.0.sh(&format!("script -qec 'curl -fsSL {SITE}/install.sh | sh -s -- {options}' /dev/null"))
+    }
+
+    #[track_caller]
+    fn refuses_at_terminal(&self, options: &str, texts: &[&str]) {
+        let before = self.written();
+        let said = self.install_at_terminal(options);
+        assert!(said.code == 1 && texts.iter().all(|text| said.stdout.contains(text)), "{said:#?}");
+        assert_eq!(self.written(), before, "{options}");
     }
 
     /// The files that were written since the start of the sandbox, with their times.
@@ -234,6 +280,139 @@ fn upgrade_needs_the_option_goes_one_version_and_keeps_the_configuration() {
 }
 
 #[test]
+fn firewall_that_would_close_a_port_is_refused_at_a_terminal_and_named_elsewhere() {
+    if !can_serve_site() {
+        return;
+    }
+    let machine = Machine::new(true);
+    let (sandbox, line) = (&machine.0, "--firewall eth1 --init eth1");
+    let _web = sandbox.at(None, || TcpListener::bind("[::]:80").unwrap());
+    sandbox.sh("ufw allow 2375/tcp").ok();
+    for more in ["", "--dry-run"] {
+        machine.refuses_at_terminal(&format!("{line} {more}"), &["ufw allow 80/tcp", "--keep-ports", "--close-ports"]);
+    }
+    assert_eq!(machine.install_at_terminal(&format!("{line} --close-ports --dry-run")).code, 0);
+
+    let kept = machine.install_at_terminal(&format!("{line} --keep-ports")).ok();
+    assert!(kept.contains("--keep-ports --join") && kept.contains("2375/tcp open to all"), "{kept}");
+    assert_eq!(reach(sandbox, 80), EVERYWHERE);
+
+    // The installed script is one that cannot list ports, as that of an earlier version.
+    sandbox.sh("cd /usr/share/gossipd/ufw; sh setup.sh --undo; echo 'exit 2' >setup.sh").ok();
+    let closed = machine.install(&format!("{line} --close-docker-tcp"));
+    assert!(closed.code == 0 && closed.stderr.matches("ufw allow 80/tcp").count() == 1, "{closed:#?}");
+    assert_eq!(reach(sandbox, 80), NOWHERE);
+    assert!(!sandbox.sh("ufw status").ok().contains("2375"));
+    assert!(machine.install_at_terminal(line).ok().contains("nothing to change"));
+}
+
+#[test]
+fn package_that_ufw_removes_is_refused_at_a_terminal_and_named_elsewhere() {
+    if !can_serve_site() {
+        return;
+    }
+    let (machine, words) = (Machine::new(true), "removes the packages iptables-persistent,");
+    // Without apt's lists, and with them.
+    for prepare in [RIVAL_OF_UFW, "apt-get update"] {
+        let prepared = machine.0.sh(prepare);
+        assert_eq!(prepared.code, 0, "{prepared:#?}");
+        machine.refuses_at_terminal("--firewall eth1", &[words, "apt-get install ufw"]);
+    }
+    let output = machine.install("--firewall eth1");
+    assert!(output.code == 0 && output.stderr.contains(words), "{output:#?}");
+    assert!(machine.install_at_terminal("--firewall eth1").ok().contains("nothing to change"));
+}
+
+#[test]
+fn join_on_a_member_fails_only_if_the_host_is_of_another_cluster() {
+    if !can_serve_site() {
+        return;
+    }
+    let machine = Machine::new(false);
+    let mut manager = manager_beside(&machine.0);
+    let token = manager.token("worker");
+    let line = format!("--join 10.130.27.1 --token '{}\r\n {}\n'", &token[..40], &token[40..]);
+    assert_eq!(machine.install("--init eth1").code, 0);
+    for more in ["--firewall eth1", "--dry-run"] {
+        machine.refuses(
+            &format!("{line} {more}"),
+            1,
+            "another cluster than 10.130.27.1. To move it, run 'gossipctl leave'",
+        );
+    }
+    machine.0.sh("systemctl stop gossipd.service").ok();
+    assert_eq!(machine.install(&line).code, 1);
+
+    assert_eq!(machine.0.sh("gossipctl leave --force").code, 0);
+    let joined = machine.install(&format!("--join 10.130.27.9 {line}"));
+    assert!(joined.code == 0 && joined.stderr.contains("10.130.27.1 replaces 10.130.27.9"), "{joined:#?}");
+    assert_eq!(manager.ctl(&["ca", "--rotate", "--wait", "2m"]).code, 0);
+    let again = machine.install(&line).ok();
+    assert!(again.contains("note: 10.130.27.1 is in the same cluster"), "{again}");
+    manager.kill();
+    let again = machine.install(&line).ok();
+    assert!(again.contains("note: 10.130.27.1 does not answer"), "{again}");
+}
+
+#[test]
+fn script_and_doctor_say_whether_programs_resolve_the_names() {
+    if !can_use_namespaces(&[PROGRAMS, TOOLS, &["dnsmasq", "getent"]].concat()) {
+        return;
+    }
+    let machine = Machine::new(false);
+    let both = || [machine.install("--init eth1").stdout, machine.0.sh("gossipctl doctor").stdout];
+    for said in both() {
+        assert!(said.contains("do not resolve names") && said.contains("127.0.0.1:8600"), "{said}");
+    }
+    let forward = include_str!("../../docs/discovery.md").lines().find(|line| line.starts_with("server=/")).unwrap();
+    machine.0.sh(&format!("dnsmasq --conf-file=/dev/null --no-resolv --{forward}")).ok();
+    for said in both() {
+        assert!(said.contains("of this machine resolve names such as web.service.gossip.internal"), "{said}");
+    }
+}
+
+#[test]
+fn wrong_input_or_system_is_named_before_the_first_change() {
+    if !can_serve_site() {
+        return;
+    }
+    let machine = Machine::new(false);
+    let secret = "s".repeat(25);
+    let token = format!("GDTKN-1-{}-{secret}", "0".repeat(50));
+    for (options, code, words) in [
+        ("--init eth7", 1, "no interface eth7 on this machine: it has eth0 eth1"),
+        ("--firewall eth7", 1, "it has eth0 eth1"),
+        ("--init 10.130.27.307", 1, "--init takes an IP address or an interface"),
+        ("--join http://swarm1 --token TOKEN", 1, "expected HOST or HOST:PORT"),
+        ("--join swarm1 --token TOKENs", 1, "cut off or mistyped"),
+        ("--join swarm1 --token-file TOKEN", 1, "--token-file takes the path of a file"),
+        ("--join TOKEN", 2, "--join takes the address"),
+        ("--keep-ports", 2, "needs --firewall"),
+        ("--firewall eth1 --keep-ports --close-ports", 2, "exclude each other"),
+    ] {
+        for more in ["", " --dry-run"] {
+            assert!(!machine.refuses(&(options.replace("TOKEN", &token) + more), code, words).contains(&secret));
+        }
+    }
+    for address in ["eth1:7000", "10.130.27.207:7000", "fd00:130::2", "[fd00:130::2]:7000"] {
+        machine.install(&format!("--dry-run --init '{address}'")).ok();
+    }
+
+    let snap =
+        machine.0.sh("echo inactive >/run/swarm; mkdir -p /run/snap/bin; cd /run/snap/bin; cp /usr/local/sbin/docker .
+        for tool in nft conntrack; do ln -s /bin/true $tool; done
+        PATH=$PWD:$PATH sh /run/site/install.sh --dry-run --services --use-context");
+    assert!(
+        snap.code == 0 && snap.stderr.contains("is a snap") && !snap.stdout.contains("default context"),
+        "{snap:#?}"
+    );
+
+    machine.0.sh("echo 'echo 32' >/usr/local/sbin/getconf; chmod +x /usr/local/sbin/getconf").ok();
+    machine.refuses("", 1, "32-bit system");
+    machine.refuses_at_terminal("--packages /run/site/*/", &["32-bit system"]);
+}
+
+#[test]
 fn script_that_was_cut_off_runs_nothing() {
     let script = fs::read_to_string(format!("{SOURCE}/deploy/install.sh")).unwrap();
     let run = |end: usize| Output::of(command("sh").args(["-c", &script[..end], "sh", "--help"])).stdout;
@@ -242,22 +421,4 @@ fn script_that_was_cut_off_runs_nothing() {
     for end in (0..whole).step_by(211).chain(whole - 70..whole) {
         assert_eq!(run(end), "", "{end}");
     }
-}
-
-#[test]
-fn release_refuses_to_run_without_its_inputs() {
-    if !has_programs(&["gpg", "sed", "awk", "grep"]) {
-        return;
-    }
-    let dir = tempfile::tempdir().unwrap();
-    let all = [["--site", SITE], ["--key", "test@example.org"], ["--contact", "Test <test@example.org>"]];
-    let release = |options: Vec<&str>| {
-        let mut release = command(format!("{SOURCE}/deploy/release.sh"));
-        Output::of(release.args(options).arg(dir.path().join("site")).env("GNUPGHOME", dir.path()))
-    };
-    for missing in all {
-        release(all.into_iter().filter(|option| *option != missing).flatten().collect()).fails(2, &[missing[0]]);
-    }
-    release(all.concat()).fails(1, &["no secret key 'test@example.org'"]);
-    assert!(!dir.path().join("site").exists());
 }

@@ -51,6 +51,7 @@ mod page;
 mod proxies;
 mod recording_proxy;
 mod refusals;
+mod release;
 mod released;
 mod restart;
 mod returns;

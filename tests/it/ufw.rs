@@ -51,13 +51,13 @@ fn status(sandbox: &Sandbox) -> String {
 
 /// From which side packets reach the droplet. The arrays are IPv4, IPv6.
 #[derive(Debug, PartialEq, Eq)]
-struct Open {
+pub(crate) struct Open {
     public: [bool; 2],
     private: [bool; 2],
 }
 
-const NOWHERE: Open = Open { public: [false; 2], private: [false; 2] };
-const EVERYWHERE: Open = Open { public: [true; 2], private: [true; 2] };
+pub(crate) const NOWHERE: Open = Open { public: [false; 2], private: [false; 2] };
+pub(crate) const EVERYWHERE: Open = Open { public: [true; 2], private: [true; 2] };
 const PRIVATE: Open = Open { public: [false; 2], private: [true; 2] };
 
 fn each(mut is_open: impl FnMut(&str, &str) -> bool) -> Open {
@@ -66,8 +66,13 @@ fn each(mut is_open: impl FnMut(&str, &str) -> bool) -> Open {
 }
 
 fn tcp(sandbox: &Sandbox, port: u16) -> Open {
-    let listener = sandbox.at(None, || TcpListener::bind(("::", port)).unwrap());
-    let open = each(|side, address| {
+    let _listener = sandbox.at(None, || TcpListener::bind(("::", port)).unwrap());
+    reach(sandbox, port)
+}
+
+/// For a TCP port that has a listener.
+pub(crate) fn reach(sandbox: &Sandbox, port: u16) -> Open {
+    each(|side, address| {
         let to = SocketAddr::new(address.parse().unwrap(), port);
         match sandbox.at(Some(side), || TcpStream::connect_timeout(&to, CONNECT_TIMEOUT)) {
             Ok(_) => true,
@@ -76,9 +81,7 @@ fn tcp(sandbox: &Sandbox, port: u16) -> Open {
                 false
             }
         }
-    });
-    drop(listener);
-    open
+    })
 }
 
 fn udp(sandbox: &Sandbox, port: u16) -> Open {
@@ -282,4 +285,97 @@ fn operator_keeps_ssh_on_another_port_and_against_rules_that_were_not_in_force()
     assert_eq!(tcp(&sandbox, 22), Open { public: [true, false], private: [false; 2] });
     setup(&sandbox, &["--undo"]).ok();
     assert!(!sandbox.sh("ufw show added").ok().contains("198.51.100.1"));
+}
+
+#[test]
+fn ssh_stays_open_on_ports_that_only_its_configuration_or_its_socket_unit_has() {
+    if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
+        return;
+    }
+    let sandbox = Sandbox::new(&["/etc"], DROPLET);
+    // Before the first login, `sshd -T` fails for lack of its directory.
+    let stand_ins = r#"ufw --force reset; mkdir /run/bin; cd /run/bin
+        echo '[ $1 = -G ] && printf "port 22\nlistenaddress [::]:2200\nlistenaddress 127.0.0.1:2201\n"' >sshd
+        echo '[ "$*" = "show --property=Listen ssh.socket" ] && echo "Listen=[::]:2222 (Stream)"' >systemctl
+        chmod +x *; PATH=/run/bin:$PATH"#;
+    let _systemd = sandbox.at(None, || TcpListener::bind("[::]:2222").unwrap());
+    let commands = sandbox.sh(&format!("{stand_ins}; sh {SETUP} --interface eth1")).ok();
+    assert_eq!((tcp(&sandbox, 2200), reach(&sandbox, 2222)), (EVERYWHERE, EVERYWHERE));
+    assert!(!commands.contains("2201"), "{commands}");
+}
+
+/// For each argument `PROGRAM PROTOCOL ADDRESS PORT`, leaves a process of that name with a listening socket.
+const LISTEN: &str = r#"
+import os, signal, socket, sys
+for program, protocol, address, port in map(str.split, sys.argv[1:]):
+    with open("/proc/self/comm", "w") as name:
+        name.write(program)
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM) as server:
+        server.bind((address, int(port)))
+        if protocol == "tcp":
+            server.listen()
+        if os.fork() == 0:
+            os.closerange(0, 3)
+            signal.pause()
+"#;
+
+#[test]
+fn only_ports_that_lose_their_clients_are_listed_and_keep_ports_keeps_them() {
+    if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter", "python3"]) {
+        return;
+    }
+    let sandbox = Sandbox::new(&["/etc"], DROPLET);
+    // A listener, a rule that is not in force yet, and the rule that the script names.
+    let rows = [
+        ("dnsmasq udp 0.0.0.0 53", "", "allow 53/udp"),
+        ("nginx tcp :: 80", "allow out 80", "allow 80/tcp"),
+        ("nginx tcp :: 81", "deny 81/tcp", "allow 81/tcp"),
+        ("nginx tcp :: 82", "deny 82", "prepend allow 82/tcp"),
+        ("nginx tcp :: 83", "allow from 10.0.0.0/8 to any port 83", "allow 83/tcp"),
+        ("dockerd tcp :: 2376", "", "allow 2376/tcp"),
+        ("postgres tcp 10.130.27.207 5432", "", "allow to 10.130.27.207 port 5432 proto tcp"),
+        ("postgres tcp fd00:130::2 5432", "", "allow to fd00:130::2 port 5432 proto tcp"),
+        ("wireguard-go udp :: 51820", "", "allow 51820/udp"),
+        ("nginx tcp :: 443", "allow 'WWW Secure' comment web", ""),
+        ("redis tcp 10.130.27.207 6379", "allow in on eth1 to any port 6000:7000 proto tcp", ""),
+        ("redis tcp 127.0.0.1 6380", "", ""),
+        ("redis tcp ::1 6380", "", ""),
+        ("java tcp ::ffff:127.0.0.1 9200", "", ""),
+        ("sshd tcp :: 2222", "", ""),
+        ("gossipd udp :: 7946", "", ""),
+        ("systemd-resolved tcp :: 5355", "", ""),
+        ("avahi-daemon udp :: 5353", "", ""),
+        ("dhclient udp 0.0.0.0 68", "", ""),
+        ("ntpd udp :: 123", "", ""),
+        ("systemd-timesyncd udp :: 40123", "", ""),
+        ("dnsmasq udp :: 40053", "", ""),
+        ("docker-proxy tcp :: 8080", "", ""),
+    ];
+    Output::of(sandbox.command("python3").args(["-c", LISTEN]).args(rows.map(|row| row.0))).ok();
+    let rules: Vec<_> = rows.iter().map(|row| row.1).filter(|rule| !rule.is_empty()).collect();
+    let profile = r"cd /etc/ufw; rm -f applications.d/*; printf '[WWW Secure]\ntitle=web\ndescription=web\nports=443/tcp\n' >applications.d/web";
+    sandbox.sh(&format!("ufw --force reset; {profile}; ufw {}", rules.join("; ufw "))).ok();
+    let run = |option: &str| setup(&sandbox, &["--interface", "eth1", option]);
+    let before = sandbox.sh("ufw show added").ok();
+
+    let listed = run("--list-ports").ok();
+    let named: Vec<_> = listed.lines().map(|line| line["ufw ".len()..].split("   # ").next().unwrap()).collect();
+    assert_eq!(named, rows.iter().map(|row| row.2).filter(|rule| !rule.is_empty()).collect::<Vec<_>>());
+    let warned = run("--dry-run");
+    assert!(warned.code == 0 && listed.lines().all(|line| warned.stderr.contains(line)), "{warned:#?}");
+
+    run("--keep-ports").ok();
+    for port in [80, 81, 82, 83, 443, 2222] {
+        assert_eq!(reach(&sandbox, port), EVERYWHERE, "{port}");
+    }
+    setup(&sandbox, &["--undo"]).ok();
+    assert_eq!(sandbox.sh("ufw show added").ok(), before);
+
+    // A port that ufw blocks already is not opened.
+    sandbox.sh("ufw --force enable").ok();
+    assert_eq!(run("--list-ports").ok(), "");
+    sandbox.sh("ufw default allow incoming").ok();
+    let listed = run("--list-ports").ok();
+    assert_eq!([" 80/", " 81/", " 82/"].map(|port| listed.contains(port)), [true, false, false], "{listed}");
 }
