@@ -7,7 +7,7 @@ from pathlib import Path
 
 PACKAGES = """linux-image-cloud-amd64 systemd-sysv systemd-resolved udev dbus kmod procps netplan.io cloud-init openssh-server
     ufw iptables nftables iproute2 conntrack wireguard-tools docker.io apparmor curl busybox-static
-    nfs-kernel-server redis-server""".split()
+    nfs-kernel-server redis-server nginx-light""".split()
 MACHINES = (1, 2, 3)
 
 
@@ -74,7 +74,7 @@ def build(suite: str, cache: Path) -> Path:
         (root / name).unlink(missing_ok=True)
     (root / "etc/resolv.conf").symlink_to("../run/systemd/resolve/stub-resolv.conf")
     run("systemctl", "--quiet", "--root", root, "enable", "systemd-networkd", "systemd-resolved")
-    run("systemctl", "--quiet", "--root", root, "disable", "nfs-server")
+    run("systemctl", "--quiet", "--root", root, "disable", "nfs-server", "nginx")
     run("systemctl", "--quiet", "--root", root, "mask", *IDLE_UNITS)
     shutil.copy(next(root.glob("boot/vmlinuz-*")), folder / "kernel")
     shutil.copy(next(root.glob("boot/initrd.img-*")), folder / "initrd")

@@ -8,6 +8,7 @@ import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from clients import get
 from machine import Failure, Machine, eventually, on_each
 
 SITE = "http://10.130.0.254:8000"
@@ -35,7 +36,7 @@ def commands(page: str) -> list[Command]:
         if language == "yaml":
             found.append(Command("swarm1", f"cat >{block.split()[1]} <<'end'\n{block}end"))
             continue
-        for line in block.splitlines() if block.startswith("root@") else []:
+        for line in re.sub(r"\\\n *", "", block).splitlines() if block.startswith("root@") else []:
             if prompt := re.fullmatch(r"root@(\w+):~# (.*)", line):
                 found.append(Command(prompt[1], prompt[2]))
             else:
@@ -100,10 +101,60 @@ def upgrade(machines: list[Machine], released: Path, version: str) -> None:
     eventually(lambda: check(machines[0], "gossipctl members", [f"{machine.name} … Ready … {version}" for machine in machines]))
 
 
+def readme(source: Path) -> list[Command]:
+    """The README's commands, the installation first."""
+    return sorted(commands((source / "README.md").read_text()), key=lambda command: "install.sh" not in command.line)
+
+
+def beside_nginx(machines: list[Machine], source: Path, packages: Path) -> None:
+    """The README on two machines that serve a page. The second machine has no apt, and so gets the daemon and the agent from the tarball."""
+    one, two = machines
+
+    def prepare(machine: Machine) -> None:
+        machine.switch_on()
+        machine.sh(f"{IMAGES}\necho page of {machine.name} >/var/www/html/index.html; systemctl enable --now nginx")
+        files = packages.glob("*_amd64.deb" if machine is one else "*-x86_64-linux.tar.gz")
+        for file in [*files, packages / "SHA256SUMS", source / "deploy/install.sh"]:
+            machine.put(file, "packages")
+
+    def check_pages() -> None:
+        for machine in machines:
+            eventually(lambda: get(machine, 80, f"page of {machine.name}"))
+            eventually(lambda: get(machine, 8080, "<h1>Welcome to nginx!</h1>"))
+        eventually(lambda: one.expect("curl -fsS -m 20 web.service.gossip.internal", "page of swarm2"))
+
+    on_each(machines, prepare)
+    two.sh("rm /usr/bin/apt-get")
+    # Only systemd listens on this port.
+    one.sh("""mkdir /etc/systemd/system/ssh.socket.d; cd /etc/systemd/system/ssh.socket.d
+        printf '[Socket]\\nListenStream=2222\\n' >port.conf; systemctl daemon-reload; systemctl stop ssh; systemctl start ssh.socket""")
+    *typed, drain = readme(source)
+
+    print("== without --keep-ports, the script stops at a terminal, and not on the console", flush=True)
+    undecided = typed[0].line.replace("--keep-ports", "")
+    print(check(one, f"{undecided} || test ! -e /usr/bin/gossipd", ["ufw allow 80/tcp # nginx", "nothing is changed"]))
+    one.sh(f"{undecided} --dry-run >/dev/console")
+    type_in(machines, typed)
+    eventually(lambda: two.expect("docker ps", "hello."))
+    check_pages()
+    check(one, "ufw status; gossipctl doctor || true", ["2222/tcp LIMIT", "Programs of this machine resolve"])
+
+    print("== a second run changes nothing", flush=True)
+    for machine, command in zip(machines, typed):
+        check(machine, command.line, ["nothing to change", "programs of this machine resolve"])
+    type_in(machines, [drain])
+    eventually(lambda: two.sh('[ -z "$(docker ps -q)" ]'))
+
+    print("== --uninstall of the tarball", flush=True)
+    two.sh("sh packages/install.sh --uninstall; test ! -e /usr/bin/gossipctl-service; ! systemctl is-active gossipd gossipd-services")
+    get(two, 80, "page of swarm2")
+
+
 def follow(machines: list[Machine], source: Path, packages: Path, released: Path, work: Path) -> None:
     def prepare(machine: Machine) -> None:
         machine.switch_on()
-        machine.sh(IMAGES)
+        # The machines of the page are empty: the script would stop for the port of rpcbind.
+        machine.sh(f"systemctl mask --now rpcbind.socket rpcbind rpc-statd\n{IMAGES}")
 
     def empty(machine: Machine) -> None:
         check(machine, "curl -fsSL $SITE/install.sh | sh -s -- --uninstall; ufw status; docker context ls -q", ["Status: inactive"])
@@ -122,6 +173,5 @@ def follow(machines: list[Machine], source: Path, packages: Path, released: Path
     print("== --uninstall, and the README on two empty machines", flush=True)
     machines[2].cut_power()
     on_each(machines[:2], empty)
-    readme = commands((source / "README.md").read_text())
-    type_in(machines, sorted(readme, key=lambda command: "install.sh" not in command.line))
+    type_in(machines, readme(source))
     eventually(lambda: check(machines[1], "curl -s localhost:8080", ["Welcome to nginx!"]))
