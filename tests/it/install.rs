@@ -17,6 +17,8 @@ const TOOLS: &[&str] = &["apt-get", "apt-ftparchive", "gpg", "gpgv", "curl", "py
 /// Stand-ins for systemd, which run the daemon, and for the answer of a Docker Engine in `/run/swarm`.
 const STAND_INS: &str = r#"
 mkdir -p /run/systemd/system; rm -rf /etc/apt/sources.list* /etc/ufw/gossipd.state /root/.docker; ufw --force reset >/dev/null
+# Without triggers, dpkg builds no index of the manual pages.
+rm -f /var/lib/dpkg/triggers/File
 rm -f /usr/bin/systemctl /usr/bin/deb-systemd-invoke; cat >/usr/bin/systemctl <<'end'
 #!/bin/sh
 case "$* " in

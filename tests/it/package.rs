@@ -30,6 +30,8 @@ pub(crate) static PACKAGE: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
     let package = dir.path().join("gossipd.deb");
     let mut cargo_deb = command("cargo-deb");
     cargo_deb.args(["deb", "--no-build", "--offline", "--fast", "--quiet", "--output"]).arg(&package);
+    // Far quicker than the compressor in a debug build of cargo-deb.
+    cargo_deb.args(["--compress-type", "gzip", "--compress-system"]);
     cargo_deb.env("CARGO_TARGET_DIR", dir.path()).current_dir(env!("CARGO_MANIFEST_DIR"));
     let built = Output::of(&mut cargo_deb);
     assert_eq!(built.code, 0, "{built:#?}");
