@@ -331,7 +331,7 @@ fn join_on_a_member_fails_only_if_the_host_is_of_another_cluster() {
         return;
     }
     let machine = Machine::new(false);
-    let mut manager = manager_beside(&machine.0);
+    let manager = manager_beside(&machine.0);
     let token = manager.token("worker");
     let line = format!("--join 10.130.27.1 --token '{}\r\n {}\n'", &token[..40], &token[40..]);
     assert_eq!(machine.install("--init eth1").code, 0);
@@ -351,7 +351,7 @@ fn join_on_a_member_fails_only_if_the_host_is_of_another_cluster() {
     assert_eq!(manager.ctl(&["ca", "--rotate", "--wait", "2m"]).code, 0);
     let again = machine.install(&line).ok();
     assert!(again.contains("note: 10.130.27.1 is in the same cluster"), "{again}");
-    manager.kill();
+    machine.0.sh("ip -n private link set eth1 down").ok();
     let again = machine.install(&line).ok();
     assert!(again.contains("note: 10.130.27.1 does not answer"), "{again}");
 }
