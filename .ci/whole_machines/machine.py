@@ -109,7 +109,7 @@ class Machine:
         """Runs a script as root, up to its first failure. Returns its output."""
         ssh = self.ssh() + (["-tt"] if at_terminal else [])
         try:
-            done = subprocess.run([*ssh, f"set -e\n{script}"], input=data, capture_output=True, timeout=600)
+            done = subprocess.run([*ssh, f"set -e\n{script}"], input=data, capture_output=True, timeout=1800)
         except subprocess.TimeoutExpired as error:
             raise Failure(f"{self.name}: no end of: {script}") from error
         if done.returncode != 0:

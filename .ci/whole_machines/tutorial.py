@@ -112,7 +112,7 @@ def beside_nginx(machines: list[Machine], source: Path, packages: Path) -> None:
 
     def prepare(machine: Machine) -> None:
         machine.switch_on()
-        machine.sh(f"{IMAGES}\necho page of {machine.name} >/var/www/html/index.html; systemctl enable --now nginx")
+        machine.sh(f"{IMAGES}\necho page of {machine.name} >/var/www/html/index.html; systemctl start nginx")
         files = packages.glob("*_amd64.deb" if machine is one else "*-x86_64-linux.tar.gz")
         for file in [*files, packages / "SHA256SUMS", source / "deploy/install.sh"]:
             machine.put(file, "packages")
