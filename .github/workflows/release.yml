@@ -21,6 +21,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-file: deploy/release/tools.yml
+      - run: cargo deny --locked check advisories
       - run: cargo install --locked cargo-deb@3.8.0
       - run: PATH=$PATH:$HOME/.cargo/bin deploy/release/github.sh build "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME" out
       - id: tag
@@ -74,7 +75,6 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-file: deploy/release/tools.yml
-      - run: cargo deny --locked check advisories
       - run: cargo install --locked cargo-deb@3.8.0
       - run: gpg --batch --import <<<"$SIGNING_KEY"
         env:
