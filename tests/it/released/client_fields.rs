@@ -27,6 +27,8 @@ structs! {
     api::RotateCaRequest { restart, reason }
     api::PrometheusQuery { service, port }
     api::PrometheusTargets { targets, labels }
+    api::ServicesStatus { unknown, as_wanted, exempt, not_judged, rows }
+    api::ServiceRow { name, state, serving, wanted, for_s, what, remedy, finding }
     api::DoctorRequest { nodes, timeout }
     api::Diagnosis { node, peers, hosts, findings }
     api::TestingNode { id, hostname, version, advertise_addr, listen_addr, interface, datagram_bytes }
