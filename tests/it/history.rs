@@ -113,6 +113,8 @@ fn idle_node_writes_nothing_and_a_stop_of_its_process_is_a_gap() {
         sleep(Duration::from_secs(6));
         if stored(&node) == before { Ok(()) } else { Err(stored(&node)) }
     });
+    // The history notices a stop only while its writer sleeps. A request is answered when such a sleep begins.
+    node.get("/v1/history");
     node.signal(Signal::SIGSTOP);
     sleep(Duration::from_secs(4));
     node.signal(Signal::SIGCONT);
