@@ -110,7 +110,7 @@ pub(crate) struct TaskRecord {
     /// Its agent has begun to stop it, so its exit code is no result of its work.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_stopping: bool,
-    /// A move of its volume has stopped its container, which starts again if the volume stays.
+    /// A move of its volume has stopped its container, and a new task takes its place if the volume stays.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_held: bool,
     /// Why it has ended, or what it waits for.

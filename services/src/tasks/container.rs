@@ -186,15 +186,6 @@ impl TaskContainer {
         self.stop_container().await
     }
 
-    /// The same for a container that may start again, and keeps this address. The next process of the agent has to know why it has ended.
-    ///
-    /// # Errors
-    /// gossipd has not taken the record, or the engine has not stopped the container.
-    pub(crate) async fn suspend(&self, address: Option<IpAddr>) -> Result<()> {
-        self.publish(address, false, Vec::new(), Some(MESH_WAIT)).await?;
-        self.stop_container().await.map(drop)
-    }
-
     async fn leave_mesh(&self) {
         let stopping = Self { record: TaskRecord { is_stopping: true, ..self.record.clone() }, ..self.clone() };
         if let Err(error) = stopping.publish(None, false, Vec::new(), Some(MESH_WAIT)).await {
@@ -370,19 +361,19 @@ impl TaskContainer {
                 return Err(anyhow!("another task has come first").context(Interrupted));
             }
         }
-        let started = self.start_container(&container, Some(place.subnet)).await;
+        let started = self.start_container(&container, place.subnet).await;
         self.follow(container, (address, chosen), task.spec.ports.clone(), started).await
     }
 
     /// Starts a container that exists, and fits its packets to the tunnels of this subnet.
-    pub(crate) async fn start_container(&self, container: &str, subnet: Option<Subnet>) -> Result<()> {
+    async fn start_container(&self, container: &str, subnet: Subnet) -> Result<()> {
         self.access.engine.start(container).await?;
         let tables = self.access.tables.snapshot();
         let mtu = tables
             .services
             .find(&self.service.id)
             .and_then(|service| tables.mtu(&service.spec.membership, &self.access.local));
-        if let Some((mtu, subnet)) = mtu.zip(subnet)
+        if let Some(mtu) = mtu
             && let Err(error) = self.access.engine.limit_packets(container, subnet.gateway(), mtu).await
         {
             tracing::warn!("task {}: its packets may be too large for the tunnels: {error:#}", self.name);

@@ -360,7 +360,7 @@ fn task_stays_on_the_source_if_the_target_has_no_room_or_a_partition_ends_the_ho
         machines[to].swarm.docker(&format!("node update --availability drain {}", home.name()));
         let log = machines[to].host.dir.join("move.log").display().to_string();
         // The task ignores its stop signal, so the test decides when the copy begins.
-        let move_after = |script: &str, outcome: &str| {
+        let move_after = |container: &str, script: &str, outcome: &str| {
             let since = machines[to].sh(&format!("date +%s.%N; ({moved} >{log} 2>&1 &)"));
             let events = format!("{} events --since {} --until $(date +%s.%N)", home.swarm.command(), since.trim());
             home.wait_for_text(&format!("{events} --filter container={container}"), "container kill");
@@ -369,12 +369,13 @@ fn task_stays_on_the_source_if_the_target_has_no_room_or_a_partition_ends_the_ho
             machines[to].wait_for_text(&format!("cat {log}"), outcome);
         };
         let cut = "nft 'add table ip cut; add chain ip cut out { type filter hook output priority 0; policy drop; }'";
-        move_after(cut, &format!("the data stays on {}", home.name()));
-        assert_eq!(task(machines, "db", ""), (db.home, container.clone()));
+        move_after(&container, cut, &format!("the data stays on {}", home.name()));
+        let (place, container) = task(machines, "db", &container);
+        assert_eq!(place, db.home);
         home.host.namespace.sh("nft delete table ip cut").unwrap();
         machines[to].wait_for_no_text("gossipctl members", "Down");
         machines[to].wait_for_no_text(TASKS, "stopped while its volume moves");
-        move_after("true", "db.1 runs there");
+        move_after(&container, "true", "db.1 runs there");
     });
 }
 

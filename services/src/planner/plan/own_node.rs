@@ -22,8 +22,8 @@ pub(crate) enum VolumeAccess {
     Open,
     /// A move copies one of them, or [waits for its decision](crate::model::volumes::move_seal).
     Closed,
-    /// A move has held the task, and the data is on another node now.
-    Moved,
+    /// A move has held the task, and the data is on another node now, or is missing.
+    Gone,
 }
 
 /// A live task of this node.
@@ -80,7 +80,7 @@ pub(crate) enum Delay {
 pub(crate) enum MoveStep {
     /// Stop the container. The task keeps its slot.
     Suspend,
-    /// Start the same container again.
+    /// Start a task with the same spec in its place.
     Resume,
     /// End the task.
     End,
@@ -150,8 +150,8 @@ impl OwnNode {
             // The engine has refused the stop, or the last process of the agent has begun it.
             (true, _) if !task.is_suspended => Some(MoveStep::Suspend),
             (true, VolumeAccess::Closed) => None,
-            (true, VolumeAccess::Moved) => Some(MoveStep::End),
-            (true, VolumeAccess::Open) => Some(MoveStep::Resume),
+            (true, VolumeAccess::Gone) => Some(MoveStep::End),
+            (true, VolumeAccess::Open) => (self.can_store && !self.has_strays).then_some(MoveStep::Resume),
             // A second start would be a second run.
             (false, _) if task.is_finite => None,
             (false, VolumeAccess::Closed) => {
@@ -237,7 +237,7 @@ mod tests {
         ];
         for (change, expected) in rows {
             let mut node = node(change);
-            let steps = [VolumeAccess::Open, VolumeAccess::Closed, VolumeAccess::Moved].map(|access| {
+            let steps = [VolumeAccess::Open, VolumeAccess::Closed, VolumeAccess::Gone].map(|access| {
                 node.tasks.values_mut().for_each(|task| task.volumes = access);
                 node.move_steps().pop().map(|(_, step)| step)
             });

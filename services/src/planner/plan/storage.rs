@@ -102,6 +102,11 @@ impl Planner<'_> {
         self.homes.get_or_init(|| self.find_homes(None)).get(&slot).unwrap_or(&ANYWHERE)
     }
 
+    /// Whether the volumes of a slot keep it from a task with the present spec.
+    pub(super) fn waits(&self, slot: u32) -> bool {
+        matches!(self.home(slot), Home::Waits(_))
+    }
+
     /// Whether a task writes to a volume whose data its slot has on another node: an operator has said so, or the task is of another group
     /// of nodes that has run the slot later.
     pub(super) fn is_displaced(&self, task: &Task) -> bool {

@@ -9,7 +9,6 @@ use super::{Planner, Task};
 use crate::model::mutants::Mutant;
 use crate::model::service::{Mode, OnFailure};
 use crate::model::task::State;
-use crate::planner::homes::Home;
 
 /// A slot, or a node of a global service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,7 +143,7 @@ impl<'a> Planner<'a> {
                     let (new, old): (Vec<_>, Vec<_>) = tasks.partition(|task| task.version == service.version);
                     is_through(place) && (old.is_empty() || new.into_iter().any(|task| self.serves(task)))
                 }
-                None if is_through(place) || matches!(self.home(place.slot), Home::Waits(_)) => true,
+                None if is_through(place) || self.waits(place.slot) => true,
                 None => place.node.map_or_else(
                     || *is_refused.get_or_init(|| view.nodes.keys().all(|node| self.refusal(*node).is_some())),
                     |node| self.refusal(node).is_some(),

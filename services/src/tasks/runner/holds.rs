@@ -1,9 +1,10 @@
 //! The runner's part in a move of volumes.
 //!
 //! A volume is *closed* while a move [holds](crate::host::holds) it, or [waits for its decision](crate::model::volumes::move_seal). No task starts
-//! on it then, and the containers that use it stop. Their tasks stay live, and keep their slots. So the same containers start again if the
+//! on it then, and the containers that use it stop. Their tasks stay live, and keep their slots. So new tasks take their places if the
 //! volume stays, on a drained node too, and no failure is counted.
 
+use anyhow::Result;
 use gossipd::record::NodeId;
 
 use super::Runner;
@@ -32,23 +33,29 @@ impl Runner {
     pub(super) fn volume_access(&self, tables: &Tables, me: NodeId, id: &str, task: &OwnTask) -> VolumeAccess {
         let (machines, volumes) = (&tables.volumes.machines, self.volumes_of(tables, id, task));
         let is_sealed = |volume: &str| machines.awaits_decision(me, volume) && !Mutant::IgnoresSeal.is_active();
+        let is_missing = |name: &str| machines.volume(me, name).is_some_and(|volume| volume.on_disk().is_missing());
         if volumes.iter().any(|volume| self.own.access.local.holds.has(volume) || is_sealed(volume)) {
             VolumeAccess::Closed
-        } else if task.record.is_held && volumes.iter().any(|volume| machines.is_left(me, volume)) {
-            VolumeAccess::Moved
+        } else if task.record.is_held && volumes.iter().any(|volume| machines.is_left(me, volume) || is_missing(volume))
+        {
+            VolumeAccess::Gone
         } else {
             VolumeAccess::Open
         }
     }
 
-    pub(super) fn take_move_step(&mut self, id: &str, step: MoveStep) {
+    pub(super) async fn take_move_step(&mut self, id: &str, step: MoveStep) -> Result<()> {
         match step {
             // An action of the same pass stops the task.
             _ if self.own.get(id).is_none_or(|task| task.is_busy) => {}
-            MoveStep::Suspend => self.steps.suspend(&mut self.own, id),
-            MoveStep::Resume => self.steps.start_again(&mut self.own, id),
+            MoveStep::Suspend => {
+                self.own.set_held(id);
+                self.stop(id);
+            }
+            MoveStep::Resume => self.restart(id).await?,
             MoveStep::End => self.stop(id),
         }
+        Ok(())
     }
 
     /// Tells the moves which volumes no container uses. A hold may be newer than the plan, so the tasks count as they are after the actions.

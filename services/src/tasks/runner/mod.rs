@@ -45,7 +45,7 @@ use self::own_tasks::{OwnTask, OwnTasks};
 use self::own_volumes::OwnVolumes;
 use self::steps::{Done, Steps};
 use super::access::Access;
-use super::container::{Outcome, Started};
+use super::container::{Outcome, Started, Stopped};
 use super::exit::Exit;
 use super::start_failures::StartFailures;
 use super::{mounted_files, volumes_file};
@@ -288,7 +288,9 @@ impl Runner {
         for (document, action) in actions.into_iter().take(ACTIONS_MAX) {
             self.act(document, action).await?;
         }
-        node.move_steps().into_iter().for_each(|(id, step)| self.take_move_step(&id, step));
+        for (id, step) in node.move_steps() {
+            self.take_move_step(&id, step).await?;
+        }
         if node.can_follow_moves() {
             self.answer_holds();
         }
@@ -384,6 +386,19 @@ impl Runner {
         Ok(())
     }
 
+    /// Starts a task in the place of a task whose container has ended, with the same spec. Without that spec, the slot waits for the planner.
+    async fn restart(&mut self, id: &str) -> Result<()> {
+        let Some(OwnTask { record, document: Some(document), .. }) = self.own.get(id).cloned() else {
+            self.stop(id);
+            return Ok(());
+        };
+        let next = TaskRecord::new(record.slot, (record.version, record.rank), State::Starting);
+        let next = self.own.create(&document, next).await?;
+        self.own.set_runs(&next, &document);
+        self.finished(Done::Stopped { id: id.to_owned(), how: Stopped::default() }).await;
+        self.start(&next, &document, None, false).await
+    }
+
     /// Starts a task, when the other nodes have its volumes. `is_shared`: another node could start one for the same data meanwhile.
     async fn start(
         &mut self,
@@ -462,10 +477,7 @@ impl Runner {
                 self.own.set_stopped(&id, how);
                 id
             }
-            Done::Suspended { id } => {
-                self.own.set_suspended(&id, true);
-                id
-            }
+
             Done::Kept { id } => id,
         };
         if self.own.set_idle(&id) {

@@ -18,7 +18,7 @@ use crate::cluster::{ListedTask, Tables};
 use crate::host::addresses::Held;
 use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::data::Data;
-use crate::model::document::{Document, login_name};
+use crate::model::document::{Document, Spec as _, login_name};
 use crate::model::mutants::Mutant;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
 use crate::model::resources::Resources;
@@ -49,6 +49,8 @@ pub(super) struct OwnTask {
     pub(super) is_busy: bool,
     /// It [is held](TaskRecord::is_held), and this process has seen the end of its container.
     pub(super) is_suspended: bool,
+    /// The spec with which it has started, if this process knows that spec.
+    pub(super) document: Option<Arc<Document>>,
     /// See [`TaskContainer::cancelled`].
     pub(super) cancelled: Arc<Notify>,
     /// gossipd has not got its last state.
@@ -77,12 +79,23 @@ impl OwnTask {
             held: None,
             is_busy: false,
             is_suspended: false,
+            document: None,
             cancelled,
             is_unpublished: false,
             delayed_since: None,
             changed,
         }
     }
+}
+
+/// The present or the previous spec of a service, whichever a task runs.
+fn spec_of(tables: &Tables, present: &Arc<Document>, record: &TaskRecord) -> Option<Arc<Document>> {
+    if record.version == present.version {
+        return Some(Arc::clone(present));
+    }
+    let content = present.previous.clone()?;
+    let previous = Document { spec: ServiceSpec::parse(&content), content, ..Document::clone(present) };
+    (record.runs == Some(tables.fingerprint(&previous))).then(|| Arc::new(previous))
 }
 
 #[derive(Debug)]
@@ -132,8 +145,9 @@ impl OwnTasks {
             let held = held.map(|(address, service)| {
                 Arc::new(self.access.local.addresses.hold(address, &service.spec.membership))
             });
-            self.tasks
-                .insert(task.name.clone(), OwnTask { held, is_unpublished, ..OwnTask::new(record, service, address) });
+            let document = tables.services.with_id(&service.id).and_then(|present| spec_of(&tables, present, &record));
+            let own = OwnTask { held, is_unpublished, document, ..OwnTask::new(record, service, address) };
+            self.tasks.insert(task.name.clone(), own);
         }
     }
 
@@ -312,7 +326,10 @@ impl OwnTasks {
 
     /// The scheduler has stopped the container of a task, which may have ended before.
     pub(super) fn set_stopped(&mut self, id: &str, Stopped { code, had_ended }: Stopped) {
-        if self.get(id).is_some_and(|own| own.record.state.is_live()) {
+        // A held task keeps its slot until its move is decided. It ends with its second stop.
+        if let Some(own) = self.tasks.get_mut(id).filter(|own| own.record.is_held && !own.is_suspended) {
+            own.is_suspended = true;
+        } else if self.get(id).is_some_and(|own| own.record.state.is_live()) {
             self.set_state(id, if had_ended && code == Some(0) { State::Complete } else { State::Shutdown }, None);
         }
         if let Some(own) = self.tasks.get_mut(id) {
@@ -352,12 +369,12 @@ impl OwnTasks {
     }
 
     /// The task starts with this spec.
-    pub(super) fn set_runs(&mut self, id: &str, document: &Document) {
+    pub(super) fn set_runs(&mut self, id: &str, document: &Arc<Document>) {
         let tables = self.access.tables.snapshot();
         let (data, hostname) =
             (self.data(&tables, id, document).unwrap_or_default(), self.hostname(&tables, id, document));
         if let Some(own) = self.tasks.get_mut(id) {
-            own.record.hostname = hostname;
+            (own.record.hostname, own.document) = (hostname, Some(Arc::clone(document)));
             own.record.engine = (!document.spec.restart.after_success).then(|| self.access.engine.process()).flatten();
             (own.record.runs, own.record.data) = (Some(tables.fingerprint(document)), data);
         }
@@ -454,12 +471,6 @@ impl OwnTasks {
         self.set_state(id, State::Starting, Some("stopped while its volume moves".to_owned()));
         if let Some(own) = self.tasks.get_mut(id) {
             own.record.is_held = true;
-        }
-    }
-
-    pub(super) fn set_suspended(&mut self, id: &str, is_suspended: bool) {
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.is_suspended = is_suspended;
         }
     }
 

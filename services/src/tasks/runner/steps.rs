@@ -54,10 +54,7 @@ pub(super) enum Done {
     Accepted {
         id: String,
     },
-    /// The container of a held task has ended.
-    Suspended {
-        id: String,
-    },
+
     /// The task cannot be prepared or started.
     Failed {
         id: String,
@@ -149,40 +146,6 @@ impl Steps {
                     Some(Done::Kept { id })
                 }
             }
-        });
-    }
-
-    /// Stops the container of a task for a move of its volume.
-    pub(super) fn suspend(&self, own: &mut OwnTasks, id: &str) {
-        own.set_busy(id);
-        own.set_held(id);
-        let (task, address, id) = (own.container(id), own.get(id).and_then(|own| own.address), id.to_owned());
-        self.spawn(async move {
-            match task.suspend(address).await {
-                Ok(()) => Some(Done::Suspended { id }),
-                Err(error) => {
-                    tracing::warn!("task {id}: {error:#}");
-                    sleep(STOP_RETRY).await;
-                    Some(Done::Kept { id })
-                }
-            }
-        });
-    }
-
-    /// Starts the container of a suspended task.
-    pub(super) fn start_again(&self, own: &mut OwnTasks, id: &str) {
-        let found = own.get(id).and_then(|own| Some((own.record.container.clone()?, own.address?)));
-        let Some((container, address)) = found else { return self.stop(own, id) };
-        own.set_busy(id);
-        own.set_suspended(id, false);
-        let subnet = own.me().and_then(|me| own.access.tables.snapshot().subnet(me));
-        let (held, ports) = own.resume(id, &container, address);
-        let (task, id) = (own.container(id), id.to_owned());
-        self.spawn(async move {
-            // A reboot has taken its secrets, for example. The next task gets them.
-            let started = task.start_container(&container, subnet).await.map_err(|error| error.context(Interrupted));
-            let container = task.follow(container, (address, held), ports, started).await;
-            Some(conclude(&task, container.map(|container| Done::Started { id, container })).await)
         });
     }
 
