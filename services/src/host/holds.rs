@@ -1,65 +1,83 @@
-//! The volumes of this machine on which a move works. The move asks, and the runner stops their tasks. A hold ends with its value.
+//! The volumes of this machine on which a move works. The move asks, and the runner prepares and stops tasks. A hold ends with its value.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail, ensure};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::model::volumes::move_seal::MoveSeal;
+use crate::model::volumes::move_seal::{MoveSeal, Slot};
 
 /// How long a move waits for the end of an earlier move. The command of that move may have lost its machine.
 const EARLIER_WAIT: Duration = Duration::from_secs(20);
 /// How long the runner may take to store a seal.
 const SEAL_WAIT: Duration = Duration::from_secs(15);
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Held {
-    /// What the runner has to store.
-    pub(crate) seal: Option<MoveSeal>,
-    /// No task uses the volume, and the seal is on the disk.
-    pub(crate) is_done: bool,
+/// What the runner does next for a hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Claiming,
+    /// The claims get all that their tasks need. No task has stopped yet.
+    Preparing,
+    /// The tasks that use the volumes stop, and these seals are stored.
+    Closing(BTreeMap<String, MoveSeal>),
+    Closed,
+    /// Why a slot would not start here.
+    Refused(String),
 }
 
-/// By the names of the volumes. Its clones share their state.
+#[derive(Debug, Clone)]
+pub(crate) struct Held {
+    pub(crate) volumes: Vec<String>,
+    /// The slots that the move brings to this machine.
+    pub(crate) arriving: Vec<Slot>,
+    pub(crate) phase: Phase,
+}
+
+/// Its clones share their state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Holds(watch::Sender<BTreeMap<String, Held>>);
+pub(crate) struct Holds(watch::Sender<Vec<Held>>);
 
 #[derive(Debug)]
 pub(crate) struct Hold {
     holds: Holds,
-    volumes: Vec<String>,
+    pub(crate) volumes: Vec<String>,
 }
 
 impl Holds {
-    pub(crate) fn changes(&self) -> watch::Receiver<BTreeMap<String, Held>> {
+    pub(crate) fn changes(&self) -> watch::Receiver<Vec<Held>> {
         self.0.subscribe()
     }
 
-    pub(crate) fn has(&self, volume: &str) -> bool {
-        self.0.borrow().contains_key(volume)
+    pub(crate) fn all(&self) -> Vec<Held> {
+        self.0.borrow().clone()
     }
 
-    /// The holds that wait for the runner.
-    pub(crate) fn open(&self) -> Vec<(String, Option<MoveSeal>)> {
-        let all = self.0.borrow();
-        all.iter().filter(|(_, held)| !held.is_done).map(|(name, held)| (name.clone(), held.seal.clone())).collect()
+    /// Whether no task may use a volume.
+    pub(crate) fn closes(&self, volume: &String) -> bool {
+        self.0
+            .borrow()
+            .iter()
+            .any(|held| matches!(held.phase, Phase::Closing(_) | Phase::Closed) && held.volumes.contains(volume))
     }
 
-    pub(crate) fn set_done(&self, volume: &str) {
-        self.0.send_modify(|all| all.get_mut(volume).into_iter().for_each(|held| held.is_done = true));
+    pub(crate) fn set_phase(&self, volumes: &[String], phase: &Phase) {
+        self.0.send_modify(|all| {
+            all.iter_mut().filter(|held| held.volumes == volumes).for_each(|held| held.phase = phase.clone())
+        });
     }
 
-    /// Returns when no task uses these volumes.
+    /// Returns when the arriving slots are ready to start, and no task uses these volumes.
     ///
     /// # Errors
-    /// Another move has one of them. A task has not ended within the limit.
-    pub(crate) async fn take(&self, volumes: Vec<String>, limit: Duration) -> Result<Hold> {
+    /// Another move has one of the volumes. A slot would not start here. The limit has passed.
+    pub(crate) async fn take(&self, volumes: Vec<String>, arriving: Vec<Slot>, limit: Duration) -> Result<Hold> {
         let (names, mut changes) = (volumes.join(", "), self.changes());
-        let insert = |all: &mut BTreeMap<String, Held>| {
-            let are_free = !volumes.iter().any(|name| all.contains_key(name));
-            all.extend(volumes.iter().filter(|_| are_free).map(|name| (name.clone(), Held::default())));
+        let new = Held { volumes: volumes.clone(), arriving, phase: Phase::Claiming };
+        let insert = |all: &mut Vec<Held>| {
+            let are_free = !all.iter().flat_map(|held| &held.volumes).any(|name| volumes.contains(name));
+            all.extend(are_free.then(|| new.clone()));
             are_free
         };
         let taken = timeout(EARLIER_WAIT, async {
@@ -67,37 +85,39 @@ impl Holds {
         });
         taken.await.ok().with_context(|| format!("another move works on volume {names}: wait for its end"))?;
         let hold = Hold { holds: self.clone(), volumes };
-        let stopped = hold.done(limit).await;
-        stopped.with_context(|| format!("a task with volume {names} does not stop: see 'gossipctl status' there"))?;
-        Ok(hold)
+        match hold.outcome(limit).await {
+            Some(Phase::Closed) => Ok(hold),
+            Some(Phase::Refused(why)) => bail!(why),
+            _ => bail!("a task with volume {names} does not stop, or gets no image: see 'gossipctl status' there"),
+        }
     }
 }
 
 impl Hold {
-    async fn done(&self, limit: Duration) -> Option<()> {
-        let is_done = |all: &BTreeMap<String, Held>| {
-            self.volumes.iter().all(|name| all.get(name).is_some_and(|held| held.is_done))
-        };
-        timeout(limit, self.holds.changes().wait_for(is_done)).await.ok()?.ok().map(drop)
+    async fn outcome(&self, limit: Duration) -> Option<Phase> {
+        let phase = |all: &[Held]| Some(all.iter().find(|held| held.volumes == self.volumes)?.phase.clone());
+        let has_ended = |all: &Vec<Held>| matches!(phase(all), Some(Phase::Closed | Phase::Refused(_)));
+        phase(&timeout(limit, self.holds.changes().wait_for(has_ended)).await.ok()?.ok()?)
     }
 
     /// Returns when these seals of its volumes are on the disk.
     ///
     /// # Errors
     /// They are not stored in time, but may be later.
-    pub(crate) async fn seal(&self, mut seals: BTreeMap<String, MoveSeal>) -> Result<()> {
-        let sealed = self.volumes.iter().filter_map(|name| seals.remove_entry(name));
-        let sealed: Vec<_> = sealed.map(|(name, seal)| (name, Held { seal: Some(seal), is_done: false })).collect();
-        anyhow::ensure!(seals.is_empty(), "the move does not hold all volumes that it seals");
-        self.holds.0.send_modify(|all| all.extend(sealed));
-        self.done(SEAL_WAIT)
-            .await
-            .context("the agent cannot store the state of its volumes: see 'gossipctl status' there")
+    pub(crate) async fn seal(&self, seals: BTreeMap<String, MoveSeal>) -> Result<()> {
+        ensure!(
+            seals.keys().all(|name| self.volumes.contains(name)),
+            "the move does not hold all volumes that it seals"
+        );
+        self.holds.set_phase(&self.volumes, &Phase::Closing(seals));
+        let is_stored = self.outcome(SEAL_WAIT).await == Some(Phase::Closed);
+        ensure!(is_stored, "the agent cannot store the state of its volumes: see 'gossipctl status' there");
+        Ok(())
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.holds.0.send_modify(|all| all.retain(|name, _| !self.volumes.contains(name)));
+        self.holds.0.send_modify(|all| all.retain(|held| held.volumes != self.volumes));
     }
 }

@@ -76,9 +76,9 @@ impl Session {
             Order::Measure(volumes) => return self.measure(volumes).await,
             Order::Check(volumes) => return self.check(volumes).await,
             Order::Send(volume) => return self.send(volume, link).await,
-            Order::Hold { volumes, limit_s } => {
+            Order::Hold { volumes, limit_s, arriving } => {
                 tracing::info!("a move holds volume {}", volumes.join(", "));
-                self.hold = Some(Arc::new(self.holds.take(volumes, Duration::from_secs(limit_s)).await?));
+                self.hold = Some(Arc::new(self.holds.take(volumes, arriving, Duration::from_secs(limit_s)).await?));
             }
             Order::Receive { volume, labels } => self.receive(volume, &labels, link).await?,
             Order::End(_) => bail!("the end of an archive has arrived without its beginning"),

@@ -21,9 +21,9 @@ const SEAL_WAIT: Duration = Duration::from_secs(15);
 const FRAMES_MAX: usize = 4;
 
 impl Session {
-    /// A running container would keep the empty folder that the data replaces.
-    async fn check_unused(&self, name: &str) -> Result<()> {
-        match self.docker.mounters(name).await?.first() {
+    /// A running container would keep the empty folder that the data replaces. `but_tasks`: the hold will stop tasks.
+    async fn check_unused(&self, name: &str, but_tasks: bool) -> Result<()> {
+        match self.docker.mounters(name).await?.iter().find(|mounter| !(but_tasks && mounter.is_task)) {
             Some(user) => bail!("container {} uses the volume {name} of this machine: stop it first", user.name),
             None => Ok(()),
         }
@@ -35,7 +35,7 @@ impl Session {
             let volume = self.docker.plain_volume(&name).await?;
             let found = volume.map_or(Ok(Content::Nothing), |volume| content(&volume.data, stamp))?;
             if found == Content::Nothing {
-                self.check_unused(&name).await?;
+                self.check_unused(&name, true).await?;
             }
             volumes.insert(name, found);
         }
@@ -86,7 +86,7 @@ impl Session {
         let has_heard = timeout(SEAL_WAIT, self.tables.changes().wait_for(|tables| is_sealed(tables))).await.is_ok();
         ensure!(has_heard, "this node does not hear the source");
         for (name, stamp) in stamps {
-            self.check_unused(&name).await?;
+            self.check_unused(&name, false).await?;
             let (staging, hold) = (self.received.remove(&name).context("a volume has not arrived")?, self.hold()?);
             let committed = spawn_blocking(move || (staging.commit(stamp), hold).0).await?;
             committed.with_context(|| format!("volume {name}"))?;

@@ -66,12 +66,12 @@ impl Links {
         Ok(())
     }
 
-    fn content(&self, machine: usize, volume: &str, stamp: Option<u64>) -> Result<Content> {
+    fn content(&self, machine: usize, volume: &str, stamp: Option<u64>) -> Content {
         let files = self.world.lock().disk_of(machine).volumes.get(volume).cloned().unwrap_or_default();
         match files.rows.is_empty() {
-            _ if stamp.is_some() && files.committed == stamp => Ok(Content::Copy),
-            true => self.check_unused(machine, volume, |_| true).map(|()| Content::Nothing),
-            false => Ok(Content::Other),
+            _ if stamp.is_some() && files.committed == stamp => Content::Copy,
+            true => Content::Nothing,
+            false => Content::Other,
         }
     }
 
@@ -83,14 +83,13 @@ impl Links {
                 return Ok(Report::Measured { volumes, root });
             }
             Order::Check(stamps) => {
-                let found = stamps
-                    .into_iter()
-                    .map(|(name, stamp)| self.content(machine, &name, stamp).map(|content| (name, content)));
-                return Ok(Report::Checked { volumes: found.collect::<Result<_>>()?, free_bytes: 1, root });
+                let found = stamps.into_iter().map(|(name, stamp)| (name.clone(), self.content(machine, &name, stamp)));
+                return Ok(Report::Checked { volumes: found.collect(), free_bytes: 1, root });
             }
-            Order::Hold { volumes, .. } => {
+            Order::Hold { volumes, arriving, .. } => {
                 let holds = self.world.lock().machines[machine].holds.clone();
-                self.agents.get_mut(&machine).unwrap().1 = Some(holds.take(volumes, Duration::from_secs(60)).await?);
+                self.agents.get_mut(&machine).unwrap().1 =
+                    Some(holds.take(volumes, arriving, Duration::from_secs(60)).await?);
             }
             Order::Seal(seals) => {
                 for (name, rows) in &self.sent {
@@ -104,7 +103,8 @@ impl Links {
                     let tables = self.world.lock().tables(machine);
                     let is_sealed = tables.volumes.machines.awaits_decision(tables.own().unwrap().id, &name);
                     ensure!(stamp.is_none() || is_sealed, "this node does not hear the source");
-                    ensure!(self.content(machine, &name, None)? == Content::Nothing, "{name} has data");
+                    self.check_unused(machine, &name, |_| true)?;
+                    ensure!(self.content(machine, &name, None) == Content::Nothing, "{name} has data");
                     let mut world = self.world.lock();
                     let files = world.disk_of(machine).volumes.get_mut(&name).context("the volume is gone")?;
                     files.committed = stamp;

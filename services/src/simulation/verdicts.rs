@@ -232,7 +232,7 @@ fn long_move_of_a_volume_gets_no_row() {
         first.deploy(&spec(VOLUME, 1, 1)).await.unwrap();
         wait(30).await;
         let holds = world.lock().machines[0].holds.clone();
-        let hold = holds.take(vec![VOLUME.to_owned()], std::time::Duration::from_secs(60)).await.unwrap();
+        let hold = holds.take(vec![VOLUME.to_owned()], Vec::new(), std::time::Duration::from_secs(60)).await.unwrap();
         assert_rows_for(700, &judge, &[]).await;
         assert!(world.places(VOLUME).is_empty());
         drop(hold);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::move_seal::MoveSeal;
+use super::move_seal::{MoveSeal, Slot};
 
 /// A new field needs a default. Each order gets one report, but for [`Order::Receive`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,8 +14,14 @@ pub(crate) enum Order {
     Measure(Vec<String>),
     /// Target: say what is there of these volumes, each with the stamp of its seal. Report: [`Report::Checked`].
     Check(BTreeMap<String, Option<u64>>),
-    /// Stop the tasks that use these volumes, and start none, until the connection ends.
-    Hold { volumes: Vec<String>, limit_s: u64 },
+    /// Stop the tasks that use these volumes, and start none, until the connection ends. The target first prepares the tasks of the
+    /// `arriving` slots, unless it has gossipd 0.5.0.
+    Hold {
+        volumes: Vec<String>,
+        limit_s: u64,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        arriving: Vec<Slot>,
+    },
     /// Source: send the archive of a volume. Report: [`Report::Sent`], after the data.
     Send(String),
     /// Target: unpack the archive that follows, up to [`Order::End`].

@@ -33,6 +33,8 @@ pub(super) struct Ledger<'a> {
     pub(super) by_slot: BTreeMap<u32, SlotData<'a>>,
     /// The copies that slots have, or are about to get.
     pub(super) taken: BTreeMap<Place, BTreeSet<u32>>,
+    /// The targets of the moves of slots.
+    targets: BTreeSet<Place>,
     /// The name of the volume of each slot, on no machine in particular.
     names: OnceCell<BTreeMap<u32, String>>,
 }
@@ -121,21 +123,34 @@ impl<'a> Search<'a> {
     pub(super) fn ledger(&self, source: &'a str, slots: &[u32]) -> Ledger<'a> {
         let by_slot: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.slot_data(source, *slot))).collect();
         let mut taken = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut targets = BTreeSet::new();
         for (slot, data) in &by_slot {
             if let SlotData::Own(place) = data {
                 taken.entry(place.clone()).or_default().insert(*slot);
+                let own = self.view.tasks.of_service(&self.service.id).filter(|task| task.slot == *slot);
+                let claimed = own.filter(|task| task.is_claim_of_move()).map(|task| task.node);
+                let sealed = self.machines().seal(place.0, &place.1).map(|seal| seal.to);
+                targets.extend(claimed.chain(sealed).map(|node| (node, place.1.clone())));
             }
         }
-        Ledger { source, by_slot, taken, names: OnceCell::new() }
+        Ledger { source, by_slot, taken, targets, names: OnceCell::new() }
     }
 
     pub(super) fn need(&self, ledger: &Ledger<'a>, slot: u32) -> Need {
-        match ledger.by_slot.get(&slot) {
+        // A further writer on the target of a move would share the files that arrive.
+        let targets = ledger.targets.iter().filter(|(node, name)| self.name(ledger.source, slot, *node) == *name);
+        let copies =
+            || self.copies(ledger.source, slot).into_iter().filter(|copy| !ledger.targets.contains(&copy.place()));
+        let mut need = match ledger.by_slot.get(&slot) {
             // Rule 1: any other copy lacks what the last task has written.
             Some(SlotData::Own((node, _))) => Need::Own(*node),
-            Some(SlotData::Lost(lost)) => self.need_after_loss(ledger, slot, lost),
-            Some(SlotData::None) | None => self.first_need(ledger, slot),
+            Some(SlotData::Lost(lost)) => self.need_after_loss(ledger, slot, lost, copies().collect()),
+            Some(SlotData::None) | None => self.first_need(ledger, slot, copies().collect()),
+        };
+        if let Need::New(nodes) = &mut need {
+            nodes.excluded.extend(targets.map(|(node, _)| node));
         }
+        need
     }
 
     /// The slots that mount the same volume as this slot would, with what is known of them.
@@ -166,8 +181,7 @@ impl<'a> Search<'a> {
     }
 
     /// A slot that has never run takes the copy of another service, or else data that no slot has.
-    fn first_need(&self, ledger: &Ledger<'a>, slot: u32) -> Need {
-        let mut copies = self.copies(ledger.source, slot);
+    fn first_need(&self, ledger: &Ledger<'a>, slot: u32, mut copies: Vec<Copy<'a>>) -> Need {
         let excluded = copies.iter().filter(|copy| copy.is_in_the_way()).map(|copy| copy.node).collect();
         // Two replicas on one copy would overwrite each other's files.
         copies.retain(|copy| !ledger.taken.contains_key(&copy.place()));
@@ -225,8 +239,7 @@ impl<'a> Search<'a> {
 
     /// A slot whose copy was given up or removed follows the slots with which it has shared that copy. Otherwise it takes the one copy to
     /// which an operator has moved its data, or starts empty if no data is left.
-    fn need_after_loss(&self, ledger: &Ledger<'a>, slot: u32, lost: &Record<'a>) -> Need {
-        let mut copies = self.copies(ledger.source, slot);
+    fn need_after_loss(&self, ledger: &Ledger<'a>, slot: u32, lost: &Record<'a>, mut copies: Vec<Copy<'a>>) -> Need {
         let service = self.volumes.service.name.as_str();
         for copy in &mut copies {
             let slots = ledger.taken.get(&copy.place()).into_iter().flatten();

@@ -164,6 +164,12 @@ pub(crate) struct Task {
     pub(crate) data: Data,
 }
 
+impl Task {
+    pub(crate) fn is_claim_of_move(&self) -> bool {
+        self.is_move && self.state == State::Claimed
+    }
+}
+
 /// A member of the cluster that has not left.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {

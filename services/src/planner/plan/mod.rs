@@ -37,7 +37,8 @@
 //! 13. **A slot that has run** ([`runs`]) gets no further task of that version, until a scale removes it: after a success, unless its service wants it to
 //!     run on; and after the start of its container, if its service wants no restart. Such a one-shot task is exclusive, and stays on a drained node.
 //! 14. **An action waits** while this node cannot carry it out safely ([`own_node`]), for example before it has announced its volumes.
-//! 15. **A move of a volume** suspends the tasks that use it. They resume if the volume stays, and end if it has moved.
+//! 15. **A move of a volume** begins with claims on its target. Then the tasks on its source stop, but keep their slots. If the volume stays,
+//!     new tasks take their places, also on a drained node.
 //!
 //! # Versions
 //! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
@@ -187,6 +188,8 @@ impl<'a> Planner<'a> {
     fn new(view: View<'a>, service: &'a Service) -> Self {
         let own = || view.tasks.of_service(&service.id);
         let mut live: Vec<_> = own().filter(|task| task.state.is_live() && view.counts(task, service)).collect();
+        // The target of a move may pull for minutes. If the task crashes meanwhile, its slot needs a new task on the source.
+        live.retain(|task| task.node == view.me || service.volumes.is_none() || !task.is_claim_of_move());
         let mut ended: Vec<_> = own().filter(|task| matches!(task.state, State::Complete | State::Failed)).collect();
         ended.retain(|task| service.cuts.spare(task.slot, task.cut));
         [&mut live, &mut ended].into_iter().for_each(|tasks| tasks.sort_by_key(|task| task.slot));

@@ -39,6 +39,8 @@ pub(crate) struct TaskFacts {
     /// The task belongs to a job, or runs once.
     pub(crate) is_finite: bool,
     pub(crate) volumes: VolumeAccess,
+    /// The task is a claim, and a move brings the volumes of its slot here.
+    pub(crate) is_arriving: bool,
     /// A move stops its container.
     pub(crate) is_held: bool,
     /// That container has ended.
@@ -57,7 +59,7 @@ pub(crate) struct OwnNode {
     pub(crate) is_view_current: bool,
     /// Containers run that belong to no task.
     pub(crate) has_strays: bool,
-    /// A move waits for the tasks of this node, or has sealed one of its volumes.
+    /// A move holds a volume of this node, or has sealed it.
     pub(crate) is_in_move: bool,
     /// By id, without the tasks whose records this version cannot read.
     pub(crate) tasks: BTreeMap<String, TaskFacts>,
@@ -117,6 +119,8 @@ impl OwnNode {
         match action {
             // The next task may not be able to start here, for example on a drained node.
             Action::Stop { reason: Reason::Outdated, .. } if task.is_held => Some(Delay::Move),
+            // The home is on the source until the move is decided.
+            Action::Stop { reason: Reason::ClaimLost, .. } if task.is_arriving => Some(Delay::Move),
             // A stop cancels the step that starts the task.
             Action::Stop { .. } => None,
             _ if task.is_busy => Some(Delay::Busy),
@@ -179,6 +183,7 @@ mod tests {
             depends_on_volumes: true,
             is_finite: false,
             volumes: VolumeAccess::Open,
+            is_arriving: false,
             is_held: false,
             is_suspended: false,
         };

@@ -21,6 +21,7 @@ impl Runner {
                 depends_on_volumes: document.is_some_and(|document| depends_on_volumes(document)),
                 is_finite: document.is_some_and(|document| document.spec.is_job() || runs_once(&document.spec)),
                 volumes: self.volume_access(tables, me, id, task),
+                is_arriving: self.arrival(task).is_some(),
                 is_held: task.record.is_held,
                 is_suspended: task.is_suspended,
             };
@@ -37,7 +38,7 @@ impl Runner {
             has_announced: self.volumes.is_published(),
             is_view_current: self.volumes.is_heard(tables, me),
             has_strays: self.containers.has_strays,
-            is_in_move: has_seals || !self.own.access.local.holds.open().is_empty(),
+            is_in_move: has_seals || !self.own.access.local.holds.all().is_empty(),
             tasks: self.own.iter().filter(|(_, task)| task.record.state.is_live()).map(facts).collect(),
         }
     }

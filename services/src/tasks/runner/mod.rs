@@ -9,7 +9,7 @@
 //! | [`containers`] | what the Docker Engine has, and whether it answers |
 //! | [`listing`] | which containers the engine's list may have wrongly |
 //! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
-//! | [`holds`] | none: it stops and starts the containers whose volumes move |
+//! | [`holds`] | none: it prepares and stops the tasks whose volumes move |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
 //! | [`uses`] | none: it records which slots use which volumes |
 //! | [`facts`] | none: it tells the planner what only this node knows |
@@ -292,7 +292,7 @@ impl Runner {
             self.take_move_step(&id, step).await?;
         }
         if node.can_follow_moves() {
-            self.answer_holds();
+            self.answer_holds().await?;
         }
         if self.containers.are_known() {
             self.own.outdated(is_complete).iter().for_each(|id| self.containers.remove(id, false));
@@ -431,6 +431,7 @@ impl Runner {
             Done::ListedVolumes { asked, volumes } => return self.volumes.listed(&self.own, asked, volumes),
             Done::NotRolledBack { service } => return self.decisions.rollbacks.repeat(&service),
             Done::Accepted { id } => return self.volumes.confirm(&self.own, &id),
+            Done::Unprepared { id, reason } => return self.refuse_arrival(&id, &reason).await,
             Done::Removed { id, result } => return self.container_removed(&id, result).await,
             Done::Started { id, container: Started { container, signal, address, now } } => {
                 self.own.set_container(&id, (container, signal), address);

@@ -25,6 +25,7 @@ use crate::model::resources::Resources;
 use crate::model::service::{Mode, ServiceSpec};
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
+use crate::model::volumes::move_seal::Slot;
 use crate::planner::advice;
 use crate::planner::plan::Delay;
 use crate::planner::service::{Version, is_pinned, runs_once};
@@ -68,6 +69,10 @@ impl OwnTask {
         !data.folders.is_empty()
             || !data.volumes.is_empty() && !spec.is_some_and(ServiceSpec::has_caches)
             || spec.is_some_and(runs_once)
+    }
+
+    pub(super) fn is_of(&self, (service, slot): &Slot) -> bool {
+        self.service.name == *service && self.record.slot == *slot
     }
 
     fn new(record: TaskRecord, service: ServiceRef, address: Option<IpAddr>) -> Self {

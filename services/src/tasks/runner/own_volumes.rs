@@ -189,13 +189,11 @@ impl OwnVolumes {
         }
     }
 
-    /// Seals a volume. Returns whether the file has the seal: the next pass stores it.
-    pub(super) fn seal(&mut self, name: &str, seal: MoveSeal) -> bool {
+    /// Seals volumes. Returns whether the file has the seals: the next pass stores them.
+    pub(super) fn seal(&mut self, seals: &BTreeMap<String, MoveSeal>) -> bool {
+        seals.iter().for_each(|(name, seal)| self.machine.set_seal(name, seal.clone()));
         let stored = self.stored.as_ref().and_then(|memory| memory.machines.get(&memory.node));
-        let is_stored =
-            stored.into_iter().flat_map(Machine::seals).any(|(volume, stored)| volume == name && *stored == seal);
-        self.machine.set_seal(name, seal);
-        is_stored
+        seals.iter().all(|seal| stored.into_iter().flat_map(Machine::seals).any(|stored| stored == seal))
     }
 
     // ---- others ------------------------------------------------------------------------------------------------------

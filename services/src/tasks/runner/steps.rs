@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::engine::containers::Listed;
 use crate::host::listeners;
 use crate::model::document::Document;
 use crate::model::protocol::Rules;
+use crate::model::service::{ENGINE_SOCKETS, MountKind, ServiceSpec};
 use crate::model::task::State;
 use crate::model::template::Expanded;
 use crate::model::volumes::inventory::{Inventory, Questions};
@@ -49,6 +51,11 @@ pub(super) enum Done {
     /// This node has all that a claimed task needs.
     Prepared {
         id: String,
+    },
+    /// This node lacks something that the claim of a move needs.
+    Unprepared {
+        id: String,
+        reason: String,
     },
     /// The other nodes know that a task is about to write. Its step goes on.
     Accepted {
@@ -154,7 +161,16 @@ impl Steps {
         let Some(needs) = Needs::of(own, id, document) else { return };
         own.set_busy(id);
         let (task, id) = (own.container(id), id.to_owned());
-        self.spawn(async move { Some(conclude(&task, needs.get(&task).await.map(|_| Done::Prepared { id })).await) });
+        self.spawn(async move {
+            let ready = needs.get(&task).await;
+            if !task.record.is_move {
+                return Some(conclude(&task, ready.map(|_| Done::Prepared { id })).await);
+            }
+            Some(match ready.and_then(|(expanded, _)| check_paths(&expanded.spec)) {
+                Ok(()) => Done::Prepared { id },
+                Err(error) => Done::Unprepared { id, reason: format!("{error:#}") },
+            })
+        });
     }
 
     /// Starts the container of a task. `first_stops`: the task in whose place it comes.
@@ -364,6 +380,13 @@ fn place(own: &OwnTasks, id: &str, document: &Document) -> Option<Place> {
             && document.spec.mounts_engine_socket()
             && !document.spec.wants_engine_socket(),
     })
+}
+
+/// The engine checks the paths of the host only when it creates the container, which would fill the empty volume from the image.
+fn check_paths(spec: &ServiceSpec) -> Result<()> {
+    let mut paths = spec.mounts.iter().filter(|mount| mount.kind == MountKind::Bind).map(|mount| mount.source.as_str());
+    let lacking = paths.find(|path| !ENGINE_SOCKETS.contains(path) && !Path::new(path).exists());
+    lacking.map_or(Ok(()), |path| bail!("bind source path does not exist: {path}. Create it there"))
 }
 
 /// A port with the mode `host` belongs to one program of the node.

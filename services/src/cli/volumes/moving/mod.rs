@@ -3,6 +3,7 @@
 //! | step | if the command ends there |
 //! |---|---|
 //! | the [`plan`] and both agents check | nothing has changed |
+//! | the target claims the slots, and gets their images and secrets | the same |
 //! | both agents hold the volumes; the tasks stop | the tasks start again on the source |
 //! | the data is copied beside the volumes of the target | the same, and the target deletes that data |
 //! | the source seals its copies | no task starts until the same command, or `use`, decides |
@@ -15,7 +16,7 @@ pub(crate) mod links;
 mod plan;
 mod progress;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -34,6 +35,8 @@ use crate::model::volumes::orders::{Content, Measure, Order, Report};
 
 /// How long the tasks may take to stop, beside their grace period, in seconds. A task that starts becomes healthy first.
 const STOP_WAIT_S: u64 = 300;
+/// How long the target may take for its images, in seconds.
+const PREPARE_WAIT_S: u64 = 1_800;
 /// How long the news of an agent may take.
 const NEWS_WAIT: Duration = Duration::from_secs(15);
 /// How long the command waits for the tasks on the target.
@@ -117,18 +120,19 @@ impl<'a, A: Agents> Move<'a, A> {
         Ok(())
     }
 
-    async fn hold(&mut self, running: &[Slot]) -> Result<()> {
+    /// `lacking`: the volumes that are copied.
+    async fn hold(&mut self, running: &[Slot], lacking: impl Iterator<Item = String>) -> Result<()> {
         let (tables, [source, target]) = (self.shared.snapshot(), self.nodes());
         let grace_s =
             tables.tasks().iter().filter(|task| task.node == self.plan.from).map(|task| task.record.data.grace_s);
-        let order =
-            Order::Hold { volumes: self.plan.held(), limit_s: STOP_WAIT_S.saturating_add(grace_s.max().unwrap_or(0)) };
+        let limit_s = STOP_WAIT_S.saturating_add(grace_s.max().unwrap_or(0));
+        let volumes = Vec::from_iter(BTreeSet::from_iter(lacking.chain(self.plan.held())));
         // The target first: if it refuses, no task has stopped.
-        self.agents.ask(target, order.clone()).await?;
+        self.agents.ask(target, Order::Hold { volumes, limit_s: PREPARE_WAIT_S, arriving: running.to_vec() }).await?;
         if !running.is_empty() {
             self.agents.tell(&format!("stopping {}", slot_names(running)));
         }
-        self.agents.ask(source, order).await?;
+        self.agents.ask(source, Order::Hold { volumes: self.plan.held(), limit_s, arriving: Vec::new() }).await?;
         self.check_plan()
     }
 
@@ -162,7 +166,7 @@ impl<'a, A: Agents> Move<'a, A> {
     async fn carry_out(&mut self, daemon: &dyn Daemon, running: &[Slot]) -> Result<()> {
         let lacking = self.check().await?;
         let copied = async {
-            self.hold(running).await?;
+            self.hold(running, lacking.keys().cloned()).await?;
             for (name, measure) in lacking.clone() {
                 self.agents.copy(self.nodes(), &name, measure).await?;
             }
@@ -189,13 +193,13 @@ pub(crate) async fn run(
     let (MoveArgs { from, to, .. }, (plan, running)) = (args, Plan::new(&shared.snapshot(), args)?);
     let names = plan.held();
     if !names.is_empty() {
-        let done = Move { shared, agents, args, plan: plan.clone() }.carry_out(daemon, &running).await;
-        agents.close();
-        done?;
+        Move { shared, agents, args, plan: plan.clone() }.carry_out(daemon, &running).await?;
         becomes(shared, NEWS_WAIT, |tables| names.iter().all(|name| tables.volumes.machines.is_left(plan.from, name)))
             .await;
     }
     let given_up = write(daemon, &plan.left_copies(&shared.snapshot().volumes.machines)).await;
+    // Only now: a further replica would take the old copy before it is given up.
+    agents.close();
     given_up.with_context(|| {
         format!("the data is on {to}, but the old copy is not given up: run the same command again")
     })?;

@@ -80,12 +80,22 @@ fn live_tasks(tables: &Tables, node: NodeId) -> impl Iterator<Item = &ListedTask
     tables.tasks().iter().filter(move |task| task.node == node && task.record.state.has_begun())
 }
 
+/// Whether a slot gets a task when its volumes are there. A job, and a task that runs once, may have done their work.
+pub(super) fn should_run(tables: &Tables, slot @ (service, number): &Slot) -> bool {
+    tables.services.find(service).is_some_and(|document| {
+        let (spec, mut own) = (&document.spec, tables.tasks().iter().filter(|task| is_of(task, slot)));
+        let is_wanted = matches!(spec.mode, Mode::Replicated(replicas) if *number <= replicas);
+        let is_due = own.any(|task| task.record.state.is_live()) || tables.past(document).run(*number).is_none();
+        is_wanted && is_due && !spec.is_job() && spec.restart.after_failure
+    })
+}
+
 pub(super) fn slot_names<'a>(slots: impl IntoIterator<Item = &'a Slot>) -> String {
     Vec::from_iter(slots.into_iter().map(|(service, slot)| format!("{service}.{slot}"))).join(", ")
 }
 
 impl Plan {
-    /// Also returns the slots whose tasks stop for it.
+    /// Also returns the slots that have to run afterwards.
     ///
     /// # Errors
     /// Why the move is refused, with the way out.
@@ -116,7 +126,7 @@ impl Plan {
             moved.iter().try_for_each(|user| plan.check_user(tables, &data, user))?;
         }
         let running = moved.into_iter().map(|user| user.slot);
-        Ok((plan, running.filter(|slot| live_tasks(tables, from).any(|task| is_of(task, slot))).collect()))
+        Ok((plan, running.filter(|slot| should_run(tables, slot)).collect()))
     }
 
     /// The volumes that the command names, or all homes. A volume that has moved already is left out.
@@ -213,12 +223,15 @@ impl Plan {
         {
             return Err(unmovable(&task.name, volumes.first().map_or("", String::as_str)));
         }
+        // The claim of this move has its room already.
+        let is_claim = |task: &ListedTask| task.node == self.to && is_of(task, slot) && task.record.state.is_live();
+        let needs_room = !is_idle && !tables.tasks().iter().any(is_claim);
         let why = match refusal_of(data.view(), service, self.to) {
             Some(Refusal::Excluded) => "is not active, or does not meet the constraints",
             Some(Refusal::EarlierAgent) => "has an agent that does not know all of the spec",
             Some(Refusal::Unreached) => "does not reach a shared volume of the service",
-            Some(Refusal::Full) if !is_idle => "has as many tasks of the service as a node may have",
-            Some(Refusal::NoRoom) if !is_idle => "has no room for what the task reserves",
+            Some(Refusal::Full) if needs_room => "has as many tasks of the service as a node may have",
+            Some(Refusal::NoRoom) if needs_room => "has no room for what the task reserves",
             _ => return Ok(()),
         };
         bail!("{to} would not start {name}: the node {why}. Change that, or choose another node")
