@@ -142,7 +142,8 @@ impl std::error::Error for NotArrived {}
 /// The blobs of this node.
 #[derive(Debug, Clone)]
 pub(crate) struct Blobs {
-    disk: PathBuf,
+    /// The state directory of the agent.
+    pub(crate) disk: PathBuf,
     memory: PathBuf,
     key: Arc<Mutex<KeyFile>>,
     /// Held while gossipd is asked about autolock.

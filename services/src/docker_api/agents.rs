@@ -90,7 +90,9 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
         match serde_json::from_slice(call)? {
             // A client that hangs up ends its request.
             TwoWayCall::Container { id, user } => _ = api.serve_container(stream, &id, &user).await,
-            TwoWayCall::Move(()) => moves::serve(Link::new(stream), api.docker, api.tables, api.local.holds).await,
+            TwoWayCall::Move(()) => {
+                moves::serve(Link::new(stream), api.docker, api.tables, api.local.holds, api.blobs.disk).await
+            }
         }
         return Ok(());
     }

@@ -47,6 +47,10 @@ fn unescape(word: &str) -> String {
 }
 
 impl Mounts {
+    pub(crate) fn read() -> Self {
+        Self::parse(&String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo").unwrap_or_default()))
+    }
+
     /// Reads the text of `/proc/self/mountinfo`. Lines of another form are left out.
     pub(crate) fn parse(text: &str) -> Self {
         let mount = |line: &str| {
@@ -62,11 +66,20 @@ impl Mounts {
         Self(text.lines().filter_map(mount).collect())
     }
 
+    /// The mount that holds a path, and the rest of the path.
+    fn holder<'a>(&self, path: &'a Path) -> Option<(&Mount, &'a Path)> {
+        // Of several mounts at one place, the last covers the others.
+        let under = self.0.iter().filter_map(|mount| Some((mount, path.strip_prefix(&mount.at).ok()?)));
+        under.max_by_key(|(mount, _)| mount.at.components().count())
+    }
+
+    pub(crate) fn is_mount_point(&self, path: &Path) -> bool {
+        self.0.iter().any(|mount| mount.at == path)
+    }
+
     /// The export at a path; 0: the path is on no network file system. The path is not opened, as a file server may hang.
     pub(crate) fn export(&self, path: &str) -> u64 {
-        // Of several mounts at one place, the last covers the others.
-        let under = self.0.iter().filter_map(|mount| Some((mount, Path::new(path).strip_prefix(&mount.at).ok()?)));
-        let found = under.max_by_key(|(mount, _)| mount.at.components().count());
+        let found = self.holder(Path::new(path));
         found.filter(|(mount, _)| NETWORK_FILE_SYSTEMS.contains(&mount.kind.as_str())).map_or(0, |(mount, rest)| {
             let folder = format!("{}/{}/{}", mount.source, mount.root.display(), rest.display());
             hash(folder.split('/').filter(|part| !part.is_empty()))

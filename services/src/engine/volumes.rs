@@ -104,12 +104,8 @@ fn mark(folder: &Path) -> Result<Mark> {
     Ok(if is_marked { mark } else { 0 })
 }
 
-fn mounts() -> Mounts {
-    Mounts::parse(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").unwrap_or_default()))
-}
-
 fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Result<Inventory> {
-    let (mounts, named) = (mounts(), described.iter().filter(|volume| !is_anonymous(&volume.name)));
+    let (mounts, named) = (Mounts::read(), described.iter().filter(|volume| !is_anonymous(&volume.name)));
     let volumes: BTreeMap<_, _> = named
         .map(|volume| (volume.name.clone(), volume.look(&mounts, questions.changes.contains(&volume.name))))
         .collect();
@@ -145,7 +141,7 @@ impl Docker {
         let volume: Described = typed(&answer.json()?)?;
         let look = move || {
             let folder = volume.folder().map(mark).transpose()?;
-            Ok(Some(Found { folder, export: volume.driver().export(&mounts()) }))
+            Ok(Some(Found { folder, export: volume.driver().export(&Mounts::read()) }))
         };
         spawn_blocking(look).await?
     }

@@ -14,6 +14,7 @@ mod stream;
 mod target;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ struct Session {
     docker: Docker,
     tables: SharedTables,
     holds: Holds,
+    state_dir: PathBuf,
     /// A thread that writes to the disk keeps it until that thread has ended.
     hold: Option<Arc<Hold>>,
     /// The fingerprints of the volumes that were sent.
@@ -39,8 +41,9 @@ struct Session {
 }
 
 /// Serves one command until it ends the connection.
-pub(crate) async fn serve(mut link: Link, docker: Docker, tables: SharedTables, holds: Holds) {
-    let mut session = Session { docker, tables, holds, hold: None, sent: BTreeMap::new(), received: BTreeMap::new() };
+pub(crate) async fn serve(mut link: Link, docker: Docker, tables: SharedTables, holds: Holds, state_dir: PathBuf) {
+    let (hold, sent, received) = Default::default();
+    let mut session = Session { docker, tables, holds, state_dir, hold, sent, received };
     let outgoing = link.outgoing.clone();
     let error = tokio::select! {
         () = outgoing.closed() => None,

@@ -14,6 +14,9 @@ use crate::host::link::Link;
 use crate::model::volumes::move_seal::MoveSeal;
 use crate::model::volumes::orders::{Measure, Report};
 
+/// Enough for the seal, and for the records of the tasks.
+const STATE_BYTES: u64 = 2_000_000;
+
 async fn survey_of(folder: PathBuf) -> Result<Survey> {
     spawn_blocking(move || survey(&folder)).await?
 }
@@ -29,6 +32,13 @@ impl Session {
     }
 
     pub(super) async fn measure(&self, names: Vec<String>) -> Result<Report> {
+        let disk = rustix::fs::statvfs(&self.state_dir)?;
+        let has_room = disk.f_bfree.saturating_mul(disk.f_frsize) >= STATE_BYTES;
+        ensure!(
+            has_room,
+            "the disk with {} is full: free 2 MB there, for the state of the move",
+            self.state_dir.display()
+        );
         let mut volumes = BTreeMap::new();
         for name in names {
             let PlainVolume { data, labels } = self.unwritten(&name, true).await?;

@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::engine::exports::Mounts;
+use crate::host::archive::pack::survey;
 use crate::host::files::write_file;
 use crate::model::volumes::orders::Content;
 
@@ -32,6 +34,25 @@ pub(super) fn content(data: &Path, stamp: Option<u64>) -> Result<Content> {
     } else {
         Content::Nothing
     })
+}
+
+/// The bytes that a user other than root can write to the disk with a folder.
+pub(super) fn free_bytes(folder: &Path) -> Result<u64> {
+    let disk = rustix::fs::statvfs(folder).with_context(|| folder.display().to_string())?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// The room for the data of the volume with this folder. What an earlier try has left is deleted first, so it counts as room.
+///
+/// # Errors
+/// No tree can take the place of the folder.
+pub(super) fn room(data: &Path) -> Result<u64> {
+    ensure!(
+        !data.is_symlink() && !Mounts::read().is_mount_point(&fs::canonicalize(data)?),
+        "{} is a mount point or a link, which a move cannot replace: mount the disk one folder higher, with an empty folder _data on it",
+        data.display()
+    );
+    Ok(free_bytes(data)?.saturating_add(survey(&data.with_file_name(FOLDER)).map_or(0, |left| left.bytes)))
 }
 
 /// Dropping it deletes the data that is not committed.

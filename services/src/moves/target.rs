@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::staging::{Staging, content};
+use super::staging::{Staging, content, free_bytes, room};
 use super::{Session, stream};
 use crate::cluster::Tables;
 use crate::engine::api::Engine as _;
@@ -30,18 +30,20 @@ impl Session {
     }
 
     pub(super) async fn check(&self, stamps: BTreeMap<String, Option<u64>>) -> Result<Report> {
-        let mut volumes = BTreeMap::new();
+        let (mut volumes, mut free, folder) = (BTreeMap::new(), u64::MAX, self.docker.volumes_folder().await?);
         for (name, stamp) in stamps {
             let volume = self.docker.plain_volume(&name).await?;
-            let found = volume.map_or(Ok(Content::Nothing), |volume| content(&volume.data, stamp))?;
+            let found = volume.as_ref().map_or(Ok(Content::Nothing), |volume| content(&volume.data, stamp))?;
             if found == Content::Nothing {
                 self.check_unused(&name, true).await?;
+                free = free.min(match volume {
+                    Some(volume) => spawn_blocking(move || room(&volume.data)).await??,
+                    None => free_bytes(&folder)?,
+                });
             }
             volumes.insert(name, found);
         }
-        let disk = rustix::fs::statvfs(self.docker.volumes_folder().await?).context("the folder of the volumes")?;
-        let (free_bytes, root) = (disk.f_bavail.saturating_mul(disk.f_frsize), self.docker.root_of_containers().await?);
-        Ok(Report::Checked { volumes, free_bytes, root })
+        Ok(Report::Checked { volumes, free_bytes: free, root: self.docker.root_of_containers().await? })
     }
 
     pub(super) async fn receive(
