@@ -7,6 +7,7 @@
 //! | [`request`], [`name_servers`] | the request for the container of a task |
 //! | [`images`], [`network`] | fetching images; the one network of all containers |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
+//! | [`pins`] | keeps a volume from a prune |
 //! | [`watcher`] | the one reader of the engine's events |
 //! | [`process`], [`settings`] | the settings that the API does not tell |
 //! | [`processes`] | the processes of a container, while the engine does not answer |
@@ -22,6 +23,7 @@ pub(crate) mod images;
 pub(crate) mod name_servers;
 pub(crate) mod namespace;
 pub(crate) mod network;
+pub(crate) mod pins;
 pub(crate) mod process;
 mod processes;
 pub(crate) mod request;

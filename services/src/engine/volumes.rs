@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::exports::{Driver, Mounts};
-use super::{Docker, escape, typed};
+use super::{Docker, escape, pins, typed};
 use crate::host::files::write_file;
 use crate::model::crypto::random;
 use crate::model::json::{field, list, text};
@@ -209,7 +209,8 @@ impl Docker {
                 .any(|mount| text(field(mount, "Name")) == volume && *field(mount, "RW") != false),
             is_task: field(container, "Labels").get(TASK_LABEL).is_some(),
         };
-        Ok(list(&self.get(&format!("/containers/json?filters={filters}")).await?).iter().map(mounter).collect())
+        let running = self.get(&format!("/containers/json?filters={filters}")).await?;
+        Ok(list(&running).iter().filter(|container| field(container, "Image") != pins::IMAGE).map(mounter).collect())
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Holds(watch::Sender<Vec<Held>>);
 #[derive(Debug)]
 pub(crate) struct Hold {
     holds: Holds,
-    pub(crate) volumes: Vec<String>,
+    volumes: Vec<String>,
 }
 
 impl Holds {

@@ -19,13 +19,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use tokio::time::timeout;
 
 use self::staging::Staging;
-use crate::cluster::SharedTables;
+use crate::cluster::{SharedTables, Tables};
 use crate::engine::Docker;
+use crate::engine::pins::VolumePin;
 use crate::host::holds::{Hold, Holds};
 use crate::host::link::{Frame, Link};
 use crate::model::volumes::orders::{Order, Report};
+
+/// How long a home stays pinned after a move, unless a task uses it earlier.
+const START_WAIT: Duration = Duration::from_secs(10);
 
 /// What an agent knows of one move.
 struct Session {
@@ -38,23 +43,20 @@ struct Session {
     /// The fingerprints of the volumes that were sent.
     sent: BTreeMap<String, u64>,
     received: BTreeMap<String, Staging>,
+    pins: BTreeMap<String, VolumePin>,
 }
 
 /// Serves one command until it ends the connection.
 pub(crate) async fn serve(mut link: Link, docker: Docker, tables: SharedTables, holds: Holds, state_dir: PathBuf) {
-    let (hold, sent, received) = Default::default();
-    let mut session = Session { docker, tables, holds, state_dir, hold, sent, received };
+    let (hold, sent, received, pins) = Default::default();
+    let mut session = Session { docker, tables, holds, state_dir, hold, sent, received, pins };
     let outgoing = link.outgoing.clone();
     let error = tokio::select! {
         () = outgoing.closed() => None,
         done = session.follow_orders(&mut link) => done.err(),
     };
-    // To delete unfinished data takes time.
-    let _ = tokio::task::spawn_blocking(move || {
-        session.received.clear();
-        drop(session);
-    })
-    .await;
+    tokio::spawn(keep_pins(session.tables.clone(), std::mem::take(&mut session.pins)));
+    drop(session);
     if let Some(error) = error {
         tracing::warn!("move of volumes: {error:#}");
         let _ = outgoing.send(Frame::message(&Report::Refused(format!("{error:#}")))).await;
@@ -63,7 +65,28 @@ pub(crate) async fn serve(mut link: Link, docker: Docker, tables: SharedTables, 
     }
 }
 
+/// Ends pins when their move is decided, and tasks use the volumes that are homes.
+async fn keep_pins(tables: SharedTables, pins: BTreeMap<String, VolumePin>) {
+    let (mut changes, Some(me)) = (tables.changes(), tables.snapshot().own().map(|own| own.id)) else { return };
+    let is_safe = |tables: &Tables, name: &String| {
+        let mut running = tables.tasks().iter().filter(|task| task.node == me && task.is_enabled);
+        tables.volumes.machines.slots_at_home(me, name).is_empty()
+            || running.any(|task| task.record.data.volumes.contains(name))
+    };
+    let _ = changes.wait_for(|tables| !pins.keys().any(|name| tables.volumes.machines.awaits_decision(me, name))).await;
+    let _ = timeout(START_WAIT, changes.wait_for(|tables| pins.keys().all(|name| is_safe(tables, name)))).await;
+}
+
 impl Session {
+    /// Keeps a volume from a prune. Returns why that has failed. The move goes on all the same, as a full disk may be its reason.
+    async fn pin(&mut self, name: &str) -> Option<String> {
+        let pinned = self.docker.pin_volume(name).await.map(|pin| self.pins.insert(name.to_owned(), pin));
+        let warning =
+            format!("volume {name} is not safe from 'docker system prune' during its move: {:#}", pinned.err()?);
+        tracing::warn!("{warning}");
+        Some(warning)
+    }
+
     async fn follow_orders(&mut self, link: &mut Link) -> Result<()> {
         while let Some(frame) = link.incoming.recv().await {
             let Frame::Message(order) = frame else { bail!("data has arrived without an order") };

@@ -31,7 +31,7 @@ impl Session {
         self.docker.plain_volume(name).await?.with_context(|| format!("the Docker Engine has no volume {name}"))
     }
 
-    pub(super) async fn measure(&self, names: Vec<String>) -> Result<Report> {
+    pub(super) async fn measure(&mut self, names: Vec<String>) -> Result<Report> {
         let disk = rustix::fs::statvfs(&self.state_dir)?;
         let has_room = disk.f_bfree.saturating_mul(disk.f_frsize) >= STATE_BYTES;
         ensure!(
@@ -42,7 +42,8 @@ impl Session {
         let mut volumes = BTreeMap::new();
         for name in names {
             let PlainVolume { data, labels } = self.unwritten(&name, true).await?;
-            volumes.insert(name, Measure { bytes: survey_of(data).await?.bytes, labels });
+            let (bytes, warning) = (survey_of(data).await?.bytes, self.pin(&name).await);
+            volumes.insert(name, Measure { bytes, labels, warning });
         }
         Ok(Report::Measured { volumes, root: self.docker.root_of_containers().await? })
     }

@@ -55,18 +55,20 @@ pub(super) fn room(data: &Path) -> Result<u64> {
     Ok(free_bytes(data)?.saturating_add(survey(&data.with_file_name(FOLDER)).map_or(0, |left| left.bytes)))
 }
 
-/// Dropping it deletes the data that is not committed.
+/// Dropping it deletes an incomplete tree.
 #[derive(Debug)]
 pub(super) struct Staging {
     data: PathBuf,
     folder: PathBuf,
+    /// All files have arrived. They stay if the move fails, as the source may have lost them meanwhile.
+    pub(super) is_complete: bool,
 }
 
 impl Staging {
     /// Deletes what an earlier move has left beside the volume with this folder.
     pub(super) fn begin(data: PathBuf) -> Result<Self> {
         ensure!(content(&data, None)? == Content::Nothing, "it has data already");
-        let staging = Self { folder: data.with_file_name(FOLDER), data };
+        let staging = Self { folder: data.with_file_name(FOLDER), data, is_complete: false };
         let created = staging.clear().and_then(|()| DirBuilder::new().mode(0o700).create(&staging.folder));
         created.with_context(|| format!("cannot create {}", staging.folder.display()))?;
         Ok(staging)
@@ -103,6 +105,7 @@ impl Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         if self.tree().exists()
+            && !self.is_complete
             && let Err(error) = self.clear()
         {
             tracing::warn!("cannot delete {}: {error}", self.folder.display());
@@ -128,6 +131,20 @@ mod tests {
             let stamp = fs::read_to_string(folder.join("gossipd-move/seal")).unwrap().parse().ok();
             assert_eq!(content(&folder.join("_data"), stamp).unwrap(), Content::Copy);
         }
+    }
+
+    #[test]
+    fn complete_tree_outlasts_a_failed_move_and_a_link_takes_no_tree() {
+        let dir = tempfile::tempdir().unwrap();
+        let [data, link] = ["_data", "link"].map(|name| dir.path().join(name));
+        fs::create_dir(&data).and_then(|()| std::os::unix::fs::symlink(&data, &link)).unwrap();
+        for is_complete in [true, false] {
+            let mut staging = with_row(&data);
+            staging.is_complete = is_complete;
+            drop(staging);
+            assert_eq!(dir.path().join("gossipd-move/tree/row").exists(), is_complete);
+        }
+        assert!(room(&data).is_ok() && room(&link).unwrap_err().to_string().contains("one folder higher"));
     }
 
     #[test]

@@ -53,12 +53,14 @@ impl Session {
         link: &mut Link,
     ) -> Result<()> {
         let (hold, data) = (self.hold()?, self.docker.create_volume(&name, labels).await?.data);
+        self.pin(&name).await;
         let (frames, arriving) = mpsc::channel(FRAMES_MAX);
         let unpacked = spawn_blocking(move || {
             let _hold = hold;
-            let staging = Staging::begin(data)?;
+            let mut staging = Staging::begin(data)?;
             let sum = stream::receive(arriving, &staging.tree())?;
             staging.sync()?;
+            staging.is_complete = true;
             anyhow::Ok((staging, sum))
         });
         let last = loop {
@@ -73,8 +75,8 @@ impl Session {
         };
         drop(frames);
         let (staging, sum) = unpacked.await?.with_context(|| format!("volume {name}"))?;
-        self.received.insert(name.clone(), staging);
         ensure!(last == Some(Order::End(sum)), "the data of volume {name} has changed on its way");
+        self.received.insert(name, staging);
         Ok(())
     }
 

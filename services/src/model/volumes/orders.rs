@@ -62,6 +62,8 @@ pub(crate) struct Measure {
     /// On the disk, without holes.
     pub(crate) bytes: u64,
     pub(crate) labels: BTreeMap<String, String>,
+    /// What the operator has to know before the copy.
+    pub(crate) warning: Option<String>,
 }
 
 /// What the target has in a volume.

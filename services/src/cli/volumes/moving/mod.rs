@@ -5,7 +5,7 @@
 //! | the [`plan`] and both agents check | nothing has changed |
 //! | the target claims the slots, and gets their images and secrets | the same |
 //! | both agents hold the volumes; the tasks stop | the tasks start again on the source |
-//! | the data is copied beside the volumes of the target | the same, and the target deletes that data |
+//! | the data is copied beside the volumes of the target | the same, and the target deletes an incomplete copy |
 //! | the source seals its copies | no task starts until the same command, or `use`, decides |
 //! | the target puts the data into its volumes | the same; a second run copies nothing |
 //! | the new copies are chosen, and the old copies given up | the tasks start on the target |
@@ -107,6 +107,7 @@ impl<'a, A: Agents> Move<'a, A> {
             size(bytes),
             size(free_bytes)
         );
+        volumes.values().flat_map(|measure| &measure.warning).for_each(|warning| self.agents.tell(warning));
         Ok(volumes)
     }
 
