@@ -30,7 +30,7 @@ pub(crate) fn last_change(volume: &Volume) -> Option<String> {
     Some(humantime::format_rfc3339_seconds(time).to_string())
 }
 
-fn use_command(node: &str, volumes: &[String]) -> String {
+pub(crate) fn use_command(node: &str, volumes: &[String]) -> String {
     format!("gossipctl service volume use --node {node} {}", volumes.join(" "))
 }
 

@@ -10,9 +10,10 @@
 //! | the target puts the data into its volumes | the same; a second run copies nothing |
 //! | the new copies are chosen, and the old copies given up | the tasks start on the target |
 //!
-//! [`links`] has the connections to the agents, and [`progress`] what people see meanwhile.
+//! [`links`] has the connections to the agents, [`progress`] what people see meanwhile, and [`outcome`] what they read at the end.
 
 pub(crate) mod links;
+mod outcome;
 mod plan;
 mod progress;
 
@@ -24,12 +25,11 @@ use gossipd::record::NodeId;
 
 use self::plan::{Plan, slot_names};
 use self::progress::size;
-use super::{becomes, is_of, write};
+use super::{becomes, write};
 use crate::args::MoveArgs;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
-use crate::model::task::State;
 use crate::model::volumes::move_seal::{MoveSeal, Slot};
 use crate::model::volumes::orders::{Content, Measure, Order, Report};
 
@@ -39,8 +39,6 @@ const STOP_WAIT_S: u64 = 300;
 const PREPARE_WAIT_S: u64 = 1_800;
 /// How long the news of an agent may take.
 const NEWS_WAIT: Duration = Duration::from_secs(15);
-/// How long the command waits for the tasks on the target.
-const START_WAIT: Duration = Duration::from_secs(120);
 
 /// A node of the move, and its name for people.
 pub(crate) type Node<'a> = (NodeId, &'a str);
@@ -185,7 +183,7 @@ impl<'a, A: Agents> Move<'a, A> {
 /// Moves volumes. Returns what the command prints at its end.
 ///
 /// # Errors
-/// The move is refused or interrupted. The error says where the data is.
+/// The move is refused or interrupted, or a task does not run afterwards. The error says where the data is.
 pub(crate) async fn run(
     (daemon, shared): (&dyn Daemon, &SharedTables),
     agents: &mut impl Agents,
@@ -204,25 +202,15 @@ pub(crate) async fn run(
     given_up.with_context(|| {
         format!("the data is on {to}, but the old copy is not given up: run the same command again")
     })?;
-    if names.is_empty() {
-        let named = args.volumes.iter().map(|name| format!("{name} is on {to} already."));
-        return Ok(named.chain(args.volumes.is_empty().then(|| format!("No slot has its data on {from}."))).collect());
-    }
-    // A reader may follow the copy of another slot.
-    let place = |tables: &Tables, slot: &Slot| {
-        let mut tasks = tables.tasks().iter().filter(|task| task.node != plan.from && is_of(task, slot));
-        tasks.find(|task| task.record.state == State::Running).map(|task| task.node)
+    let mut lines = match (&names[..], &args.volumes[..]) {
+        ([], []) => vec![format!("No slot has its data on {from}.")],
+        ([], named) => named.iter().map(|name| format!("{name} is on {to} already.")).collect(),
+        (moved, _) => moved.iter().map(|name| format!("{name} is on {to}. {from} keeps its old copy.")).collect(),
     };
     if !running.is_empty() {
         agents.tell(&format!("starting {}", slot_names(&running)));
-        becomes(shared, START_WAIT, |tables| running.iter().all(|slot| place(tables, slot).is_some())).await;
+        lines.extend(outcome::wait_for_tasks(shared, &plan, &running).await?);
     }
-    let tables = shared.snapshot();
-    let of_slot = |slot @ (service, number): &Slot| match place(&tables, slot) {
-        Some(node) if node == plan.to => format!("{service}.{number} runs there."),
-        Some(node) => format!("{service}.{number} runs on {}.", tables.host_name(node)),
-        None => format!("{service}.{number} does not run yet: see 'gossipctl service ps {service}'."),
-    };
-    let of_volumes = names.iter().map(|name| format!("{name} is on {to}. {from} keeps its old copy."));
-    Ok(of_volumes.chain(running.iter().map(of_slot)).collect())
+    lines.extend(outcome::left_behind(&shared.snapshot().volumes.machines, &plan).filter(|_| args.volumes.is_empty()));
+    Ok(lines)
 }
