@@ -42,8 +42,8 @@ impl Session {
         let mut volumes = BTreeMap::new();
         for name in names {
             let PlainVolume { data, labels } = self.unwritten(&name, true).await?;
-            let (bytes, warning) = (survey_of(data).await?.bytes, self.pin(&name).await);
-            volumes.insert(name, Measure { bytes, labels, warning });
+            let (Survey { bytes, archive_bytes, .. }, warning) = (survey_of(data).await?, self.pin(&name).await);
+            volumes.insert(name, Measure { bytes, archive_bytes: Some(archive_bytes), labels, warning });
         }
         Ok(Report::Measured { volumes, root: self.docker.root_of_containers().await? })
     }

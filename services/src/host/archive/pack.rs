@@ -18,6 +18,8 @@ use crate::model::ids::fnv1a;
 
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
+/// About what an archive has for a file, beside its data.
+const ENTRY_BYTES: u64 = 100;
 /// The policy of the target gives files their labels.
 const SELINUX_LABEL: &[u8] = b"security.selinux";
 
@@ -26,6 +28,8 @@ const SELINUX_LABEL: &[u8] = b"security.selinux";
 pub(crate) struct Survey {
     /// On the disk.
     pub(crate) bytes: u64,
+    /// About the length of its archive. A small file takes a whole block on the disk, and far less there.
+    pub(crate) archive_bytes: u64,
     /// Changes with each change of the tree.
     pub(crate) fingerprint: u64,
 }
@@ -55,7 +59,10 @@ pub(crate) fn survey(root: &Path) -> Result<Survey> {
             let facts = [meta.ino(), meta.size(), meta.ctime().cast_unsigned(), meta.ctime_nsec().cast_unsigned()];
             found.fingerprint = found.fingerprint.wrapping_add(fnv1a(facts.into_iter().flat_map(u64::to_be_bytes)));
             let names = if meta.is_dir() { 1 } else { meta.nlink().max(1) };
-            found.bytes = found.bytes.saturating_add(meta.blocks().saturating_mul(BLOCK_BYTES) / names);
+            let on_disk = meta.blocks().saturating_mul(BLOCK_BYTES);
+            let data = if meta.is_file() { on_disk.min(meta.size()) / names } else { 0 };
+            found.bytes = found.bytes.saturating_add(on_disk / names);
+            found.archive_bytes = found.archive_bytes.saturating_add(data).saturating_add(ENTRY_BYTES);
         }
         Ok(())
     })?;

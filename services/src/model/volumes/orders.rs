@@ -61,6 +61,8 @@ pub(crate) type Root = (u32, u32);
 pub(crate) struct Measure {
     /// On the disk, without holes.
     pub(crate) bytes: u64,
+    /// What travels. gossipd 0.5.0 does not tell that.
+    pub(crate) archive_bytes: Option<u64>,
     pub(crate) labels: BTreeMap<String, String>,
     /// What the operator has to know before the copy.
     pub(crate) warning: Option<String>,

@@ -60,7 +60,7 @@ impl Agents for Links {
     ) -> Result<()> {
         let mut target = self.open.remove(&to).context("the target has no hold")?;
         let source = self.open.get_mut(&from).context("the source has no hold")?;
-        let mut bar = Bar::new(volume, measure.bytes);
+        let mut bar = Bar::new(volume, measure.archive_bytes.unwrap_or(measure.bytes));
         let _ = target
             .outgoing
             .send(Frame::message(&Order::Receive { volume: volume.to_owned(), labels: measure.labels }))
