@@ -27,6 +27,7 @@ use crate::engine::Docker;
 use crate::engine::pins::VolumePin;
 use crate::host::holds::{Hold, Holds};
 use crate::host::link::{Frame, Link};
+use crate::model::problem::printable;
 use crate::model::volumes::orders::{Order, Report};
 
 /// How long a home stays pinned after a move, unless a task uses it earlier.
@@ -58,7 +59,7 @@ pub(crate) async fn serve(mut link: Link, docker: Docker, tables: SharedTables, 
     tokio::spawn(keep_pins(session.tables.clone(), std::mem::take(&mut session.pins)));
     drop(session);
     if let Some(error) = error {
-        tracing::warn!("move of volumes: {error:#}");
+        tracing::warn!("move of volumes: {}", printable(&format!("{error:#}"), usize::MAX));
         let _ = outgoing.send(Frame::message(&Report::Refused(format!("{error:#}")))).await;
         // The end of the connection could overtake the reason.
         while link.incoming.recv().await.is_some() {}

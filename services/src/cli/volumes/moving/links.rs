@@ -10,6 +10,7 @@ use gossipd::record::NodeId;
 use super::progress::Bar;
 use super::{Agents, Node};
 use crate::host::link::{Frame, Link};
+use crate::model::problem::printable;
 use crate::model::protocol::TwoWayCall;
 use crate::model::volumes::orders::{Measure, Order, Report};
 
@@ -23,7 +24,8 @@ pub(crate) struct Links {
 fn report(name: &str, frame: Option<Frame>) -> Result<Report> {
     let Some(Frame::Message(text)) = frame else { bail!("the connection to {name} is lost") };
     match serde_json::from_slice(&text).with_context(|| format!("{name} has an agent of another version"))? {
-        Report::Refused(why) => bail!("{name}: {why}"),
+        // Tasks choose the names of their files.
+        Report::Refused(why) => bail!("{name}: {}", printable(&why, usize::MAX)),
         report => Ok(report),
     }
 }
