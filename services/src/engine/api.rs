@@ -21,6 +21,7 @@ use crate::model::json::{field, list, text};
 use crate::model::net::Subnet;
 use crate::model::resources::Offer;
 use crate::model::volumes::inventory::{Found, Inventory, Questions};
+use crate::model::volumes::root_stamp::RootStamp;
 
 /// A disk with less room is full.
 const FREE_BYTES_MIN: u64 = 256 << 10;
@@ -67,6 +68,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// None: the engine has no volume of that name.
     fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>>;
+
+    /// Puts a stamp on the root folder of a volume, if that folder is on the mount of the stamp.
+    fn stamp_volume<'a>(&'a self, name: &'a str, stamp: RootStamp) -> Pending<'a, Result<()>>;
 
     /// Fetches an image, unless the right one is here.
     fn ensure_image<'a>(&'a self, image: Image<'a>) -> Pending<'a, Result<()>>;
@@ -188,6 +192,10 @@ impl Engine for Docker {
 
     fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>> {
         Box::pin(self.volume(name))
+    }
+
+    fn stamp_volume<'a>(&'a self, name: &'a str, stamp: RootStamp) -> Pending<'a, Result<()>> {
+        Box::pin(self.stamp(name, stamp))
     }
 
     fn ensure_image<'a>(&'a self, Image { name, service, login }: Image<'a>) -> Pending<'a, Result<()>> {

@@ -37,6 +37,12 @@ struct Mount {
     source: String,
 }
 
+impl Mount {
+    fn id(&self) -> u64 {
+        hash([&*self.at.to_string_lossy(), &self.source])
+    }
+}
+
 /// The file systems of this machine.
 #[derive(Debug, Default)]
 pub(crate) struct Mounts(Vec<Mount>);
@@ -71,6 +77,15 @@ impl Mounts {
         // Of several mounts at one place, the last covers the others.
         let under = self.0.iter().filter_map(|mount| Some((mount, path.strip_prefix(&mount.at).ok()?)));
         under.max_by_key(|(mount, _)| mount.at.components().count())
+    }
+
+    /// See [`Root::mount`](crate::model::volumes::root_stamp::Root::mount). None: the path is in memory, and empty after each boot.
+    pub(super) fn id_at(&self, path: &Path) -> Option<u64> {
+        self.holder(path).filter(|(mount, _)| !matches!(&*mount.kind, "tmpfs" | "ramfs")).map(|(mount, _)| mount.id())
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().map(Mount::id)
     }
 
     pub(crate) fn is_mount_point(&self, path: &Path) -> bool {

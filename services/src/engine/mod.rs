@@ -7,7 +7,7 @@
 //! | [`request`], [`name_servers`] | the request for the container of a task |
 //! | [`images`], [`network`] | fetching images; the one network of all containers |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
-//! | [`pins`] | keeps a volume from a prune |
+//! | [`roots`], [`pins`] | the stamp on a volume; what keeps a volume from a prune |
 //! | [`watcher`] | the one reader of the engine's events |
 //! | [`process`], [`settings`] | the settings that the API does not tell |
 //! | [`processes`] | the processes of a container, while the engine does not answer |
@@ -27,6 +27,7 @@ pub(crate) mod pins;
 pub(crate) mod process;
 mod processes;
 pub(crate) mod request;
+mod roots;
 pub(crate) mod settings;
 pub(crate) mod unix_sockets;
 pub(crate) mod volumes;

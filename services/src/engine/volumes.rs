@@ -15,11 +15,13 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::exports::{Driver, Mounts};
-use super::{Docker, escape, pins, typed};
+use super::{Docker, escape, pins, roots, typed};
 use crate::host::files::write_file;
 use crate::model::crypto::random;
 use crate::model::json::{field, list, text};
+use crate::model::service::is_bind;
 use crate::model::volumes::inventory::{Found, Inventory, Listed, Mark, Questions};
+use crate::model::volumes::root_stamp::{Root, RootStamp};
 
 const MARK: &str = ".gossipd-mark";
 /// The engine's own file in that folder. Without it, the agent sees another file system than the engine.
@@ -59,8 +61,20 @@ impl Described {
         self.mountpoint.parent()?.parent().filter(|_| !self.driver().is_plugin())
     }
 
+    /// The folder of this machine with its files. None: a plugin or the engine mounts them, or a file server has them.
+    fn root(&self, mounts: &Mounts) -> Option<&Path> {
+        let is_bound = self.options.get("o").is_some_and(|options| is_bind(options));
+        let device = self.options.get("device").filter(|_| is_bound).map(Path::new);
+        let root = if self.options.is_empty() { &self.mountpoint } else { device? };
+        (self.folder()?.join(ENGINE_FILE).exists() && mounts.export(root.to_str()?) == 0).then_some(root)
+    }
+
+    fn read_root(&self, mounts: &Mounts) -> Option<Root> {
+        roots::read(self.root(mounts)?, mounts)
+    }
+
     /// A volume with options looks empty while nothing mounts it, so only plain volumes are opened.
-    fn look(&self, mounts: &Mounts, wants_change: bool) -> Listed {
+    fn look(&self, mounts: &Mounts, questions: &Questions) -> Listed {
         let (driver, path) = (self.driver(), &self.mountpoint);
         let setup = driver.setup();
         Listed {
@@ -68,7 +82,8 @@ impl Described {
             export: driver.export(mounts),
             is_of_plugin: driver.is_plugin(),
             is_empty: setup == 0 && fs::read_dir(path).is_ok_and(|mut files| files.next().is_none()),
-            changed: (setup == 0 && wants_change).then(|| last_change(path)).flatten(),
+            changed: (setup == 0 && questions.changes.contains(&self.name)).then(|| last_change(path)).flatten(),
+            root: questions.roots.contains(&self.name).then(|| self.read_root(mounts)).flatten(),
         }
     }
 }
@@ -106,9 +121,7 @@ fn mark(folder: &Path) -> Result<Mark> {
 
 fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Result<Inventory> {
     let (mounts, named) = (Mounts::read(), described.iter().filter(|volume| !is_anonymous(&volume.name)));
-    let volumes: BTreeMap<_, _> = named
-        .map(|volume| (volume.name.clone(), volume.look(&mounts, questions.changes.contains(&volume.name))))
-        .collect();
+    let volumes: BTreeMap<_, _> = named.map(|volume| (volume.name.clone(), volume.look(&mounts, questions))).collect();
     let mark = mark(folder)?;
     let mut unlisted = BTreeSet::new();
     if mark != 0 {
@@ -118,7 +131,8 @@ fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Resu
         }
     }
     let devices = questions.devices.iter().map(|path| (path.clone(), mounts.export(path)));
-    Ok(Inventory { folder: mark, volumes, unlisted, devices: devices.filter(|(_, export)| *export != 0).collect() })
+    let devices = devices.filter(|(_, export)| *export != 0).collect();
+    Ok(Inventory { folder: mark, volumes, unlisted, devices, mounts: mounts.ids().collect() })
 }
 
 impl Docker {
@@ -140,10 +154,16 @@ impl Docker {
         }
         let volume: Described = typed(&answer.json()?)?;
         let look = move || {
-            let folder = volume.folder().map(mark).transpose()?;
-            Ok(Some(Found { folder, export: volume.driver().export(&Mounts::read()) }))
+            let (folder, mounts) = (volume.folder().map(mark).transpose()?, Mounts::read());
+            Ok(Some(Found { folder, export: volume.driver().export(&mounts), root: volume.read_root(&mounts) }))
         };
         spawn_blocking(look).await?
+    }
+
+    /// See [`Engine::stamp_volume`](super::api::Engine::stamp_volume).
+    pub(super) async fn stamp(&self, name: &str, stamp: RootStamp) -> Result<()> {
+        let (volume, mounts) = (self.read::<Described>(&format!("/volumes/{}", escape(name))).await?, Mounts::read());
+        spawn_blocking(move || roots::write(volume.root(&mounts).context("it has no folder")?, &mounts, stamp)).await?
     }
 }
 

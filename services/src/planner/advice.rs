@@ -13,7 +13,8 @@ use super::plan::{Delay, Obstacle};
 use crate::model::problem::{Kind, Problem, printable};
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::machine::Volume;
-use crate::model::volumes::state::Backing;
+use crate::model::volumes::root_stamp::Doubt;
+use crate::model::volumes::state::{Backing, OnDisk};
 
 /// Volumes or copies that one sentence names, at most.
 const NAMED_MAX: usize = 5;
@@ -37,6 +38,13 @@ pub(crate) fn use_command(node: &str, volumes: &[String]) -> String {
 /// The command that gives up volumes of a machine.
 fn forget_command(machines: &Machines, node: NodeId, volumes: &[String]) -> String {
     format!("gossipctl service volume forget --node {} {}", machines.name(node), volumes.join(" "))
+}
+
+const fn of_doubt(doubt: Doubt) -> &'static str {
+    match doubt {
+        Doubt::Empty => "a new, empty folder",
+        Doubt::Older => "an older state of the data",
+    }
 }
 
 /// The words about one slot.
@@ -100,6 +108,13 @@ impl Advice<'_> {
         let volumes =
             &Vec::from_iter(volumes.iter().filter(|name| cause != Cause::Missing || is_missing(name)).cloned());
         let (name, all, (state, cure)) = (self.machines.name(node), volumes.join(", "), self.state(node, cause));
+        let disk = volumes.first().and_then(|name| self.machines.volume(node, name)).map(Volume::on_disk);
+        if let (Cause::Missing, Some(OnDisk::Missing { doubt: Some(doubt), .. })) = (cause, disk) {
+            return problem(
+                format!("waits for {name}, where volume {all} is {}: its disk is not mounted", of_doubt(doubt)),
+                format!("mount the disk on {name}. To start on the volume as it is: '{}'", self.choose(&name, volumes)),
+            );
+        }
         let what = match cause {
             Cause::Missing => format!("waits for {name}, whose Docker Engine no longer has the copy of volume {all}"),
             _ => format!("waits for {name}, which {state}, and has volume {all}"),
@@ -213,8 +228,10 @@ pub(crate) const fn of_delay(delay: Delay) -> Option<&'static str> {
 
 /// The finding for a remark about a service.
 pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> Problem {
-    let (Remark::OtherCopy { slot, copy, .. } | Remark::NotOwn { slot, copy } | Remark::ReadsApart { slot, copy, .. }) =
-        remark;
+    let (Remark::OtherCopy { slot, copy, .. }
+    | Remark::NotOwn { slot, copy }
+    | Remark::Doubtful { slot, copy, .. }
+    | Remark::ReadsApart { slot, copy, .. }) = remark;
     let (advice, (node, volume)) = (Advice { machines, service, slot: *slot }, copy);
     let (name, volumes) = (machines.name(*node), std::slice::from_ref(volume));
     let choose = advice.choose(&name, volumes);
@@ -236,6 +253,10 @@ pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> 
                 "task {service}.{slot} runs on volume {volume} on {name}, but its data was given up: the next task does not start there"
             ),
             format!("to keep that copy: '{choose}'"),
+        ),
+        Remark::Doubtful { doubt, .. } => problem(
+            format!("task {service}.{slot} has started on {name}, where volume {volume} was {}", of_doubt(*doubt)),
+            format!("if that is intended: '{choose}'. Otherwise scale the service to 0, and restore its data"),
         ),
         Remark::ReadsApart { node, writer, .. } => problem(
             format!(

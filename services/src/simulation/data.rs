@@ -9,6 +9,7 @@ use crate::host::clock::now_unix_ms;
 use crate::model::service::{Mode, Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 use crate::model::volumes::inventory::{Inventory, Listed, Mark, Questions};
+use crate::model::volumes::root_stamp::Root;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Files {
@@ -19,6 +20,15 @@ pub(super) struct Files {
     pub(super) committed: Option<u64>,
     /// The data is on a volume of a plugin that all machines reach. Its rows are not compared.
     pub(super) is_global: bool,
+    pub(super) stamp: Option<(u64, u64)>,
+    /// The disk of its own. 0: it is on the disk of the engine.
+    pub(super) mount: u64,
+}
+
+impl Files {
+    pub(super) fn root(&self) -> Option<Root> {
+        (!self.is_global).then_some(Root { stamp: self.stamp, mount: self.mount, has_files: !self.rows.is_empty() })
+    }
 }
 
 /// The disk of an engine.
@@ -48,11 +58,13 @@ impl Disk {
             false => Listed {
                 is_empty: files.rows.is_empty(),
                 changed: questions.changes.contains(name).then_some(files.changed),
+                root: files.root().filter(|_| questions.roots.contains(name)),
                 ..Listed::default()
             },
         };
         let volumes = self.volumes.iter().map(|(name, files)| (name.clone(), listed(name, files))).collect();
-        Inventory { folder: self.mark, volumes, ..Inventory::default() }
+        let mounts = self.volumes.values().map(|files| files.mount).chain([0]).collect();
+        Inventory { folder: self.mark, volumes, mounts, ..Inventory::default() }
     }
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::data::Disk;
+use super::data::{Disk, Files};
 use super::{Shared, World};
 use crate::engine::Unanswered;
 use crate::engine::api::{Engine, Image};
@@ -25,6 +25,7 @@ use crate::model::resources::Offer;
 use crate::model::service::{Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 use crate::model::volumes::inventory::{Found, Inventory, Questions};
+use crate::model::volumes::root_stamp::RootStamp;
 
 /// How long a container with a mount writes on after its stop signal, as a database that flushes.
 const FLUSH: Duration = Duration::from_secs(2);
@@ -360,8 +361,21 @@ impl Engine for Socket {
 
     fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>> {
         self.ask(move |Dockerd { disk, .. }| {
-            let found = |is_global: bool| Found { folder: (!is_global).then_some(disk.mark), export: is_global.into() };
-            Ok(disk.volumes.get(name).map(|files| found(files.is_global)))
+            let found = |files: &Files| Found {
+                folder: (!files.is_global).then_some(disk.mark),
+                export: files.is_global.into(),
+                root: files.root(),
+            };
+            Ok(disk.volumes.get(name).map(found))
+        })
+    }
+
+    fn stamp_volume<'a>(&'a self, name: &'a str, stamp: RootStamp) -> Pending<'a, Result<()>> {
+        self.ask(move |engine| {
+            let files =
+                engine.disk.volumes.get_mut(name).filter(|files| files.mount == stamp.mount).context("another disk")?;
+            files.stamp = files.stamp.filter(|(id, _)| *id == stamp.id).max(Some((stamp.id, stamp.count)));
+            Ok(())
         })
     }
 

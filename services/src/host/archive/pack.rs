@@ -15,13 +15,14 @@ use rustix::io::Errno;
 use super::DEPTH_MAX;
 use super::entry::{Entry, Extent, Kind, Meta, TEXT_BYTES_MAX};
 use crate::model::ids::fnv1a;
+use crate::model::volumes::root_stamp;
 
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 /// About what an archive has for a file, beside its data.
 const ENTRY_BYTES: u64 = 100;
-/// The policy of the target gives files their labels.
-const SELINUX_LABEL: &[u8] = b"security.selinux";
+/// The policy of the target gives files their labels, and its agent stamps the new copy.
+const LOCAL_ATTRIBUTES: [&[u8]; 2] = [b"security.selinux", root_stamp::ATTRIBUTE.as_bytes()];
 
 /// What a walk through a tree has found.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -106,7 +107,7 @@ fn attributes(path: &Path, buffer: &mut [u8]) -> io::Result<Vec<(OsString, Vec<u
         length => length?,
     };
     let names = buffer.get(..length).unwrap_or_default().to_vec();
-    let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty() && *name != SELINUX_LABEL);
+    let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty() && !LOCAL_ATTRIBUTES.contains(name));
     let read = |name| {
         let length = lgetxattr(path, name, &mut *buffer)?;
         Ok((OsStr::from_bytes(name).to_owned(), buffer.get(..length).unwrap_or_default().to_vec()))

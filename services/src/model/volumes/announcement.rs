@@ -147,7 +147,7 @@ mod tests {
         let mut machine = Machine { hostname: "büro".repeat(9), ..Machine::default() };
         let mut inventory = Inventory::of(1, (0..count).map(|n| format!("shop_uploads_{n}")));
         let (setup, export, changed) = (u64::MAX, u64::MAX, Some(1_800_000_000_000));
-        let facts = Listed { setup, export, is_of_plugin: true, is_empty: false, changed };
+        let facts = Listed { setup, export, is_of_plugin: true, is_empty: false, changed, root: None };
         inventory.volumes.values_mut().for_each(|listed| *listed = facts);
         machine.set_listed(&inventory, |_| false, 1_800_000_000_000);
         Announcement { machine, ..Announcement::default() }

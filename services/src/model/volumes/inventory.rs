@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::root_stamp::Root;
+
 /// The number in the mark of a `volumes` folder. It stays with the folder, wherever that is mounted. 0: the agent cannot write a mark there.
 pub(crate) type Mark = u64;
 
@@ -10,6 +12,8 @@ pub(crate) type Mark = u64;
 pub(crate) struct Questions {
     /// Volumes whose last change is wanted. That takes a walk through their files.
     pub(crate) changes: BTreeSet<String>,
+    /// Volumes whose [`Root`] is wanted. The others may be on a file system that hangs.
+    pub(crate) roots: BTreeSet<String>,
     /// Paths of the host that specs name as the `device` of a volume.
     pub(crate) devices: BTreeSet<String>,
 }
@@ -25,6 +29,7 @@ pub(crate) struct Listed {
     pub(crate) is_empty: bool,
     /// The last change of a file, in milliseconds since the Unix epoch, if it was asked for and is known.
     pub(crate) changed: Option<u64>,
+    pub(crate) root: Option<Root>,
 }
 
 /// Where the data of one volume is at this moment.
@@ -34,6 +39,8 @@ pub(crate) struct Found {
     pub(crate) folder: Option<Mark>,
     /// See [`Listed::export`].
     pub(crate) export: u64,
+    /// None: the volume can have no stamp.
+    pub(crate) root: Option<Root>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,6 +51,8 @@ pub(crate) struct Inventory {
     pub(crate) unlisted: BTreeSet<String>,
     /// The [exports](Listed::export) that are mounted at the [devices](Questions::devices).
     pub(crate) devices: BTreeMap<String, u64>,
+    /// All [mounts](Root::mount) of the machine.
+    pub(crate) mounts: BTreeSet<u64>,
 }
 
 impl Inventory {

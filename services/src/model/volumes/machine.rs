@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::inventory::{Inventory, Listed, Mark};
 use super::move_seal::MoveSeal;
+use super::root_stamp::{Doubt, RootStamp};
 use crate::model::json::is_zero;
 
 /// Slots that a volume remembers, at most. A job can have thousands.
@@ -61,6 +62,9 @@ pub(crate) struct Missing {
     /// The engine lists another volume of that name.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) has_namesake: bool,
+    /// What tells that namesake from the volume, if its folder has the same mark.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) doubt: Option<Doubt>,
 }
 
 /// The stored form of a copy. [`state`](super::state) says what it means.
@@ -100,6 +104,11 @@ pub(crate) struct Volume {
     /// See [`Machines::seal`](super::known::Machines::seal).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) seal: Option<MoveSeal>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) root_stamp: Option<RootStamp>,
+    /// The last task has started in spite of this doubt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) doubt: Option<Doubt>,
 }
 
 impl Volume {
@@ -215,15 +224,20 @@ impl Machine {
             let (folder, listed) =
                 (volume.missing.map_or(before, |missing| missing.folder), inventory.volumes.get(&name));
             let is_same_folder = folder == inventory.folder;
+            let doubt = listed.and_then(|listed| volume.root_stamp?.obstacle(listed.root?)).filter(|_| is_same_folder);
+            // A copy of the engine's folder has the same mark, but lacks the volumes that are newer.
+            let is_mounted = volume.root_stamp.is_none_or(|recorded| inventory.mounts.contains(&recorded.mount));
             // Without a mark, only its content tells a volume that is back from a namesake.
             let is_it = |listed: &&Listed| match folder {
                 _ if listed.export != 0 && listed.export == volume.export => true,
+                _ if doubt.is_some() => false,
                 _ if listed.is_of_plugin => volume.is_of_plugin || volume.is_planned || folder == 0,
                 0 => volume.missing.is_none() || !listed.is_empty,
                 _ => is_same_folder,
             };
             // A plugin that does not run lists nothing.
             let is_removed = is_same_folder
+                && is_mounted
                 && listed.is_none()
                 && (volume.is_planned || folder != 0 && !volume.is_of_plugin && !inventory.unlisted.contains(&name));
             // Volumes without uses are kept for the last folder only: some machines get a new disk with each boot.
@@ -237,7 +251,7 @@ impl Machine {
             } else if is_removed {
                 self.remember_removed(name, volume.uses);
             } else if matters {
-                let missing = Some(Missing { folder, has_namesake: listed.is_some() });
+                let missing = Some(Missing { folder, has_namesake: listed.is_some(), doubt });
                 self.volumes.insert(name, Volume { missing, is_empty: false, ..volume });
             }
         }
@@ -289,7 +303,7 @@ impl Machine {
             return;
         }
         (volume.stamp, volume.is_blank) = (volume.stamp.max(stamp), false);
-        (volume.is_empty, volume.changed) = (false, 0);
+        (volume.is_empty, volume.changed, volume.doubt) = (false, 0, None);
         if let Usage::Slot(Writing { service, slot, line, is_pending, replaces_above }) = usage {
             let stays = |other: u32| other != slot && replaces_above.is_none_or(|last| other <= last);
             volume.uses.retain(|used| used.service != service || stays(used.slot));
@@ -334,10 +348,8 @@ impl Machine {
         let missing = |(name, volume): (&String, &Volume)| {
             let folder = volume.missing.map_or(remembered.folder, |missing| missing.folder);
             let has_namesake = self.volumes.get(name).is_some_and(Volume::is_listed);
-            (
-                name.clone(),
-                Volume { missing: Some(Missing { folder, has_namesake }), is_empty: false, ..volume.clone() },
-            )
+            let missing = Some(Missing { folder, has_namesake, doubt: None });
+            (name.clone(), Volume { missing, is_empty: false, ..volume.clone() })
         };
         let mut homes: BTreeMap<_, _> = remembered.homes_unknown_to(self).map(missing).collect();
         let has_any = !homes.is_empty();

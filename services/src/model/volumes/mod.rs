@@ -3,6 +3,7 @@
 //! | module | part |
 //! |---|---|
 //! | [`inventory`] | what the engine and the disk of this machine say |
+//! | [`root_stamp`] | whether the folder behind a name has the data |
 //! | [`machine`] | the volumes of one machine, and which slots have used them |
 //! | [`announcement`] | what an agent tells the others, as endpoints |
 //! | [`known`] | all machines, from announcements and from memory; what operators have given up or chosen |
@@ -20,4 +21,5 @@ pub(crate) mod lines;
 pub(crate) mod machine;
 pub(crate) mod move_seal;
 pub(crate) mod orders;
+pub(crate) mod root_stamp;
 pub(crate) mod state;

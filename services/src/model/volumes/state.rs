@@ -9,6 +9,7 @@ use super::inventory::Mark;
 use super::known::Machines;
 use super::machine::{Missing, Volume};
 use super::move_seal::MoveSeal;
+use super::root_stamp::Doubt;
 
 /// What the agent of a copy has last seen of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +26,7 @@ pub(crate) enum OnDisk {
         folder: Mark,
         has_namesake: bool,
         was_planned: bool,
+        doubt: Option<Doubt>,
     },
 }
 
@@ -90,8 +92,8 @@ impl Volume {
     /// The part of its state that needs no register.
     pub(crate) const fn on_disk(&self) -> OnDisk {
         match *self {
-            Self { missing: Some(Missing { folder, has_namesake }), is_planned, .. } => {
-                OnDisk::Missing { folder, has_namesake, was_planned: is_planned }
+            Self { missing: Some(Missing { folder, has_namesake, doubt }), is_planned, .. } => {
+                OnDisk::Missing { folder, has_namesake, was_planned: is_planned, doubt }
             }
             Self { is_planned: true, .. } => OnDisk::Planned,
             Self { is_unmounted: true, .. } => OnDisk::Unmounted,

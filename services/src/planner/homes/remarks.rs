@@ -7,6 +7,7 @@ use gossipd::record::NodeId;
 use super::writers::SlotData;
 use super::{Place, Search};
 use crate::model::volumes::lines::Fate;
+use crate::model::volumes::root_stamp::Doubt;
 use crate::model::volumes::state::{CopyState, OnDisk};
 use crate::planner::plan::Task;
 
@@ -16,6 +17,8 @@ pub(crate) enum Remark {
     OtherCopy { slot: u32, home: NodeId, copy: Place },
     /// The task of a slot runs on a copy on which its next task will not start.
     NotOwn { slot: u32, copy: Place },
+    /// The task of a slot has started on its home, although that lacks what the last task has written.
+    Doubtful { slot: u32, copy: Place, doubt: Doubt },
     /// The task of a slot runs on `node`, and does not read the copy that `writer` writes.
     ReadsApart { slot: u32, node: NodeId, writer: String, copy: Place },
 }
@@ -30,6 +33,14 @@ impl Search<'_> {
         let own = self.view.tasks.of_service(&self.service.id).filter(|task| slots.contains(&task.slot));
         for task in own.filter(|task| task.state.has_begun() && self.view.is_up(task.node)) {
             remarks.extend(self.lost_copy(task).map(|copy| Remark::NotOwn { slot: task.slot, copy }));
+            for name in &task.data.volumes {
+                let doubt = self.machines().volume(task.node, name).and_then(|volume| volume.doubt);
+                remarks.extend(doubt.map(|doubt| Remark::Doubtful {
+                    slot: task.slot,
+                    copy: (task.node, name.clone()),
+                    doubt,
+                }));
+            }
             for reading in self.readings(task.slot).into_iter().filter(|reading| !reading.has(task.node)) {
                 let (slot, node, writer) = (task.slot, task.node, reading.writer);
                 remarks.extend(reading.copies.into_iter().next().map(|copy| Remark::ReadsApart {

@@ -428,7 +428,10 @@ impl Runner {
             Done::Listed { asked, containers } => {
                 return self.containers.listed(&mut self.own, asked, containers).await;
             }
-            Done::ListedVolumes { asked, volumes } => return self.volumes.listed(&self.own, asked, volumes),
+            Done::ListedVolumes { asked, volumes } => {
+                return self.volumes.listed(&self.own, &self.steps, asked, volumes);
+            }
+            Done::Stamped { volume, stamp } => return self.volumes.stamped(&volume, stamp),
             Done::NotRolledBack { service } => return self.decisions.rollbacks.repeat(&service),
             Done::Accepted { id } => return self.volumes.confirm(&self.own, &id),
             Done::Unprepared { id, reason } => return self.refuse_arrival(&id, &reason).await,

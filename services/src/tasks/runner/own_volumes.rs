@@ -14,7 +14,7 @@ use super::decisions::News;
 use super::own_tasks::OwnTasks;
 use super::steps::{Mounting, Steps};
 use super::survey::Survey;
-use super::uses::{Recorder, depends_on_volumes};
+use super::uses::{Recorder, depends_on_volumes, expected};
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
@@ -26,6 +26,7 @@ use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
 use crate::model::volumes::move_seal::MoveSeal;
+use crate::model::volumes::root_stamp::{Doubt, RootStamp};
 use crate::planner::advice;
 use crate::tasks::volumes_file::Memory;
 
@@ -138,7 +139,7 @@ impl OwnVolumes {
     }
 
     /// Takes a list. `asked`: what tasks have created since is not in it.
-    pub(super) fn listed(&mut self, own: &OwnTasks, asked: Instant, listed: Result<Inventory>) {
+    pub(super) fn listed(&mut self, own: &OwnTasks, steps: &Steps, asked: Instant, listed: Result<Inventory>) {
         self.survey.answered(false);
         self.list_error = listed.as_ref().err().map(|error| format!("{error:#}"));
         let Ok(mut inventory) = listed else { return };
@@ -166,6 +167,18 @@ impl OwnVolumes {
         self.machine.set_listed(&inventory, is_coming, now_unix_ms());
         self.survey.answered(self.mounted.is_empty());
         self.is_listed = true;
+        // A volume has no stamp yet if its task has created it, or is from before the upgrade. A move would take a stamp for a change.
+        for (_, task) in own.iter().filter(|(_, task)| task.record.state.has_begun() && !task.record.is_held) {
+            let volumes = task.record.data.volumes.iter().map(|name| expected(&self.machine, task, name.clone()));
+            volumes.filter(|volume| volume.recorded.is_none()).for_each(|volume| steps.stamp(volume));
+        }
+    }
+
+    /// Records a stamp that is on the disk.
+    pub(super) fn stamped(&mut self, name: &str, (stamp, doubt): (RootStamp, Option<Doubt>)) {
+        if let Some(volume) = self.machine.volumes.get_mut(name) {
+            (volume.root_stamp, volume.doubt) = (Some(stamp), doubt.or(volume.doubt));
+        }
     }
 
     // ---- tasks -------------------------------------------------------------------------------------------------------

@@ -25,6 +25,7 @@ use crate::model::service::{ENGINE_SOCKETS, MountKind, ServiceSpec};
 use crate::model::task::State;
 use crate::model::template::Expanded;
 use crate::model::volumes::inventory::{Inventory, Questions};
+use crate::model::volumes::root_stamp::{Doubt, RootStamp};
 use crate::tasks::access::{Access, Deferred, Interrupted};
 use crate::tasks::container::{Place, STOP_RETRY, Started, Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
@@ -94,6 +95,11 @@ pub(super) enum Done {
     Listed {
         asked: Instant,
         containers: Result<(Vec<Listed>, Doubts)>,
+    },
+    /// See [`Expected::stamp`].
+    Stamped {
+        volume: String,
+        stamp: (RootStamp, Option<Doubt>),
     },
     /// The engine's list of its volumes.
     ListedVolumes {
@@ -207,6 +213,11 @@ impl Steps {
                     }
                     let _ = results.send(Done::Accepted { id: id.clone() }).await;
                 }
+                for volume in &task.volumes {
+                    if let Some(stamp) = volume.stamp(&*task.access.engine).await {
+                        let _ = results.send(Done::Stamped { volume: volume.name.clone(), stamp }).await;
+                    }
+                }
                 let how = match &first_stops {
                     Some(old) => old.stop().await?,
                     None => Stopped::default(),
@@ -272,6 +283,11 @@ impl Steps {
             }
             Some(Done::Removed { id, result })
         });
+    }
+
+    pub(super) fn stamp(&self, volume: Expected) {
+        let engine = Arc::clone(&self.access.engine);
+        self.spawn(async move { Some(Done::Stamped { stamp: volume.stamp(&*engine).await?, volume: volume.name }) });
     }
 
     /// Asks for all volumes.

@@ -1,6 +1,7 @@
 //! When the engine is asked for its volumes, and what is asked. A list is cheap; the time of a volume's last change takes a walk through its
 //! files, and matters only if another machine has a volume of that name.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gossipd::record::NodeId;
@@ -68,7 +69,7 @@ impl Survey {
         }
         (self.answered, self.is_list_old) = (None, false);
         if !walks {
-            return Some(Questions { devices: questions.devices, ..Questions::default() });
+            return Some(Questions { changes: BTreeSet::new(), ..questions });
         }
         (self.walked, self.is_walk_old) = (Some((questions.clone(), Instant::now())), false);
         Some(questions)
@@ -86,5 +87,7 @@ fn questions(tables: &Tables, me: NodeId, machine: &Machine) -> Questions {
         .filter(|(name, volume)| volume.backing() == Backing::Plain && is_contested(name))
         .map(|(name, _)| name.clone());
     let mounts = tables.services.all().flat_map(|service| &service.spec.mounts);
-    Questions { changes: changes.collect(), devices: mounts.filter_map(|mount| mount.device.clone()).collect() }
+    let devices = mounts.filter_map(|mount| mount.device.clone()).collect();
+    let stamped = machine.volumes.iter().filter(|(_, volume)| volume.root_stamp.is_some());
+    Questions { changes: changes.collect(), roots: stamped.map(|(name, _)| name.clone()).collect(), devices }
 }

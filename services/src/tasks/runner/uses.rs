@@ -3,11 +3,12 @@
 
 use gossipd::record::NodeId;
 
-use super::own_tasks::OwnTasks;
+use super::own_tasks::{OwnTask, OwnTasks};
 use super::steps::Mounting;
 use crate::cluster::Tables;
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
+use crate::model::ids::fnv1a;
 use crate::model::service::{Mode, MountKind};
 use crate::model::task::State;
 use crate::model::volumes::known::Choice;
@@ -21,6 +22,18 @@ use crate::tasks::expected_volumes::Expected;
 pub(super) fn depends_on_volumes(document: &Document) -> bool {
     let spec = &document.spec;
     spec.mode != Mode::Global && !spec.has_caches() && spec.mounts.iter().any(|mount| mount.kind == MountKind::Volume)
+}
+
+/// What a task has to find behind the name of a volume.
+pub(super) fn expected(machine: &Machine, task: &OwnTask, name: String) -> Expected {
+    let volume = machine.volumes.get(&name).filter(|volume| !volume.on_disk().is_missing());
+    let exists = volume.is_some_and(|volume| volume.on_disk() != OnDisk::Planned);
+    let (export, recorded) = volume.map(|volume| (volume.backing().export(), volume.root_stamp)).unwrap_or_default();
+    let is_local = exists && !task.record.data.folders.contains(&format!("volume:{name}"));
+    let home = volume.filter(|volume| is_local && volume.used_by(&task.service.name, task.record.slot).is_some());
+    // Not random: two tasks may give a volume its first stamp at once.
+    let next_stamp = home.map(|volume| (machine.folder ^ fnv1a(name.bytes()), volume.stamp));
+    Expected { name, exists, folder: machine.folder, export, recorded, next_stamp }
 }
 
 pub(super) struct Recorder<'a> {
@@ -60,10 +73,7 @@ impl Recorder<'_> {
             {
                 volume.expect(original);
             }
-            let volume = self.machine.volumes.get(&name).filter(|volume| !volume.on_disk().is_missing());
-            let exists = volume.is_some_and(|volume| volume.on_disk() != OnDisk::Planned);
-            let export = volume.and_then(|volume| volume.backing().export());
-            mounting.volumes.push(Expected { name, exists, folder: self.machine.folder, export });
+            mounting.volumes.push(expected(self.machine, task, name));
         }
         mounting
     }
