@@ -162,6 +162,14 @@ impl Advice<'_> {
                     format!("copy the volume to {name}, or create it there empty. Then run '{choose}'"),
                 )
             }
+            Wait::Moved((node, volume)) => {
+                let (name, volumes) = (machines.name(*node), std::slice::from_ref(volume));
+                let (choose, forget) = (self.choose(&name, volumes), forget_command(machines, *node, volumes));
+                problem(
+                    format!("waits for the machine to which volume {volume} has moved: {name} has only the old copy"),
+                    format!("let that machine join. To start on the old copy: '{choose}'. To start empty: '{forget}'"),
+                )
+            }
             Wait::Unclear(copies) => {
                 let named: Vec<_> = copies.iter().take(NAMED_MAX).map(|copy| self.describe(copy)).collect();
                 let (volume, shared) =

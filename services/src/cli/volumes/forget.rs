@@ -20,7 +20,7 @@ fn register(tables: &Tables, reference: &str, volume: &str) -> Result<(String, S
             task.name
         );
     }
-    Ok((register_name(node, volume), machines.stamp(node, volume).to_string()))
+    Ok((register_name(node, volume), machines.last_stamp(node, volume).to_string()))
 }
 
 /// Gives up volumes of a node. Returns what the command prints.

@@ -115,8 +115,33 @@ impl Machines {
 
     /// Whether an operator has given up a volume, and it was neither written to nor chosen since.
     pub(crate) fn is_given_up(&self, node: NodeId, name: &str) -> bool {
-        let until = |id| self.given_up.get(&register_name(id, name));
-        !self.given_up.is_empty() && self.ids(node).filter_map(until).any(|until| self.stamp(node, name) <= *until)
+        self.given_up_until(node, name).is_some_and(|until| self.stamp(node, name) <= until)
+    }
+
+    fn given_up_until(&self, node: NodeId, name: &str) -> Option<u64> {
+        let ids = self.ids(node).filter(|_| !self.given_up.is_empty());
+        let recorded = self.volume(node, name).map(|volume| &volume.given_up).filter(|until| **until > 0);
+        ids.filter_map(|id| self.given_up.get(&register_name(id, name))).chain(recorded).copied().max()
+    }
+
+    /// The value with which `forget` gives up a copy, and also the data that has moved away from it.
+    pub(crate) fn last_stamp(&self, node: NodeId, name: &str) -> u64 {
+        self.stamp(node, name).max(self.volume(node, name).map_or(0, |volume| volume.left))
+    }
+
+    /// Whether a copy was given up only because its data is on another machine now.
+    pub(crate) fn has_moved(&self, node: NodeId, name: &str) -> bool {
+        self.is_given_up(node, name) && self.given_up_until(node, name) < Some(self.last_stamp(node, name))
+    }
+
+    /// Notes what the registers say about the given-up copies of a node in its own description.
+    pub(crate) fn note_given_up(&self, node: NodeId, own: &mut Machine) {
+        for (name, volume) in own.volumes.iter_mut().filter(|(name, _)| self.is_given_up(node, name)) {
+            let chosen = self.choices().filter(|choice| choice.volume == *name).map(|choice| &choice.used);
+            let of_own_slots = chosen.filter(|used| volume.used_by(&used.service, used.slot).is_some());
+            volume.left = of_own_slots.map(|used| used.stamp).fold(volume.left, u64::max);
+            volume.given_up = self.given_up_until(node, name).unwrap_or(0);
+        }
     }
 
     pub(crate) fn volume(&self, node: NodeId, name: &str) -> Option<&Volume> {
@@ -128,7 +153,7 @@ impl Machines {
         let removed = self.iter().filter_map(|(_, machine)| machine.removed.get(name)).flatten();
         let chosen = self.choices().filter(|choice| choice.volume == name).map(|choice| &choice.used);
         let sealed = self.iter().filter_map(|(node, _)| Some(self.volume(node, name)?.seal.as_ref()?.stamp));
-        let known = self.iter().map(|(node, _)| self.stamp(node, name)).chain(sealed);
+        let known = self.iter().map(|(node, _)| self.last_stamp(node, name)).chain(sealed);
         known
             .chain(removed.chain(chosen).map(|used| used.stamp))
             .map(|stamp| stamp.saturating_add(1))

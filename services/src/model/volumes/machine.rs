@@ -104,6 +104,12 @@ pub(crate) struct Volume {
     /// See [`Machines::seal`](super::known::Machines::seal).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) seal: Option<MoveSeal>,
+    /// The value of the register that has given it up. A new cluster has no registers.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) given_up: u64,
+    /// The stamp of the choice with which its last slot has gone to another machine.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) left: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) root_stamp: Option<RootStamp>,
     /// The last task has started in spite of this doubt.

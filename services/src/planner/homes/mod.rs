@@ -173,6 +173,8 @@ pub(crate) enum Wait {
     Home { node: NodeId, volumes: Vec<String>, cause: Cause },
     /// This machine has these volumes of the slot, and another machine has a further volume.
     Apart { node: NodeId, volumes: Vec<String>, other: Place },
+    /// The data has moved away from this copy, and no machine tells that it has the data.
+    Moved(Place),
     /// Any of these copies may have the data.
     Unclear(Vec<Place>),
     /// The slot has lost its copy. Each node that would take it has one of these copies, which have other data.

@@ -137,6 +137,9 @@ impl Facts {
                 "missing" | "namesake" => volume["missing"] = json!({ "has_namesake": word == "namesake" }),
                 // Its files have changed after the end of all tasks.
                 "changed" => volume["changed"] = (BEGIN_MS + 1_000).into(),
+                // Its own record says that a move has given it up.
+                "moved" => (volume["given_up"], volume["left"]) = (stamp.into(), (stamp + 1).into()),
+                "forgotten" => _ = machines.read_register(&register_name(node, name), Some(&(stamp + 1).to_string())),
                 "driver" => volume["setup"] = 7.into(),
                 "export" => (volume["setup"], volume["export"]) = (7.into(), 8.into()),
                 "sealed" => volume["seal"] = json!({ "to": ids("b").next(), "stamp": stamp, "slots": [["db", 1]] }),
@@ -177,6 +180,7 @@ fn describe(home: &Home) -> String {
         }
         Home::Waits(Wait::Home { node, cause, .. }) => format!("waits for {}: {cause:?}", letters([node])),
         Home::Waits(Wait::Apart { node, other: (other, _), .. }) => format!("apart {}", letters([node, other])),
+        Home::Waits(Wait::Moved((node, _))) => format!("moved from {}", letters([node])),
         Home::Waits(Wait::Unclear(copies)) => format!("unclear {}", places(copies)),
         Home::Waits(Wait::Occupied(copies)) => format!("occupied {}", places(copies)),
         Home::Waits(Wait::Upgrade(nodes)) => format!("upgrade {}", nodes.concat()),

@@ -264,6 +264,10 @@ impl<'a> Search<'a> {
                     _ => unclear(&candidates),
                 }
             }
+            // "Its data has moved to an unknown machine": that machine has not joined a new cluster yet, or is back from a snapshot.
+            None if self.machines().has_moved(lost.node, &lost.name) => {
+                Need::Waits(Wait::Moved((lost.node, lost.name.clone())))
+            }
             // "Without other data, it starts empty".
             None => Need::New(Nodes {
                 preferred: attracting(&copies),

@@ -251,6 +251,7 @@ impl OwnVolumes {
         if (Recorder { machine: &mut self.machine, own, tables, me }).note_all() {
             self.survey.set_old();
         }
+        tables.volumes.machines.note_given_up(me, &mut self.machine);
         self.machine.remove_seals(|name, seal| tables.volumes.machines.undecided(me, name, seal).is_none());
         if let Some(member) = tables.members.get(me) {
             self.machine.hostname = member.hostname.clone().unwrap_or_default();
