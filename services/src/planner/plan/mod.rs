@@ -14,7 +14,7 @@
 //!    meets them, it stops at once, but not because of an update: a mistake in a new spec costs no running task.
 //! 4. **Rolling update**: slot *k* may begin when fewer than `parallelism` slots before it are unfinished. Only the first batch is
 //!    watched before the next one begins ([`Service::later_pause_ms`]). A slot whose node dies
-//!    starts elsewhere with the new version, so an update never waits for a dead node. Too many failures pause it. A task that ends
+//!    starts elsewhere with the new version, and a slot that waits for its volumes or for a node holds up no other slot. Too many failures pause it. A task that ends
 //!    without an error is a failure only if the service wants it to run on. The update ends once; later failures are none of the update.
 //! 5. **Rebalancing**, one task at a time, when two nodes, or two groups, differ by more than one. A node where tasks of the service have failed is
 //!    tried again after a delay that doubles. Such a failure does not count for the slot, which another task serves.
@@ -107,6 +107,8 @@ struct Planner<'a> {
     homes: OnceCell<BTreeMap<u32, Home>>,
     /// See [`Planner::progress`].
     progress: OnceCell<Progress>,
+    /// Whether each node refuses a further task.
+    is_refused: OnceCell<bool>,
     actions: Vec<Action>,
     /// The nodes that should claim a slot.
     turns: BTreeSet<NodeId>,
@@ -201,6 +203,7 @@ impl<'a> Planner<'a> {
             past: past(view, service),
             homes: OnceCell::new(),
             progress: OnceCell::new(),
+            is_refused: OnceCell::new(),
             actions: Vec::new(),
             turns: BTreeSet::new(),
         }

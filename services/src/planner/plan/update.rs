@@ -1,6 +1,5 @@
 //! The planner's rule 4: rolling updates.
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use gossipd::record::NodeId;
@@ -87,7 +86,7 @@ impl<'a> Planner<'a> {
 
     fn progress(&self) -> &Progress {
         self.progress.get_or_init(|| {
-            let (service, places) = (self.service, self.places());
+            let (service, mut places) = (self.service, self.places());
             let failures = places.iter().filter(|place| self.has_failed(**place)).count();
             let is_too_many = failures * 100 > places.len() * service.failures_percent_max as usize;
             let has_failed = is_too_many && self.past.updated_ms.is_none();
@@ -96,6 +95,11 @@ impl<'a> Planner<'a> {
                 |new: &&Task| new.version == service.version && self.age_ms(new) >= service.update_pause_ms;
             let works = self.live.iter().filter(|new| self.serves(new)).any(is_watched);
             let (mut due, mut unfinished) = (BTreeSet::new(), 0);
+            let has_old_tasks = self.live.iter().any(|task| task.version < service.version);
+            places.retain(|place| !has_old_tasks || !self.stands_aside(*place));
+            // A slot whose wait has ended must not stop its task while a later slot is still under way.
+            let is_new = |task: &Task| task.version == service.version && task.state.has_begun();
+            places.sort_by_key(|place| service.volumes.is_some() && !self.live_at(*place).any(is_new));
             for (place, n) in places.into_iter().zip(0..) {
                 due.insert(place);
                 let pause_ms =
@@ -107,6 +111,20 @@ impl<'a> Planner<'a> {
             }
             Progress { has_failed, due: None }
         })
+    }
+
+    /// Whether a slot takes no place in the batch: it waits for its volumes or for a node, and this update has not stopped its task.
+    fn stands_aside(&self, place: Place) -> bool {
+        let is_begun =
+            |task: &Task| place.has(task) && task.version == self.service.version && !task.is_claim_of_move();
+        (self.waits(place.slot) || self.live_at(place).next().is_none() && self.has_no_node(place))
+            && !self.view.tasks.of_service(&self.service.id).any(is_begun)
+    }
+
+    /// Whether no node would take a task for an empty place.
+    fn has_no_node(&self, place: Place) -> bool {
+        let all_refuse = || self.view.nodes.keys().all(|node| self.refusal(*node).is_some());
+        place.node.map_or_else(|| *self.is_refused.get_or_init(all_refuse), |node| self.refusal(node).is_some())
     }
 
     /// Whether the update of a slot has ended. `pause_ms`: how long its new task has to run.
@@ -135,7 +153,6 @@ impl<'a> Planner<'a> {
             return false;
         }
         let is_through = |place: &Place| self.is_updated(*place, service.monitor_ms);
-        let is_refused = OnceCell::new();
         let is_settled = |place: &Place| {
             let mut tasks = self.live_at(*place).filter(|task| view.is_up(task.node)).peekable();
             match tasks.peek() {
@@ -143,11 +160,7 @@ impl<'a> Planner<'a> {
                     let (new, old): (Vec<_>, Vec<_>) = tasks.partition(|task| task.version == service.version);
                     is_through(place) && (old.is_empty() || new.into_iter().any(|task| self.serves(task)))
                 }
-                None if is_through(place) || self.waits(place.slot) => true,
-                None => place.node.map_or_else(
-                    || *is_refused.get_or_init(|| view.nodes.keys().all(|node| self.refusal(*node).is_some())),
-                    |node| self.refusal(node).is_some(),
-                ),
+                None => is_through(place) || self.waits(place.slot) || self.has_no_node(*place),
             }
         };
         let places = self.places();
