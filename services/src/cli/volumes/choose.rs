@@ -1,6 +1,6 @@
 //! `gossipctl service volume use`: an operator says which copy has the data of a slot.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -98,7 +98,9 @@ impl<'a> Chosen<'a> {
         let Some(text) = text else {
             return match all.first() {
                 Some(only) if all.len() == 1 => Ok(only.clone()),
-                Some(_) => bail!("several slots have volume {names}: choose with --slot among {listed}"),
+                Some(_) => self
+                    .stranded(&all)
+                    .with_context(|| format!("several slots have volume {names}: choose with --slot among {listed}")),
                 None => {
                     bail!("no service writes volume {names}: name the slot of the future service, such as --slot db.1")
                 }
@@ -138,6 +140,26 @@ impl<'a> Chosen<'a> {
         }
     }
 
+    /// The home of a slot, if it is on another machine that is down or removed.
+    fn lost_home(&self, (service, slot): &Slot, name: &str) -> Option<Record<'a>> {
+        let is_away = |node| node != self.node && Presence::of(&self.tables.members, node) != Presence::Up;
+        self.last((service, *slot), name).filter(|last| last.fate == Fate::Kept && is_away(last.node))
+    }
+
+    /// The first of these slots, if all of them have shared a lost home.
+    fn stranded(&self, slots: &BTreeSet<Slot>) -> Option<Slot> {
+        let homes = slots.iter().flat_map(|slot| self.names.iter().map(|name| Some(self.lost_home(slot, name)?.node)));
+        homes.collect::<Option<BTreeSet<_>>>().filter(|nodes| nodes.len() == 1).and(slots.first().cloned())
+    }
+
+    /// The slot for each volume. The volumes of several services have no common slot.
+    fn slot_of_each(&self, text: Option<&str>) -> Result<Vec<(&'a String, Slot)>> {
+        let alone = |name| Self { names: std::slice::from_ref(name), ..*self };
+        let slot =
+            |name| self.slot(text).or_else(|error| if text.is_some() { Err(error) } else { alone(name).slot(None) });
+        self.names.iter().map(|name| Ok((name, slot(name)?))).collect()
+    }
+
     /// The task of a slot that writes another copy, on a node that is up.
     fn writer(&self, chosen @ (service, slot): &Slot) -> Option<&'a ListedTask> {
         let former: Vec<_> =
@@ -163,21 +185,25 @@ impl<'a> Chosen<'a> {
         })
     }
 
-    /// The registers that make these volumes the copies of a slot, and what the command says of them. The choices come first: they decide.
+    /// The registers that make these volumes the copies of their slots, and what the command says of them. The choices come first: they decide.
     /// The other registers give up the former copies, and tell agents of gossipd 0.4.0 that the chosen copies count.
-    fn registers(&self, chosen @ (service, slot): &Slot) -> (Vec<(String, String)>, Vec<String>) {
+    fn registers(&self, slots: &[(&String, Slot)]) -> (Vec<(String, String)>, Vec<String>) {
         let (machines, node) = (&self.tables.volumes.machines, self.node);
         let (mut choices, mut others, mut lines) = (Vec::new(), Vec::new(), Vec::new());
-        for name in self.names {
-            choices.push(choice(machines, (node, name), chosen));
-            lines.push(format!("Slot {service}.{slot} has its data in volume {name} on {}.", machines.name(node)));
+        for (name, chosen @ (service, slot)) in slots {
+            // A backup job that stayed with a dead machine would wait, and later save the old data.
+            let sharers = self.lost_home(chosen, name).map(|lost| machines.slots_at_home(lost.node, &lost.name));
+            for decided @ (service, slot) in BTreeSet::from_iter(sharers.iter().flatten().chain([chosen])) {
+                choices.push(choice(machines, (node, name), decided));
+                lines.push(format!("Slot {service}.{slot} has its data in volume {name} on {}.", machines.name(node)));
+            }
             if machines.is_given_up(node, name) {
                 others.extend(machines.ids(node).map(|id| (register_name(id, name), "0".to_owned())));
             }
             let former = self.last((service, *slot), name).filter(|last| last.fate == Fate::Kept && last.node != node);
             let Some(former) = former else { continue };
             let place = machines.name(former.node);
-            if let Some(Use { service, slot, .. }) = self.neighbour(&former) {
+            if let Some(Use { service, slot, .. }) = self.neighbour(&former).filter(|_| sharers.is_none()) {
                 lines.push(format!("Slot {service}.{slot} keeps the copy on {place}."));
             } else {
                 let until = machines.stamp(former.node, &former.name);
@@ -200,15 +226,21 @@ pub(crate) async fn run(daemon: &dyn Daemon, shared: &SharedTables, args: &UseAr
     becomes(shared, ANNOUNCEMENT_WAIT, |tables| Chosen::find(tables, args).is_ok()).await;
     let tables = shared.snapshot();
     let chosen = Chosen::find(&tables, args)?;
-    let slot = chosen.slot(args.slot.as_deref())?;
-    let writer = chosen.writer(&slot);
-    if let Some(task) = writer.filter(|_| !args.stop) {
+    let slots = chosen.slot_of_each(args.slot.as_deref())?;
+    let writers = BTreeMap::from_iter(slots.iter().filter_map(|(_, slot)| Some((slot, chosen.writer(slot)?))));
+    if let Some(task) = writers.values().next().filter(|_| !args.stop) {
         let (name, node) = (&task.name, tables.host_name(task.node));
         bail!("task {name} still writes to the copy on {node}: wait for its end, or end it with --stop");
     }
-    let (registers, mut lines) = chosen.registers(&slot);
+    let is = |wanted, node, name| tables.volumes.machines.home(node, name).is_some_and(|copy| copy.on_disk() == wanted);
+    for name in args.volumes.iter().filter(|name| is(OnDisk::Empty, chosen.node, name)) {
+        if let Some((_, other)) = tables.volumes.machines.iter().find(|(node, _)| is(OnDisk::Data, *node, name)) {
+            eprintln!("Warning: volume {name} is empty on {}, and has data on {}.", args.node, other.hostname);
+        }
+    }
+    let (registers, mut lines) = chosen.registers(&slots);
     write(daemon, &registers).await?;
-    if let Some(ListedTask { name, node, record, .. }) = writer {
+    for ListedTask { name, node, record, .. } in writers.values() {
         let has_ended =
             |tables: &Tables| !tables.tasks().iter().any(|task| task.name == *name && task.record.state.is_live());
         ensure!(

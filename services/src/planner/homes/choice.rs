@@ -51,8 +51,8 @@ impl<'a> Search<'a> {
 
     fn needs(&self, ledgers: &[Ledger<'a>], slot: u32) -> Result<Needs<'a>, Wait> {
         let mut all: Vec<_> = ledgers.iter().map(|ledger| (ledger.source, self.need(ledger, slot))).collect();
-        // Homes come first, so that the advice brings the other volumes to a home.
-        all.sort_by_key(|(_, need)| !matches!(need, Need::Own(_)));
+        // Homes come first, so that the advice brings the other volumes to a home, and not to a dead machine.
+        all.sort_by_key(|(_, need)| if let Need::Own(node) = need { u8::from(!self.view.is_up(*node)) } else { 2 });
         let mut needs = Needs::default();
         for (source, need) in all {
             needs.has_own |= matches!(need, Need::Own(_));
