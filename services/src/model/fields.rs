@@ -18,7 +18,7 @@ use super::json::{field, is_blank, list, path, text};
 use super::schema::{CHOSEN_PORTS, CLUSTER, DROPPED, EMPTY, Field, Fill, INIT, SERVICE, Shape};
 
 /// Values of [`VOLUMES_LABEL`]: tasks can start with empty volumes on any node; all machines reach the volumes.
-pub(super) const CACHE: &str = "cache";
+pub(crate) const CACHE: &str = "cache";
 pub(super) const SHARED: &str = "shared";
 /// The labels of a service that have an effect.
 const LABELS: [&str; 11] = [
@@ -142,6 +142,15 @@ fn unused_of_service(spec: &Value) -> BTreeSet<String> {
     found
 }
 
+/// The volumes in the label `gossipd.volumes=cache:NAME,NAME`.
+pub(crate) fn named_caches(labels: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
+    labels
+        .get(VOLUMES_LABEL)
+        .and_then(|value| value.strip_prefix("cache:"))
+        .into_iter()
+        .flat_map(|names| names.split(','))
+}
+
 /// Checks that every field of a service's new spec has an effect. `before`: the spec that it replaces.
 ///
 /// # Errors
@@ -155,7 +164,13 @@ pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> 
     if let Some(value) =
         volumes.filter(|value| ![CACHE, SHARED].contains(&value.as_str()) && volumes != known.get(VOLUMES_LABEL))
     {
-        return Err(format!("label {VOLUMES_LABEL}={value}: expected {CACHE} or {SHARED}, or leave the label out"));
+        let mounts = list(path(spec, "TaskTemplate.ContainerSpec.Mounts")).iter();
+        let sources = Vec::from_iter(mounts.map(|mount| text(field(mount, "Source"))));
+        if named_caches(&labels).next().is_none() || named_caches(&labels).any(|name| !sources.contains(&name)) {
+            return Err(format!(
+                "label {VOLUMES_LABEL}={value}: expected {CACHE} or {SHARED}, or {CACHE}:VOLUME,VOLUME with some of {sources:?}"
+            ));
+        }
     }
     let monitor = labels.get(MONITOR_LABEL);
     if let Some(value) = monitor.filter(|value| value.parse::<bool>().is_err() && monitor != known.get(MONITOR_LABEL)) {

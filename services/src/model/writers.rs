@@ -3,7 +3,7 @@
 use gossipd_core::reserved::VOLUMES_LABEL;
 
 use super::data::Data;
-use super::fields::{CACHE, SHARED};
+use super::fields::{CACHE, SHARED, named_caches};
 use super::protocol::Rules;
 use super::service::{Mode, Mount, MountKind, Order, ServiceSpec};
 use super::template::Names;
@@ -61,9 +61,15 @@ impl ServiceSpec {
         self.sources(|mount| mount.kind == MountKind::Bind && mount.may_keep_data())
     }
 
-    /// Whether the user says that the volumes are caches.
+    /// Whether the user says that a volume is a cache.
+    pub(crate) fn is_cache(&self, source: &str) -> bool {
+        self.has_label(VOLUMES_LABEL, CACHE) || named_caches(&self.labels).any(|cache| cache == source)
+    }
+
+    /// The same for all volumes.
     pub(crate) fn has_caches(&self) -> bool {
-        self.has_label(VOLUMES_LABEL, CACHE)
+        self.labels.get(VOLUMES_LABEL).is_some_and(|value| value.starts_with(CACHE))
+            && self.mounts.iter().all(|mount| mount.kind == MountKind::Bind || self.is_cache(&mount.source))
     }
 
     /// Whether the user says that all machines reach the volumes.
@@ -76,8 +82,10 @@ impl ServiceSpec {
         let expand = |source: &str| names.expand(source).ok();
         let remote = self.sources(|mount| mount.is_remote(rules) && mount.is_written).filter_map(expand);
         let paths = self.shared_files().filter(|_| !self.asks_for_two(false)).filter_map(expand);
+        // A cache beside a home would keep the task bound to a lost machine after the home was given up.
+        let volumes = self.volumes_of_node(rules, true).filter(|source| self.has_caches() || !self.is_cache(source));
         Data {
-            volumes: self.volumes_of_node(rules, true).filter_map(expand).collect(),
+            volumes: volumes.filter_map(expand).collect(),
             folders: paths.chain(remote.map(|name| format!("volume:{name}"))).collect(),
             grace_s: self.stop_grace_s,
             signal: self.stop_signal.clone(),

@@ -127,7 +127,7 @@ impl Advice<'_> {
         problem(what, remedy)
     }
 
-    fn of_reader(&self, writer: &str, volume: &str, why: Unread) -> Problem {
+    fn of_reader(&self, writer: &str, volume: &str, label: &str, why: Unread) -> Problem {
         let name = |node| self.machines.name(node);
         let (what, cure) = match why {
             Unread::Unplaced => {
@@ -144,7 +144,7 @@ impl Advice<'_> {
         };
         problem(
             format!("waits for volume {volume}: its writer {writer} {what}"),
-            format!("{cure}. If the task can do without that data: '{}'", self.label("cache")),
+            format!("{cure}. If the task can do without that data: '{}'", self.label(label)),
         )
     }
 
@@ -197,7 +197,7 @@ impl Advice<'_> {
                     format!("add or activate a node. To start on that data: '{choose}'"),
                 )
             }
-            Wait::Reader { writer, volume, why } => self.of_reader(writer, volume, *why),
+            Wait::Reader { writer, volume, label, why } => self.of_reader(writer, volume, label, *why),
             Wait::Upgrade(nodes) => problem(
                 "waits for a home, as the services agent of a member is too old".to_owned(),
                 upgrade_remedy(nodes),
@@ -266,14 +266,14 @@ pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> 
             format!("task {service}.{slot} has started on {name}, where volume {volume} was {}", of_doubt(*doubt)),
             format!("if that is intended: '{choose}'. Otherwise scale the service to 0, and restore its data"),
         ),
-        Remark::ReadsApart { node, writer, .. } => problem(
+        Remark::ReadsApart { node, writer, label, .. } => problem(
             format!(
                 "task {service}.{slot} reads volume {volume} on {}, but service {writer} writes it on {name}",
                 machines.name(*node)
             ),
             format!(
                 "run 'docker service update --force {service}', so that the task starts on {name}. If it can do without that data: '{}'",
-                advice.label("cache")
+                advice.label(label)
             ),
         ),
     }

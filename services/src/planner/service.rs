@@ -24,7 +24,9 @@ pub(crate) fn all_volumes(id: &str, spec: &ServiceSpec, version: Version) -> Opt
     if spec.has_caches() || !spec.has_volume_of_node(version.rules) {
         return None;
     }
-    let sources = |is_written| spec.volumes_of_node(version.rules, is_written).map(str::to_owned);
+    let sources = |is_written| {
+        spec.volumes_of_node(version.rules, is_written).filter(|source| !spec.is_cache(source)).map(str::to_owned)
+    };
     let written: Vec<_> = sources(true).collect();
     let read: Vec<_> = sources(false).filter(|source| !written.contains(source)).collect();
     (!written.is_empty() || !read.is_empty()).then(|| Volumes {

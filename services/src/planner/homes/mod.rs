@@ -33,6 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::record::{Availability, NodeId};
 
 use super::plan::{Service, Task, View};
+use crate::model::fields::{CACHE, named_caches};
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::{Names, reads_labels, reads_node};
 use crate::model::volumes::announcement::Ending;
@@ -89,6 +90,12 @@ impl Volumes {
         // A service may have thousands of labels, and each name would copy them.
         let labels = if self.labels.is_empty() || reads_labels(source) { &self.labels } else { &BTreeMap::new() };
         Names::of((id, name, labels), on, &task).expand(source).unwrap_or_default()
+    }
+
+    /// The value of the label `gossipd.volumes` with which tasks do without one volume that they read, and keep their homes.
+    fn label_without(&self, source: &str) -> String {
+        let caches = Vec::from_iter(named_caches(&self.labels).chain([source])).join(",");
+        if self.written.is_empty() && self.read.len() == 1 { CACHE.to_owned() } else { format!("{CACHE}:{caches}") }
     }
 
     /// The name of a volume of a slot on no machine in particular.
@@ -179,8 +186,8 @@ pub(crate) enum Wait {
     Unclear(Vec<Place>),
     /// The slot has lost its copy. Each node that would take it has one of these copies, which have other data.
     Occupied(Vec<Place>),
-    /// The task reads a volume that this service writes.
-    Reader { writer: String, volume: String, why: Unread },
+    /// The task reads a volume that this service writes. `label`: see [`Volumes::label_without`].
+    Reader { writer: String, volume: String, label: String, why: Unread },
     /// The slot has no home, and these nodes have [outdated agents](Storage::outdated_agents).
     Upgrade(Vec<String>),
 }

@@ -16,6 +16,7 @@ const SLOTS_MAX: usize = 256;
 pub(super) struct Reading {
     pub(super) writer: String,
     pub(super) volume: String,
+    pub(super) label: String,
     /// The copies of its writers. None: a writer is being placed.
     pub(super) copies: Vec<Place>,
 }
@@ -26,7 +27,7 @@ impl Reading {
     }
 
     pub(super) fn wait(&self, why: Unread) -> Wait {
-        Wait::Reader { writer: self.writer.clone(), volume: self.volume.clone(), why }
+        Wait::Reader { writer: self.writer.clone(), volume: self.volume.clone(), label: self.label.clone(), why }
     }
 }
 
@@ -53,7 +54,7 @@ impl<'a> Search<'a> {
             let copies: Vec<_> = all.iter().filter(|copy| copy.writer().is_some()).map(|copy| copy.place()).collect();
             let placed = || self.others().find(|user| self.is_being_placed(user, &volume));
             let writer = all.iter().find_map(|copy| copy.writer()).or_else(|| Some(&placed()?.volumes.service.name))?;
-            Some(Reading { writer: writer.to_owned(), volume, copies })
+            Some(Reading { writer: writer.to_owned(), volume, label: self.volumes.label_without(source), copies })
         };
         self.volumes.read.iter().filter(|_| !Mutant::ReadsAnywhere.is_active()).filter_map(reading).collect()
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use gossipd::record::NodeId;
 
+use super::readers::Reading;
 use super::writers::SlotData;
 use super::{Place, Search};
 use crate::model::volumes::lines::Fate;
@@ -20,7 +21,7 @@ pub(crate) enum Remark {
     /// The task of a slot has started on its home, although that lacks what the last task has written.
     Doubtful { slot: u32, copy: Place, doubt: Doubt },
     /// The task of a slot runs on `node`, and does not read the copy that `writer` writes.
-    ReadsApart { slot: u32, node: NodeId, writer: String, copy: Place },
+    ReadsApart { slot: u32, node: NodeId, writer: String, label: String, copy: Place },
 }
 
 impl Search<'_> {
@@ -42,13 +43,9 @@ impl Search<'_> {
                 }));
             }
             for reading in self.readings(task.slot).into_iter().filter(|reading| !reading.has(task.node)) {
-                let (slot, node, writer) = (task.slot, task.node, reading.writer);
-                remarks.extend(reading.copies.into_iter().next().map(|copy| Remark::ReadsApart {
-                    slot,
-                    node,
-                    writer,
-                    copy,
-                }));
+                let (slot, node, Reading { writer, label, copies, .. }) = (task.slot, task.node, reading);
+                let copy = copies.into_iter().next();
+                remarks.extend(copy.map(|copy| Remark::ReadsApart { slot, node, writer, label, copy }));
             }
         }
         remarks

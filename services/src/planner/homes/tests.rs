@@ -45,7 +45,7 @@ fn spec(text: &str) -> (ServiceSpec, Version, BTreeSet<NodeId>) {
         match word {
             "global" => spec["Mode"] = json!({ "Global": {} }),
             "job" => spec["Mode"] = json!({ "ReplicatedJob": { "TotalCompletions": 1 } }),
-            "cache" | "shared" => spec["Labels"]["gossipd.volumes"] = word.into(),
+            _ if word.starts_with("cache") || word == "shared" => spec["Labels"]["gossipd.volumes"] = word.into(),
             "max1" => spec["TaskTemplate"]["Placement"]["MaxReplicas"] = 1.into(),
             "v4" => rules = Rules::V4,
             "anonymous" => mounts.push(json!({ "Type": "volume", "Target": "/anonymous" })),

@@ -59,7 +59,7 @@ impl Recorder<'_> {
             let Ok(name) = names.expand(source) else { continue };
             let stamp = tables.volumes.machines.next_stamp(&name, now_unix_ms());
             let usage = match document.spec.mode {
-                _ if !is_written || document.spec.has_caches() => Usage::Blank,
+                _ if !is_written || document.spec.is_cache(source) => Usage::Blank,
                 Mode::Global => Usage::Global,
                 Mode::Replicated(slots) => {
                     let (writing, is_new) = self.writing((&document.name, slot), slots, (&name, stamp));
