@@ -137,7 +137,10 @@ impl Api {
         } else {
             Next::Spec(self.submitted(request).await)
         };
-        Ok(json!({ "Warnings": self.writes.update(reference, read_index(request), next, self.login(request)).await? }))
+        let mut warnings = self.writes.update(reference, read_index(request), next, self.login(request)).await?;
+        let with_mounts = self.writes.service(reference).ok().filter(|service| !service.spec.mounts.is_empty());
+        warnings.extend(with_mounts.and_then(|service| Listing::new(self.tables.snapshot()).wait_warning(&service)));
+        Ok(json!({ "Warnings": warnings }))
     }
 
     pub(super) async fn remove_service(&self, reference: &str) -> Reply {

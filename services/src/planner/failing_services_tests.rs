@@ -100,7 +100,7 @@ impl Month {
                 }
                 Action::Start { task } => self.set(me, &task, State::Starting),
                 Action::Stop { task, .. } => self.set(me, &task, State::Shutdown),
-                Action::Update { .. } | Action::Prepare { .. } | Action::Keep { .. } => {}
+                Action::Update { .. } | Action::Prepare { .. } | Action::Restart { .. } | Action::Keep { .. } => {}
             }
         }
         let own = self.tasks.get_mut(&me).unwrap();

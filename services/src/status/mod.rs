@@ -29,6 +29,7 @@ use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::{State, TaskName};
 use crate::planner::advice::{self, Advice};
+use crate::planner::homes::{Unread, Wait};
 use crate::planner::plan::{Obstacle, Service, kept_apart, obstacles, past};
 use crate::planner::service::{Version, is_pinned, runs_once};
 
@@ -119,7 +120,16 @@ impl Listing {
     /// What the user who creates a service has to know about its volumes.
     pub(crate) fn volume_warnings(&self, document: &Document) -> Vec<String> {
         let apart = kept_apart(self.planner.view(), &self.placed(document)).into_iter();
-        apart.map(|(copy, other)| advice::of_own_volume(&self.planner.storage.machines, &copy, &other)).collect()
+        let apart = apart.map(|(copy, other)| advice::of_own_volume(&self.planner.storage.machines, &copy, &other));
+        apart.chain(self.wait_warning(document)).collect()
+    }
+
+    /// The warning for a new spec with which a slot waits for an operator. The writer that a reader waits for may start in a moment.
+    pub(crate) fn wait_warning(&self, document: &Document) -> Option<String> {
+        let lasts = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Home(wait) if !matches!(wait, Wait::Reader { why: Unread::Unplaced, .. }));
+        let (slot, _) =
+            obstacles(self.planner.view(), &self.placed(document)).into_iter().find(|(_, obstacle)| lasts(obstacle))?;
+        Some(format!("the next task of {}.{slot} {}", document.name, self.obstacle(document, slot)?))
     }
 
     /// What people have to know of a live task.

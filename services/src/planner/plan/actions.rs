@@ -28,6 +28,8 @@ pub(crate) enum Action {
     Keep { task: String },
     /// Start a task of the present version in the place of this one.
     Update { task: String },
+    /// Start a task with the spec of this task, which has ended.
+    Restart { task: String },
     /// Take a task out of the mesh, then stop it.
     Stop { task: String, reason: Reason },
 }
@@ -41,6 +43,7 @@ impl Action {
             | Self::Start { task }
             | Self::Keep { task }
             | Self::Update { task }
+            | Self::Restart { task }
             | Self::Stop { task, .. } => Some(task),
         }
     }

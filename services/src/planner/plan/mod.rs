@@ -26,7 +26,8 @@
 //!    without an error is done: it gets no other task, and one that still runs there stops. An update stops all tasks of the earlier version.
 //! 8. **Volumes** ([`Service::volumes`]): a task starts where its data is, or waits ([`homes`](crate::planner::homes)). Tasks that write to them are
 //!    exclusive, and keep their slots while their nodes are down. A running task stays on a drained node, and is replaced only where the next
-//!    one may start. A task stops when its slot has its data in another copy, and a reader moves to the copy of its writer.
+//!    one may start; until then, the former spec also starts again after a crash.
+//!    A task stops when its slot has its data in another copy, and a reader moves to the copy of its writer.
 //! 9. **A task with data starts** when this node has heard the others for a while, and no task of a removed service or node
 //!    may still write there ([`storage`]).
 //! 10. **A node without its agent** keeps its tasks with data. Its claims and its other tasks get substitutes after some seconds. So do those of a node
@@ -137,6 +138,7 @@ fn propose(view: View<'_>, service: &Service) -> (Vec<Action>, BTreeSet<NodeId>)
     match service.mode {
         Mode::Replicated(replicas) => {
             planner.fill();
+            planner.restart_former_spec();
             planner.rebalance(replicas);
         }
         Mode::Global => planner.run_here(),

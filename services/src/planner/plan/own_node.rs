@@ -26,7 +26,7 @@ pub(crate) enum VolumeAccess {
     Gone,
 }
 
-/// A live task of this node.
+/// A task of this node that is live, or can be [restarted](Action::Restart).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TaskFacts {
     pub(crate) state: State,
@@ -124,7 +124,7 @@ impl OwnNode {
             // A stop cancels the step that starts the task.
             Action::Stop { .. } => None,
             _ if task.is_busy => Some(Delay::Busy),
-            Action::Start { .. } | Action::Update { .. } => self.delay_of_start(task),
+            Action::Start { .. } | Action::Update { .. } | Action::Restart { .. } => self.delay_of_start(task),
             Action::Claim { .. } | Action::Prepare { .. } | Action::Keep { .. } => None,
         }
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
-use super::{EXCLUSIVE_GRACE_MS, Node, Planner, Service, Task, View};
+use super::{Action, EXCLUSIVE_GRACE_MS, Node, Planner, Service, Task, View};
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
 use crate::model::task::State;
@@ -16,6 +16,9 @@ use crate::planner::homes::{Home, Nodes, Place, Search, Wait};
 const INFORMED_MS: u64 = 2_000;
 /// How long such tasks wait for the agent of a node that has just joined or come back, in milliseconds.
 const AGENT_WAIT_MS: u64 = 10_000;
+
+/// The least delay of a restart with the former spec, in milliseconds.
+const RESTART_MS_MIN: u64 = 1_000;
 
 /// What keeps a slot from its next task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,6 +137,32 @@ impl Planner<'_> {
         let home = self.home(task.slot);
         let is_bound = self.service.has_homes() || matches!(home, Home::Reading(_) | Home::Waits(_));
         self.service.reaches_volumes(task.node) && (!is_bound || home.allows(task.node) && self.may_fill(task.slot))
+    }
+
+    /// A slot whose update waits for a further volume goes on with its former spec. Otherwise its next crash would be an outage.
+    pub(super) fn restart_former_spec(&mut self) {
+        let (Self { view, service, .. }, machines) = (&*self, &self.view.storage.machines);
+        let Some(volumes) = service.volumes.as_ref().filter(|_| service.job.is_none() && !service.runs_once) else {
+            return;
+        };
+        let restart = |slot: u32| {
+            let own = view.tasks.of_service(&service.id).filter(|task| task.slot == slot && task.runs.is_some());
+            let last = own
+                .max_by_key(|task| task.created_ms)
+                .filter(|task| task.node == view.me && task.version < service.version)?;
+            let is_home = |name: &String| {
+                machines.home(view.me, name).is_some_and(|volume| !volume.on_disk().is_missing())
+                    && machines.slots_at_home(view.me, name).contains(&(volumes.service.name.clone(), slot))
+            };
+            let is_wanted = last.state == State::Shutdown || service.restart.follows(last.state, last.failures);
+            let is_due = is_wanted && self.age_ms(last) >= service.restart.delay_ms.max(RESTART_MS_MIN);
+            let may_start =
+                self.refusal(view.me).is_none() && last.data.volumes.iter().all(is_home) && self.may_fill(slot);
+            (is_due && may_start).then(|| Action::Restart { task: last.id.clone() })
+        };
+        let waiting = self.slots().into_iter().filter(|slot| self.in_slot(*slot).next().is_none() && self.waits(*slot));
+        let mut actions = waiting.filter_map(restart).collect();
+        self.actions.append(&mut actions);
     }
 
     /// The node of a task that may still write where a claimed one will: its service or its node was removed.

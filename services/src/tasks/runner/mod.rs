@@ -361,6 +361,7 @@ impl Runner {
                 self.own.set_runs(&new, &document);
                 self.start(&new, &document, (!starts_first).then_some(task), false).await?;
             }
+            (_, Action::Restart { task }) => self.restart(&task).await?,
             (document, Action::Stop { task, reason }) => {
                 let Some(own) = self.own.get(&task) else { return Ok(()) };
                 if !own.is_busy && reason == Reason::ClaimLost && own.record.container.is_none() {
