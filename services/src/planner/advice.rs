@@ -272,7 +272,12 @@ pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> 
                 machines.name(*node)
             ),
             format!(
-                "run 'docker service update --force {service}', so that the task starts on {name}. If it can do without that data: '{}'",
+                "run '{}', so that the task starts on {name}. If it can do without that data: '{}'",
+                if machines.is_filled_by_hand(*node, volume) {
+                    forget_command(machines, *node, volumes)
+                } else {
+                    format!("docker service update --force {service}")
+                },
                 advice.label(label)
             ),
         ),

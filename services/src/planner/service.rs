@@ -34,7 +34,7 @@ pub(crate) fn all_volumes(id: &str, spec: &ServiceSpec, version: Version) -> Opt
         labels: spec.labels.clone(),
         written,
         read,
-        may_read_apart: version.rules.let_readers_stay() && !spec.is_job(),
+        may_read_apart: version.rules.let_readers_stay(),
     })
 }
 

@@ -82,6 +82,17 @@ impl Machines {
         if let CopyState::Kept { seal, .. } = self.classify(node, name, volume) { seal } else { None }
     }
 
+    /// Whether a copy has files that are neither from a slot, nor from the image of the reader that has created it.
+    pub(crate) fn is_filled_by_hand(&self, node: NodeId, name: &str) -> bool {
+        /// How long the engine may take to create a volume, and to fill it from an image.
+        const CREATION_MS: u64 = 60_000;
+        self.volume(node, name).is_some_and(|volume| match self.classify(node, name, volume) {
+            CopyState::Kept { disk: OnDisk::Data, .. } => volume.uses.is_empty(),
+            CopyState::Blank { disk: OnDisk::Data } => volume.changed > volume.stamp.saturating_add(CREATION_MS),
+            _ => false,
+        })
+    }
+
     /// A volume of a machine, if it is [kept](CopyState::Kept).
     pub(crate) fn home(&self, node: NodeId, name: &str) -> Option<&Volume> {
         self.volume(node, name).filter(|volume| matches!(self.classify(node, name, volume), CopyState::Kept { .. }))

@@ -88,13 +88,18 @@ impl<'a> Search<'a> {
         if !outdated.is_empty() && !ledgers.is_empty() && !needs.has_own {
             return Err(Wait::Upgrade(outdated.clone()));
         }
-        let readings = if needs.has_own && self.volumes.may_read_apart { Vec::new() } else { self.readings(slot) };
+        let mut readings = self.readings(slot);
         let is_usable = |node: &NodeId| self.runs_on(slot, *node) || (self.takes_task)(*node);
-        // An upgrade moves no reader whose spec is from before rule 3.
-        if let Some(node) = self.former_node(slot).filter(is_usable).filter(|_| ledgers.is_empty())
-            && !readings.iter().all(|reading| reading.has(node))
-        {
-            return Ok(Home::Reading([node].into()));
+        let keeps = |node: &NodeId| {
+            !readings.iter().all(|reading| reading.has(*node))
+                && readings.iter().all(|reading| reading.has(*node) || self.keeps_reading(reading, *node))
+        };
+        let former =
+            if needs.has_own { needs.nodes.first().copied() } else { self.former_node(slot).filter(is_usable) };
+        match former.filter(keeps) {
+            Some(_) if needs.has_own => readings.clear(),
+            Some(node) if ledgers.is_empty() => return Ok(Home::Reading([node].into())),
+            _ => {}
         }
         // Rule 3: a reader that starts before its writer would read an empty volume on another node.
         if let Some(reading) = readings.iter().find(|reading| reading.copies.is_empty()) {

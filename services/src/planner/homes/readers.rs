@@ -7,6 +7,7 @@ use gossipd::record::NodeId;
 use super::{Place, Search, Slots, Unread, User, Wait};
 use crate::model::mutants::Mutant;
 use crate::model::task::State;
+use crate::model::volumes::state::CopyState;
 
 /// Slots of a writer whose names are compared, at most. A job can have thousands.
 const SLOTS_MAX: usize = 256;
@@ -83,10 +84,24 @@ impl<'a> Search<'a> {
         seen.contains(&self.service.id)
     }
 
-    /// The node of the last task of a slot that may go on reading there.
+    /// Whether a slot that has run on a node goes on reading the copy there, apart from the writer.
+    pub(super) fn keeps_reading(&self, reading: &Reading, node: NodeId) -> bool {
+        match self.machines().state(node, &reading.volume) {
+            // Rule 3, "until that copy is given up or moved": the slot would serve old files for good.
+            Some(CopyState::GivenUp { .. }) => false,
+            // A backup job would save a copy that no task writes.
+            _ if self.service.job.is_some() => false,
+            // An upgrade moves no reader whose spec is from before rule 3.
+            _ if self.volumes.may_read_apart => true,
+            // "A slot that has read a copy with data keeps it": rsync may keep a copy on each node, and all readers would gather on one.
+            _ => self.machines().is_filled_by_hand(node, &reading.volume),
+        }
+    }
+
+    /// The node of the last task of a slot.
     pub(super) fn former_node(&self, slot: u32) -> Option<NodeId> {
         let tasks = self.view.tasks.of_service(&self.service.id).filter(|task| task.slot == slot);
-        let started = tasks.filter(|task| task.state != State::Claimed && self.volumes.may_read_apart);
+        let started = tasks.filter(|task| task.state != State::Claimed);
         started.max_by_key(|task| (task.created_ms, &task.id)).map(|task| task.node)
     }
 

@@ -136,7 +136,7 @@ impl Facts {
                 "empty" | "blank" | "planned" | "unmounted" => volume[format!("is_{word}")] = true.into(),
                 "missing" | "namesake" => volume["missing"] = json!({ "has_namesake": word == "namesake" }),
                 // Its files have changed after the end of all tasks.
-                "changed" => volume["changed"] = (BEGIN_MS + 1_000).into(),
+                "changed" => volume["changed"] = (BEGIN_MS + 100_000).into(),
                 // Its own record says that a move has given it up.
                 "moved" => (volume["given_up"], volume["left"]) = (stamp.into(), (stamp + 1).into()),
                 "forgotten" => _ = machines.read_register(&register_name(node, name), Some(&(stamp + 1).to_string())),
