@@ -51,7 +51,7 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     fn inspect<'a>(&'a self, container: &'a str) -> Pending<'a, Result<Container>>;
 
-    /// Whether a container has ended while the engine ran. The engine remembers its last 256 events, until it ends.
+    /// Whether a container has ended while the engine ran, and without a signal from it. The engine remembers its last 256 events, until it ends.
     fn has_seen_end<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>>;
 
     /// The engine's folder with its containers, if its disk is full or read-only.
@@ -154,14 +154,18 @@ impl Engine for Docker {
 
     fn has_seen_end<'a>(&'a self, container: &'a str) -> Pending<'a, Result<bool>> {
         Box::pin(async move {
-            let filters = escape(&format!(r#"{{"container":["{container}"],"event":["die"]}}"#));
+            let filters = escape(&format!(r#"{{"container":["{container}"],"event":["die","kill"]}}"#));
             let now = UNIX_EPOCH.elapsed().unwrap_or_default();
             let path = format!("/events?since=0&until={}.{:09}&filters={filters}", now.as_secs(), now.subsec_nanos());
             let answer = self.send("GET", &path, None).await?;
             if answer.status >= 400 {
                 return answer.json().map(|_| false);
             }
-            Ok(!answer.body.iter().all(u8::is_ascii_whitespace))
+            let events = serde_json::Deserializer::from_slice(&answer.body).into_iter::<Value>();
+            let actions =
+                Vec::from_iter(events.map_while(|event| Some(text(field(&event.ok()?, "Action")).to_owned())));
+            // An engine that starts after a crash stops the containers of the last process.
+            Ok(!actions.is_empty() && actions.iter().all(|action| action == "die"))
         })
     }
 
