@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::checks::{self, Checked, Submitted};
 use super::files::Login;
 use super::{Cause, Refused, Writes, check_index, find};
+use crate::cluster::Tables;
 use crate::cluster::documents::Change;
 use crate::cluster::virtual_addresses;
 use crate::cluster::writer::Writer;
@@ -14,7 +15,9 @@ use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::document::Document;
 use crate::model::json::path_mut;
 use crate::model::protections::Protections;
+use crate::model::protocol::Rules;
 use crate::model::service::{Mode, ServiceSpec};
+use crate::model::task::State;
 use crate::model::{equality, stored};
 
 /// Virtual addresses that a manager tries for one service. Others may choose the same one at the same time.
@@ -34,6 +37,20 @@ pub(crate) enum Next {
 pub(crate) struct Created {
     pub(crate) id: String,
     pub(crate) warnings: Vec<String>,
+}
+
+/// Whether a service has tasks that have done their work, and a write changes only constraints, which their nodes meet. With a new version,
+/// they would run again.
+fn keeps_runs(tables: &Tables, document: &Document, contents: [&Value; 2], next: &ServiceSpec) -> bool {
+    let [before, after] = contents.map(|content| equality::fingerprint(content, &|name| tables.network_id(name)));
+    let own = || {
+        tables.tasks().iter().filter(|task| task.service_id == document.id && task.record.version == document.version)
+    };
+    let has_run = own().any(|task| task.record.state == State::Complete) || !tables.past(document).runs.0.is_empty();
+    let mut counted =
+        own().filter(|task| task.record.state != State::Shutdown).filter_map(|task| tables.members.get(task.node));
+    let are_met = counted.all(|member| next.placement.allows(member, Rules::of(document.rules)));
+    !next.restart.after_success && before == after && has_run && are_met
 }
 
 impl Writes {
@@ -130,7 +147,8 @@ impl Writes {
         // "docker service update --force" counts a field up. Each update runs a job again.
         let before = checks::present_form(&tables, document);
         let replaces_tasks = spec.is_job()
-            || equality::replaces_tasks(&before, &stored::stored(&content), &|name| tables.network_id(name));
+            || equality::replaces_tasks(&before, &stored::stored(&content), &|name| tables.network_id(name))
+                && !keeps_runs(&tables, document, [&before, &stored::stored(&content)], &spec);
         // Programs may rely on the addresses of the tasks, so a service from before there were others keeps them until a client asks.
         let was_separated = tables.is_separated(document);
         let is_wanted =
