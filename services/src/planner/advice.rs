@@ -35,6 +35,28 @@ pub(crate) fn use_command(node: &str, volumes: &[String]) -> String {
     format!("gossipctl service volume use --node {node} {}", volumes.join(" "))
 }
 
+/// The only candidate for a command, or else [`NODE`].
+fn only(machines: &Machines, candidates: impl Iterator<Item = NodeId>) -> String {
+    if let [node] = Vec::from_iter(candidates)[..] { machines.name(node) } else { NODE.to_owned() }
+}
+
+/// The machine with another copy of these volumes, for a command.
+fn other_copy(machines: &Machines, node: NodeId, volumes: &[String]) -> String {
+    let others = machines.iter().map(|(other, _)| other).filter(|other| *other != node);
+    only(machines, others.filter(|other| volumes.iter().all(|name| machines.is_filled_by_hand(*other, name))))
+}
+
+/// The volumes of a machine in which slots have kept data.
+fn homes(machines: &Machines, node: NodeId) -> Vec<String> {
+    let is_used = |volume: &Volume| !volume.uses.is_empty() && volume.backing().export().is_none();
+    let names = machines.get(node).into_iter().flat_map(|machine| machine.volumes.keys());
+    names.filter(|name| machines.home(node, name).is_some_and(is_used)).cloned().collect()
+}
+
+pub(crate) fn move_command(from: &str, to: &str, volumes: &[String]) -> String {
+    format!("gossipctl service volume move --from {from} --to {to} {}", volumes.join(" "))
+}
+
 /// The command that gives up volumes of a machine.
 fn forget_command(machines: &Machines, node: NodeId, volumes: &[String]) -> String {
     format!("gossipctl service volume forget --node {} {}", machines.name(node), volumes.join(" "))
@@ -115,14 +137,26 @@ impl Advice<'_> {
                 format!("mount the disk on {name}. To start on the volume as it is: '{}'", self.choose(&name, volumes)),
             );
         }
+        let (machines, is_away) = (self.machines, matches!(cause, Cause::Down | Cause::Gone));
+        let is_rebuilt = is_away && machines.namesakes(node).next().is_some();
         let what = match cause {
             Cause::Missing => format!("waits for {name}, whose Docker Engine no longer has the copy of volume {all}"),
+            _ if is_rebuilt => format!("waits for the former {name}, which {state}, and has volume {all}"),
             _ => format!("waits for {name}, which {state}, and has volume {all}"),
         };
         let shared = self.if_shared(volumes.iter().map(|name| (node, name)));
-        let mut remedy = format!("{cure}.{shared} If the data is in another copy: '{}'", self.choose(NODE, volumes));
-        if matches!(cause, Cause::Down | Cause::Gone | Cause::Missing | Cause::Excluded) {
-            remedy += &format!(". To give the data up: '{}'", forget_command(self.machines, node, volumes));
+        let choose = self.choose(&other_copy(machines, node, volumes), volumes);
+        let mut remedy = format!("{cure}.{shared} If the data is in another copy: '{choose}'");
+        let can_move = shared.is_empty() && volumes.iter().all(|name| !machines.slots_at_home(node, name).is_empty());
+        if can_move && matches!(cause, Cause::Drained | Cause::Excluded) {
+            let to = only(machines, machines.iter().map(|(other, _)| other).filter(|other| *other != node));
+            remedy = format!("move the data with '{}'. Or {remedy}", move_command(&name, &to, volumes));
+        }
+        if is_away || matches!(cause, Cause::Missing | Cause::Excluded) {
+            // A rebuild has taken all volumes of the machine.
+            let mut lost = volumes.clone();
+            lost.extend(homes(machines, node).into_iter().filter(|name| is_rebuilt && !volumes.contains(name)));
+            remedy += &format!(". To give the data up: '{}'", forget_command(machines, node, &lost));
         }
         problem(what, remedy)
     }
@@ -139,7 +173,10 @@ impl Advice<'_> {
             }
             Unread::Apart(node, own) => (
                 format!("has it on {}, while the other volumes of the task are on {}", name(node), name(own)),
-                format!("copy those to {}, and run '{}'", name(node), self.choose(&name(node), &["VOLUME".to_owned()])),
+                format!(
+                    "bring the volumes together with '{}'",
+                    move_command(&name(node), &name(own), &[volume.to_owned()])
+                ),
             ),
         };
         problem(
@@ -152,6 +189,8 @@ impl Advice<'_> {
     pub(crate) fn of_wait(&self, wait: &Wait) -> Problem {
         let machines = self.machines;
         let volume = |copies: &[Place]| copies.first().map(|(_, name)| name.clone()).unwrap_or_default();
+        let choose_among =
+            |copies: &[Place]| self.choose(&only(machines, copies.iter().map(|(node, _)| *node)), &[volume(copies)]);
         match wait {
             Wait::Home { node, volumes, cause } => self.of_home(*node, volumes, *cause),
             Wait::Apart { node, volumes, other: (other, volume) } => {
@@ -174,7 +213,7 @@ impl Advice<'_> {
                 let named: Vec<_> = copies.iter().take(NAMED_MAX).map(|copy| self.describe(copy)).collect();
                 let (volume, shared) =
                     (volume(copies), self.if_shared(copies.iter().map(|(node, name)| (*node, name))));
-                let choose = self.choose(NODE, std::slice::from_ref(&volume));
+                let choose = choose_among(copies);
                 problem(
                     format!(
                         "waits until you say which volume {volume} has its data; there are copies on {}",
@@ -188,7 +227,7 @@ impl Advice<'_> {
             Wait::Occupied(copies) => {
                 let named: Vec<_> = copies.iter().take(NAMED_MAX).map(|(node, _)| machines.name(*node)).collect();
                 let volume = volume(copies);
-                let choose = self.choose(NODE, std::slice::from_ref(&volume));
+                let choose = choose_among(copies);
                 problem(
                     format!(
                         "waits for a node on which volume {volume} would be empty: other data of that name is on {}",
@@ -337,17 +376,14 @@ pub(crate) fn of_seals(machines: &Machines, now_ms: u64) -> Vec<Problem> {
 
 /// The warning for the removal of a node; none: no service has data there.
 pub(crate) fn of_removal(machines: &Machines, node: NodeId) -> Option<String> {
-    let is_used = |name: &&String| {
-        machines.home(node, name).is_some_and(|volume| !volume.uses.is_empty() && volume.backing().export().is_none())
-    };
-    let used: Vec<_> = machines.get(node)?.volumes.keys().filter(is_used).cloned().collect();
+    let used = homes(machines, node);
     let named = used.get(..used.len().min(NAMED_MAX)).filter(|named| !named.is_empty())?;
     let more = if named.len() < used.len() { " 'gossipctl service volume ls' lists further volumes." } else { "" };
     let text = format!(
         "{} has the data of volume {}: tasks that need it wait until the machine joins again.{more} If the data is in another copy: '{}'. To give the data up: '{}'",
         machines.name(node),
         named.join(", "),
-        use_command(NODE, named),
+        use_command(&other_copy(machines, node, named), named),
         forget_command(machines, node, named)
     );
     Some(printable(&text, CHARS_MAX))

@@ -107,7 +107,7 @@ impl Shared {
             if what.contains("sealed") {
                 world.write_by_hand(machine_of(&args.node), &writer.volume, []);
                 line.to_owned()
-            } else if args.node != "NODE" {
+            } else if remedy.starts_with("copy the volume") {
                 // The volumes of the task are on two machines.
                 let to = machine_of(&args.node);
                 match with_row {
@@ -125,7 +125,7 @@ impl Shared {
                 let count = world.machines.len();
                 let machine = with_row.unwrap_or_else(|| world.below(count));
                 args.volumes.iter().for_each(|volume| world.write_by_hand(machine, volume, []));
-                line.replace("NODE", &format!("node{machine}"))
+                line.replace(&args.node, &format!("node{machine}"))
             }
         };
         if let Err(error) = self.run_command(0, &line).await {

@@ -82,11 +82,20 @@ impl Machines {
         self.all.iter().map(|(node, machine)| (*node, machine.as_ref()))
     }
 
-    /// The host name of a machine, or else the id of its node.
+    /// The other machines with the host name of a machine, as after a rebuild.
+    pub(crate) fn namesakes(&self, node: NodeId) -> impl Iterator<Item = &Machine> {
+        let hostname = self.get(node).map(|machine| &machine.hostname);
+        self.iter()
+            .filter(move |(other, machine)| *other != node && Some(&machine.hostname) == hostname)
+            .map(|(_, machine)| machine)
+    }
+
+    /// The host name of a machine. Its id, if commands could not tell its volumes from those of a namesake.
     pub(crate) fn name(&self, node: NodeId) -> String {
-        let hostname = self.get(node).map(|machine| &machine.hostname).filter(|name| !name.is_empty());
-        let is_unique = |name: &&String| self.iter().filter(|(_, other)| other.hostname == **name).count() == 1;
-        hostname.filter(is_unique).cloned().unwrap_or_else(|| node.to_string())
+        let is_unclear =
+            self.namesakes(node).flat_map(|other| other.volumes.keys()).any(|name| self.volume(node, name).is_some());
+        let named = self.get(node).filter(|machine| !machine.hostname.is_empty() && !is_unclear);
+        named.map_or_else(|| node.to_string(), |machine| machine.hostname.clone())
     }
 
     /// The present id of a machine's node, and its former ids.

@@ -12,7 +12,7 @@ use crate::model::task::State;
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::move_seal::Slot;
 use crate::model::volumes::state::{CopyState, OnDisk};
-use crate::planner::advice::use_command;
+use crate::planner::advice::{move_command, use_command};
 
 /// How long the tasks may take to run, beside their start period.
 const START_WAIT: Duration = Duration::from_secs(120);
@@ -51,9 +51,9 @@ fn way_back(tables: &Tables, plan: &Plan) -> String {
     let (names, [from, to]) = (plan.held(), [plan.from, plan.to].map(|node| tables.host_name(node)));
     let started = tables.tasks().iter().filter(|task| task.node == plan.to && task.record.container.is_some());
     if started.flat_map(|task| &task.record.data.volumes).any(|name| names.contains(name)) {
-        let names = names.join(" ");
+        let (back, names) = (move_command(&to, &from, &names), names.join(" "));
         return format!(
-            "A task may have written there. To go back, run 'docker volume rm {names}' on {from}, and then 'gossipctl service volume move --from {to} --to {from} {names}'"
+            "A task may have written there. To go back, run 'docker volume rm {names}' on {from}, and then '{back}'"
         );
     }
     let homes = plan.volumes.iter().flat_map(|(name, slots)| slots.iter().map(|slot| ([name.clone()], slot)));
