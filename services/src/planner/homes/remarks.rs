@@ -42,7 +42,11 @@ impl Search<'_> {
                     doubt,
                 }));
             }
-            for reading in self.readings(task.slot).into_iter().filter(|reading| !reading.has(task.node)) {
+            // A task whose update waits for the volume does not read it yet.
+            let is_apart = |reading: &Reading| {
+                !reading.has(task.node) && self.machines().volume(task.node, &reading.volume).is_some()
+            };
+            for reading in self.readings(task.slot).into_iter().filter(is_apart) {
                 let (slot, node, Reading { writer, label, copies, .. }) = (task.slot, task.node, reading);
                 let copy = copies.into_iter().next();
                 remarks.extend(copy.map(|copy| Remark::ReadsApart { slot, node, writer, label, copy }));
