@@ -15,7 +15,8 @@ pub(crate) fn sha256(data: &[u8]) -> String {
 }
 
 pub(crate) fn hexadecimal(sum: impl AsRef<[u8]>) -> String {
-    sum.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    let digits = sum.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
 /// Random bytes of the system.

@@ -67,6 +67,8 @@ pub(crate) struct Machines {
     all: BTreeMap<NodeId, Arc<Machine>>,
     /// The stamps in the registers, by their names.
     given_up: BTreeMap<String, u64>,
+    /// No register has a later stamp.
+    latest_given_up: Option<u64>,
     /// By the names of their registers.
     choices: BTreeMap<String, Choice>,
     /// Nodes whose announcements [lack homes](Machine::homes_unknown_to). Their earlier descriptions count until their agents have those homes.
@@ -124,13 +126,15 @@ impl Machines {
 
     /// Whether an operator has given up a volume, and it was neither written to nor chosen since.
     pub(crate) fn is_given_up(&self, node: NodeId, name: &str) -> bool {
-        self.given_up_until(node, name).is_some_and(|until| self.stamp(node, name) <= until)
+        let (stamp, recorded) = (self.stamp(node, name), self.volume(node, name).map_or(0, |volume| volume.given_up));
+        // Each pass asks this many times, and the name of a register takes a hash.
+        recorded >= stamp.max(1)
+            || self.latest_given_up >= Some(stamp) && self.given_up_until(node, name) >= Some(stamp)
     }
 
     fn given_up_until(&self, node: NodeId, name: &str) -> Option<u64> {
-        let ids = self.ids(node).filter(|_| !self.given_up.is_empty());
         let recorded = self.volume(node, name).map(|volume| &volume.given_up).filter(|until| **until > 0);
-        ids.filter_map(|id| self.given_up.get(&register_name(id, name))).chain(recorded).copied().max()
+        self.ids(node).filter_map(|id| self.given_up.get(&register_name(id, name))).chain(recorded).copied().max()
     }
 
     /// The value with which `forget` gives up a copy, and also the data that has moved away from it.
@@ -239,6 +243,7 @@ impl Machines {
             Some(stamp) => _ = self.given_up.insert(name.to_owned(), stamp),
             None => _ = self.given_up.remove(name),
         }
+        self.latest_given_up = self.latest_given_up.max(self.given_up.get(name).copied());
         true
     }
 }
