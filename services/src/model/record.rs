@@ -55,7 +55,7 @@ const UNREADABLE: &str =
     "left as it is: its record is damaged, or of a later version of gossipd-services, which has to be installed here";
 
 /// The value of [`TASK_LABEL`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskRecord {
     pub(crate) slot: u32,
     /// The service's version that it runs.
@@ -126,35 +126,7 @@ pub(crate) struct TaskRecord {
 
 impl TaskRecord {
     pub(crate) fn new(slot: u32, (version, rank): (u64, i32), state: State) -> Self {
-        let (at_ms, created_ms, failures, image, container, error) = (0, 0, 0, String::new(), None, None);
-        let (is_move, is_unreadable) = (false, false);
-        Self {
-            slot,
-            version,
-            state,
-            rank,
-            at_ms,
-            created_ms,
-            cut: 0,
-            failures,
-            is_move,
-            is_ready: false,
-            is_deferred: false,
-            runs: None,
-            reserved: Resources::default(),
-            units: Units::new(),
-            hostname: String::new(),
-            leaving: None,
-            data: Data::default(),
-            image,
-            container,
-            engine: None,
-            is_stopping: false,
-            is_held: false,
-            error,
-            exit_code: None,
-            is_unreadable,
-        }
+        Self { slot, version, state, rank, ..Self::default() }
     }
 
     /// This task in another state, at this time. `stable_run_ms`: how long it has to run until its earlier failures are forgotten.

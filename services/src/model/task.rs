@@ -43,10 +43,11 @@ pub(crate) struct ServiceRef {
 }
 
 /// The state of a task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum State {
     /// Its node wants to start it.
+    #[default]
     Claimed,
     /// Its container is being created, or is not healthy yet.
     Starting,

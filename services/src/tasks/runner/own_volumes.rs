@@ -35,7 +35,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Nodes for whose removal an announcement has a warning, at most.
 const WARNINGS_MAX: usize = 12;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct OwnVolumes {
     file: PathBuf,
     /// The cluster of this machine, and its id there. None: it is in no cluster.
@@ -66,20 +66,8 @@ impl OwnVolumes {
             None
         });
         let machine = stored.as_ref().and_then(|memory| memory.machines.get(&memory.node)).cloned().unwrap_or_default();
-        Self {
-            file,
-            member: stored.as_ref().map(|memory| (memory.cluster, memory.node)),
-            machine,
-            versioned: Machine::default(),
-            survey: Survey::new(),
-            is_listed: false,
-            mounted: BTreeMap::new(),
-            published: None,
-            stored,
-            store_error: None,
-            list_error: None,
-            size_error: None,
-        }
+        let member = stored.as_ref().map(|memory| (memory.cluster, memory.node));
+        Self { file, member, machine, stored, ..Self::default() }
     }
 
     /// This process begins to work for a node of a cluster.

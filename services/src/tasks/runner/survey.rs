@@ -32,12 +32,14 @@ pub(super) struct Survey {
     looked: Instant,
 }
 
-impl Survey {
-    pub(super) fn new() -> Self {
+impl Default for Survey {
+    fn default() -> Self {
         let now = Instant::now();
         Self { answered: Some((now, false)), is_list_old: true, is_walk_old: true, walked: None, looked: now }
     }
+}
 
+impl Survey {
     pub(super) const fn set_old(&mut self) {
         (self.is_list_old, self.is_walk_old) = (true, true);
     }
