@@ -43,7 +43,7 @@ use self::containers::Containers;
 use self::decisions::{Decided, Decisions};
 use self::own_tasks::{OwnTask, OwnTasks};
 use self::own_volumes::OwnVolumes;
-use self::steps::{Done, Steps};
+use self::steps::{Done, Steps, TaskEvent};
 use super::access::Access;
 use super::container::{Outcome, Started, Stopped};
 use super::exit::Exit;
@@ -396,7 +396,7 @@ impl Runner {
         let next = TaskRecord::new(record.slot, (record.version, record.rank), State::Starting);
         let next = self.own.create(&document, next).await?;
         self.own.set_runs(&next, &document);
-        self.finished(Done::Stopped { id: id.to_owned(), how: Stopped::default() }).await;
+        self.end_step(id, TaskEvent::Stopped(Stopped::default())).await;
         self.start(&next, &document, None, false).await
     }
 
@@ -425,71 +425,54 @@ impl Runner {
 
     /// Takes the result of a step.
     async fn finished(&mut self, done: Done) {
-        let id = match done {
-            Done::Listed { asked, containers } => {
-                return self.containers.listed(&mut self.own, asked, containers).await;
-            }
-            Done::ListedVolumes { asked, volumes } => {
-                return self.volumes.listed(&self.own, &self.steps, asked, volumes);
-            }
-            Done::Stamped { volume, stamp } => return self.volumes.stamped(&volume, stamp),
-            Done::NotRolledBack { service } => return self.decisions.rollbacks.repeat(&service),
-            Done::Accepted { id } => return self.volumes.confirm(&self.own, &id),
-            Done::Unprepared { id, reason } => return self.refuse_arrival(&id, &reason).await,
-            Done::Removed { id, result } => return self.container_removed(&id, result).await,
-            Done::Started { id, container: Started { container, signal, address, now } } => {
-                self.own.set_container(&id, (container, signal), address);
-                // The container may have ended while the step waited for other nodes. Comparisons have left it out.
-                self.containers.set_old();
-                match now {
-                    Outcome::Ended(exit) if exit.state == State::Failed => self.start_failed(&id, exit),
-                    Outcome::Ended(exit) if exit.state == State::Shutdown => self.own.set_ended(&id, exit),
-                    now => {
-                        match now {
-                            Outcome::Serves(address) => self.own.set_running(&id, address),
-                            Outcome::Ended(exit) => self.own.set_ended(&id, exit),
-                        }
-                        STARTS.count("started");
-                        if let Some(own) = self.own.get(&id) {
-                            self.start_failures.started(&own.service.name);
-                        }
-                    }
-                }
-                id
-            }
-            Done::Ended { id, exit } => {
-                if exit.state != State::Running {
-                    self.own.set_ended(&id, exit);
-                }
-                id
-            }
-            Done::Prepared { id } => {
-                self.own.set_ready(&id);
-                id
-            }
-            Done::Failed { id, exit } => {
-                self.start_failed(&id, exit);
-                id
-            }
-            Done::Deferred { id, reason } => {
-                if let Some(own) = self.own.get(&id) {
+        match done {
+            Done::Task(id, event) => self.end_step(&id, event).await,
+            Done::Listed { asked, containers } => self.containers.listed(&mut self.own, asked, containers).await,
+            Done::ListedVolumes { asked, volumes } => self.volumes.listed(&self.own, &self.steps, asked, volumes),
+            Done::Stamped { volume, stamp } => self.volumes.stamped(&volume, stamp),
+            Done::NotRolledBack { service } => self.decisions.rollbacks.repeat(&service),
+            Done::Accepted { id } => self.volumes.confirm(&self.own, &id),
+            Done::Unprepared { id, reason } => self.refuse_arrival(&id, &reason).await,
+            Done::Removed { id, result } => self.container_removed(&id, result).await,
+        }
+    }
+
+    async fn end_step(&mut self, id: &str, event: TaskEvent) {
+        match event {
+            TaskEvent::Prepared => self.own.set_ready(id),
+            TaskEvent::Started(started) => self.started(id, started),
+            TaskEvent::Stopped(how) => self.own.set_stopped(id, how),
+            TaskEvent::Kept | TaskEvent::Ended(Exit { state: State::Running, .. }) => {}
+            TaskEvent::Ended(exit) => self.own.set_ended(id, exit),
+            TaskEvent::Failed(exit) => self.start_failed(id, exit),
+            TaskEvent::Deferred(reason) => {
+                if let Some(own) = self.own.get(id) {
                     self.start_failures.deferred(&own.service.name, own.record.version, reason.clone());
                 }
-                self.own.set_deferred(&id, reason);
-                id
+                self.own.set_deferred(id, reason);
             }
-            Done::Stopped { id, how } => {
-                self.own.set_stopped(&id, how);
-                id
-            }
-
-            Done::Kept { id } => id,
-        };
-        if self.own.set_idle(&id) {
-            mounted_files::remove(&id);
+        }
+        if self.own.set_idle(id) {
+            mounted_files::remove(id);
         }
         // Tried again with the next poll.
-        let _ = self.own.publish(&id).await;
+        let _ = self.own.publish(id).await;
+    }
+
+    fn started(&mut self, id: &str, Started { container, signal, address, now }: Started) {
+        self.own.set_container(id, (container, signal), address);
+        // The container may have ended while the step waited for other nodes. Comparisons have left it out.
+        self.containers.set_old();
+        match now {
+            Outcome::Ended(exit) if exit.state == State::Failed => return self.start_failed(id, exit),
+            Outcome::Ended(exit) if exit.state == State::Shutdown => return self.own.set_ended(id, exit),
+            Outcome::Ended(exit) => self.own.set_ended(id, exit),
+            Outcome::Serves(address) => self.own.set_running(id, address),
+        }
+        STARTS.count("started");
+        if let Some(own) = self.own.get(id) {
+            self.start_failures.started(&own.service.name);
+        }
     }
 
     /// A task has not started, or has failed before it could serve.

@@ -39,73 +39,40 @@ pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
 /// Pause after a rollback that was not written.
 const ROLLBACK_RETRY: Duration = Duration::from_secs(1);
 
+/// How the step of a task has ended. The task is idle then.
+pub(super) enum TaskEvent {
+    /// This node has all that the claimed task needs.
+    Prepared,
+    Started(Started),
+    Stopped(Stopped),
+    /// The task cannot be prepared or started.
+    Failed(Exit),
+    /// See [`Deferred`].
+    Deferred(String),
+    /// The task still runs: the engine has not stopped it, or the new task that should follow it lacks an image, a config or a port.
+    Kept,
+    /// The container has ended by itself, or its start was interrupted.
+    Ended(Exit),
+}
+
 /// What a step has done.
 pub(super) enum Done {
-    Started {
-        id: String,
-        container: Started,
-    },
-    Stopped {
-        id: String,
-        how: Stopped,
-    },
-    /// This node has all that a claimed task needs.
-    Prepared {
-        id: String,
-    },
+    /// With the id of the task.
+    Task(String, TaskEvent),
     /// This node lacks something that the claim of a move needs.
-    Unprepared {
-        id: String,
-        reason: String,
-    },
+    Unprepared { id: String, reason: String },
     /// The other nodes know that a task is about to write. Its step goes on.
-    Accepted {
-        id: String,
-    },
-
-    /// The task cannot be prepared or started.
-    Failed {
-        id: String,
-        exit: Exit,
-    },
-    /// See [`Deferred`].
-    Deferred {
-        id: String,
-        reason: String,
-    },
-    /// The task still runs: the engine has not stopped it, or the new one that should follow it lacks an image, a config or a port.
-    Kept {
-        id: String,
-    },
-    /// The container has ended by itself, or its start was interrupted.
-    Ended {
-        id: String,
-        exit: Exit,
-    },
-    /// The Docker Engine has removed a container, or not.
-    Removed {
-        id: String,
-        result: Result<()>,
-    },
-    /// The earlier spec of a service was not written.
-    NotRolledBack {
-        service: String,
-    },
-    /// The containers, as the Docker Engine has listed them.
-    Listed {
-        asked: Instant,
-        containers: Result<(Vec<Listed>, Doubts)>,
-    },
+    Accepted { id: String },
     /// See [`Expected::stamp`].
-    Stamped {
-        volume: String,
-        stamp: (RootStamp, Option<Doubt>),
-    },
+    Stamped { volume: String, stamp: (RootStamp, Option<Doubt>) },
+    /// The Docker Engine has removed a container, or not.
+    Removed { id: String, result: Result<()> },
+    /// The earlier spec of a service was not written.
+    NotRolledBack { service: String },
+    /// The containers, as the Docker Engine has listed them.
+    Listed { asked: Instant, containers: Result<(Vec<Listed>, Doubts)> },
     /// The engine's list of its volumes.
-    ListedVolumes {
-        asked: Instant,
-        volumes: Result<Inventory>,
-    },
+    ListedVolumes { asked: Instant, volumes: Result<Inventory> },
 }
 
 /// What the start of a task has to check about its data.
@@ -152,11 +119,11 @@ impl Steps {
                 task.linger().await;
             }
             match task.stop().await {
-                Ok(how) => Some(Done::Stopped { id, how }),
+                Ok(how) => Some(Done::Task(id, TaskEvent::Stopped(how))),
                 Err(error) => {
                     tracing::warn!("task {id}: {error:#}");
                     sleep(STOP_RETRY).await;
-                    Some(Done::Kept { id })
+                    Some(Done::Task(id, TaskEvent::Kept))
                 }
             }
         });
@@ -170,10 +137,10 @@ impl Steps {
         self.spawn(async move {
             let ready = needs.get(&task).await;
             if !task.record.is_move {
-                return Some(conclude(&task, ready.map(|_| Done::Prepared { id })).await);
+                return Some(conclude(&task, ready.map(|_| TaskEvent::Prepared)).await);
             }
             Some(match ready.and_then(|(expanded, _)| check_paths(&expanded.spec)) {
-                Ok(()) => Done::Prepared { id },
+                Ok(()) => Done::Task(id, TaskEvent::Prepared),
                 Err(error) => Done::Unprepared { id, reason: format!("{error:#}") },
             })
         });
@@ -227,17 +194,17 @@ impl Steps {
             let prepared = prepared.await;
             if let Some(TaskContainer { name: id, .. }) = first_stops {
                 let done = match &prepared {
-                    Ok(Some((_, how))) => Done::Stopped { id, how: *how },
-                    Ok(None) | Err(_) => Done::Kept { id },
+                    Ok(Some((_, how))) => Done::Task(id, TaskEvent::Stopped(*how)),
+                    Ok(None) | Err(_) => Done::Task(id, TaskEvent::Kept),
                 };
                 let _ = results.send(done).await;
             }
             let container = match prepared {
                 Ok(Some(((spec, files), _))) => task.start(&spec, files, &needs.place).await,
-                Ok(None) => return Some(Done::Stopped { id, how: Stopped::default() }),
+                Ok(None) => return Some(Done::Task(id, TaskEvent::Stopped(Stopped::default()))),
                 Err(error) => Err(error),
             };
-            Some(conclude(&task, container.map(|container| Done::Started { id, container })).await)
+            Some(conclude(&task, container.map(TaskEvent::Started)).await)
         });
     }
 
@@ -245,10 +212,10 @@ impl Steps {
     pub(super) fn resume(&self, own: &mut OwnTasks, id: &str, container: String, address: IpAddr) {
         own.set_busy(id);
         let (held, ports) = own.resume(id, &container, address);
-        let (task, id) = (own.container(id), id.to_owned());
+        let task = own.container(id);
         self.spawn(async move {
             let container = task.follow(container, (address, held), ports, Ok(())).await;
-            Some(conclude(&task, container.map(|container| Done::Started { id, container })).await)
+            Some(conclude(&task, container.map(TaskEvent::Started)).await)
         });
     }
 
@@ -266,7 +233,7 @@ impl Steps {
             if task.has_data && exit.state == State::Failed && exit.code.is_none() {
                 exit.code = task.end().await.ok().and_then(|stopped| stopped.code);
             }
-            Some(Done::Ended { id, exit })
+            Some(Done::Task(id, TaskEvent::Ended(exit)))
         });
     }
 
@@ -329,20 +296,20 @@ impl Steps {
 }
 
 /// The result of a step that prepares or starts a task.
-async fn conclude(task: &TaskContainer, done: Result<Done>) -> Done {
+async fn conclude(task: &TaskContainer, done: Result<TaskEvent>) -> Done {
     let (id, error) = match done {
-        Ok(done) => return done,
+        Ok(event) => return Done::Task(task.name.clone(), event),
         Err(error) => (task.name.clone(), task.access.classify(error).await),
     };
     let exit = |state| Exit { state, error: Some(format!("{error:#}")), code: None };
     // An engine that has hung may answer again by now. A failure would be the result of the run.
     let has_hung = task.is_only_run && error.is::<Unanswered>() && !error.is::<Interrupted>();
     if error.is::<Deferred>() || has_hung {
-        Done::Deferred { id, reason: format!("{error:#}") }
+        Done::Task(id, TaskEvent::Deferred(format!("{error:#}")))
     } else if error.is::<Interrupted>() {
-        Done::Ended { id, exit: exit(State::Shutdown) }
+        Done::Task(id, TaskEvent::Ended(exit(State::Shutdown)))
     } else {
-        Done::Failed { id, exit: exit(State::Failed) }
+        Done::Task(id, TaskEvent::Failed(exit(State::Failed)))
     }
 }
 
