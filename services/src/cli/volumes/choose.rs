@@ -186,7 +186,7 @@ impl<'a> Chosen<'a> {
     }
 
     /// The registers that make these volumes the copies of their slots, and what the command says of them. The choices come first: they decide.
-    /// The other registers give up the former copies, and tell agents of gossipd 0.4.0 that the chosen copies count.
+    /// The other registers give up the former copies.
     fn registers(&self, slots: &[(&String, Slot)]) -> (Vec<(String, String)>, Vec<String>) {
         let (machines, node) = (&self.tables.volumes.machines, self.node);
         let (mut choices, mut others, mut lines) = (Vec::new(), Vec::new(), Vec::new());
@@ -197,9 +197,7 @@ impl<'a> Chosen<'a> {
                 choices.push(choice(machines, (node, name), decided));
                 lines.push(format!("Slot {service}.{slot} has its data in volume {name} on {}.", machines.name(node)));
             }
-            if machines.is_given_up(node, name) {
-                others.extend(machines.ids(node).map(|id| (register_name(id, name), "0".to_owned())));
-            }
+
             let former = self.last((service, *slot), name).filter(|last| last.fate == Fate::Kept && last.node != node);
             let Some(former) = former else { continue };
             let place = machines.name(former.node);

@@ -22,8 +22,11 @@ use crate::model::past::Past;
 
 /// Bytes of a page. All labels of an endpoint have 32 KB.
 const PAGE_BYTES: usize = 16 * 1024;
-/// Pages of one node without the facts that gossipd 0.4.0 lacks, at most: some 10,000 volumes.
-const PAGES_MAX: usize = 48;
+/// What the names of the listed volumes and of their slots take, at most: some 10,000 volumes. Other facts do not count, so a new fact
+/// makes no machine too large.
+const NAMES_BYTES_MAX: usize = 48 * PAGE_BYTES;
+/// The JSON around a name, at least.
+const FRAME_BYTES: usize = 25;
 
 /// The absent machines that a reader takes from one announcement, at most: those with the latest changes.
 const ABSENT_MAX: usize = 256;
@@ -83,12 +86,11 @@ impl Announcement {
     /// The announcement is too long.
     pub(crate) fn endpoints(&self) -> Result<Vec<EndpointSpec>> {
         let text = serde_json::to_string(self)?;
-        let fits = |text: &str| text.len() <= PAGES_MAX * PAGE_BYTES;
-        ensure!(
-            fits(&text) || fits(&serde_json::to_string(&self.without_facts())?),
-            "this machine has {} named volumes, which are too many",
-            self.machine.volumes.len()
-        );
+        let volumes = self.absent.values().chain([&self.machine]).flat_map(|machine| &machine.volumes);
+        let listed = volumes.filter(|(_, volume)| volume.is_listed());
+        let names = listed.flat_map(|(name, volume)| volume.uses.iter().map(|used| &used.service).chain([name]));
+        let fits = names.map(|name| name.len() + FRAME_BYTES).sum::<usize>() <= NAMES_BYTES_MAX;
+        ensure!(fits, "this machine has {} named volumes, which are too many", self.machine.volumes.len());
         let mut labels: Vec<BTreeMap<_, _>> = Vec::new();
         let mut letters = text.chars().peekable();
         while letters.peek().is_some() {
@@ -106,16 +108,6 @@ impl Announcement {
             ..EndpointSpec::default()
         };
         Ok(labels.into_iter().enumerate().map(endpoint).collect())
-    }
-
-    fn without_facts(&self) -> Self {
-        let absent = self.absent.iter().map(|(node, machine)| (*node, machine.without_facts())).collect();
-        Self {
-            machine: self.machine.without_facts(),
-            absent,
-            ending: self.ending.clone(),
-            hearsay: self.hearsay.clone(),
-        }
     }
 
     /// Reads the labels of a node's pages, in their order. None: some have not arrived yet.

@@ -397,19 +397,6 @@ impl Machine {
         self.removed.clear();
         self.volumes.values_mut().for_each(|volume| (volume.uses, volume.seal) = (Vec::new(), None));
     }
-
-    /// What gossipd 0.4.0 announces of this machine.
-    pub(super) fn without_facts(&self) -> Self {
-        let plain =
-            |used: &Use| Use { service: used.service.clone(), slot: used.slot, stamp: used.stamp, ..Use::default() };
-        let volume = |(name, Volume { stamp, uses, is_blank, .. }): (&String, &Volume)| {
-            let uses = uses.iter().map(plain).collect();
-            (name.clone(), Volume { stamp: *stamp, uses, is_blank: *is_blank, ..Volume::default() })
-        };
-        let listed = self.volumes.iter().filter(|(_, volume)| volume.is_listed());
-        let (volumes, removed, devices) = (listed.map(volume).collect(), BTreeMap::new(), BTreeMap::new());
-        Self { volumes, folder: 0, removed, devices, ..self.clone() }
-    }
 }
 
 #[cfg(test)]
