@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use gossipd::record::NodeId;
 use gossipd_core::reserved::Feature;
 
-use super::homes::remarks::Remark;
+use super::homes::remarks::{Remark, SlotRemark};
 use super::homes::{Cause, Place, Unread, Wait};
 use super::plan::{Delay, Obstacle};
 use crate::model::problem::{Kind, Problem, printable};
@@ -274,16 +274,12 @@ pub(crate) const fn of_delay(delay: Delay) -> Option<&'static str> {
 }
 
 /// The finding for a remark about a service.
-pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> Problem {
-    let (Remark::OtherCopy { slot, copy, .. }
-    | Remark::NotOwn { slot, copy }
-    | Remark::Doubtful { slot, copy, .. }
-    | Remark::ReadsApart { slot, copy, .. }) = remark;
+pub(crate) fn of_remark(machines: &Machines, service: &str, (slot, copy, remark): &SlotRemark) -> Problem {
     let (advice, (node, volume)) = (Advice { machines, service, slot: *slot }, copy);
     let (name, volumes) = (machines.name(*node), std::slice::from_ref(volume));
     let choose = advice.choose(&name, volumes);
     match remark {
-        Remark::OtherCopy { home, .. } => problem(
+        Remark::OtherCopy { home } => problem(
             format!(
                 "service {service} keeps its data on {}, but there is another volume {volume} on {}",
                 machines.name(*home),
@@ -295,17 +291,17 @@ pub(crate) fn of_remark(machines: &Machines, service: &str, remark: &Remark) -> 
                 forget_command(machines, *node, volumes)
             ),
         ),
-        Remark::NotOwn { .. } => problem(
+        Remark::NotOwn => problem(
             format!(
                 "task {service}.{slot} runs on volume {volume} on {name}, but its data was given up: the next task does not start there"
             ),
             format!("to keep that copy: '{choose}'"),
         ),
-        Remark::Doubtful { doubt, .. } => problem(
+        Remark::Doubtful(doubt) => problem(
             format!("task {service}.{slot} has started on {name}, where volume {volume} was {}", of_doubt(*doubt)),
             format!("if that is intended: '{choose}'. Otherwise scale the service to 0, and restore its data"),
         ),
-        Remark::ReadsApart { node, writer, label, .. } => problem(
+        Remark::ReadsApart { node, writer, label } => problem(
             format!(
                 "task {service}.{slot} reads volume {volume} on {}, but service {writer} writes it on {name}",
                 machines.name(*node)
@@ -360,14 +356,13 @@ pub(crate) fn of_seals(machines: &Machines, now_ms: u64) -> Vec<Problem> {
         let seal = machines.seal(node, name).filter(|seal| seal.stamp.abs_diff(now_ms) > DECISION_MS)?;
         let ((service, slot), from, to) =
             (machines.undecided(node, name, seal)?, machines.name(node), machines.name(seal.to));
+        let finish = move_command(&from, &to, std::slice::from_ref(name));
         let stay = Advice { machines, service, slot: *slot }.choose(&from, std::slice::from_ref(name));
         Some(problem(
             format!(
                 "task {service}.{slot} waits: the move of volume {name} from {from} to {to} was interrupted, and both copies are sealed"
             ),
-            format!(
-                "to finish it: 'gossipctl service volume move --from {from} --to {to} {name}'. To keep the data on {from}: '{stay}'"
-            ),
+            format!("to finish it: '{finish}'. To keep the data on {from}: '{stay}'"),
         ))
     };
     let sealed = machines.iter().flat_map(|(node, machine)| machine.seals().map(move |(name, _)| (node, name)));

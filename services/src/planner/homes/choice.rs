@@ -22,6 +22,18 @@ struct Needs<'a> {
     has_own: bool,
 }
 
+/// Rule 3: keeps the nodes that have all that a slot reads. On any other node, the task would read an empty or old volume.
+fn keep_readable(nodes: &mut Vec<NodeId>, readings: &[Reading]) -> Result<(), Wait> {
+    readings.iter().try_for_each(|reading| {
+        let before = nodes.first().copied();
+        nodes.retain(|node| reading.has(*node));
+        match (&nodes[..], before, reading.copies.first()) {
+            ([], Some(before), Some((written, _))) => Err(reading.wait(Unread::Apart(*written, before))),
+            _ => Ok(()),
+        }
+    })
+}
+
 impl<'a> Search<'a> {
     pub(super) fn choose_all(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
         let mut ledgers: Vec<_> = self.volumes.written.iter().map(|source| self.ledger(source, slots)).collect();
@@ -141,13 +153,7 @@ impl<'a> Search<'a> {
 
     /// The home of a slot that writes to an existing copy.
     fn on_copy(&self, mut needs: Needs<'_>, readings: &[Reading], slot: u32) -> Result<Home, Wait> {
-        for reading in readings {
-            let (own, written) = (needs.nodes.first().copied(), reading.copies.first());
-            needs.nodes.retain(|node| reading.has(*node));
-            if let (true, Some(own), Some((written, _))) = (needs.nodes.is_empty(), own, written) {
-                return Err(reading.wait(Unread::Apart(*written, own)));
-            }
-        }
+        keep_readable(&mut needs.nodes, readings)?;
         // Rule 2. The other volumes of the task may have left one machine, so the copies are counted only here.
         if let Some(source) = needs.existing.first().filter(|_| needs.nodes.len() > needs.choices) {
             return Err(Wait::Unclear(needs.nodes.iter().map(|node| self.place(source, slot, *node)).collect()));
@@ -169,13 +175,7 @@ impl<'a> Search<'a> {
     /// The nodes that have all that a slot reads, and take its task.
     fn beside_writers(&self, first: &Reading, readings: &[Reading], slot: u32) -> Result<BTreeSet<NodeId>, Wait> {
         let mut nodes: Vec<_> = first.copies.iter().map(|(node, _)| *node).collect();
-        for reading in readings {
-            let before = nodes.first().copied();
-            nodes.retain(|node| reading.has(*node));
-            if let (true, Some(before), Some((written, _))) = (nodes.is_empty(), before, reading.copies.first()) {
-                return Err(reading.wait(Unread::Apart(*written, before)));
-            }
-        }
+        keep_readable(&mut nodes, readings)?;
         let obstacle = |node: NodeId| {
             let places = readings.iter().flat_map(|reading| &reading.copies).filter(|(other, _)| *other == node);
             let cause = self.obstacle(node, &Vec::from_iter(places.map(|(_, name)| name.clone())));

@@ -12,50 +12,48 @@ use crate::model::volumes::root_stamp::Doubt;
 use crate::model::volumes::state::{CopyState, OnDisk};
 use crate::planner::plan::Task;
 
+/// A remark about a slot and a copy.
+pub(crate) type SlotRemark = (u32, Place, Remark);
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Remark {
-    /// A slot has its data on `home`, and another machine has data of that name that no slot uses.
-    OtherCopy { slot: u32, home: NodeId, copy: Place },
-    /// The task of a slot runs on a copy on which its next task will not start.
-    NotOwn { slot: u32, copy: Place },
-    /// The task of a slot has started on its home, although that lacks what the last task has written.
-    Doubtful { slot: u32, copy: Place, doubt: Doubt },
-    /// The task of a slot runs on `node`, and does not read the copy that `writer` writes.
-    ReadsApart { slot: u32, node: NodeId, writer: String, label: String, copy: Place },
+    /// The slot has its data on `home`. The copy has data of that name, too, and no slot uses it.
+    OtherCopy { home: NodeId },
+    /// The task runs on the copy, but the next task will not start there.
+    NotOwn,
+    /// The task has started on its home, although that lacks what the last task has written.
+    Doubtful(Doubt),
+    /// The task runs on `node`, and does not read the copy, which `writer` writes.
+    ReadsApart { node: NodeId, writer: String, label: String },
 }
 
 impl Search<'_> {
     /// The remarks about these slots, which are all that the service wants.
-    pub(crate) fn remarks(&self, slots: &[u32]) -> Vec<Remark> {
+    pub(crate) fn remarks(&self, slots: &[u32]) -> Vec<SlotRemark> {
         let mut remarks = Vec::new();
         for source in self.volumes.written.iter().filter(|_| self.service.job.is_none()) {
             remarks.extend(self.other_copies(source, slots));
         }
         let own = self.view.tasks.of_service(&self.service.id).filter(|task| slots.contains(&task.slot));
         for task in own.filter(|task| task.state.has_begun() && self.view.is_up(task.node)) {
-            remarks.extend(self.lost_copy(task).map(|copy| Remark::NotOwn { slot: task.slot, copy }));
+            remarks.extend(self.lost_copy(task).map(|copy| (task.slot, copy, Remark::NotOwn)));
             for name in &task.data.volumes {
                 let doubt = self.machines().volume(task.node, name).and_then(|volume| volume.doubt);
-                remarks.extend(doubt.map(|doubt| Remark::Doubtful {
-                    slot: task.slot,
-                    copy: (task.node, name.clone()),
-                    doubt,
-                }));
+                remarks.extend(doubt.map(|doubt| (task.slot, (task.node, name.clone()), Remark::Doubtful(doubt))));
             }
             // A task whose update waits for the volume does not read it yet.
             let is_apart = |reading: &Reading| {
                 !reading.has(task.node) && self.machines().volume(task.node, &reading.volume).is_some()
             };
-            for reading in self.readings(task.slot).into_iter().filter(is_apart) {
-                let (slot, node, Reading { writer, label, copies, .. }) = (task.slot, task.node, reading);
-                let copy = copies.into_iter().next();
-                remarks.extend(copy.map(|copy| Remark::ReadsApart { slot, node, writer, label, copy }));
+            for Reading { writer, label, copies, .. } in self.readings(task.slot).into_iter().filter(is_apart) {
+                let remark = Remark::ReadsApart { node: task.node, writer, label };
+                remarks.extend(copies.into_iter().next().map(|copy| (task.slot, copy, remark)));
             }
         }
         remarks
     }
 
-    fn other_copies(&self, source: &str, slots: &[u32]) -> Vec<Remark> {
+    fn other_copies(&self, source: &str, slots: &[u32]) -> Vec<SlotRemark> {
         let own = |slot: &u32| {
             if let SlotData::Own(place) = self.slot_data(source, *slot) { Some((*slot, place)) } else { None }
         };
@@ -75,7 +73,7 @@ impl Search<'_> {
                 // `forget` refuses a volume that a cache or an ending task writes.
                 let is_written = self.tasks_on(copy.node).any(|task| task.data.volumes.contains(&copy.name));
                 if has_data && !is_written && named.insert(copy.place()) {
-                    remarks.push(Remark::OtherCopy { slot: *slot, home: *home, copy: copy.place() });
+                    remarks.push((*slot, copy.place(), Remark::OtherCopy { home: *home }));
                 }
             }
         }

@@ -26,7 +26,14 @@ struct Offer {
     has_task: bool,
 }
 
+/// The slots that have each copy.
+type Taken<'a> = BTreeMap<(NodeId, &'a str), BTreeSet<u32>>;
+
 impl Offer {
+    fn take<'a>(&'a self, slot: u32, taken: &mut Taken<'a>) {
+        self.volumes.iter().for_each(|(name, _)| _ = taken.entry((self.node, name)).or_default().insert(slot));
+    }
+
     fn names(&self) -> Vec<String> {
         self.copies().map(|(_, name)| name.clone()).collect()
     }
@@ -39,27 +46,17 @@ impl Offer {
 impl Search<'_> {
     pub(super) fn homes_without_writer(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
         let offers: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.offers(*slot))).collect();
-        // The slots that have each copy.
-        let mut taken = BTreeMap::<(NodeId, &str), BTreeSet<u32>>::new();
+        let mut taken = Taken::new();
         for (slot, offers) in &offers {
             let own = offers.iter().filter(|offer| offer.own_use.is_some()).max_by_key(|offer| offer.own_use);
-            for offer in offers.iter().filter(|offer| offer.has_task).chain(own) {
-                offer
-                    .volumes
-                    .iter()
-                    .for_each(|(name, _)| _ = taken.entry((offer.node, name)).or_default().insert(*slot));
-            }
+            offers.iter().filter(|offer| offer.has_task).chain(own).for_each(|offer| offer.take(*slot, &mut taken));
         }
         let mut homes = BTreeMap::new();
         for (slot, offers) in &offers {
             let is_free = |node: NodeId, name: &str| taken.get(&(node, name)).is_none_or(|slots| slots.contains(slot));
             let home = self.choose_without_writer(*slot, offers, is_free);
-            for offer in offers.iter().filter(|offer| Some(offer.node) == home.node()) {
-                offer
-                    .volumes
-                    .iter()
-                    .for_each(|(name, _)| _ = taken.entry((offer.node, name)).or_default().insert(*slot));
-            }
+            let chosen = offers.iter().filter(|offer| Some(offer.node) == home.node());
+            chosen.for_each(|offer| offer.take(*slot, &mut taken));
             homes.insert(*slot, home);
         }
         homes

@@ -9,7 +9,7 @@ use crate::model::data::Data;
 use crate::model::mutants::Mutant;
 use crate::model::task::State;
 use crate::model::volumes::lines::Fate;
-use crate::planner::homes::remarks::Remark;
+use crate::planner::homes::remarks::SlotRemark;
 use crate::planner::homes::{Home, Nodes, Place, Search, Wait};
 
 /// How long this node has to hear the others before it starts a task with data. A node that was away has the tasks and volumes of the others by then.
@@ -42,7 +42,7 @@ pub(crate) fn homes(view: View<'_>, service: &Service, slots: &[u32]) -> BTreeMa
 }
 
 /// See [`Search::remarks`].
-pub(crate) fn remarks(view: View<'_>, service: &Service) -> Vec<Remark> {
+pub(crate) fn remarks(view: View<'_>, service: &Service) -> Vec<SlotRemark> {
     let planner = Planner::new(view, service);
     planner.search(None, |search| search.remarks(&planner.slots()))
 }

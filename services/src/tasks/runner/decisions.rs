@@ -274,9 +274,9 @@ impl Problems {
             let problem = Advice { machines, service: name, slot }.of_wait(&wait);
             self.waiting.push(Problem { what: format!("task {name}.{slot} {}", problem.what), ..problem });
         }
-        for remark in remarks(view, service) {
-            if !matches!(&remark, Remark::OtherCopy { copy, .. } if !self.copies.insert(copy.clone())) {
-                self.remarks.push(advice::of_remark(machines, name, &remark));
+        for found @ (_, copy, remark) in &remarks(view, service) {
+            if !matches!(remark, Remark::OtherCopy { .. }) || self.copies.insert(copy.clone()) {
+                self.remarks.push(advice::of_remark(machines, name, found));
             }
         }
     }
