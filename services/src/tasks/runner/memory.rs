@@ -43,13 +43,13 @@ struct Unnoted {
     written: Option<Instant>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Memory {
     file: PathBuf,
     known: Stored,
     /// The file lacks some of it.
     is_unstored: bool,
-    next_store: Instant,
+    next_store: Option<Instant>,
     /// When this process has first looked at a service.
     begun: Option<Instant>,
     store_error: Option<String>,
@@ -72,17 +72,7 @@ impl Memory {
             tracing::warn!("{error:#}: the other nodes tell which tasks have run");
             Stored::default()
         });
-        let (unnoted, announced) = Default::default();
-        Self {
-            file,
-            known,
-            is_unstored: false,
-            next_store: Instant::now(),
-            begun: None,
-            store_error: None,
-            unnoted,
-            announced,
-        }
+        Self { file, known, ..Self::default() }
     }
 
     /// Adds what this node has heard earlier.
@@ -142,12 +132,12 @@ impl Memory {
 
     /// Writes the file, if it lacks something.
     pub(super) fn store(&mut self) {
-        if self.is_unstored && Instant::now() >= self.next_store {
+        if self.is_unstored && Some(Instant::now()) >= self.next_store {
             let stored =
                 serde_json::to_vec(&self.known).map_err(Into::into).and_then(|text| write_file(&self.file, &text));
             self.store_error = stored.err().map(|error| format!("{error:#}"));
             self.is_unstored = self.store_error.is_some();
-            self.next_store = Instant::now() + if self.is_unstored { INTERVAL } else { STORE_INTERVAL };
+            self.next_store = Some(Instant::now() + if self.is_unstored { INTERVAL } else { STORE_INTERVAL });
         }
     }
 

@@ -254,6 +254,11 @@ impl OwnTasks {
 
     // ---- changes -----------------------------------------------------------------------------------------------------
 
+    /// The result of a step can arrive after its task was removed.
+    fn change(&mut self, id: &str, change: impl FnOnce(&mut OwnTask)) {
+        self.tasks.get_mut(id).map(change);
+    }
+
     /// Creates a task. Returns its name.
     pub(super) async fn create(&mut self, document: &Document, mut record: TaskRecord) -> Result<String> {
         let own = || self.me.map(|me| me.to_string()).unwrap_or_default();
@@ -306,9 +311,7 @@ impl OwnTasks {
     /// The container of a task runs, and takes traffic at this address.
     pub(super) fn set_running(&mut self, id: &str, address: IpAddr) {
         self.set_state(id, State::Running, None);
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.address = Some(address);
-        }
+        self.change(id, |own| own.address = Some(address));
     }
 
     pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code }: Exit) {
@@ -316,17 +319,13 @@ impl OwnTasks {
         let is_stopped = state == State::Complete && self.access.tables.snapshot().is_shutting_down();
         let state = if is_stopped { State::Shutdown } else { state };
         self.set_state(id, state, error);
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.record.exit_code = code;
-        }
+        self.change(id, |own| own.record.exit_code = code);
     }
 
     /// See [`Task::is_deferred`](crate::planner::plan::Task::is_deferred).
     pub(super) fn set_deferred(&mut self, id: &str, reason: String) {
         self.set_state(id, State::Shutdown, Some(reason));
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.record.is_deferred = true;
-        }
+        self.change(id, |own| own.record.is_deferred = true);
     }
 
     /// The scheduler has stopped the container of a task, which may have ended before.
@@ -337,9 +336,7 @@ impl OwnTasks {
         } else if self.get(id).is_some_and(|own| own.record.state.is_live()) {
             self.set_state(id, if had_ended && code == Some(0) { State::Complete } else { State::Shutdown }, None);
         }
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.record.exit_code = own.record.exit_code.or(code);
-        }
+        self.change(id, |own| own.record.exit_code = own.record.exit_code.or(code));
     }
 
     pub(super) fn set_container(
@@ -368,9 +365,7 @@ impl OwnTasks {
 
     /// This node has all that a claimed task needs.
     pub(super) fn set_ready(&mut self, id: &str) {
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.record.is_ready = true;
-        }
+        self.change(id, |own| own.record.is_ready = true);
     }
 
     /// The task starts with this spec.
@@ -401,17 +396,13 @@ impl OwnTasks {
         let taken: Vec<_> = others.map(|(_, own)| &own.record.units).collect();
         let units = self.access.offer.borrow().assign(wanted, &taken);
         let units = units.map_err(|kind| anyhow!("this node has too few free generic resources of the kind {kind}"))?;
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.record.units = units;
-        }
+        self.change(id, |own| own.record.units = units);
         self.publish(id).await
     }
 
     /// The task runs what this version of the service wants.
     pub(super) fn set_version(&mut self, id: &str, version: u64) {
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.record.version = version;
-        }
+        self.change(id, |own| own.record.version = version);
     }
 
     /// Makes the tasks of a spec that has lost against another write older than the spec that has won. The planners of all versions then
@@ -466,24 +457,18 @@ impl OwnTasks {
 
     /// Marks a task on which a step works from now on.
     pub(super) fn set_busy(&mut self, id: &str) {
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.is_busy = true;
-        }
+        self.change(id, |own| own.is_busy = true);
     }
 
     /// See [`TaskRecord::is_held`].
     pub(super) fn set_held(&mut self, id: &str) {
         self.set_state(id, State::Starting, Some("stopped while its volume moves".to_owned()));
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.record.is_held = true;
-        }
+        self.change(id, |own| own.record.is_held = true);
     }
 
     /// See [`TaskRecord::is_stopping`].
     pub(super) fn set_stopping(&mut self, id: &str) {
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.record.is_stopping = true;
-        }
+        self.change(id, |own| own.record.is_stopping = true);
     }
 
     /// The step of a task is done. Returns whether the task has ended.
@@ -506,9 +491,7 @@ impl OwnTasks {
         };
         let is_enabled = own.address.is_some() && own.record.state == State::Running;
         let done = self.container(id).publish(own.address, is_enabled, ports, None).await;
-        if let Some(own) = self.tasks.get_mut(id) {
-            own.is_unpublished = done.is_err();
-        }
+        self.change(id, |own| own.is_unpublished = done.is_err());
         done.map(drop)
     }
 
