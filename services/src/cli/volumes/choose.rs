@@ -238,9 +238,10 @@ pub(crate) async fn run(daemon: &dyn Daemon, shared: &SharedTables, args: &UseAr
     }
     let (registers, mut lines) = chosen.registers(&slots);
     write(daemon, &registers).await?;
-    for ListedTask { name, node, record, .. } in writers.values() {
-        let has_ended =
-            |tables: &Tables| !tables.tasks().iter().any(|task| task.name == *name && task.record.state.is_live());
+    for (slot, ListedTask { name, node, record, .. }) in writers {
+        // During an update, the slot has two tasks there.
+        let is_left = |task: &ListedTask| task.node == *node && is_of(task, slot) && task.record.state.has_begun();
+        let has_ended = |tables: &Tables| !tables.tasks().iter().any(is_left);
         ensure!(
             becomes(shared, STOP_WAIT.saturating_add(Duration::from_secs(record.data.grace_s)), has_ended).await,
             "the choice is stored, but task {name} has not ended yet: the next task waits for it; see 'gossipctl status' on {}",

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use futures_util::FutureExt as _;
 use gossipd::api::RegisterRequest;
 use gossipd::record::network::PublishMode;
 use tokio::sync::mpsc;
@@ -199,9 +200,11 @@ impl Steps {
                 };
                 let _ = results.send(done).await;
             }
+            let is_wanted = task.cancelled.notified().now_or_never().is_none();
             let container = match prepared {
-                Ok(Some(((spec, files), _))) => task.start(&spec, files, &needs.place).await,
-                Ok(None) => return Some(Done::Task(id, TaskEvent::Stopped(Stopped::default()))),
+                // During the grace period of the old task, an operator may have chosen another copy.
+                Ok(Some(((spec, files), _))) if is_wanted => task.start(&spec, files, &needs.place).await,
+                Ok(_) => return Some(Done::Task(id, TaskEvent::Stopped(Stopped::default()))),
                 Err(error) => Err(error),
             };
             Some(conclude(&task, container.map(TaskEvent::Started)).await)
