@@ -67,7 +67,7 @@ pub(crate) async fn serve(mut link: Link, docker: Docker, tables: SharedTables, 
 }
 
 /// Ends pins when their move is decided, and tasks use the volumes that are homes.
-async fn keep_pins(tables: SharedTables, pins: BTreeMap<String, VolumePin>) {
+pub(crate) async fn keep_pins<P>(tables: SharedTables, pins: BTreeMap<String, P>) {
     let (mut changes, Some(me)) = (tables.changes(), tables.snapshot().own().map(|own| own.id)) else { return };
     let is_safe = |tables: &Tables, name: &String| {
         let mut running = tables.tasks().iter().filter(|task| task.node == me && task.is_enabled);

@@ -1,12 +1,15 @@
 //! An operator who follows the findings about volumes, with the commands that they name.
 
+use anyhow::Result;
 use clap::Parser as _;
 
 use super::Shared;
-use super::data::Writer;
-use super::gossip::Finding;
-use crate::args::{Cli, Command, VolumeCommand};
+use super::data::{Files, Writer};
+use super::gossip::{Finding, node_id};
+use super::operator::VOLUME;
+use crate::args::{Cli, Command, UseArgs, VolumeCommand};
 use crate::cli::volumes::{choose, forget};
+use crate::model::volumes::known::Choice;
 
 /// The command in a remedy that begins with `gossipctl service volume` and this word.
 pub(super) fn command_in<'a>(remedy: &'a str, verb: &str) -> Option<&'a str> {
@@ -32,46 +35,51 @@ impl Shared {
 
     /// Runs `gossipctl service volume use`, `move` or `forget` on a machine. Returns what it prints, or its error.
     pub(super) async fn run_command(&self, machine: usize, line: &str) -> Result<String, String> {
-        let api = self.operator(machine).unwrap().api;
-        let (before, chosen) = {
-            let mut world = self.lock();
-            world.note(line);
-            let (before, row) = (world.rows.clone(), format!("chosen in step {}", world.trace.len()));
-            match parse(line) {
-                VolumeCommand::Forget { node, volumes } => {
-                    volumes.iter().for_each(|volume| world.release(machine_of(&node), volume, |_| true));
-                }
-                // The next task has to start on the chosen copy. The row does not count as a change of the copy.
-                VolumeCommand::Use(args) => {
-                    let (service, slot) = args.slot.as_deref().unwrap_or("volume.1").rsplit_once('.').unwrap();
-                    for volume in args.volumes {
-                        let files = world.disk_of(machine_of(&args.node)).volumes.get_mut(&volume);
-                        files.into_iter().for_each(|files| _ = files.rows.insert(row.clone()));
-                        world.rows.insert(
-                            Writer { service: service.to_owned(), slot: slot.parse().unwrap(), volume },
-                            row.clone(),
-                        );
-                    }
-                }
-                VolumeCommand::Ls | VolumeCommand::Move(_) => {}
-            }
-            (before, row)
-        };
+        self.lock().note(line);
         let printed = match parse(line) {
             VolumeCommand::Move(args) => return self.move_volumes(machine, &args, usize::MAX).await,
-            VolumeCommand::Use(args) => choose::run(&*api.writes.daemon, &api.tables, &args).await,
-            VolumeCommand::Forget { node, volumes } => {
-                forget::run(&*api.writes.daemon, &api.tables.snapshot(), &node, &volumes).await
-            }
+            VolumeCommand::Use(args) => self.choose(machine, &args).await,
+            VolumeCommand::Forget { node, volumes } => self.forget(machine, &node, &volumes).await,
             VolumeCommand::Ls => Ok(Vec::new()),
         };
         let printed = printed.map(|lines| lines.join("\n")).map_err(|error| format!("{error:#}"));
-        let mut world = self.lock();
-        world.note(&format!("{printed:?}"));
+        self.lock().note(&format!("{printed:?}"));
+        printed
+    }
+
+    /// Afterwards, the next task of each slot that the command has decided has to start on the chosen copy.
+    async fn choose(&self, machine: usize, args: &UseArgs) -> Result<Vec<String>> {
+        let (api, target) = (self.operator(machine).unwrap().api, machine_of(&args.node));
+        let row = format!("chosen in step {}", self.lock().trace.len());
+        let before = self.lock().machines[machine].gossipd.choices();
+        // The row does not count as a change of the copy.
+        let change = |change: &dyn Fn(&mut Files)| {
+            let mut world = self.lock();
+            let chosen = world.disk_of(target).volumes.iter_mut().filter(|(name, _)| args.volumes.contains(name));
+            chosen.for_each(|(_, files)| change(files));
+        };
+        change(&|files| _ = files.rows.insert(row.clone()));
+        self.lock().choosing += 1;
+        let printed = choose::run(&*api.writes.daemon, &api.tables, args).await;
+        self.lock().choosing -= 1;
+        // A command that fails may have stored its choices, too.
+        let mut stored = self.lock().machines[machine].gossipd.choices();
+        stored.retain(|choice| choice.node == node_id(target) && !before.contains(choice));
+        if stored.is_empty() {
+            change(&|files| _ = files.rows.remove(&row));
+        }
+        for Choice { volume, used, .. } in stored {
+            self.lock().rows.insert(Writer { service: used.service, slot: used.slot, volume }, row.clone());
+        }
+        printed
+    }
+
+    async fn forget(&self, machine: usize, node: &str, volumes: &[String]) -> Result<Vec<String>> {
+        let (api, before) = (self.operator(machine).unwrap().api, self.lock().rows.clone());
+        volumes.iter().for_each(|volume| self.lock().release(machine_of(node), volume, |_| true));
+        let printed = forget::run(&*api.writes.daemon, &api.tables.snapshot(), node, volumes).await;
         if printed.is_err() {
-            world.rows = before;
-            let all = world.machines.iter_mut().flat_map(|machine| machine.dockerd.disk.volumes.values_mut());
-            all.for_each(|files| _ = files.rows.remove(&chosen));
+            before.into_iter().for_each(|(writer, row)| _ = self.lock().rows.entry(writer).or_insert(row));
         }
         printed
     }
@@ -84,6 +92,13 @@ impl Shared {
             let mut reader = operator.api.tables.snapshot().services.find("reader").unwrap().content.clone();
             reader["Labels"]["gossipd.volumes"] = "cache".into();
             return operator.deploy(&reader).await.unwrap();
+        }
+        if let Some(line) = command_in(remedy, "forget").filter(|_| what.contains(" reads volume ")) {
+            return drop(self.run_command(0, line).await);
+        }
+        if what.contains("does not meet the constraints") && what.starts_with("task volume.") {
+            let freed = |spec: &mut serde_json::Value| spec["TaskTemplate"]["Placement"] = serde_json::json!({});
+            return self.operator(0).unwrap().update(VOLUME, freed).await.unwrap();
         }
         // The move may be refused by now, for example because its target has other data.
         if let Some(line) = command_in(remedy, "move").filter(|_| what.contains("sealed") && self.lock().below(2) == 0)

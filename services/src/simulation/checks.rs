@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::engine::{Run, version_of};
-use super::{Shared, World};
+use super::engine::{Run, is_server, version_of};
+use super::{Machine, Shared, World};
 use crate::cluster::Tables;
 use crate::model::problem::Kind;
 use crate::model::service::{Mode, ServiceSpec};
@@ -34,7 +34,7 @@ impl World {
     /// Rule 3.
     fn wrong_tasks(&self) -> Option<String> {
         let (mut wanted, mut running) = (BTreeMap::new(), BTreeMap::new());
-        for service in self.tables(0).services.all().filter(|service| service.spec.restart.after_success) {
+        for service in self.tables(0).services.all().filter(|service| is_server(&service.spec)) {
             let count = if let Mode::Replicated(replicas) = service.spec.mode {
                 replicas as usize
             } else {
@@ -109,9 +109,7 @@ impl World {
     /// The runs that the services want whose tasks can complete, each with whether it is the only run of its slot.
     fn wanted_runs(&self) -> Vec<(Run, bool)> {
         let (tables, mut runs) = (self.tables(0), Vec::new());
-        for service in
-            tables.services.all().filter(|service| !service.spec.restart.after_success && !service.spec.is_job())
-        {
+        for service in tables.services.all().filter(|service| !is_server(&service.spec) && !service.spec.is_job()) {
             let Mode::Replicated(replicas) = service.spec.mode else { continue };
             let run = |slot: u32| (service.id.clone(), version_of(&service.content), slot.to_string());
             runs.extend((1..=replicas).map(|slot| (run(slot), !service.spec.restart.after_failure)));
@@ -171,7 +169,8 @@ impl Shared {
             sleep(Duration::from_secs(2)).await;
             let mut waits = self.volume_findings(0);
             let lacks_disk = |(what, _): &(String, String)| what.contains("no longer has that copy");
-            let of_reader = waits.iter().find(|finding| lacks_disk(finding)).cloned();
+            let of_reader =
+                waits.iter().find(|finding| lacks_disk(finding) || finding.0.contains(" reads volume ")).cloned();
             waits.retain(|(what, _)| {
                 (what.contains(" waits ") || what.contains(" waits:")) && !what.contains("its writer")
             });
@@ -191,6 +190,9 @@ impl Shared {
                 }
             }
             let mut world = self.lock();
+            for Machine { gossipd, dockerd, .. } in &mut world.machines {
+                dockerd.has_local_images |= gossipd.reports.values().any(|(what, _)| what.contains("no such image"));
+            }
             match world.difference() {
                 Some(difference) if Instant::now() > end => return world.report(difference),
                 Some(_) => {}

@@ -16,7 +16,7 @@ use super::{MACHINES, Shared};
 use crate::model::protocol::AGENT_NUMBER;
 
 /// A service with these volumes. It only reads those that end with `:ro`.
-fn service(name: &str, replicas: usize, volumes: &[&str]) -> Value {
+pub(super) fn service(name: &str, replicas: usize, volumes: &[&str]) -> Value {
     let mount = |text: &&str| {
         let source = text.trim_end_matches(":ro");
         json!({ "Type": "volume", "Source": source, "Target": format!("/{source}"), "ReadOnly": source != *text })
@@ -27,12 +27,12 @@ fn service(name: &str, replicas: usize, volumes: &[&str]) -> Value {
     service
 }
 
-fn with(mut service: Value, pointer: [&str; 2], value: Value) -> Value {
+pub(super) fn with(mut service: Value, pointer: [&str; 2], value: Value) -> Value {
     service[pointer[0]][pointer[1]] = value;
     service
 }
 
-fn on(machine: usize, service: Value) -> Value {
+pub(super) fn on(machine: usize, service: Value) -> Value {
     with(service, ["TaskTemplate", "Placement"], json!({ "Constraints": [format!("node.hostname==node{machine}")] }))
 }
 
@@ -51,7 +51,7 @@ impl Shared {
     }
 
     /// Deploys a service, and returns the machine of its first task.
-    async fn start(&self, operator: &Operator, service: &Value) -> usize {
+    pub(super) async fn start(&self, operator: &Operator, service: &Value) -> usize {
         operator.deploy(service).await.unwrap();
         pause(15).await;
         self.running(service["Name"].as_str().unwrap())[0]
@@ -63,7 +63,7 @@ impl Shared {
 
     /// The only finding about volumes on a machine, which has to have these words.
     #[track_caller]
-    fn only_finding(&self, machine: usize, words: &str) -> Finding {
+    pub(super) fn only_finding(&self, machine: usize, words: &str) -> Finding {
         let findings = self.volume_findings(machine);
         assert!(findings.len() == 1 && findings[0].0.contains(words), "{findings:#?}");
         let remedy = &findings[0].1;
@@ -72,13 +72,13 @@ impl Shared {
         findings[0].clone()
     }
 
-    async fn assert_no_finding(&self) {
+    pub(super) async fn assert_no_finding(&self) {
         self.calm().await;
         pause(3).await;
         assert_eq!(self.volume_findings(0), []);
     }
 
-    async fn follow(&self, (_, remedy): &Finding, verb: &str, node: usize) -> String {
+    pub(super) async fn follow(&self, (_, remedy): &Finding, verb: &str, node: usize) -> String {
         let line = command_in(remedy, verb).unwrap().replace("NODE", &format!("node{node}"));
         self.run_command(0, &line).await.unwrap()
     }
@@ -211,7 +211,8 @@ fn after_forget_a_slot_takes_only_the_one_copy_that_has_changed_since_its_last_t
         let (said, running) = moves(home, None).await;
         assert!(said.contains("waits until you say") && running.is_empty(), "{said}");
         // `use` undoes `forget`.
-        world.follow(&world.only_finding(0, "given up"), "use", home).await;
+        world.only_finding(0, "given up");
+        world.run_command(0, &format!("gossipctl service volume use --node node{home} volume")).await.unwrap();
         world.assert_no_finding().await;
         world.lock().remove_volume(other, "volume");
         let (said, running) = moves(home, None).await;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::World;
-use super::engine::Program;
+use super::engine::{Dockerd, Program};
 use crate::host::clock::now_unix_ms;
 use crate::model::service::{Mode, Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
@@ -15,7 +15,7 @@ use crate::model::volumes::root_stamp::Root;
 pub(super) struct Files {
     /// The names of the tasks that have written, or other words.
     pub(super) rows: BTreeSet<String>,
-    changed: u64,
+    pub(super) changed: u64,
     /// The stamp of the move that has brought them.
     pub(super) committed: Option<u64>,
     /// The data is on a volume of a plugin that all machines reach. Its rows are not compared.
@@ -100,13 +100,16 @@ impl World {
 
     /// An operator does without the rows in a copy.
     pub(super) fn release(&mut self, machine: usize, volume: &str, is_meant: impl Fn(&Writer) -> bool) {
-        let disk = &self.machines[machine].dockerd.disk;
+        let Dockerd { disk, unmounted, .. } = &self.machines[machine].dockerd;
         // The copy of an interrupted move has the rows of tasks that run on at its source.
         let others = self.machines.iter().enumerate().filter(|(other, _)| *other != machine);
         let running =
             Vec::from_iter(others.flat_map(|(_, other)| other.dockerd.running()).map(|program| &program.name));
         self.rows.retain(|writer, row| {
-            writer.volume != volume || !disk.has(volume, row) || !is_meant(writer) || running.contains(&&*row)
+            writer.volume != volume
+                || !(disk.has(volume, row) || unmounted.contains(row))
+                || !is_meant(writer)
+                || running.contains(&&*row)
         });
     }
 
@@ -116,7 +119,9 @@ impl World {
             |program: &Program| !program.has_ended() && volumes(&program.spec).any(|mount| mount.source == volume);
         if !self.machines[machine].dockerd.programs.iter().any(has_it) {
             self.note(&format!("node{machine}: an operator removes volume {volume}"));
+            let unmounted = std::mem::take(&mut self.machines[machine].dockerd.unmounted);
             self.release(machine, volume, |_| true);
+            self.machines[machine].dockerd.unmounted = unmounted;
             if self.disk_of(machine).volumes.remove(volume).is_some() {
                 self.machines[machine].dockerd.happened.remove_volume(volume);
             }
@@ -139,7 +144,7 @@ impl World {
             }
             let writer = Writer { service: spec.name.clone(), slot, volume: volume.clone() };
             match self.rows.insert(writer, task.to_owned()) {
-                Some(row) if !self.disk_of(machine).has(volume, &row) => {
+                Some(row) if !self.disk_of(machine).has(volume, &row) && self.choosing == 0 => {
                     self.report(format!(
                         "lost data: {task} starts on node{machine}, where {volume} lacks the row {row}"
                     ));
@@ -155,9 +160,10 @@ impl World {
     /// Rule 7.
     pub(super) fn reader_without_rows(&self) -> Option<String> {
         let running = || self.all().flat_map(|n| self.machines[n].dockerd.running().map(move |program| (n, program)));
-        running().find_map(|(machine, reader)| {
-            let unread =
-                volumes(&reader.spec).filter(|mount| !mount.is_written && !reader.spec.has_caches()).find(|read| {
+        running().filter(|(_, program)| program.spec.mode != Mode::Global).find_map(|(machine, reader)| {
+            let unread = volumes(&reader.spec)
+                .filter(|mount| !mount.is_written && !reader.spec.is_cache(&mount.source))
+                .find(|read| {
                     let writes = |program: &Program| {
                         volumes(&program.spec).any(|mount| mount.is_written && mount.source == read.source)
                     };

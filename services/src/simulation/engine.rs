@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::data::{Disk, Files};
+use super::operator::VOLUME;
 use super::{Shared, World};
 use crate::engine::Unanswered;
 use crate::engine::api::{Engine, Image};
@@ -31,6 +32,8 @@ use crate::model::volumes::root_stamp::RootStamp;
 const FLUSH: Duration = Duration::from_secs(2);
 /// Its program fails soon after each start.
 pub(super) const BROKEN_IMAGE: &str = "life:broken";
+/// Only some machines have the images with this prefix, and no registry has them.
+pub(super) const LOCAL_IMAGE: &str = "local";
 /// How long the task of a job works.
 const WORK: Duration = Duration::from_secs(2);
 /// How long the task of a service works whose tasks do not start again after a success.
@@ -85,6 +88,11 @@ pub(super) struct Program {
 /// The id of a service, what its tasks run, and a slot. The slot of a global service is the id of its node.
 pub(super) type Run = (String, String, String);
 
+/// Whether the program of a service runs until it is stopped. A database does that with each restart policy.
+pub(super) fn is_server(spec: &ServiceSpec) -> bool {
+    spec.restart.after_success || spec.name == VOLUME
+}
+
 /// What tells the versions of a service apart.
 pub(super) fn version_of(spec: &Value) -> String {
     let template = &spec["TaskTemplate"];
@@ -117,6 +125,8 @@ pub(super) struct Dockerd {
     pub(super) ignored: Option<Call>,
     pub(super) programs: Vec<Program>,
     pub(super) disk: Disk,
+    /// The rows on a disk that is not mounted. `forget` gives them up, too.
+    pub(super) unmounted: BTreeSet<String>,
     /// How long a new container takes to become healthy.
     pub(super) warm_up: Duration,
     /// All programs fail here, as that of [`BROKEN_IMAGE`] does.
@@ -133,6 +143,10 @@ pub(super) struct Dockerd {
     /// While these hold, no image arrives, and containers stay in their start periods.
     pub(super) is_pulling: bool,
     pub(super) is_warming: bool,
+    /// See [`LOCAL_IMAGE`].
+    pub(super) has_local_images: bool,
+    /// The volumes that moves keep in use, each until its value is dropped.
+    pub(super) pins: Vec<Weak<String>>,
     /// The engine runs with `userns-remap`.
     pub(super) is_remapped: bool,
     /// Grows with each start of the engine.
@@ -379,12 +393,13 @@ impl Engine for Socket {
         })
     }
 
-    fn ensure_image<'a>(&'a self, _: Image<'a>) -> Pending<'a, Result<()>> {
+    fn ensure_image<'a>(&'a self, image: Image<'a>) -> Pending<'a, Result<()>> {
         Box::pin(async move {
             while self.with(|engine| engine.is_pulling) {
                 sleep(INTERVAL).await;
             }
-            self.ask(|_| Ok(())).await
+            let is_local = image.name.starts_with(LOCAL_IMAGE);
+            self.ask(|engine| if is_local && !engine.has_local_images { bail!("no such image") } else { Ok(()) }).await
         })
     }
 
@@ -437,7 +452,7 @@ impl Engine for Socket {
             let warm_at = Instant::now() + world.machines[self.machine].dockerd.warm_up;
             let one = world.machines[self.machine].dockerd.find(container)?;
             one.warm_at = warm_at;
-            let work = if spec.is_job() { Some(WORK) } else { (!spec.restart.after_success).then_some(LONG_WORK) };
+            let work = if spec.is_job() { Some(WORK) } else { (!is_server(&spec)).then_some(LONG_WORK) };
             (one.phase, one.done_at) = (Phase::Running, work.map(|work| Instant::now() + work));
             one.ends_at = one.is_broken.then(|| Instant::now() + Duration::from_millis(300));
             let run = one.run();

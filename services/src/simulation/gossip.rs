@@ -29,6 +29,7 @@ use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
 use crate::model::ids::fnv1a;
 use crate::model::protocol::AGENT_NUMBER;
+use crate::model::volumes::known::Choice;
 use crate::status::time;
 
 /// How long a member is silent until it is down.
@@ -144,6 +145,11 @@ impl Gossipd {
         (0..self.members.len())
             .filter(|other| *other != self.me && self.members[*other].status != Status::Left)
             .collect()
+    }
+
+    /// What `volume use` and `move` have stored.
+    pub(super) fn choices(&self) -> Vec<Choice> {
+        self.known.registers.values().filter_map(|entry| serde_json::from_str(entry.value.as_ref()?).ok()).collect()
     }
 
     pub(super) fn lists_as_ready(&self, machine: usize) -> bool {

@@ -11,6 +11,8 @@
 //! | [`outages`], [`verdicts`] | rule 11; stories about what `gossipctl status` says of services |
 //! | [`copies`] | chosen stories about volumes |
 //! | [`moves`] | moves of volumes, in lives and in stories |
+//! | [`databases`] | lives of a database, in which each option meets each operation |
+//! | [`bad_days`] | chosen stories of that kind, with what the operator reads |
 //! | [`meetings`] | chosen writes that meet |
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
@@ -40,15 +42,18 @@
 //!     task. When a task has answered for 30 s, no such manager says that the service is down.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
-//! some seconds on one core. `100..200:25` asks for 25 steps.
+//! some seconds on one core. `100..200:25` asks for 25 steps. `databases_keep` takes the same variable.
+//! With `GOSSIPD_TICK_MS=900`, the agents look less often while nothing happens, which saves time.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
 mod advice;
+mod bad_days;
 mod checks;
 mod containers;
 mod copies;
 mod costs;
 mod data;
+mod databases;
 mod enduring;
 mod engine;
 mod gossip;
@@ -95,13 +100,14 @@ use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::service::{MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 use crate::random::numbers;
+use crate::tasks::runner;
 
 /// The machines of most stories.
 const MACHINES: usize = 3;
 /// Time between two exchanges of the daemons.
 const TICK: Duration = Duration::from_millis(40);
 /// Lines of its trace that a broken life shows.
-const TRACE_LINES: usize = 80;
+const TRACE_LINES: usize = 240;
 
 /// How many machines a cluster has. The first ones are its managers.
 #[derive(Debug, Clone, Copy)]
@@ -136,6 +142,8 @@ struct World {
     begun: Instant,
     /// The last row of each slot in each of its volumes.
     rows: BTreeMap<Writer, String>,
+    /// So many commands `volume use` run. Until they return, a task may start on the former copy, or on the chosen copy.
+    choosing: u32,
     /// How often a container has started for each slot and version.
     starts: BTreeMap<Run, u32>,
     /// The version that each service has got last, and how often an operator has changed a service to each version.
@@ -146,6 +154,8 @@ struct World {
     may_repeat: bool,
     /// [`gossip::protocol`] connects the daemons.
     has_real_protocol: bool,
+    /// See [`runner::TICK`]. Passes that find nothing new take most of the time of a life.
+    runner_tick: Duration,
     trace: Vec<String>,
     /// The first rule that was broken.
     broken: Option<String>,
@@ -187,11 +197,14 @@ impl World {
             client,
             begun: Instant::now(),
             rows: BTreeMap::new(),
+            choosing: 0,
             starts: BTreeMap::new(),
             deployed: Default::default(),
             settled: BTreeSet::new(),
             may_repeat: false,
             has_real_protocol: false,
+            runner_tick: std::env::var("GOSSIPD_TICK_MS")
+                .map_or(runner::TICK, |ms| Duration::from_millis(ms.parse().unwrap())),
             trace: Vec::new(),
             broken: None,
         }
@@ -333,17 +346,16 @@ fn run_boxed(seed: u64, shape: Shape, story: Story<'_>) -> (Vec<String>, Option<
     (std::mem::take(&mut world.trace), world.broken.take())
 }
 
-#[test]
-#[ignore = "long"]
-fn lives_keep_the_rules() {
+/// Runs a life for each seed, on all cores. `GOSSIPD_LIVES` replaces the usual seeds and steps.
+fn assert_lives(usual: (Range<u64>, u32), life: fn(u64, u32) -> (Vec<String>, Option<String>)) {
     let asked = std::env::var("GOSSIPD_LIVES").ok().map(|range| {
         let (range, steps) = range.split_once(':').unwrap_or((&range, "100"));
         let (first, end) = range.split_once("..").unwrap();
         (first.parse().unwrap()..end.parse().unwrap(), steps.parse().unwrap())
     });
-    let (seeds, steps) = asked.unwrap_or((1..9, 30));
+    let (seeds, steps) = asked.unwrap_or(usual);
     let broken_by = |seed| {
-        let (trace, broken) = run(seed, shape_of(seed), async |world| world.live_until_outage(steps).await);
+        let (trace, broken) = life(seed, steps);
         let end = trace.iter().position(|line| line.contains("BROKEN"))?;
         eprintln!("seed {seed}: {}\n{}\n", broken?, trace[end.saturating_sub(TRACE_LINES)..=end].join("\n"));
         Some(seed)
@@ -354,6 +366,14 @@ fn lives_keep_the_rules() {
     thread::scope(|scope| (0..thread::available_parallelism().unwrap().get()).for_each(|_| _ = scope.spawn(work)));
     let broken = broken.into_inner().unwrap();
     assert!(broken.is_empty(), "lives that break a rule: {broken:?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn lives_keep_the_rules() {
+    assert_lives((1..9, 30), |seed, steps| {
+        run(seed, shape_of(seed), async |world| world.live_until_outage(steps).await)
+    });
 }
 
 /// In this life, a task is about to create its volumes on a disk that the engine then exchanges.
@@ -390,8 +410,8 @@ fn assert_found(mutant: Mutant, rule: &str, first: u64, story: impl AsyncFn(&Sha
 fn lives_find_the_former_faults_about_data() {
     for (mutant, rule, first) in [
         (Mutant::NoHomes, "lost data", 3),
-        (Mutant::SilentEngineEndsWriters, "two writers", 29),
-        (Mutant::IgnoresRemovedWriters, "two writers", 1),
+        (Mutant::SilentEngineEndsWriters, "two writers", 30),
+        (Mutant::IgnoresRemovedWriters, "two writers", 4),
         (Mutant::NeverWaits, "lost data", 3),
         (Mutant::IgnoresDiskMark, "lost data", 3),
         (Mutant::ReadsAnywhere, "unread data", 1),

@@ -1,6 +1,7 @@
 //! Moves of volumes. The command, the holds and the runners are the real ones; the agents' work on the disks is simulated.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -19,6 +20,7 @@ use crate::cli::volumes::moving::{self, Agents, Node};
 use crate::host::holds::Hold;
 use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::volumes::orders::{Content, Measure, Order, Report};
+use crate::moves::keep_pins;
 
 /// The time of an order, and of the copy of a volume.
 const ORDER: Duration = Duration::from_millis(100);
@@ -31,6 +33,7 @@ struct Links {
     /// The process of each agent that has answered, and its hold.
     agents: BTreeMap<usize, (AbortHandle, Option<Hold>)>,
     sent: BTreeMap<String, BTreeSet<String>>,
+    pins: BTreeMap<usize, BTreeMap<String, Arc<String>>>,
     /// The command is killed before this step.
     steps_left: usize,
 }
@@ -48,11 +51,20 @@ impl Links {
         let is_cut = |end: usize| {
             !world.machines[end].gossipd.is_running || world.machines[end].is_cut_off && machine != self.here
         };
-        let (agent, _) = world.machines[machine].agent.as_ref().context("no agent answers")?;
-        let (first, _) = self.agents.entry(machine).or_insert_with(|| (agent.clone(), None));
-        ensure!(!is_cut(machine) && !is_cut(self.here) && first.id() == agent.id(), "the connection is lost");
+        // The command has the tables of the agent on its machine.
+        for end in [self.here, machine] {
+            let (agent, _) = world.machines[end].agent.as_ref().context("no agent answers")?;
+            let (first, _) = self.agents.entry(end).or_insert_with(|| (agent.clone(), None));
+            ensure!(!is_cut(end) && first.id() == agent.id(), "the connection is lost");
+        }
         ensure!(world.machines[machine].dockerd.condition == Condition::Works, "the engine does not answer");
         Ok(())
+    }
+
+    fn pin(&mut self, machine: usize, volume: &str) {
+        let pin = Arc::new(volume.to_owned());
+        self.world.lock().machines[machine].dockerd.pins.push(Arc::downgrade(&pin));
+        self.pins.entry(machine).or_default().insert(volume.to_owned(), pin);
     }
 
     fn rows(&self, machine: usize, volume: &str) -> Option<BTreeSet<String>> {
@@ -79,6 +91,7 @@ impl Links {
         let root = if self.world.lock().machines[machine].dockerd.is_remapped { (100_000, 100_000) } else { (0, 0) };
         match order {
             Order::Measure(names) => {
+                names.iter().for_each(|name| self.pin(machine, name));
                 let volumes = names.into_iter().map(|name| (name, Measure::default())).collect();
                 return Ok(Report::Measured { volumes, root });
             }
@@ -128,6 +141,7 @@ impl Agents for Links {
         let [from, to] = nodes.map(machine_of);
         self.reach(to).await?;
         self.world.lock().write_by_hand(to, volume, []);
+        self.pin(to, volume);
         self.reach(from).await?;
         self.check_unused(from, volume, |is_written| is_written)?;
         self.sent.insert(volume.to_owned(), self.rows(from, volume).context("the volume is gone")?);
@@ -137,6 +151,11 @@ impl Agents for Links {
 
     fn close(&mut self) {
         self.agents.clear();
+        for (machine, pins) in std::mem::take(&mut self.pins) {
+            if let Some((_, tables)) = self.world.lock().machines[machine].agent.clone() {
+                tokio::spawn(keep_pins(tables, pins));
+            }
+        }
     }
 
     fn tell(&mut self, what: &str) {
@@ -148,10 +167,18 @@ impl Shared {
     /// Runs `gossipctl service volume move` on a manager. The command is killed after so many steps.
     pub(super) async fn move_volumes(&self, here: usize, args: &MoveArgs, steps_left: usize) -> Result<String, String> {
         let api = self.operator(here).ok_or("no agent")?.api;
-        let mut links = Links { world: self.clone(), here, agents: BTreeMap::new(), sent: BTreeMap::new(), steps_left };
+        let mut links = Links {
+            world: self.clone(),
+            here,
+            agents: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            pins: BTreeMap::new(),
+            steps_left,
+        };
         self.lock().note(&format!("node{here}: {args:?}"));
         let moved =
             timeout(Duration::from_secs(400), moving::run((&*api.writes.daemon, &api.tables), &mut links, args)).await;
+        links.close();
         let printed = moved.unwrap().map(|lines| lines.join("\n")).map_err(|error| format!("{error:#}"));
         self.lock().note(&format!("{printed:?}"));
         printed
@@ -168,7 +195,7 @@ impl Shared {
     }
 }
 
-fn between(from: usize, to: usize) -> MoveArgs {
+pub(super) fn between(from: usize, to: usize) -> MoveArgs {
     MoveArgs { from: format!("node{from}"), to: format!("node{to}"), volumes: Vec::new() }
 }
 

@@ -125,12 +125,17 @@ impl Operator {
         }
     }
 
+    /// Changes the present spec of a service.
+    pub(super) async fn update(&self, name: &str, change: impl FnOnce(&mut Value)) -> Done {
+        let mut spec = self.api.tables.snapshot().services.find(name).ok_or("no such service")?.content.clone();
+        change(&mut spec);
+        self.deploy(&spec).await
+    }
+
     /// `docker service update --force`
     pub(super) async fn force(&self, name: &str) -> Done {
-        let mut spec = self.api.tables.snapshot().services.find(name).ok_or("no such service")?.content.clone();
-        let forced = &mut spec["TaskTemplate"]["ForceUpdate"];
-        *forced = (forced.as_u64().unwrap_or(0) + 1).into();
-        self.deploy(&spec).await
+        let count = |forced: &mut Value| *forced = (forced.as_u64().unwrap_or(0) + 1).into();
+        self.update(name, |spec| count(&mut spec["TaskTemplate"]["ForceUpdate"])).await
     }
 
     pub(super) async fn scale(&self, name: &str, count: u32) -> Done {

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::task::{AbortHandle, Id};
 use tokio::time::Instant;
 
-use super::engine::{BROKEN_IMAGE, Condition, version_of};
+use super::engine::{BROKEN_IMAGE, Condition, is_server, version_of};
 use super::life::Fault;
 use super::operator::spec;
 use super::story::wait;
@@ -104,7 +104,7 @@ impl Checker {
                         && !own.gossipd.is_full
                         && !own.gossipd.is_slow
                 };
-                if !world.answering(service).any(is_sound) || !service.spec.restart.after_success {
+                if !world.answering(service).any(is_sound) || !is_server(&service.spec) {
                     *silent = now;
                 }
                 let lasts = |since: Instant| now - since.max(manager.informed);
@@ -128,8 +128,8 @@ fn state_of(status: &ServicesStatus, name: &str) -> Option<ServiceState> {
 }
 
 impl Shared {
-    /// A life in which the managers judge, and rule 11 is checked each second. It ends with an outage.
-    pub(super) async fn live_until_outage(&self, steps: u32) {
+    /// From now on, the managers judge, and rule 11 is checked each second.
+    pub(super) fn check_outages(&self) {
         let (world, mut checker) = (self.clone(), Checker::default());
         tokio::spawn(async move {
             loop {
@@ -141,6 +141,11 @@ impl Shared {
                 }
             }
         });
+    }
+
+    /// A life that ends with an outage.
+    pub(super) async fn live_until_outage(&self, steps: u32) {
+        self.check_outages();
         self.live(steps).await;
         if self.lock().broken.is_none() {
             self.have_outage().await;

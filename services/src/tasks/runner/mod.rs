@@ -80,7 +80,7 @@ mod uses;
 mod worker_lease;
 
 /// Interval of passes while something changes: the planner waits for times, too.
-const TICK: Duration = Duration::from_millis(100);
+pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// How long after the last change a pass each [`POLL_INTERVAL`] is enough.
 const CALM_AFTER: Duration = Duration::from_secs(5);
 /// Interval of asking the daemon whether it runs, and the Docker Engine for its containers.
@@ -111,8 +111,8 @@ struct Runner {
     left_since: Option<Instant>,
 }
 
-/// Runs the tasks of this node until the future is dropped. `state_dir`: where the agent stores what it has heard.
-pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
+/// Runs the tasks of this node until the future is dropped. `state_dir`: where the agent stores what it has heard. `tick`: see [`TICK`].
+pub(crate) async fn run(access: Access, state_dir: &Path, tick: Duration) -> Infallible {
     let (mut changes, engine) = (access.tables.changes(), Arc::clone(&access.engine));
     let mut holds = access.local.holds.changes();
     let (results, mut done) = mpsc::channel(RESULTS_MAX);
@@ -120,7 +120,7 @@ pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
     let (mut polled, mut last_error) = (Instant::now(), LastError::default());
     let mut changed_at = Instant::now();
     loop {
-        let interval = if changed_at.elapsed() < CALM_AFTER { TICK } else { POLL_INTERVAL };
+        let interval = if changed_at.elapsed() < CALM_AFTER { tick } else { POLL_INTERVAL };
         let is_changed = tokio::select! {
             // Each branch leads to a pass, so their order delays nothing. It makes the simulation deterministic.
             biased;
