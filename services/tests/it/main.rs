@@ -23,6 +23,7 @@
 //! | `stacks` | a stack file as those of Docker Swarm's users |
 //! | `tasks` | tasks that one node cannot start, that end by themselves, or whose container cannot be removed |
 //! | `volumes`, `writers` | a task starts where its data is; a slot has one writer |
+//! | `postgres` | a real database in the stories of the guide to volumes |
 //! | `upgrade` | an upgrade from the released programs and back, node by node |
 //! | `package` | the Debian package |
 //! | `virtual_addresses` | services that keep one address |
@@ -53,6 +54,7 @@ mod mesh;
 mod names;
 mod near;
 mod package;
+mod postgres;
 mod real_hosts;
 mod released;
 mod remote;

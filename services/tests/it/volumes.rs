@@ -275,18 +275,11 @@ fn replicas_keep_a_volume_each_until_it_is_removed() {
 }
 
 #[test]
-fn data_moves_to_another_machine_with_the_commands_of_the_guide() {
-    let command = |page: &'static str, words| {
-        page.lines().find_map(|line| line.split_once(":~# ").filter(|(_, line)| line.starts_with(words))).unwrap().1
-    };
+fn files_of_each_kind_move_to_another_machine_and_back() {
     on_three_machines(present_programs(), |machines| {
-        let guide = include_str!("../../../docs/volumes.md");
-        let creation = command(guide, "docker service create").replace("redis", &format!("{OPTIONS} {PROGRAM}"));
-        machines[0].swarm.docker(creation.strip_prefix("docker ").unwrap());
+        create(machines, "db", "--mount source=data,target=/data");
         let mut db = Database::write(machines);
-        let steps: Vec<_> = guide.lines().filter_map(|line| line.strip_prefix("root@swarm1:~# gossipctl ")).collect();
-        let steps = &steps[steps.iter().position(|step| step.starts_with("node drain")).unwrap()..];
-        let [first, second] = [1, 2].map(|distance| (db.home + distance) % 3);
+        let first = (db.home + 1) % 3;
         let run = |machine: &Machine<'_>, line: &str| machine.sh(&format!("gossipctl {line} 2>&1 && echo succeeded"));
         let moved =
             |from: usize, to: usize| format!("service volume move --from swarm{} --to swarm{}", from + 1, to + 1);
@@ -301,13 +294,17 @@ fn data_moves_to_another_machine_with_the_commands_of_the_guide() {
         };
         in_volume(&machines[home], kinds);
         let list = "find . -printf '%p %y %m %U:%G %n %T@ %l\\n' | sort; du -k holes";
-        let before = in_volume(&machines[home], list);
-
         let writer = machines[home].engine.run("run --detach --network none -v data:/data small sleep 1000");
         let refusal = run(&machines[0], &moved(home, first));
         assert!(refusal.contains("can write to volume data: stop it first"), "{refusal}");
         assert_eq!((task(machines, "db", "").1, with_volume(machines, "data")), (db.container.clone(), vec![home]));
         machines[home].engine.run(&format!("rm --force {writer}"));
+        in_volume(&machines[home], r#"mkdir -p "$(printf 'd/\033[31m')/$(yes a | head -300 | tr '\n' /)""#);
+        let refusal = run(&machines[0], &moved(home, first));
+        assert!(refusal.contains("d/?[31m/a/") && refusal.contains("within each other"), "{refusal:?}");
+        in_volume(&machines[home], "rm -r d/?[[]31m");
+        let before = in_volume(&machines[home], list);
+
         // Away for a repair, and back.
         assert!(run(&machines[0], &moved(home, first)).contains("db.1 runs there.\nsucceeded"));
         db.home = first;
@@ -320,21 +317,7 @@ fn data_moves_to_another_machine_with_the_commands_of_the_guide() {
         db.home = home;
         db.assert_next_task_has_the_row(machines, "a move back");
 
-        for step in steps {
-            let step = step
-                .replace("swarm2", "OLD")
-                .replace("swarm4", &machines[second].name())
-                .replace("OLD", &machines[home].name());
-            if step.starts_with("node rm") {
-                machines[home].power_off();
-                machines[first].wait_for_text(&format!("gossipctl members | grep {}", machines[home].name()), "Down");
-            }
-            let output = run(&machines[first], &step);
-            assert!(output.contains("succeeded") && !output.contains("has the data"), "{step}: {output}");
-        }
-        db.home = second;
-        db.assert_next_task_has_the_row(machines, "the replacement of a machine");
-        machines[first].wait_for_text(command(guide, "gossipctl service volume ls"), "given up");
+        machines[first].wait_for_text("gossipctl service volume ls", "given up");
     });
 }
 
@@ -342,7 +325,7 @@ fn data_moves_to_another_machine_with_the_commands_of_the_guide() {
 fn task_stays_on_the_source_if_the_target_has_no_room_or_a_partition_ends_the_hold() {
     on_three_machines(present_programs(), |machines| {
         create(machines, "db", "--mount source=data,target=/data");
-        let db = Database::write(machines);
+        let mut db = Database::write(machines);
         let (to, fill) = ((db.home + 1) % 3, "/bin/busybox dd if=/dev/urandom of=/data/large bs=1M count=9");
         machines[db.home].engine.run(&format!("exec {} {fill}", db.container));
         let volumes = machines[to].host.dir.join("docker/root/volumes");
@@ -365,7 +348,9 @@ fn task_stays_on_the_source_if_the_target_has_no_room_or_a_partition_ends_the_ho
             let events = format!("{} events --since {} --until $(date +%s.%N)", home.swarm.command(), since.trim());
             home.wait_for_text(&format!("{events} --filter container={container}"), "container kill");
             home.host.namespace.sh(script).unwrap();
-            home.engine.run(&format!("kill {container}"));
+            // A nightly prune, at the worst moment.
+            home.engine.run(&format!("rm --force {container}"));
+            home.engine.run("volume prune --force");
             machines[to].wait_for_text(&format!("cat {log}"), outcome);
         };
         let cut = "nft 'add table ip cut; add chain ip cut out { type filter hook output priority 0; policy drop; }'";
@@ -376,6 +361,8 @@ fn task_stays_on_the_source_if_the_target_has_no_room_or_a_partition_ends_the_ho
         machines[to].wait_for_no_text("gossipctl members", "Down");
         machines[to].wait_for_no_text(TASKS, "stopped while its volume moves");
         move_after(&container, "true", "db.1 runs there");
+        db.home = to;
+        db.assert_next_task_has_the_row(machines, "two prunes");
     });
 }
 
