@@ -56,10 +56,8 @@ impl Holds {
 
     /// Whether no task may use a volume.
     pub(crate) fn closes(&self, volume: &String) -> bool {
-        self.0
-            .borrow()
-            .iter()
-            .any(|held| matches!(held.phase, Phase::Closing(_) | Phase::Closed) && held.volumes.contains(volume))
+        let is_closing = |held: &Held| matches!(held.phase, Phase::Closing(_) | Phase::Closed);
+        self.0.borrow().iter().any(|held| is_closing(held) && held.volumes.contains(volume))
     }
 
     pub(crate) fn set_phase(&self, volumes: &[String], phase: &Phase) {
@@ -105,10 +103,8 @@ impl Hold {
     /// # Errors
     /// They are not stored in time, but may be later.
     pub(crate) async fn seal(&self, seals: BTreeMap<String, MoveSeal>) -> Result<()> {
-        ensure!(
-            seals.keys().all(|name| self.volumes.contains(name)),
-            "the move does not hold all volumes that it seals"
-        );
+        let are_held = seals.keys().all(|name| self.volumes.contains(name));
+        ensure!(are_held, "the move does not hold all volumes that it seals");
         self.holds.set_phase(&self.volumes, &Phase::Closing(seals));
         let is_stored = self.outcome(SEAL_WAIT).await == Some(Phase::Closed);
         ensure!(is_stored, "the agent cannot store the state of its volumes: see 'gossipctl status' there");

@@ -144,11 +144,8 @@ fn unused_of_service(spec: &Value) -> BTreeSet<String> {
 
 /// The volumes in the label `gossipd.volumes=cache:NAME,NAME`.
 pub(crate) fn named_caches(labels: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
-    labels
-        .get(VOLUMES_LABEL)
-        .and_then(|value| value.strip_prefix("cache:"))
-        .into_iter()
-        .flat_map(|names| names.split(','))
+    let names = labels.get(VOLUMES_LABEL).and_then(|value| value.strip_prefix("cache:"));
+    names.into_iter().flat_map(|names| names.split(','))
 }
 
 /// Checks that every field of a service's new spec has an effect. `before`: the spec that it replaces.

@@ -33,12 +33,8 @@ impl Session {
 
     pub(super) async fn measure(&mut self, names: Vec<String>) -> Result<Report> {
         let disk = rustix::fs::statvfs(&self.state_dir)?;
-        let has_room = disk.f_bfree.saturating_mul(disk.f_frsize) >= STATE_BYTES;
-        ensure!(
-            has_room,
-            "the disk with {} is full: free 2 MB there, for the state of the move",
-            self.state_dir.display()
-        );
+        let (free_bytes, folder) = (disk.f_bfree.saturating_mul(disk.f_frsize), self.state_dir.display());
+        ensure!(free_bytes >= STATE_BYTES, "the disk with {folder} is full: free 2 MB there, which is enough");
         let mut volumes = BTreeMap::new();
         for name in names {
             let PlainVolume { data, labels } = self.unwritten(&name, true).await?;

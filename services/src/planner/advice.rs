@@ -171,13 +171,11 @@ impl Advice<'_> {
                 let (state, cure) = self.state(node, cause);
                 (format!("has it on {}, which {state}", name(node)), cure)
             }
-            Unread::Apart(node, own) => (
-                format!("has it on {}, while the other volumes of the task are on {}", name(node), name(own)),
-                format!(
-                    "bring the volumes together with '{}'",
-                    move_command(&name(node), &name(own), &[volume.to_owned()])
-                ),
-            ),
+            Unread::Apart(node, own) => {
+                let (written, own) = (name(node), name(own));
+                let what = format!("has it on {written}, while the other volumes of the task are on {own}");
+                (what, format!("bring them together with '{}'", move_command(&written, &own, &[volume.to_owned()])))
+            }
         };
         problem(
             format!("waits for volume {volume}: its writer {writer} {what}"),

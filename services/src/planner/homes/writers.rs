@@ -124,11 +124,12 @@ impl<'a> Search<'a> {
         let by_slot: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.slot_data(source, *slot))).collect();
         let mut taken = BTreeMap::<_, BTreeSet<_>>::new();
         let mut targets = BTreeSet::new();
+        let claims =
+            Vec::from_iter(self.view.tasks.of_service(&self.service.id).filter(|task| task.is_claim_of_move()));
         for (slot, data) in &by_slot {
             if let SlotData::Own(place) = data {
                 taken.entry(place.clone()).or_default().insert(*slot);
-                let own = self.view.tasks.of_service(&self.service.id).filter(|task| task.slot == *slot);
-                let claimed = own.filter(|task| task.is_claim_of_move()).map(|task| task.node);
+                let claimed = claims.iter().filter(|task| task.slot == *slot).map(|task| task.node);
                 let sealed = self.machines().seal(place.0, &place.1).map(|seal| seal.to);
                 targets.extend(claimed.chain(sealed).map(|node| (node, place.1.clone())));
             }

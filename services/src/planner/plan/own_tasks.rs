@@ -100,11 +100,8 @@ impl<'a> Planner<'a> {
         if self.service.is_exclusive && !self.stays(task) && self.has_successor(task) {
             return stop(task, Reason::Moved);
         }
-        if self.is_outdated(task) && self.may_update(task) && !self.waits(task.slot) {
-            stop(task, Reason::Outdated)
-        } else {
-            None
-        }
+        let is_due = self.is_outdated(task) && self.may_update(task) && !self.waits(task.slot);
+        if is_due { stop(task, Reason::Outdated) } else { None }
     }
 
     fn next_of_running(&self, task: &Task) -> Option<Action> {

@@ -29,6 +29,7 @@ impl Runner {
         };
         let may_restart = |task: &OwnTask| task.document.is_some() && !task.record.data.volumes.is_empty();
         let has_seals = tables.volumes.machines.get(me).is_some_and(|machine| machine.seals().next().is_some());
+        let tasks = self.own.iter().filter(|(_, task)| task.record.state.is_live() || may_restart(task));
         OwnNode {
             engine: match (self.containers.are_known(), self.containers.is_engine_away()) {
                 (true, _) => EngineState::Answers,
@@ -40,12 +41,7 @@ impl Runner {
             is_view_current: self.volumes.is_heard(tables, me),
             has_strays: self.containers.has_strays,
             is_in_move: has_seals || !self.own.access.local.holds.all().is_empty(),
-            tasks: self
-                .own
-                .iter()
-                .filter(|(_, task)| task.record.state.is_live() || may_restart(task))
-                .map(facts)
-                .collect(),
+            tasks: tasks.map(facts).collect(),
         }
     }
 }
