@@ -172,7 +172,8 @@ mod tests {
         let text = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","former":["0t060ijaofb8idw296qefrya6"],"volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5}]},"static":{"stamp":2,"is_blank":true}}},"absent":{"bj8muio9ov1wkkxg7ts1lqozc":{"version":3,"hostname":"swarm2","os":"linux","arch":"x86_64","volumes":{}}},"ending":[{"node":"bj8muio9ov1wkkxg7ts1lqozc","service":"s1","slot":1,"folders":["/srv"]}]}"#;
         let with_facts = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5,"line":4,"ended":6,"is_pending":true}],"is_planned":true,"missing":{"folder":8,"has_namesake":true},"is_empty":true,"changed":6,"setup":1,"export":2,"is_unmounted":true,"is_of_plugin":true}},"folder":9,"removed":{"old":[{"service":"db","slot":1,"stamp":2}]},"devices":{"/mnt/data":2}}}"#;
         let with_hearsay = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"hearsay":{"failed":{"bj8muio9ov1wkkxg7ts1lqozc":3},"pasts":{"s1":{"version":7,"cut":0,"runs":"-c"}}}}"#;
-        for text in [text, with_facts, with_hearsay] {
+        let with_stamp = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older"},"given_up":5,"left":6,"root_stamp":{"id":1,"count":5,"mount":2},"doubt":"empty"}}}}"#;
+        for text in [text, with_facts, with_hearsay, with_stamp] {
             let announcement: Announcement = serde_json::from_str(text).unwrap();
             assert_eq!(announcement.endpoints().unwrap()[0].labels[VOLUMES_LABEL], text);
         }
