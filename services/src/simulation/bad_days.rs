@@ -152,6 +152,19 @@ fn task_starts_on_a_new_folder_of_the_same_disk_with_a_finding_that_use_ends() {
 }
 
 #[test]
+fn task_starts_although_its_stamp_cannot_be_written_and_runs_on_when_its_disk_is_unmounted() {
+    with_database(&[Setting::OwnDisk], async |world, _| {
+        world.lock().machines[1].dockerd.refuses_stamps = true;
+        world.crash(1, VOLUME);
+        world.calm().await;
+        world.lock().disk_of(1).volumes.clear();
+        world.lock().write_by_hand(1, VOLUME, []);
+        wait(10).await;
+        assert_eq!((world.places(VOLUME), world.starts()), (vec![1], 2));
+    });
+}
+
+#[test]
 fn moved_slot_whose_new_home_is_unknown_waits_until_use_or_forget() {
     for verb in ["use", "forget"] {
         with_database(&[], async |world, _| {

@@ -147,6 +147,8 @@ pub(super) struct Dockerd {
     pub(super) has_local_images: bool,
     /// The volumes that moves keep in use, each until its value is dropped.
     pub(super) pins: Vec<Weak<String>>,
+    /// Its disks have no extended attributes.
+    pub(super) refuses_stamps: bool,
     /// The engine runs with `userns-remap`.
     pub(super) is_remapped: bool,
     /// Grows with each start of the engine.
@@ -386,6 +388,7 @@ impl Engine for Socket {
 
     fn stamp_volume<'a>(&'a self, name: &'a str, stamp: RootStamp) -> Pending<'a, Result<()>> {
         self.ask(move |engine| {
+            anyhow::ensure!(!engine.refuses_stamps, "not supported");
             let files =
                 engine.disk.volumes.get_mut(name).filter(|files| files.mount == stamp.mount).context("another disk")?;
             files.stamp = files.stamp.filter(|(id, _)| *id == stamp.id).max(Some((stamp.id, stamp.count)));
