@@ -32,6 +32,7 @@
 //! | `settings` | the options of `docker swarm update`, autolock, generic resources |
 //! | `silence` | findings about an agent that hangs, and about the address pool |
 //! | `watching` | why a slot waits, metrics, the log |
+//! | `guides` | the commands and the output of the tutorial and of the guides' stories |
 //! | `documents` | the manual's tables of options |
 //! | `released` | options and tables of released versions |
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
@@ -47,6 +48,7 @@ mod encryption;
 mod ends;
 mod etcd;
 mod faults;
+mod guides;
 mod host;
 mod jobs;
 mod keeping;
