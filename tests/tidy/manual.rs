@@ -115,3 +115,26 @@ fn notes_on_earlier_versions_are_on_the_page_about_upgrading() {
         assert_eq!(found, None, "{}", name(&page));
     }
 }
+
+/// Without comments, and without marks such as the bars of a table.
+fn words(text: &str) -> usize {
+    let visible = text.split("<!--").map(|part| part.split_once("-->").map_or(part, |(_, rest)| rest));
+    visible.flat_map(str::split_whitespace).filter(|word| word.contains(char::is_alphanumeric)).count()
+}
+
+#[test]
+fn no_table_cell_has_over_40_words() {
+    for page in pages() {
+        let text = prose(&page);
+        let cells = text.lines().filter(|line| line.starts_with('|')).flat_map(|row| row.split(" | "));
+        let long: Vec<_> = cells.filter(|cell| words(cell) > 40).collect();
+        assert!(long.is_empty(), "{}: explain these below their table: {long:#?}", name(&page));
+    }
+}
+
+#[test]
+fn readme_has_under_900_words_and_the_manual_at_most_52_000() {
+    let manual = pages().into_iter().filter(|page| name(page).starts_with("docs/"));
+    let (readme, manual) = (words(&read("README.md")), manual.map(|page| words(&read(page))).sum::<usize>());
+    assert!(readme < 900 && manual <= 52_000, "the README has {readme} words, and the manual {manual}");
+}
