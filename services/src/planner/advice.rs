@@ -125,8 +125,7 @@ impl Advice<'_> {
     }
 
     fn of_home(&self, node: NodeId, volumes: &[String], cause: Cause) -> Problem {
-        let is_missing =
-            |name: &String| self.machines.volume(node, name).is_some_and(|volume| volume.on_disk().is_missing());
+        let is_missing = |name: &String| self.machines.is_missing(node, name);
         let volumes =
             &Vec::from_iter(volumes.iter().filter(|name| cause != Cause::Missing || is_missing(name)).cloned());
         let (name, all, (state, cure)) = (self.machines.name(node), volumes.join(", "), self.state(node, cause));

@@ -82,6 +82,10 @@ impl Machines {
         if let CopyState::Kept { seal, .. } = self.classify(node, name, volume) { seal } else { None }
     }
 
+    pub(crate) fn is_missing(&self, node: NodeId, name: &str) -> bool {
+        self.volume(node, name).is_some_and(|volume| volume.on_disk().is_missing())
+    }
+
     /// Whether a copy has files that are neither from a slot, nor from the image of the reader that has created it.
     pub(crate) fn is_filled_by_hand(&self, node: NodeId, name: &str) -> bool {
         /// How long the engine may take to create a volume, and to fill it from an image.

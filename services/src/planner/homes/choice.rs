@@ -167,6 +167,11 @@ impl<'a> Search<'a> {
             Some(cause) => Err(Wait::Home { node, volumes: self.names(&needs.existing, slot, node), cause }),
             None => {
                 self.without_other_data(&needs, [node].into(), slot)?;
+                // Rule 3: a backup would save the empty folder of a disk that is not mounted.
+                if let Some(reading) = readings.iter().find(|reading| self.machines().is_missing(node, &reading.volume))
+                {
+                    return Err(reading.wait(Unread::At(node, Cause::Missing)));
+                }
                 Ok(if needs.has_own { Home::Own(node) } else { Home::Found(node) })
             }
         }

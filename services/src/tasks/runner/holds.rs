@@ -40,10 +40,10 @@ impl Runner {
     pub(super) fn volume_access(&self, tables: &Tables, me: NodeId, id: &str, task: &OwnTask) -> VolumeAccess {
         let (machines, volumes) = (&tables.volumes.machines, self.volumes_of(tables, id, task));
         let is_sealed = |volume: &str| machines.awaits_decision(me, volume) && !Mutant::IgnoresSeal.is_active();
-        let is_missing = |name: &str| machines.volume(me, name).is_some_and(|volume| volume.on_disk().is_missing());
         if volumes.iter().any(|volume| self.own.access.local.holds.closes(volume) || is_sealed(volume)) {
             VolumeAccess::Closed
-        } else if task.record.is_held && volumes.iter().any(|volume| machines.is_left(me, volume) || is_missing(volume))
+        } else if task.record.is_held
+            && volumes.iter().any(|volume| machines.is_left(me, volume) || machines.is_missing(me, volume))
         {
             VolumeAccess::Gone
         } else {
