@@ -269,6 +269,22 @@ fn service_whose_new_volume_is_on_another_node_gets_a_warning_and_restarts_with_
 }
 
 #[test]
+fn former_spec_without_volumes_restarts_but_no_former_spec_reads_a_copy_that_its_writer_has_left() {
+    with_database(&[], async |world, first| {
+        world.start(&first, &on(0, service("web", 1, &[]))).await;
+        world.start(&first, &service("app", 1, &["log", "volume:ro"])).await;
+        first.deploy(&on(0, service("web", 1, &["volume:ro"]))).await.unwrap();
+        world.lock().copy(VOLUME, 1, 2);
+        world.run_command(0, "gossipctl service volume use --node node2 volume --stop").await.unwrap();
+        first.force("app").await.unwrap();
+        world.crash(0, "web");
+        world.crash(1, "app");
+        wait(10).await;
+        assert_eq!((world.places("web"), world.places("app")), (vec![0], Vec::new()));
+    });
+}
+
+#[test]
 fn readers_keep_the_copies_with_data_that_they_have_read_until_these_are_given_up() {
     tell([3, 1], async |world, first| {
         (0..2).for_each(|machine| world.lock().write_by_hand(machine, VOLUME, ["rsync".to_owned()]));

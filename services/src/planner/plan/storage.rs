@@ -150,14 +150,16 @@ impl Planner<'_> {
             let last = own
                 .max_by_key(|task| task.created_ms)
                 .filter(|task| task.node == view.me && task.version < service.version)?;
-            let is_home = |name: &String| {
-                machines.home(view.me, name).is_some_and(|volume| !volume.on_disk().is_missing())
-                    && machines.slots_at_home(view.me, name).contains(&(volumes.service.name.clone(), slot))
-            };
+            let is_home =
+                |name: &String| machines.slots_at_home(view.me, name).contains(&(volumes.service.name.clone(), slot));
+            // The former spec may read these volumes, too.
+            let machine = machines.get(view.me)?;
+            let read = volumes.read.iter().map(|source| volumes.name(source, slot, view.me, machine));
+            let is_lost = |name: String| machines.is_missing(view.me, &name) || machines.is_left(view.me, &name);
+            let has_data = last.data.volumes.iter().all(is_home) && !read.chain(last.data.volumes.clone()).any(is_lost);
             let is_wanted = last.state == State::Shutdown || service.restart.follows(last.state, last.failures);
             let is_due = is_wanted && self.age_ms(last) >= service.restart.delay_ms.max(RESTART_MS_MIN);
-            let may_start =
-                self.refusal(view.me).is_none() && last.data.volumes.iter().all(is_home) && self.may_fill(slot);
+            let may_start = has_data && self.refusal(view.me).is_none() && self.may_fill(slot);
             (is_due && may_start).then(|| Action::Restart { task: last.id.clone() })
         };
         let waiting = self.slots().into_iter().filter(|slot| self.in_slot(*slot).next().is_none() && self.waits(*slot));

@@ -27,7 +27,9 @@ impl Runner {
             };
             (id.clone(), facts)
         };
-        let may_restart = |task: &OwnTask| task.document.is_some() && !task.record.data.volumes.is_empty();
+        let is_outdated =
+            |task: &OwnTask| Some(task.record.version < tables.services.with_id(&task.service.id)?.version);
+        let may_restart = |task: &OwnTask| task.document.is_some() && is_outdated(task) == Some(true);
         let has_seals = tables.volumes.machines.get(me).is_some_and(|machine| machine.seals().next().is_some());
         let tasks = self.own.iter().filter(|(_, task)| task.record.state.is_live() || may_restart(task));
         OwnNode {
