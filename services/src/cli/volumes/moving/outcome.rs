@@ -24,20 +24,20 @@ const WATCH_TIME: Duration = Duration::from_secs(2);
 /// # Errors
 /// A slot does not run in time. The error names the way back.
 pub(super) async fn wait_for_tasks(shared: &SharedTables, plan: &Plan, slots: &[Slot]) -> Result<Vec<String>> {
+    let before = shared.snapshot();
     // A reader may follow the copy of another slot.
     let place = |tables: &Tables, slot: &Slot| {
         let mut tasks = tables.tasks().iter().filter(|task| task.node != plan.from && is_of(task, slot));
         tasks.find(|task| task.record.state == State::Running).map(|task| task.node)
     };
     let lacking = |tables: &Tables| slots.iter().find(|slot| should_run(tables, slot) && place(tables, slot).is_none());
-    let periods =
-        slots.iter().filter_map(|(service, _)| shared.snapshot().services.find(service)?.spec.health_start_ms);
+    let periods = slots.iter().filter_map(|(service, _)| before.services.find(service)?.spec.health_start_ms);
     becomes(shared, START_WAIT + Duration::from_millis(periods.max().unwrap_or(0)), |tables| lacking(tables).is_none())
         .await;
     sleep(WATCH_TIME).await;
     let tables = shared.snapshot();
     if let Some((service, slot)) = lacking(&tables) {
-        let (to, back) = (tables.host_name(plan.to), way_back(&tables, plan));
+        let (to, back) = (tables.host_name(plan.to), way_back([&before, &tables], plan));
         bail!("the data is on {to}, but {service}.{slot} does not run: see 'gossipctl service ps {service}'. {back}");
     }
     let line = |slot @ (service, number): &Slot| match place(&tables, slot)? {
@@ -47,9 +47,12 @@ pub(super) async fn wait_for_tasks(shared: &SharedTables, plan: &Plan, slots: &[
     Ok(slots.iter().filter_map(line).collect())
 }
 
-fn way_back(tables: &Tables, plan: &Plan) -> String {
+fn way_back([before, tables]: [&Tables; 2], plan: &Plan) -> String {
     let (names, [from, to]) = (plan.held(), [plan.from, plan.to].map(|node| tables.host_name(node)));
     let started = tables.tasks().iter().filter(|task| task.node == plan.to && task.record.container.is_some());
+    // The target may have been the home once before.
+    let started =
+        started.filter(|task| !before.tasks().iter().any(|old| old.name == task.name && !old.record.state.is_live()));
     if started.flat_map(|task| &task.record.data.volumes).any(|name| names.contains(name)) {
         let (back, names) = (move_command(&to, &from, &names), names.join(" "));
         return format!(
