@@ -144,7 +144,8 @@ impl Advice<'_> {
             _ => format!("waits for {name}, which {state}, and has volume {all}"),
         };
         let shared = self.if_shared(volumes.iter().map(|name| (node, name)));
-        let choose = self.choose(&other_copy(machines, node, volumes), volumes);
+        // On a node that is up, the task may still run.
+        let choose = self.choose(&other_copy(machines, node, volumes), volumes) + if is_away { "" } else { " --stop" };
         let mut remedy = format!("{cure}.{shared} If the data is in another copy: '{choose}'");
         let can_move = shared.is_empty() && volumes.iter().all(|name| !machines.slots_at_home(node, name).is_empty());
         if can_move && matches!(cause, Cause::Drained | Cause::Excluded) {
