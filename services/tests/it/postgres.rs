@@ -102,6 +102,9 @@ fn postgres_keeps_its_rows_through_the_stories_of_the_guide() {
 
         // The next engine stops the server, which ends with 0.
         machines[2].engine.signal("KILL");
+        machines[2].engine.stop();
+        // Its containerd ends with it, and the next engine must not take that process for a living one.
+        fs::remove_file(machines[2].host.dir.join("docker/exec/containerd/containerd.pid")).unwrap();
         machines[2].engine.restart();
         let container = has_the_row(&machines[2]);
 
