@@ -87,9 +87,8 @@ impl Machines {
     /// The other machines with the host name of a machine, as after a rebuild.
     pub(crate) fn namesakes(&self, node: NodeId) -> impl Iterator<Item = &Machine> {
         let hostname = self.get(node).map(|machine| &machine.hostname);
-        self.iter()
-            .filter(move |(other, machine)| *other != node && Some(&machine.hostname) == hostname)
-            .map(|(_, machine)| machine)
+        let others = self.iter().filter(move |(other, _)| *other != node).map(|(_, machine)| machine);
+        others.filter(move |machine| Some(&machine.hostname) == hostname)
     }
 
     /// The host name of a machine. Its id, if commands could not tell its volumes from those of a namesake.

@@ -142,14 +142,10 @@ impl Planner<'_> {
     /// A slot whose update waits for a further volume goes on with its former spec. Otherwise its next crash would be an outage.
     pub(super) fn restart_former_spec(&mut self) {
         let (Self { view, service, .. }, machines) = (&*self, &self.view.storage.machines);
-        let Some(volumes) = service.volumes.as_ref().filter(|_| service.job.is_none() && !service.runs_once) else {
-            return;
-        };
+        let (Some(volumes), None, false) = (&service.volumes, &service.job, service.runs_once) else { return };
         let restart = |slot: u32| {
             let own = view.tasks.of_service(&service.id).filter(|task| task.slot == slot && task.runs.is_some());
-            let last = own
-                .max_by_key(|task| task.created_ms)
-                .filter(|task| task.node == view.me && task.version < service.version)?;
+            let last = own.max_by_key(|task| task.created_ms).filter(|task| task.node == view.me)?;
             let is_home =
                 |name: &String| machines.slots_at_home(view.me, name).contains(&(volumes.service.name.clone(), slot));
             // The former spec may read these volumes, too.
@@ -160,7 +156,7 @@ impl Planner<'_> {
             let is_wanted = last.state == State::Shutdown || service.restart.follows(last.state, last.failures);
             let is_due = is_wanted && self.age_ms(last) >= service.restart.delay_ms.max(RESTART_MS_MIN);
             let may_start = has_data && self.refusal(view.me).is_none() && self.may_fill(slot);
-            (is_due && may_start).then(|| Action::Restart { task: last.id.clone() })
+            (is_due && may_start && last.version < service.version).then(|| Action::Restart { task: last.id.clone() })
         };
         let waiting = self.slots().into_iter().filter(|slot| self.in_slot(*slot).next().is_none() && self.waits(*slot));
         let mut actions = waiting.filter_map(restart).collect();

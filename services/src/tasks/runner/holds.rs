@@ -103,16 +103,14 @@ impl Runner {
         for Held { volumes, arriving, phase } in self.own.access.local.holds.all() {
             let tables = self.own.access.tables.snapshot();
             let is_preparing = self.own.iter().any(|(_, task)| task.is_busy && self.arrival(task).is_some());
-            let mut running = self.own.iter().filter(|(_, task)| task.record.state.has_begun() && !task.is_suspended);
+            let uses = |id, task| self.volumes_of(&tables, id, task).iter().any(|name| volumes.contains(name));
+            let may_run = |task: &OwnTask| task.record.state.has_begun() && !task.is_suspended;
             let is_used =
-                running.any(|(id, task)| self.volumes_of(&tables, id, task).iter().any(|name| volumes.contains(name)));
-            drop(running);
+                self.containers.has_strays || self.own.iter().any(|(id, task)| may_run(task) && uses(id, task));
             let next = match phase {
                 Phase::Claiming => self.claim(&tables, &arriving).await?,
                 Phase::Preparing if !is_preparing => Phase::Closing(BTreeMap::new()),
-                Phase::Closing(seals) if !is_used && !self.containers.has_strays && self.volumes.seal(&seals) => {
-                    Phase::Closed
-                }
+                Phase::Closing(seals) if !is_used && self.volumes.seal(&seals) => Phase::Closed,
                 _ => continue,
             };
             self.own.access.local.holds.set_phase(&volumes, &next);
