@@ -65,7 +65,10 @@ impl Shared {
         // A command that fails may have stored its choices, too.
         let mut stored = self.lock().machines[machine].gossipd.choices();
         stored.retain(|choice| choice.node == node_id(target) && !before.contains(choice));
-        if stored.is_empty() {
+        if stored.is_empty() && printed.is_ok() {
+            // A move has decided in the same moment. Either command may win.
+            self.lock().rows.retain(|writer, _| !args.volumes.contains(&writer.volume));
+        } else if stored.is_empty() {
             change(&|files| _ = files.rows.remove(&row));
         }
         for Choice { volume, used, .. } in stored {
