@@ -94,6 +94,10 @@ fn postgres_keeps_its_rows_through_the_stories_of_the_guide() {
         type_in(&machines[0], &deploy);
         ask(&machines[1], "create table orders as select 7");
         wait_for_replicas(&machines[0].swarm, "shop_backup", "1/1 completed");
+        // The engines of tests keep their data in memory. The new home gets a disk, in the way that the guide names.
+        machines[2].engine.run("volume create shop_data");
+        let disk = "mkdir -p disk/_data; mount --bind disk docker/root/volumes/shop_data";
+        machines[2].host.namespace.sh(&format!("cd {}; {disk}", machines[2].host.dir.display())).unwrap();
         type_in(&machines[0], &replace);
         has_the_row(&machines[2]);
         machines[1].power_off();
