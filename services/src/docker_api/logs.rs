@@ -3,7 +3,7 @@
 //! The agent that the client asks calls the agent of each node with such tasks, through gossipd: it encrypts the connections, and lets
 //! only managers call. An agent answers with the output of its own tasks, nothing else.
 //!
-//! Output travels in Docker's frames: 4 bytes with its kind, 4 bytes with its length, then a line. Before each line, the client wants
+//! Output travels in Docker's [frames](super::frames), a line in each. Before each line, the client wants
 //! to know from which task it is. Between agents, an empty frame is the end: without it, the connection was lost.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,13 +15,14 @@ use gossipd::api::CallRequest;
 use gossipd::client::Client;
 use gossipd_core::reserved::WORKER;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::api::Api;
+use super::frames::{Frame, HEAD_BYTES, STDERR, STDOUT, frame, read_frame};
 use super::http::{Request, is_true};
 use super::refusal::{Refusal, refuse};
 use crate::cluster::{ListedTask, SharedTables};
@@ -45,17 +46,10 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the agent of another node may be silent. It waits for its engine for a shorter time.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The kinds of output of a frame.
-const STDOUT: u8 = 1;
-const STDERR: u8 = 2;
 /// The kind of the last frame between agents.
 const END: u8 = 0;
-/// Length of a frame without its line.
-const HEAD_BYTES: usize = 8;
 /// Parameters that the engine gets.
 const PARAMETERS: [&str; 7] = ["stdout", "stderr", "follow", "since", "until", "timestamps", "tail"];
-
-type Frame = Vec<u8>;
 
 /// Whose logs the client wants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,28 +114,6 @@ impl LogRequest {
         let time = if self.is_set("timestamps") { "- " } else { "" };
         self.frame(task, STDERR, format!("{time}no log: {error:#}\n").as_bytes())
     }
-}
-
-fn frame(kind: u8, body: &[u8]) -> Frame {
-    let length = u32::try_from(body.len()).unwrap_or_default();
-    [&[kind, 0, 0, 0][..], &length.to_be_bytes(), body].concat()
-}
-
-/// The next frame; none: the stream ends between two frames.
-async fn read_frame(stream: &mut (impl AsyncRead + Unpin), length_max: usize) -> Result<Option<(u8, Vec<u8>)>> {
-    let mut head = [0; HEAD_BYTES];
-    if stream.read(&mut head[..1]).await? == 0 {
-        return Ok(None);
-    }
-    stream.read_exact(&mut head[1..]).await?;
-    let [kind, _, _, _, length @ ..] = head;
-    let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
-    if length > length_max {
-        bail!("a line of {length} bytes");
-    }
-    let mut body = vec![0; length];
-    stream.read_exact(&mut body).await?;
-    Ok(Some((kind, body)))
 }
 
 /// Writes the frames of all sources until they have ended, or the reader hangs up. `start` starts the sources that are new; it is called

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`sockets`] | the sockets, and who may use them |
 //! | [`connection`] | one request for each connection; connections that are passed on, also those that the client takes over |
-//! | [`http`], [`refusal`] | requests and answers |
+//! | [`http`], [`refusal`], [`frames`] | requests and answers |
 //! | [`routes`], [`api`] | which handler answers a request; what all handlers need |
 //! | [`nodes`] | `/info`, `/swarm`, `/nodes` |
 //! | [`services`] | `/services`, `/tasks` |
@@ -29,6 +29,7 @@ pub(crate) mod events;
 #[cfg(test)]
 mod fake;
 mod files;
+mod frames;
 pub(crate) mod http;
 
 mod logs;
