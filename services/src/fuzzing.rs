@@ -11,7 +11,7 @@ use crate::engine::exports::Mounts;
 use crate::engine::settings::Settings;
 use crate::engine::unix_sockets;
 use crate::host::archive::entry::Entry;
-use crate::host::http::Head;
+use crate::host::http::{Framing, Head};
 use crate::host::listeners::Listening;
 use crate::host::resolv_conf::{NameServer, ResolvConf};
 use crate::mesh::flow::Flow;
@@ -39,6 +39,8 @@ pub fn parse_any(data: &[u8]) {
         let mut again = Vec::new();
         assert!(entry.write(&mut again).is_ok() && data.starts_with(&again));
     }
+    let mut copied = Vec::new();
+    assert!(at_once(Framing::Chunks.copy(&mut &*data, &mut copied)).is_some() && data.starts_with(&copied));
     let mut rest = data;
     if let Some(Ok(head)) = at_once(Head::read(&mut rest)) {
         assert!(at_once(head.read_body(&mut rest, 100)).is_some_and(|body| body.unwrap_or_default().len() <= 100));

@@ -1,24 +1,29 @@
-//! One connection of a client. Each answer closes it, so the next request of a client comes on a new one, and goes to the right server.
+//! One connection of a client. It stays open, as each new connection of a remote client is a login with SSH. Each request is checked and
+//! routed on its own.
 
 use std::io;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy, copy_bidirectional};
+use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::api::Api;
-use super::http::{BODY_BYTES_MAX, Request, answer, has_dot_segment};
-use super::refusal::Reply;
+use super::exchange::{Exchange, Units};
+use super::http::{Request, answer_text, discard_input, has_dot_segment};
+use super::refusal::{Refusal, Reply, refuse};
 use super::{events, logs, routes};
-use crate::host::http::{Error, Head, Headers, read_answer};
+use crate::host::http::{Error, Headers};
 use crate::writes::new_group;
 
+/// Connections of a socket that stay open after an answer, at most. Clients that never close theirs would use up the agent's open files.
+pub(super) const KEPT_MAX: usize = 128;
+/// How long a connection may be without a request. Go's clients give theirs up earlier.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit for answers of the engine on the read-only socket.
 const READONLY_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the first request of a command waits for the engine.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// What clients are told if the engine does not answer. Docker 29 refuses earlier versions, and earlier clients take their own.
 const DEFAULT_PING: [(&str, &str); 2] = [("Api-Version", "1.44"), ("Ostype", "linux")];
 
@@ -35,103 +40,96 @@ fn is_listing(request: &Request) -> bool {
     is_listed && logs::subject(request).is_none() && matches!(request.method.as_str(), "GET" | "HEAD")
 }
 
-/// Tells a client why its request was not read.
-async fn refuse_unread(stream: BufReader<UnixStream>, error: Error) -> io::Result<()> {
-    let status = match error {
-        Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-        Error::Io(error) => return Err(error),
-        Error::HeadTooLong => 431,
-        Error::BodyTooLong => 413,
-        Error::Invalid(_) => 400,
-    };
-    answer(stream, status, &json!({ "message": error.to_string() })).await
-}
-
-/// Serves one connection.
-pub(super) async fn serve(stream: UnixStream, api: Api) -> io::Result<()> {
+/// Serves one connection. `kept`: see [`KEPT_MAX`].
+pub(super) async fn serve(stream: UnixStream, api: Api, kept: &Semaphore) -> io::Result<()> {
     let caller = stream.peer_cred()?;
     let api = &api.acting_for(caller.uid(), caller.gid());
-    let mut stream = BufReader::new(stream);
-    let head = match Head::read(&mut stream).await {
-        Ok(head) => head,
-        Err(error) => return refuse_unread(stream, error).await,
-    };
-    let mut request = Request::of(&head);
+    let ((input, mut output), place) = (stream.into_split(), kept.try_acquire());
+    let mut input = BufReader::new(input);
+    loop {
+        let mut client = match timeout(IDLE_TIMEOUT, Exchange::begin(&mut input, &mut output, place.is_ok())).await? {
+            Ok(client) => client,
+            Err(Error::Io(error)) => return Err(error),
+            Err(error) => {
+                let Refusal { status, message } = error.into();
+                output.write_all(answer_text(status, &json!({ "message": message })).as_bytes()).await?;
+                break;
+            }
+        };
+        if serve_request(&mut client, api, caller.uid()).await.is_err() || !client.is_reusable() {
+            break;
+        }
+    }
+    output.shutdown().await?;
+    discard_input(&mut input).await;
+    Ok(())
+}
+
+/// `uid`: the client's user.
+async fn serve_request(client: &mut Exchange<'_>, api: &Api, uid: u32) -> io::Result<()> {
+    let mut request = Request::of(client.head());
     if has_dot_segment(&request.path) {
-        return answer(stream, 400, &json!({ "message": "the path has a segment '.' or '..': leave it out" })).await;
+        return client.refuse(refuse(400, "the path has a segment '.' or '..': leave it out")).await;
     }
     if api.is_readonly && !is_listing(&request) {
-        let message = "this socket only lists nodes, services, tasks and networks";
-        return answer(stream, 403, &json!({ "message": message })).await;
+        return client.refuse(refuse(403, "this socket only lists nodes, services, tasks and networks")).await;
     }
     if request.path == "/_ping" {
-        return ping(stream, &request, api).await;
+        return ping(client, api).await;
     }
     if request.path == "/events" && request.method == "GET" {
-        return events::serve(stream, &request, api).await;
+        return events::serve(client, &request, api).await;
     }
     match api.find_remote(&request).await {
-        Some(Ok(remote)) => return api.serve_remote(stream, (&head, &request), (remote, caller.uid())).await,
-        Some(Err(refusal)) => return reply_to(stream, &request, Err(refusal)).await,
+        Some(Ok(remote)) => return api.serve_remote(client, &request, remote, uid).await,
+        Some(Err(refusal)) => return client.refuse(refusal).await,
         None => {}
     }
     if request.path.starts_with("/containers/") {
-        return serve_containers(stream, &head, request, api).await;
+        return serve_containers(client, request, api).await;
     }
     if let Some(volume) = request.path.strip_prefix("/volumes/").filter(|_| request.method == "DELETE") {
         api.release_volume(volume).await;
     }
     if !is_swarm(&request.path) {
-        return forward(stream, &head, Vec::new(), api).await;
+        return forward(client, api).await;
     }
-    let body = match head.read_body(&mut stream, BODY_BYTES_MAX).await {
-        Ok(body) => body,
-        Err(error) => return refuse_unread(stream, error).await,
-    };
-    if !body.is_empty() {
-        match serde_json::from_slice(&body) {
-            Ok(parsed) => request.body = parsed,
-            Err(error) => {
-                return answer(stream, 400, &json!({ "message": format!("the request is no JSON: {error}") })).await;
-            }
-        }
+    match client.read_body().await.map(|body| (!body.is_empty()).then(|| serde_json::from_slice(body))) {
+        Ok(None) => {}
+        Ok(Some(Ok(parsed))) => request.body = parsed,
+        Ok(Some(Err(error))) => return client.refuse(refuse(400, format!("the request is no JSON: {error}"))).await,
+        Err(error) => return client.refuse(error.into()).await,
     }
     if let Some(subject) = logs::subject(&request) {
         return match api.find_logs(subject).await {
-            Ok(found) => api.send_logs(stream, &request, found).await,
-            Err(refusal) => reply_to(stream, &request, Err(refusal)).await,
+            Ok(found) => api.send_logs(client.take_over(), &request, found).await,
+            Err(refusal) => client.refuse(refusal).await,
         };
     }
     if routes::is_write(&request) && new_group::may_wait(&api.client).await {
         let waited = tokio::select! {
             waited = new_group::wait(&api.client) => waited,
-            // The client has hung up.
-            Ok([]) | Err(_) = stream.fill_buf() => return Ok(()),
+            () = client.input_ended() => return Ok(()),
         };
         if let Err(refused) = waited {
-            return reply_to(stream, &request, Err(refused.into())).await;
+            return client.refuse(refused.into()).await;
         }
     }
     match api.answer(&request).await {
-        Some(reply) => reply_to(stream, &request, reply).await,
-        None => forward(stream, &head, body, api).await,
+        Some(reply) => reply_to(client, &request, reply).await,
+        None => forward(client, api).await,
     }
 }
 
 /// Serves a request about containers of the local engine. The agent has to do with those in overlay networks.
-async fn serve_containers(
-    mut stream: BufReader<UnixStream>,
-    head: &Head,
-    mut request: Request,
-    api: &Api,
-) -> io::Result<()> {
+async fn serve_containers(client: &mut Exchange<'_>, mut request: Request, api: &Api) -> io::Result<()> {
     let path: Vec<_> = request.path.trim_matches('/').split('/').skip(1).collect();
-    let (mut body, mut starting) = (Vec::new(), None);
+    let mut starting = None;
     let prepared = match (request.method.as_str(), path.as_slice()) {
         // Their sizes can take minutes.
         ("GET", ["json"] | [_, "json"]) if api.has_attachable_network() && !request.is_set("size") => {
             match api.containers(&request).await {
-                Some(reply) => return reply_to(stream, &request, reply).await,
+                Some(reply) => return reply_to(client, &request, reply).await,
                 None => Ok(()),
             }
         }
@@ -142,80 +140,63 @@ async fn serve_containers(
             api.check_new_name(container, request.parameter("name").unwrap_or_default()).await
         }
         ("POST", ["create"]) => {
-            let sent = match head.read_body(&mut stream, BODY_BYTES_MAX).await {
-                Ok(body) => body,
-                Err(error) => return refuse_unread(stream, error).await,
+            request.body = match client.read_body().await {
+                // The engine says what is wrong with a text that is no JSON.
+                Ok(body) => serde_json::from_slice(body).unwrap_or_default(),
+                Err(error) => return client.refuse(error.into()).await,
             };
-            // The engine says what is wrong with a text that is no JSON.
-            request.body = serde_json::from_slice(&sent).unwrap_or_default();
-            body = sent;
             let is_changed = api.complete_container(&mut request).await;
             is_changed.map(|is_changed| {
                 if is_changed {
-                    body = request.body.to_string().into_bytes()
+                    client.replace_body(request.body.to_string().into_bytes());
                 }
             })
         }
         _ => Ok(()),
     };
     let done = match prepared {
-        Ok(()) => forward(stream, head, body, api).await,
-        Err(refusal) => reply_to(stream, &request, Err(refusal)).await,
+        Ok(()) => forward(client, api).await,
+        Err(refusal) => client.refuse(refusal).await,
     };
     drop(starting);
     done
 }
 
-async fn reply_to(stream: BufReader<UnixStream>, request: &Request, reply: Reply) -> io::Result<()> {
+async fn reply_to(client: &mut Exchange<'_>, request: &Request, reply: Reply) -> io::Result<()> {
     match reply {
-        Ok(value) if request.path.ends_with("/create") => answer(stream, 201, &value).await,
-        Ok(value) => answer(stream, 200, &value).await,
-        Err(refusal) => answer(stream, refusal.status, &json!({ "message": refusal.message })).await,
+        Ok(value) if request.path.ends_with("/create") => client.answer(201, &value).await,
+        Ok(value) => client.answer(200, &value).await,
+        Err(refusal) => client.refuse(refusal).await,
     }
 }
 
-/// Passes a request on to the local engine, and then all bytes in both directions: the client may take the connection over.
-async fn forward(mut client: BufReader<UnixStream>, head: &Head, body: Vec<u8>, api: &Api) -> io::Result<()> {
-    let Ok(engine) = api.docker.connect().await else {
+/// Lets the local engine answer.
+async fn forward(client: &mut Exchange<'_>, api: &Api) -> io::Result<()> {
+    // The engine gets such a body with its true length, so that no second request can hide in it.
+    if api.is_readonly
+        && let Err(error) = client.read_body().await
+    {
+        return client.refuse(error.into()).await;
+    }
+    let Ok(mut engine) = api.docker.connect().await else {
         let message = format!("the Docker Engine does not answer on {}", api.docker.socket.display());
-        return answer(client, 503, &json!({ "message": message })).await;
+        return client.refuse(refuse(503, message)).await;
     };
-    let mut head = head.clone();
-    if head.headers.get("upgrade").is_none() || api.is_readonly {
-        head.headers.set("Connection", "close");
-    }
-    // A body that was read here goes on in one piece.
-    if !body.is_empty() {
-        head.set_body_length(body.len());
-    }
-    let mut engine = BufReader::new(engine);
-    engine.write_all(head.text().as_bytes()).await?;
-    engine.write_all(&body).await?;
-    if api.is_readonly {
-        // Nothing that follows the checked request reaches the engine.
-        return timeout(READONLY_TIMEOUT, copy(&mut engine, &mut client)).await?.map(drop);
-    }
-    copy_bidirectional(&mut client, &mut engine).await.map(drop)
+    engine.write_all(&client.request_bytes()).await?;
+    let (from_engine, mut to_engine) = engine.split();
+    let mut from_engine = BufReader::new(from_engine);
+    let relayed = client.relay(&mut from_engine, &mut to_engine, Units::Bytes);
+    if api.is_readonly { timeout(READONLY_TIMEOUT, relayed).await? } else { relayed.await }.map_err(io::Error::other)
 }
 
 /// Answers the first request of each command. The client takes the version of the API from it, and hides commands by the header
 /// `Swarm`. It waits neither for gossipd nor for an engine that does not answer.
-async fn ping(mut client: BufReader<UnixStream>, request: &Request, api: &Api) -> io::Result<()> {
-    let of_engine = async {
-        let mut engine = BufReader::new(api.docker.connect().await?);
-        engine.write_all(b"HEAD /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n").await?;
-        read_answer(&mut engine).await
-    };
+async fn ping(client: &mut Exchange<'_>, api: &Api) -> io::Result<()> {
     let mut headers = Headers::default();
-    match timeout(PING_TIMEOUT, of_engine).await {
-        Ok(Ok((_, answered))) => headers = answered,
-        _ => DEFAULT_PING.into_iter().for_each(|(name, value)| headers.set(name, value)),
+    match api.docker.ping().await {
+        Some(answered) => headers = answered,
+        None => DEFAULT_PING.into_iter().for_each(|(name, value)| headers.set(name, value)),
     }
-    headers.remove("transfer-encoding");
     headers.set("Swarm", &api.swarm_state().await);
-    headers.set("Content-Length", "2");
-    headers.set("Connection", "close");
-    let answer = headers.after("HTTP/1.1 200 OK") + if request.method == "HEAD" { "" } else { "OK" };
-    client.write_all(answer.as_bytes()).await?;
-    client.shutdown().await
+    client.answer_with("200 OK", headers, "OK").await
 }

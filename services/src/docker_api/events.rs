@@ -13,13 +13,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use gossipd::api::Member;
 use gossipd::record::{Availability, Role, Status};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::UnixStream;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::api::{Api, role};
-use super::http::{Filters, Request, answer};
+use super::exchange::Exchange;
+use super::http::{Filters, Request};
 use crate::cluster::Tables;
 use crate::cluster::documents::Documents;
 use crate::engine::read_status;
@@ -250,7 +250,7 @@ fn past(request: &Request, events: Vec<Recorded>) -> VecDeque<Recorded> {
 }
 
 /// Sends lines, if there are any.
-async fn send(client: &mut BufReader<UnixStream>, lines: &[u8]) -> io::Result<()> {
+async fn send(client: &mut (impl AsyncWrite + Unpin), lines: &[u8]) -> io::Result<()> {
     if lines.is_empty() {
         return Ok(());
     }
@@ -259,7 +259,7 @@ async fn send(client: &mut BufReader<UnixStream>, lines: &[u8]) -> io::Result<()
 }
 
 /// Sends events until the engine has no more (`until`), or the client hangs up.
-pub(super) async fn serve(mut client: BufReader<UnixStream>, request: &Request, api: &Api) -> io::Result<()> {
+pub(super) async fn serve(client: &mut Exchange<'_>, request: &Request, api: &Api) -> io::Result<()> {
     let opened = async {
         let mut engine = api.docker.open("GET", &request.target, "", &[]).await?;
         let status = read_status(&mut engine).await?;
@@ -267,13 +267,14 @@ pub(super) async fn serve(mut client: BufReader<UnixStream>, request: &Request, 
     };
     let (status, mut engine) = match opened.await {
         Ok(opened) => opened,
-        Err(error) => return answer(client, 503, &json!({ "message": format!("{error:#}") })).await,
+        Err(error) => return client.answer(503, &json!({ "message": format!("{error:#}") })).await,
     };
     if status != 200 {
         let mut body = Vec::new();
         engine.read_to_end(&mut body).await?;
-        return answer(client, status, &serde_json::from_slice(&body).unwrap_or_default()).await;
+        return client.answer(status, &serde_json::from_slice(&body).unwrap_or_default()).await;
     }
+    let mut client = client.take_over();
     client.write_all(HEAD.as_bytes()).await?;
     let filters = request.filters();
     let lines = |events: &[Recorded]| {
@@ -296,8 +297,7 @@ pub(super) async fn serve(mut client: BufReader<UnixStream>, request: &Request, 
                 let earlier = past.iter().take_while(|told| told.at <= at).count();
                 send(&mut client, lines(&past.drain(..earlier).collect::<Vec<_>>()).as_bytes()).await?;
                 if is_over {
-                    client.write_all(LAST_CHUNK.as_bytes()).await?;
-                    return client.shutdown().await;
+                    return client.write_all(LAST_CHUNK.as_bytes()).await;
                 }
                 send(&mut client, &line).await?;
                 line.clear();

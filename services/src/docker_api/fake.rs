@@ -79,7 +79,7 @@ impl Agent {
     pub(super) async fn exchange(&self, line: &str, headers: &str, body: &Value) -> (String, String) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let line = line.replace('"', "%22");
-        let head = format!("{line} HTTP/1.1\r\nHost: docker\r\n{headers}Content-Length: {}\r\n\r\n", body.len());
+        let head = format!("{line} HTTP/1.1\r\nConnection: close\r\n{headers}Content-Length: {}\r\n\r\n", body.len());
         let mut stream = tokio::net::UnixStream::connect(&self.socket).await.unwrap();
         stream.write_all((head + &body).as_bytes()).await.unwrap();
         let mut text = String::new();

@@ -1,13 +1,11 @@
 //! HTTP/1.1 for Docker's clients: requests with their parameters and filters, and answers.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::time::Duration;
 
 use gossipd::api::watch::matches_labels;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWriteExt as _, BufReader, copy, sink};
-use tokio::net::UnixStream;
+use tokio::io::{AsyncRead, copy, sink};
 use tokio::time::timeout;
 
 use super::refusal::{Refusal, refuse};
@@ -172,19 +170,13 @@ pub(super) fn has_dot_segment(path: &str) -> bool {
     path.split('/').any(|segment| matches!(segment, "." | ".."))
 }
 
-/// A whole answer.
+/// The last answer of a connection.
 pub(super) fn answer_text(status: u16, body: &Value) -> String {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     format!(
         "HTTP/1.1 {status} -\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
         body.len()
     )
-}
-
-/// Answers a request, and closes the connection.
-pub(super) async fn answer(mut stream: BufReader<UnixStream>, status: u16, body: &Value) -> io::Result<()> {
-    stream.write_all(answer_text(status, body).as_bytes()).await?;
-    stream.shutdown().await
 }
 
 /// Reads and drops input until the other side hangs up. Input that meets a closed connection would reset it, and the other side would get

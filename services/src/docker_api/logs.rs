@@ -15,7 +15,7 @@ use gossipd::api::CallRequest;
 use gossipd::client::Client;
 use gossipd_core::reserved::WORKER;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -119,7 +119,7 @@ impl LogRequest {
 /// Writes the frames of all sources until they have ended, or the reader hangs up. `start` starts the sources that are new; it is called
 /// again and again if the logs are followed. Returns whether the sources have ended.
 async fn gather(
-    stream: &mut BufReader<UnixStream>,
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     is_followed: bool,
     mut start: impl FnMut(&mut JoinSet<()>, &mpsc::Sender<Frame>),
 ) -> io::Result<bool> {
@@ -349,7 +349,7 @@ impl Api {
     /// Sends the logs until they end or the client hangs up.
     pub(super) async fn send_logs(
         &self,
-        mut stream: BufReader<UnixStream>,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
         request: &Request,
         (subject, has_terminal): (Subject, bool),
     ) -> io::Result<()> {
@@ -371,8 +371,7 @@ impl Api {
                 sources.spawn(NodeLogs { client, task, request, read_at_ms: None }.send(frames.clone()));
             }
         };
-        gather(&mut stream, request.is_set("follow"), start).await?;
-        stream.shutdown().await
+        gather(&mut stream, request.is_set("follow"), start).await.map(drop)
     }
 }
 

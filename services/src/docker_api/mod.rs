@@ -4,7 +4,7 @@
 //! | module | part |
 //! |---|---|
 //! | [`sockets`] | the sockets, and who may use them |
-//! | [`connection`] | one request for each connection; connections that are passed on, also those that the client takes over |
+//! | [`connection`], [`exchange`] | the requests of a connection, and who answers each; requests that are passed on, also those that take the connection over |
 //! | [`http`], [`refusal`], [`frames`] | requests and answers |
 //! | [`routes`], [`api`] | which handler answers a request; what all handlers need |
 //! | [`nodes`] | `/info`, `/swarm`, `/nodes` |
@@ -24,8 +24,11 @@ pub(crate) mod api;
 mod attach;
 
 mod connection;
+#[cfg(test)]
+mod connection_tests;
 mod containers;
 pub(crate) mod events;
+mod exchange;
 #[cfg(test)]
 mod fake;
 mod files;

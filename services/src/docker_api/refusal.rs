@@ -3,6 +3,7 @@
 use gossipd::client::ClientError;
 use serde_json::Value;
 
+use crate::host::http;
 use crate::writes::{Cause, Refused};
 
 /// An error for the client: it prints the message after "Error response from daemon:".
@@ -51,5 +52,17 @@ impl From<ClientError> for Refusal {
 impl From<anyhow::Error> for Refusal {
     fn from(error: anyhow::Error) -> Self {
         Refused::from(error).into()
+    }
+}
+
+/// Why a request was not read.
+impl From<http::Error> for Refusal {
+    fn from(error: http::Error) -> Self {
+        let status = match error {
+            http::Error::HeadTooLong => 431,
+            http::Error::BodyTooLong => 413,
+            http::Error::Io(_) | http::Error::Invalid(_) => 400,
+        };
+        refuse(status, error.to_string())
     }
 }

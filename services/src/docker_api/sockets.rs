@@ -15,11 +15,13 @@ use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use tokio::io::copy_bidirectional;
 use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::api::Api;
@@ -92,11 +94,12 @@ pub(crate) async fn serve(path: &Path, group: Option<&str>, api: Api) -> Result<
 }
 
 async fn serve_all(listener: &UnixListener, api: &Api) -> Result<()> {
+    let kept = Arc::new(Semaphore::new(connection::KEPT_MAX));
     loop {
-        let (stream, api) = (accept(listener).await, api.clone());
+        let (stream, api, kept) = (accept(listener).await, api.clone(), Arc::clone(&kept));
         tokio::spawn(async move {
             // A client that hangs up ends its request.
-            let _ = connection::serve(stream, api).await;
+            let _ = connection::serve(stream, api, &kept).await;
         });
     }
 }

@@ -8,6 +8,7 @@
 //! | [`images`], [`network`] | fetching images; the one network of all containers |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
 //! | [`roots`], [`pins`] | the stamp on a volume; what keeps a volume from a prune |
+//! | [`versions`] | the versions of the API that the engine takes |
 //! | [`watcher`] | the one reader of the engine's events |
 //! | [`process`], [`settings`] | the settings that the API does not tell |
 //! | [`processes`] | the processes of a container, while the engine does not answer |
@@ -30,6 +31,7 @@ pub(crate) mod request;
 mod roots;
 pub(crate) mod settings;
 pub(crate) mod unix_sockets;
+mod versions;
 pub(crate) mod volumes;
 pub(crate) mod watcher;
 
@@ -208,7 +210,7 @@ impl Docker {
 /// # Errors
 /// The connection breaks, or the answer is invalid.
 pub(crate) async fn read_status(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<u16> {
-    Ok(read_answer(stream).await.context("invalid answer of Docker")?.0)
+    Ok(read_answer(stream).await.context("invalid answer of Docker")?.status)
 }
 
 /// An answer as a type whose fields have defaults: the engine says `null` for empty lists.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io;
 
 use httparse::Status;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy_buf};
 
 /// Longest head, in bytes, as in Docker. Some clients send the data of a secret in the query, too.
 const HEAD_BYTES_MAX: u64 = 1 << 20;
@@ -76,11 +76,61 @@ impl Headers {
         self.0.push((name.to_owned(), value.to_owned()));
     }
 
+    /// Where the body ends. None: a request has no body, and that of an answer ends with its connection.
+    ///
+    /// # Errors
+    /// The length is no number.
+    pub(crate) fn framing(&self) -> Result<Option<Framing>, Error> {
+        if self.has_word("transfer-encoding", "chunked") {
+            return Ok(Some(Framing::Chunks));
+        }
+        let length = self.get("content-length").map(str::parse).transpose();
+        Ok(length.map_err(|_| Error::Invalid("invalid Content-Length".to_owned()))?.map(Framing::Length))
+    }
+
+    fn has_word(&self, name: &str, word: &str) -> bool {
+        self.get(name).is_some_and(|words| words.split(',').any(|own| own.trim().eq_ignore_ascii_case(word)))
+    }
+
     /// A whole head with this first line.
     pub(crate) fn after(&self, first_line: &str) -> String {
         let mut text = format!("{first_line}\r\n");
         self.0.iter().for_each(|(name, value)| _ = write!(text, "{name}: {value}\r\n"));
         text + "\r\n"
+    }
+}
+
+/// Where a body ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Framing {
+    Length(u64),
+    Chunks,
+}
+
+impl Framing {
+    pub(crate) const EMPTY: Self = Self::Length(0);
+
+    /// Passes a body on as it is, while it arrives, and reads nothing after it.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub(crate) async fn copy(
+        self,
+        from: &mut (impl AsyncBufRead + Unpin),
+        to: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<(), Error> {
+        if let Self::Length(length) = self {
+            return copy_exactly(from, to, length).await;
+        }
+        loop {
+            let (line, length) = read_chunk_head(from).await?;
+            to.write_all(&line).await?;
+            copy_exactly(from, to, length).await?;
+            to.write_all(&read_chunk_end(from, length).await?).await?;
+            if length == 0 {
+                return Ok(());
+            }
+        }
     }
 }
 
@@ -110,15 +160,27 @@ async fn read_lines(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>,
     }
 }
 
-/// Reads the head of an answer: its status and its headers.
+/// The head of an answer.
+#[derive(Debug)]
+pub(crate) struct AnswerHead {
+    pub(crate) status: u16,
+    pub(crate) first_line: String,
+    pub(crate) headers: Headers,
+}
+
+/// Reads the head of an answer.
 ///
 /// # Errors
 /// See [`Error`].
-pub(crate) async fn read_answer(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<(u16, Headers), Error> {
+pub(crate) async fn read_answer(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<AnswerHead, Error> {
     let (text, mut headers) = (read_lines(stream).await?, vec![httparse::EMPTY_HEADER; HEADERS_MAX]);
     let mut answer = httparse::Response::new(&mut headers);
     match (answer.parse(&text)?, answer.code) {
-        (Status::Complete(_), Some(status)) => Ok((status, Headers::new(answer.headers))),
+        (Status::Complete(_), Some(status)) => {
+            let first_line =
+                format!("HTTP/1.{} {status} {}", answer.version.unwrap_or(1), answer.reason.unwrap_or_default());
+            Ok(AnswerHead { status, first_line, headers: Headers::new(answer.headers) })
+        }
         _ => Err(httparse::Error::Status.into()),
     }
 }
@@ -144,6 +206,11 @@ impl Head {
         self.headers.after(&format!("{} {} HTTP/1.{}", self.method, self.target, self.version))
     }
 
+    /// Whether the client may send another request on its connection.
+    pub(crate) fn keeps_connection(&self) -> bool {
+        self.version > 0 && !self.headers.has_word("connection", "close")
+    }
+
     /// The body follows in one piece.
     pub(crate) fn set_body_length(&mut self, bytes: usize) {
         self.headers.remove("transfer-encoding");
@@ -160,29 +227,37 @@ impl Head {
         bytes_max: u64,
     ) -> Result<Vec<u8>, Error> {
         let mut body = Vec::new();
-        if !self.headers.get("transfer-encoding").is_some_and(|coding| coding.to_ascii_lowercase().contains("chunked"))
-        {
-            let length = self.headers.get("content-length").map_or(Ok(0), str::parse);
-            let length = length.map_err(|_| Error::Invalid("invalid Content-Length".to_owned()))?;
+        if let Framing::Length(length) = self.headers.framing()?.unwrap_or(Framing::EMPTY) {
             return append(stream, &mut body, length, bytes_max).await.map(|()| body);
         }
         loop {
-            let mut line = Vec::new();
-            stream.take(CHUNK_HEAD_BYTES_MAX).read_until(b'\n', &mut line).await?;
-            let Ok(Status::Complete((_, length))) = httparse::parse_chunk_size(&line) else {
-                return Err(Error::Invalid("invalid size of a chunk".to_owned()));
-            };
+            let (_, length) = read_chunk_head(stream).await?;
             append(stream, &mut body, length, bytes_max).await?;
-            // The end of the chunk's line, or the trailers after the last chunk.
-            let rest = read_lines(stream).await?;
+            read_chunk_end(stream, length).await?;
             if length == 0 {
                 return Ok(body);
             }
-            if rest != b"\r\n" {
-                return Err(Error::Invalid("a chunk is longer than its size".to_owned()));
-            }
         }
     }
+}
+
+/// The line before a chunk, and the length that it tells.
+async fn read_chunk_head(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<(Vec<u8>, u64), Error> {
+    let mut line = Vec::new();
+    stream.take(CHUNK_HEAD_BYTES_MAX).read_until(b'\n', &mut line).await?;
+    let Ok(Status::Complete((_, length))) = httparse::parse_chunk_size(&line) else {
+        return Err(Error::Invalid("invalid size of a chunk".to_owned()));
+    };
+    Ok((line, length))
+}
+
+/// The end of a chunk's line, or the trailers after the last chunk.
+async fn read_chunk_end(stream: &mut (impl AsyncBufRead + Unpin), length: u64) -> Result<Vec<u8>, Error> {
+    let end = read_lines(stream).await?;
+    if length > 0 && end != b"\r\n" {
+        return Err(Error::Invalid("a chunk is longer than its size".to_owned()));
+    }
+    Ok(end)
 }
 
 /// Adds so many bytes to a body.
@@ -195,8 +270,19 @@ async fn append(
     if length.saturating_add(body.len() as u64) > bytes_max {
         return Err(Error::BodyTooLong);
     }
-    let read = stream.take(length).read_to_end(body).await?;
-    if (read as u64) < length { Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()) } else { Ok(()) }
+    copy_exactly(stream, body, length).await
+}
+
+async fn copy_exactly(
+    from: &mut (impl AsyncBufRead + Unpin),
+    to: &mut (impl AsyncWrite + Unpin),
+    length: u64,
+) -> Result<(), Error> {
+    if copy_buf(&mut from.take(length), to).await? < length {
+        Err(io::Error::from(io::ErrorKind::UnexpectedEof).into())
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -245,7 +331,11 @@ mod tests {
             let mut bytes = CHUNKED.as_bytes().to_vec();
             let at = below(u32::try_from(bytes.len()).unwrap()) as usize;
             bytes[at] = b"\r\n :;0fz\0"[below(9) as usize];
-            if let Ok((head, ..)) = read(&bytes).await {
+            if let Ok((head, body, rest)) = read(&bytes).await {
+                let (mut from, mut copied) = (bytes.as_slice(), head.text().into_bytes());
+                let framing = Head::read(&mut from).await.unwrap().headers.framing().unwrap();
+                framing.unwrap_or(Framing::EMPTY).copy(&mut from, &mut copied).await.unwrap();
+                assert_eq!((read(&copied).await.unwrap().1, from), (body, rest));
                 assert_eq!(Head::read(&mut head.text().as_bytes()).await.unwrap(), head);
                 accepted += 1;
             }

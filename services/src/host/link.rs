@@ -18,7 +18,7 @@ const FRAME_BYTES_MAX: usize = 4 * DATA_BYTES;
 const FRAMES_MAX: usize = 4;
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the other side may be silent.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 const PING: u8 = 0;
 const MESSAGE: u8 = 1;

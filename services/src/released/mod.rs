@@ -156,7 +156,8 @@ fn task_records_of_released_versions_keep_their_fields() {
 /// Sends a request to the Docker API. Returns status and body.
 async fn ask(socket: &Path, line: &str, body: &Value) -> (u64, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    let head = format!("{line} HTTP/1.1\r\nHost: docker\r\nContent-Length: {}\r\n\r\n", body.len());
+    let head =
+        format!("{line} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
     let mut stream = UnixStream::connect(socket).await.unwrap();
     stream.write_all((head + &body).as_bytes()).await.unwrap();
     let mut text = String::new();
@@ -251,7 +252,7 @@ async fn docker_api_answers_as_released_versions_do() {
         }
         // Without an engine, the client still learns a version of the API that Docker 29 accepts.
         let mut stream = UnixStream::connect(&socket).await.unwrap();
-        stream.write_all(b"HEAD /_ping HTTP/1.1\r\n\r\n").await.unwrap();
+        stream.write_all(b"HEAD /_ping HTTP/1.1\r\nConnection: close\r\n\r\n").await.unwrap();
         let mut head = String::new();
         stream.read_to_string(&mut head).await.unwrap();
         assert!(head.contains("\r\nApi-Version: 1.44\r\n"), "{head}");

@@ -131,14 +131,39 @@ fn local_container_comes_first_and_a_lost_connection_or_a_missing_right_is_no_su
             .wait_for_text("gossipctl service volume move --from swarm2 --to swarm3 data", "not a swarm manager");
 
         machines[0].wait_for_text(&format!("{} top web.1", machines[0].swarm.command()), "sleep 77");
-        run(&machines[0], &format!("(docker exec web.1 /bin/busybox sleep 88 || echo exit $?) >{result} 2>&1 & true"));
-        machines[0].wait_for_text(&format!("{} top web.1", machines[0].swarm.command()), "sleep 88");
-        machines[1]
-            .host
-            .namespace
-            .sh("nft 'add table ip gone; add chain ip gone out { type filter hook output priority 0; policy drop; }'")
-            .unwrap();
-        machines[0].wait_for_text(&format!("cat {result}"), "exit 255");
+        cut_off_during_exec(machines, &result);
         refused(&machines[0], "docker exec web.1 /bin/sh", "on swarm2, which is down");
     });
+}
+
+/// The task's node is silent until it counts as down, and later for good.
+fn cut_off_during_exec(machines: &[Machine<'_>], result: &str) {
+    let client = machines[0].swarm.command();
+    let start_and_cut = |file: &str| {
+        let program = format!("echo {file}; until [ -e /{file} ]; do /bin/busybox sleep 0.1; done; echo end");
+        run(
+            &machines[0],
+            &format!(
+                "(docker exec web.1 /bin/sh -c '{program}' && echo exit 0 || echo exit $?) >{result} 2>{result}.err & true"
+            ),
+        );
+        machines[0].wait_for_text(&format!("cat {result}"), file);
+        machines[1]
+            .sh("nft 'add table ip gone; add chain ip gone out { type filter hook output priority 0; policy drop; }'");
+    };
+    let outputs = || {
+        machines[0].wait_for_text(&format!("cat {result}"), "exit");
+        ["", ".err"].map(|end| std::fs::read_to_string(format!("{result}{end}")).unwrap())
+    };
+    start_and_cut("first");
+    // A loaded machine may notice it late.
+    machines[0].sh(&format!("timeout 4 sh -c 'until {client} node ls | grep Down; do sleep 0.2; done'"));
+    machines[1].sh("nft delete table ip gone");
+    machines[1].engine.run(&format!("exec {} /bin/busybox touch /first", machines[1].engine.run("ps --quiet")));
+    assert_eq!(outputs(), ["first\nend\nexit 0\n", ""]);
+
+    start_and_cut("second");
+    let [output, error] = outputs();
+    assert_eq!(output, "second\nexit 255\n");
+    assert!(error.contains("the connection to swarm2 is lost after 15 s of silence"), "{error}");
 }

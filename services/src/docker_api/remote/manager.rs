@@ -7,17 +7,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gossipd::client::ProgramConnection;
 use gossipd::record::{NodeId, Role};
 use serde_json::{Value, json};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, copy, split};
-use tokio::net::UnixStream;
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, duplex, split,
+};
+use tokio::time::{sleep, timeout};
 
 use super::owner::program;
 use super::{PIECE_BYTES, PING, Subject};
 use crate::cluster::{ListedTask, Tables};
 use crate::docker_api::api::Api;
-use crate::docker_api::http::{BODY_BYTES_MAX, Request, answer, discard_input};
+use crate::docker_api::exchange::{Exchange, Sent, Units};
+use crate::docker_api::frames::{STDERR, frame};
+use crate::docker_api::http::{BODY_BYTES_MAX, Request};
 use crate::docker_api::refusal::{Refusal, refuse};
 use crate::engine::escape;
-use crate::host::http::{Head, read_answer};
+use crate::host::http::read_answer;
+use crate::host::link::SILENCE_MAX;
 use crate::model::attached::SHORT_ID_CHARS;
 use crate::model::json::{field, text};
 use crate::model::protocol::TwoWayCall;
@@ -41,6 +46,8 @@ pub(in crate::docker_api) struct Remote {
 struct Exec {
     id: String,
     remote: Remote,
+    /// Its client takes standard error apart from the other output.
+    has_stderr: bool,
     /// A part of its input or output may be lost.
     is_broken: bool,
 }
@@ -55,12 +62,12 @@ impl Execs {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn add(&self, id: &str, remote: Remote) {
+    fn add(&self, id: &str, remote: Remote, has_stderr: bool) {
         let mut all = self.all();
         if all.len() == EXECS_MAX {
             all.pop_front();
         }
-        all.push_back(Exec { id: id.to_owned(), remote, is_broken: false });
+        all.push_back(Exec { id: id.to_owned(), remote, has_stderr, is_broken: false });
     }
 
     fn with<T>(&self, id: &str, work: impl FnOnce(&mut Exec) -> T) -> Option<T> {
@@ -97,18 +104,17 @@ fn names_object(tables: &Tables, reference: &str) -> bool {
 async fn copy_answer(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
     let mut buffer = vec![0; PIECE_BYTES];
     loop {
-        let length = match from.read_u32().await? {
+        let mut rest = match timeout(SILENCE_MAX, from.read_u32()).await?? {
             0 => return Ok(()),
-            PING => {
-                // It fails if the client has hung up.
-                let _none = to.write(&[]).await?;
-                continue;
-            }
+            PING => continue,
             length => usize::try_from(length).unwrap_or(usize::MAX),
         };
-        let piece = buffer.get_mut(..length).ok_or(io::ErrorKind::InvalidData)?;
-        from.read_exact(piece).await?;
-        to.write_all(piece).await?;
+        while rest > 0 {
+            let piece = buffer.get_mut(..rest).ok_or(io::ErrorKind::InvalidData)?;
+            let length = timeout(SILENCE_MAX, from.read(piece)).await??;
+            to.write_all(piece.get(..length).filter(|_| length > 0).ok_or(io::ErrorKind::UnexpectedEof)?).await?;
+            rest -= length;
+        }
     }
 }
 
@@ -147,52 +153,93 @@ impl Api {
     /// Answers a request about that container. `uid`: the client's user.
     pub(in crate::docker_api) async fn serve_remote(
         &self,
-        mut client: BufReader<UnixStream>,
-        (head, request): (&Head, &Request),
-        (remote, uid): (Remote, u32),
+        client: &mut Exchange<'_>,
+        request: &Request,
+        remote: Remote,
+        uid: u32,
     ) -> io::Result<()> {
-        let (subject, node) = (Subject::of(&request.method, &request.path), remote.node);
-        let done = match subject {
-            Some(Subject::Exec(id, "json")) if self.execs.with(id, |exec| exec.is_broken) == Some(true) => {
-                let lost = json!({ "ID": id, "ContainerID": remote.container, "Running": false, "ExitCode": LOST });
-                return answer(client, 200, &lost).await;
-            }
-            Some(Subject::Container(_, "exec")) => match self.create_exec(&mut client, head, remote, uid).await {
-                Ok((status, created)) => return answer(client, status, &created).await,
+        let done = match Subject::of(&request.method, &request.path) {
+            Some(Subject::Container(_, "exec")) => match self.create_exec(client, remote, uid).await {
+                Ok((status, created)) => return client.answer(status, &created).await,
                 Err(refusal) => Err(refusal),
             },
-            _ => self.call_owner(&remote, uid, head.text().as_bytes()).await,
-        };
-        let owner = match done {
-            Ok(owner) => owner,
-            Err(Refusal { status, message }) => return answer(client, status, &json!({ "message": message })).await,
-        };
-        let ((mut from_owner, mut to_owner), (mut from_client, mut to_client)) = (split(owner), split(client));
-        let input = async {
-            if copy(&mut from_client, &mut to_owner).await.is_ok() {
-                let _ = to_owner.shutdown().await;
+            Some(Subject::Exec(id, "start")) => self.start_exec(client, id, &remote, uid).await,
+            Some(Subject::Exec(id, "json")) if self.execs.with(id, |exec| exec.is_broken) == Some(true) => {
+                let lost = json!({ "ID": id, "ContainerID": remote.container, "Running": false, "ExitCode": LOST });
+                return client.answer(200, &lost).await;
             }
-            std::future::pending().await
+            Some(Subject::Exec(_, "json")) => {
+                // After a silence, the output may be here before the news that the node is back.
+                let _ = timeout(SILENCE_MAX, self.wait_for_node(remote.node, true)).await;
+                self.relay(client, &remote, uid, Units::Bytes).await
+            }
+            _ => self.relay(client, &remote, uid, Units::Bytes).await,
         };
-        let passed = tokio::select! {
-            passed = copy_answer(&mut from_owner, &mut to_client) => passed,
-            () = input => Ok(()),
-            () = self.wait_until_down(node) => Err(io::ErrorKind::TimedOut.into()),
-        };
-        // Before the client sees the end, and asks for the exit code.
-        if let (Err(_), Some(Subject::Exec(id, "start"))) = (&passed, subject) {
-            self.execs.with(id, |exec| exec.is_broken = true);
+        match done {
+            Err(refusal) if client.sent() == Sent::Nothing => client.refuse(refusal).await,
+            done => done.map_err(io::Error::other),
         }
-        // The call has a slot of the node.
-        drop((from_owner, to_owner));
-        to_client.shutdown().await?;
-        discard_input(&mut from_client).await;
-        passed
     }
 
-    /// TCP notices a vanished machine only after minutes.
-    async fn wait_until_down(&self, node: NodeId) {
-        let _ = self.tables.changes().wait_for(|tables| Presence::of(&tables.members, node) != Presence::Up).await;
+    async fn start_exec(&self, client: &mut Exchange<'_>, id: &str, remote: &Remote, uid: u32) -> Result<(), Refusal> {
+        let start = serde_json::from_slice(client.read_body().await?).unwrap_or_default();
+        let has_stderr = *field(&start, "Tty") != true && self.execs.with(id, |exec| exec.has_stderr) == Some(true);
+        let done = self.relay(client, remote, uid, if has_stderr { Units::Frames } else { Units::Bytes }).await;
+        // Before the client sees the end, and asks for the exit code.
+        if let Err(refusal) = &done {
+            self.execs.with(id, |exec| exec.is_broken = true);
+            if has_stderr && client.sent() == Sent::Stream {
+                let line = format!("gossipd: {refusal}: the output may be incomplete, and the program may run on\n");
+                // The client may have hung up.
+                let _ = client.take_over().write_all(&frame(STDERR, line.as_bytes())).await;
+            }
+        }
+        done
+    }
+
+    /// Lets the engine of a container answer.
+    async fn relay(&self, client: &mut Exchange<'_>, remote: &Remote, uid: u32, units: Units) -> Result<(), Refusal> {
+        let (from_owner, mut to_owner) = split(self.call_owner(remote, uid, &client.request_bytes()).await?);
+        let ((answer, unpacked), mut received) = (duplex(PIECE_BYTES), Ok(()));
+        let mut answer = BufReader::with_capacity(PIECE_BYTES, answer);
+        let receive = async {
+            received = self.receive(remote, from_owner, unpacked).await;
+            std::future::pending().await
+        };
+        let relayed = tokio::select! {
+            relayed = client.relay(&mut answer, &mut to_owner, units) => relayed,
+            () = receive => Ok(()),
+        };
+        received.and(
+            relayed
+                .map_err(|error| refuse(503, format!("the answer for task {} has broken off: {error}", remote.task))),
+        )
+    }
+
+    /// Passes on the answer of a container's agent. Its node may count as down meanwhile: TCP bears a short silence.
+    async fn receive(
+        &self,
+        remote: &Remote,
+        from: impl AsyncRead + Unpin,
+        mut to: impl AsyncWrite + Unpin,
+    ) -> Result<(), Refusal> {
+        let mut from = BufReader::new(from);
+        // No ping comes while a slow engine creates an exec.
+        let vanished = async {
+            sleep(SILENCE_MAX).await;
+            self.wait_for_node(remote.node, false).await;
+        };
+        let copied = tokio::select! {
+            _ = from.fill_buf() => copy_answer(&mut from, &mut to).await,
+            () = vanished => Err(io::ErrorKind::TimedOut.into()),
+        };
+        let copied = copied.map_err(|error| lost(&self.tables.snapshot().host_name(remote.node), &error));
+        copied.inspect_err(|refusal| tracing::warn!("command for task {}: {refusal}", remote.task))
+    }
+
+    async fn wait_for_node(&self, node: NodeId, is_up: bool) {
+        let mut changes = self.tables.changes();
+        let _ = changes.wait_for(|tables| (Presence::of(&tables.members, node) == Presence::Up) == is_up).await;
     }
 
     /// Calls the agent of a container with the rights of the client, and sends these bytes.
@@ -205,43 +252,55 @@ impl Api {
         let user = format!("uid {uid} on {}", tables.own().map(|own| tables.host_name(own.id)).unwrap_or_default());
         let call = TwoWayCall::Container { id: container.clone(), user }.request();
         let mut owner = self.client.call_two_way(&node.to_string(), &call).await?;
-        owner.write_all(sent).await.map_err(|_| lost(&name))?;
+        owner.write_all(sent).await.map_err(|error| lost(&name, &error))?;
         Ok(owner)
     }
 
     /// Returns the engine's answer.
-    async fn create_exec(
-        &self,
-        client: &mut BufReader<UnixStream>,
-        head: &Head,
-        remote: Remote,
-        uid: u32,
-    ) -> Result<(u16, Value), Refusal> {
-        let body = head.read_body(client, BODY_BYTES_MAX).await.map_err(|error| refuse(400, error.to_string()))?;
-        let (mut head, name) = (head.clone(), self.tables.snapshot().host_name(remote.node));
-        head.set_body_length(body.len());
-        let mut owner = self.call_owner(&remote, uid, &[head.text().as_bytes(), &body].concat()).await?;
-        let program = program(&serde_json::from_slice(&body).unwrap_or_default());
-        tracing::info!("exec: uid {uid} runs {program:?} in task {} on {name}", remote.task);
-        let (mut pieces, mut whole) = ((&mut owner).take(BODY_BYTES_MAX), Vec::new());
-        let read = async {
-            copy_answer(&mut pieces, &mut whole).await.ok()?;
-            let mut rest = whole.as_slice();
-            let (status, _) = read_answer(&mut rest).await.ok()?;
-            Some((status, serde_json::from_slice::<Value>(rest).ok()?))
-        };
-        let read = tokio::select! {
-            read = read => read,
-            () = self.wait_until_down(remote.node) => None,
-        };
-        let (status, created) = read.ok_or_else(|| lost(&name))?;
+    async fn create_exec(&self, client: &mut Exchange<'_>, remote: Remote, uid: u32) -> Result<(u16, Value), Refusal> {
+        let exec = serde_json::from_slice(client.read_body().await?).unwrap_or_default();
+        let owner = self.call_owner(&remote, uid, &client.request_bytes()).await?;
+        let (name, mut whole) = (self.tables.snapshot().host_name(remote.node), Vec::new());
+        tracing::info!("exec: uid {uid} runs {:?} in task {} on {name}", program(&exec), remote.task);
+        self.receive(&remote, owner.take(BODY_BYTES_MAX), &mut whole).await?;
+        let mut rest = whole.as_slice();
+        let status = read_answer(&mut rest).await?.status;
+        let created = serde_json::from_slice(rest).unwrap_or_default();
         if status < 300 {
-            self.execs.add(text(field(&created, "Id")), remote);
+            let has_stderr = *field(&exec, "AttachStderr") == true && *field(&exec, "Tty") != true;
+            self.execs.add(text(field(&created, "Id")), remote, has_stderr);
         }
         Ok((status, created))
     }
 }
 
-fn lost(node: &str) -> Refusal {
-    refuse(503, format!("the connection to {node} is lost"))
+fn lost(node: &str, error: &io::Error) -> Refusal {
+    let silence =
+        (error.kind() == io::ErrorKind::TimedOut).then(|| format!(" after {} s of silence", SILENCE_MAX.as_secs()));
+    refuse(503, format!("the connection to {node} is lost{}", silence.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn answer_outlasts_short_silences_and_a_slow_client_but_not_a_long_silence() {
+        for (silence, expected) in [(SILENCE_MAX * 9 / 10, Ok(())), (SILENCE_MAX * 2, Err(io::ErrorKind::TimedOut))] {
+            let ((mut owner, mut from), (mut to, mut client)) = (duplex(100), duplex(1));
+            let send = async {
+                for bytes in [&PING.to_be_bytes()[..], b"\0\0\0\x03a", b"b", b"c", &[0; 4]] {
+                    owner.write_all(bytes).await.unwrap();
+                    sleep(silence).await;
+                }
+            };
+            let (copy, mut output) =
+                (async { copy_answer(&mut from, &mut to).await.map_err(|error| error.kind()) }, [0; 3]);
+            let read = async {
+                sleep(SILENCE_MAX * 10).await;
+                timeout(SILENCE_MAX, client.read_exact(&mut output)).await
+            };
+            assert_eq!((tokio::join!(copy, send, read).0, &output == b"abc"), (expected, expected.is_ok()));
+        }
+    }
 }

@@ -6,8 +6,8 @@
 //! | [`owner`] | the agent of that node: checks the request, and passes it on to its engine |
 //!
 //! The client's request and input go to the owner as they are. The engine's answer comes back in pieces, each with its length as `u32`. An
-//! empty piece is the end: without it, the connection was lost. A client that has ended its input may vanish unnoticed, and its call
-//! would keep a slot of the node. So a silent answer has a [`PING`] from time to time.
+//! empty piece is the end: without it, the connection was lost. A silent answer has a [`PING`] from time to time, so that each
+//! side notices when the other side is gone.
 
 pub(super) mod manager;
 pub(super) mod owner;

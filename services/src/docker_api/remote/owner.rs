@@ -114,8 +114,7 @@ impl Api {
 
     /// Checks the request, and sends it to the engine.
     async fn pass_on(&self, manager: &mut BufReader<UnixStream>, id: &str, user: &str) -> Result<Passed, Refusal> {
-        let invalid = |error: crate::host::http::Error| refuse(400, error.to_string());
-        let mut head = Head::read(manager).await.map_err(invalid)?;
+        let mut head = Head::read(manager).await?;
         let (request, tables, user) = (Request::of(&head), self.tables.snapshot(), printable(user, LOGGED_CHARS_MAX));
         let me = tables.own().map(|own| own.id);
         let task =
@@ -134,7 +133,7 @@ impl Api {
         };
         let path = format!("{}{path}", request.version_prefix());
         if path.ends_with("/exec") {
-            let exec = unprivileged(&head.read_body(manager, BODY_BYTES_MAX).await.map_err(invalid)?)?;
+            let exec = unprivileged(&head.read_body(manager, BODY_BYTES_MAX).await?)?;
             tracing::info!("exec: {user} runs {:?} in task {task}", program(&exec));
             let answer = self.docker.send("POST", &path, Some(&exec)).await?;
             return Ok(Passed::Answered(answer.status, serde_json::from_slice(&answer.body).unwrap_or_default()));
