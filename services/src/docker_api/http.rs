@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::refusal::{Refusal, refuse};
 use crate::engine::images::is_login;
+use crate::engine::versions::minor;
 use crate::host::http::Head;
 
 /// Longest body of a request about the cluster, in bytes.
@@ -61,6 +62,11 @@ impl Request {
     /// `/v1.41`, or nothing.
     pub(super) fn version_prefix(&self) -> &str {
         self.target.strip_suffix(without_version(&self.target)).unwrap_or_default()
+    }
+
+    /// The 41 of `/v1.41`.
+    pub(super) fn version(&self) -> Option<u32> {
+        minor(self.version_prefix().strip_prefix("/v")?)
     }
 
     /// A parameter of the query.

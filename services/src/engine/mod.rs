@@ -31,7 +31,7 @@ pub(crate) mod request;
 mod roots;
 pub(crate) mod settings;
 pub(crate) mod unix_sockets;
-mod versions;
+pub(crate) mod versions;
 pub(crate) mod volumes;
 pub(crate) mod watcher;
 

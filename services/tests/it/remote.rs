@@ -59,6 +59,8 @@ fn commands_for_a_task_on_another_node_give_what_they_give_on_its_own_node() {
             assert!(local.contains(expected), "{line}: {local}");
             assert_eq!(run(&machines[0], &line.replace("TASK", reference)), local, "{line} with {reference}");
         }
+        // As a manager with a later engine would ask.
+        assert_eq!(run(&machines[0], "DOCKER_API_VERSION=1.99 docker exec web.1 /bin/busybox true"), "exit 0\n");
         // A program may end while its client still sends input.
         let unread = "for n in $(seq 20); do yes | docker exec -i web.1 /bin/sh -c 'exit 9' 2>&1 || echo $?; done";
         for machine in &machines[..2] {

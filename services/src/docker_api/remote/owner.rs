@@ -131,7 +131,11 @@ impl Api {
             }
             None => return Err(refuse(403, "this request works only on the node of the task")),
         };
-        let path = format!("{}{path}", request.version_prefix());
+        // The client has agreed on its version with the manager's engine.
+        let path = match request.version() {
+            Some(wanted) => format!("/v1.{}{path}", self.docker.nearest_version(wanted).await.unwrap_or(wanted)),
+            None => path,
+        };
         if path.ends_with("/exec") {
             let exec = unprivileged(&head.read_body(manager, BODY_BYTES_MAX).await?)?;
             tracing::info!("exec: {user} runs {:?} in task {task}", program(&exec));
