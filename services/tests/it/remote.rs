@@ -71,7 +71,40 @@ fn commands_for_a_task_on_another_node_give_what_they_give_on_its_own_node() {
             let log = std::fs::read_to_string(machine.host.log("agent.log")).unwrap();
             assert!(log.contains(&format!("runs \"/bin/sh\" in task {name}")) && !log.contains("echo out"), "{log}");
         }
+        check_other_names(machines, &name);
+        follow_advice(machines, &name);
     });
+}
+
+/// The name of a service, the id of a task, and the host name for a global service.
+fn check_other_names(machines: &[Machine<'_>], name: &str) {
+    let (manager, task) = (&machines[0], &name["web.1.".len()..][..12]);
+    for reference in ["web", task] {
+        assert!(manager.swarm.docker(&format!("top {reference}")).contains("sleep 1000"));
+        assert!(manager.swarm.docker(&format!("inspect {reference}")).contains("ContainerSpec"));
+        let refusal = run(manager, &format!("docker exec {reference} /bin/busybox true"));
+        assert!(refusal.contains("such as web.1") || refusal.starts_with("Error: No such container"), "{refusal}");
+    }
+    let options = "--detach --mode global --stop-signal KILL --env ON={{.Node.Hostname}}";
+    manager.swarm.docker(&format!("service create {options} --name all small sleep 1000"));
+    wait_for_replicas(&manager.swarm, "all", "3/3");
+    assert_eq!(manager.swarm.docker("exec all.swarm3 /bin/sh -c 'echo $ON'"), "swarm3\n");
+    assert!(run(manager, "docker top all").contains("all has several tasks"));
+}
+
+/// Commands that reach no other node name those that work.
+fn follow_advice(machines: &[Machine<'_>], name: &str) {
+    let advice = |verb: &str, after: &str| {
+        let refusal = run(&machines[0], &format!("docker {verb} web.1"));
+        let (_, rest) = refusal.split_once(&format!("{after}: docker ")).unwrap_or_else(|| panic!("{refusal}"));
+        rest.split([';', '\n']).next().unwrap().to_owned()
+    };
+    machines[0].swarm.docker("exec web.1 /bin/sh -c 'echo logged >/proc/1/fd/1'");
+    machines[0].wait_for_text(&format!("{} {}", machines[0].swarm.command(), advice("logs", "output")), "logged");
+    let (kill, replace) = (advice("kill", "on swarm2; there"), advice("restart", "all tasks"));
+    assert_eq!(machines[1].swarm.docker(&kill).trim(), name);
+    machines[0].swarm.docker(&format!("{replace} --detach"));
+    machines[0].wait_for_text(&format!("{} top web.1", machines[0].swarm.command()), "sleep 1000");
 }
 
 #[test]

@@ -13,8 +13,8 @@ use tokio::io::{
 use tokio::time::{sleep, timeout};
 
 use super::owner::program;
-use super::{PIECE_BYTES, PING, Subject};
-use crate::cluster::{ListedTask, Tables};
+use super::{PIECE_BYTES, PING, Subject, names};
+use crate::cluster::ListedTask;
 use crate::docker_api::api::Api;
 use crate::docker_api::exchange::{Exchange, Sent, Units};
 use crate::docker_api::frames::{STDERR, frame};
@@ -23,10 +23,8 @@ use crate::docker_api::refusal::{Refusal, refuse};
 use crate::engine::escape;
 use crate::host::http::read_answer;
 use crate::host::link::SILENCE_MAX;
-use crate::model::attached::SHORT_ID_CHARS;
 use crate::model::json::{field, text};
 use crate::model::protocol::TwoWayCall;
-use crate::model::task::TaskName;
 use crate::model::volumes::known::Presence;
 
 /// Execs that the agent remembers, at most.
@@ -75,31 +73,6 @@ impl Execs {
     }
 }
 
-/// The running tasks that a client may mean: by the id of the container, by name, or as `SERVICE.SLOT`.
-fn matching<'a>(tables: &'a Tables, reference: &str) -> Vec<&'a ListedTask> {
-    let is_meant = |task: &&ListedTask| {
-        let Some(container) = task.record.container.as_ref().filter(|_| task.record.state.has_begun()) else {
-            return false;
-        };
-        let TaskName { service, slot, .. } = TaskName::parse(&task.name);
-        task.name == reference
-            || reference.rsplit_once('.') == Some((service, slot))
-            || reference.len() >= SHORT_ID_CHARS && container.starts_with(reference)
-    };
-    let mut found = Vec::from_iter(tables.tasks().iter().filter(is_meant));
-    // The record of a node that is down is old news if the slot has another task.
-    if found.iter().any(|task| Presence::of(&tables.members, task.node) == Presence::Up) {
-        found.retain(|task| Presence::of(&tables.members, task.node) == Presence::Up);
-    }
-    found
-}
-
-/// Whether `docker inspect` finds a service or a task by this reference. It asks for a container first.
-fn names_object(tables: &Tables, reference: &str) -> bool {
-    tables.services.find(reference).is_some()
-        || tables.tasks().iter().any(|task| TaskName::parse(&task.name).id.starts_with(reference))
-}
-
 /// Passes on an answer in pieces. Returns when it is whole.
 async fn copy_answer(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
     let mut buffer = vec![0; PIECE_BYTES];
@@ -121,33 +94,22 @@ async fn copy_answer(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWr
 impl Api {
     /// The container on another node that a request is about. None: the local engine answers.
     pub(in crate::docker_api) async fn find_remote(&self, request: &Request) -> Option<Result<Remote, Refusal>> {
-        let (reference, verb) = match Subject::of(&request.method, &request.path)? {
-            Subject::Exec(id, _) => return self.execs.with(id, |exec| Ok(exec.remote.clone())),
-            Subject::Container(reference, verb) => (reference, verb),
+        let (reference, verb) = match Subject::of(&request.method, &request.path) {
+            Some(Subject::Exec(id, _)) => return self.execs.with(id, |exec| Ok(exec.remote.clone())),
+            Some(Subject::Container(reference, verb)) => (reference, verb),
+            None => names::local_command(&request.path)?,
         };
         let tables = self.tables.snapshot();
-        let found = if tables.own()?.role == Some(Role::Manager) { matching(&tables, reference) } else { Vec::new() };
-        if found.is_empty() || verb == "json" && names_object(&tables, reference) {
-            return None;
-        }
+        tables.own().filter(|own| own.role == Some(Role::Manager))?;
+        let found = names::find(&tables, reference, verb)?;
         // An engine that does not answer may have such a container.
         let here = self.docker.send("GET", &format!("/containers/{}/json", escape(reference)), None).await;
         here.ok().filter(|answer| answer.status == 404)?;
-        Some(match found[..] {
-            [ListedTask { node, name, record, .. }] => {
-                Ok(Remote { node: *node, task: name.clone(), container: record.container.clone()? })
-            }
-            _ => {
-                let names = found.iter().map(|task| format!("{} on {}", task.name, tables.host_name(task.node)));
-                Err(refuse(
-                    409,
-                    format!(
-                        "{reference} has several tasks at present: name one of {}",
-                        Vec::from_iter(names).join(", ")
-                    ),
-                ))
-            }
-        })
+        Some(found.map(|ListedTask { node, name, record, .. }| Remote {
+            node: *node,
+            task: name.clone(),
+            container: record.container.clone().unwrap_or_default(),
+        }))
     }
 
     /// Answers a request about that container. `uid`: the client's user.

@@ -3,6 +3,7 @@
 //! | module | part |
 //! |---|---|
 //! | [`manager`] | the agent that the client asks: finds the task, and calls its node |
+//! | [`names`] | which task a client means |
 //! | [`owner`] | the agent of that node: checks the request, and passes it on to its engine |
 //!
 //! The client's request and input go to the owner as they are. The engine's answer comes back in pieces, each with its length as `u32`. An
@@ -10,6 +11,7 @@
 //! side notices when the other side is gone.
 
 pub(super) mod manager;
+mod names;
 pub(super) mod owner;
 
 /// Longest piece of an answer, in bytes.
