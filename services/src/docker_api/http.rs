@@ -113,6 +113,10 @@ impl Filters {
         self.0.contains_key(key)
     }
 
+    pub(super) fn words(&self, key: &str) -> &[String] {
+        self.0.get(key).map_or(&[], Vec::as_slice)
+    }
+
     /// Whether one of the filter's words matches.
     pub(super) fn matches(&self, key: &str, is_match: impl Fn(&str) -> bool) -> bool {
         self.0.get(key).is_none_or(|wanted| wanted.iter().any(|wanted| is_match(wanted)))

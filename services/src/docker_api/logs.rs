@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -29,6 +30,7 @@ use crate::cluster::{ListedTask, SharedTables};
 use crate::engine::{Docker, escape, read_status};
 use crate::host::clock::now_unix_ms;
 use crate::model::task::TaskName;
+use crate::status::Listing;
 
 /// Lines that wait for a slow reader, at most.
 const LINES_MAX: usize = 64;
@@ -340,8 +342,8 @@ impl Api {
                 .find(reference)
                 .map(|service| (Subject::Service(service.id.clone()), has_terminal(&service.id)))
         } else {
-            let mut tasks = tables.tasks().iter().filter(|task| TaskName::parse(&task.name).id.starts_with(reference));
-            tasks.next().map(|task| (Subject::Task(task.name.clone()), has_terminal(&task.service_id)))
+            let listing = Listing::new(Arc::clone(&tables));
+            listing.find_task(reference).map(|task| (Subject::Task(task.name.clone()), has_terminal(&task.service_id)))
         };
         found.ok_or_else(|| refuse(404, format!("{} {reference} not found", kind.trim_end_matches('s'))))
     }

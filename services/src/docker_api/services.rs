@@ -176,6 +176,8 @@ impl Api {
         let all = all.chain(tables.removed_services.iter().map(|service| (service, true)));
         let mut tasks = Vec::new();
         for (document, is_removed) in all.filter(|(document, _)| is_meant(document)) {
+            let successors = filters.words("id").iter().filter_map(|id| listing.successor(document, id));
+            let successors = Vec::from_iter(successors.map(|task| TaskName::parse(&task.name).id));
             let is_wanted = |status: &&TaskStatus<'_>| {
                 let TaskStatus { id, slot, node, desired, task, .. } = status;
                 // 'docker stack rm' waits for the tasks that are still ending.
@@ -185,7 +187,7 @@ impl Api {
                     && filters.matches("desired-state", |wanted| wanted == *desired)
                     && nodes.as_ref().is_none_or(|nodes| node.is_some_and(|node| nodes.contains(&node.to_string())))
                     && filters.match_start("name", &format!("{}.{slot}.{id}", document.name))
-                    && filters.match_start("id", id)
+                    && (filters.match_start("id", id) || successors.contains(&id.as_str()))
             };
             tasks.extend(listing.tasks(document).iter().filter(is_wanted).map(|status| shown.task(status, document)));
         }
@@ -196,8 +198,7 @@ impl Api {
         self.writes.manager().await?;
         let shown = self.shown_state().await;
         let (listing, tables) = (&shown.listing, &shown.listing.tables);
-        let found = tables.tasks().iter().find(|task| TaskName::parse(&task.name).id.starts_with(reference));
-        let Some(task) = found else {
+        let Some(task) = listing.find_task(reference) else {
             let without_record = |document: &Arc<Document>| {
                 let status = listing.tasks(document).into_iter().find(|status| status.id.starts_with(reference))?;
                 Some(shown.task(&status, document))

@@ -5,8 +5,10 @@ use serde_json::json;
 
 use super::gossip::protocol;
 use super::life::Fault;
-use super::story::wait;
+use super::operator::spec;
+use super::story::{tell, wait};
 use super::trial::{BROKEN, DRAIN, SEEDS, Trial, assert_fails_with, image, trial};
+use crate::docker_api::http::Request;
 use crate::model::mutants::Mutant;
 
 /// Five machines with six tasks.
@@ -292,4 +294,38 @@ fn cluster_settles_after_random_events() {
             web.assert_spread(0..5);
         });
     }
+}
+
+#[test]
+fn id_of_a_pending_task_keeps_leading_to_the_task_that_took_its_slot() {
+    tell([3, 2], async |world, first| {
+        let list = async |filters: serde_json::Value| {
+            let request = Request::with_parameters(&[("filters", &filters.to_string())]);
+            first.api.tasks(&request).await.unwrap()[0].clone()
+        };
+        let pending = async || {
+            let task = list(json!({ "desired-state": ["running"] })).await;
+            assert_eq!(task["Status"]["State"], "pending");
+            task["ID"].as_str().unwrap().to_owned()
+        };
+        let state = async |id: &str| {
+            let task = world.operator(1).unwrap().api.task(id).await.unwrap();
+            assert_eq!(list(json!({ "id": [id] })).await["ID"], task["ID"]);
+            task["Status"]["State"].clone()
+        };
+        let mut nowhere = spec("web", 1, 1);
+        nowhere["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.labels.ready==yes"] });
+        first.deploy(&nowhere).await.unwrap();
+        let old = pending().await;
+        first.deploy(&spec("web", 1, 1)).await.unwrap();
+        world.calm().await;
+        assert_eq!([state(&old).await, state(&old[..12]).await], ["running"; 2]);
+
+        world.crash(world.place("web").await, "web");
+        wait(3).await;
+        let new = pending().await;
+        assert_eq!([state(&old).await, state(&new).await], ["failed", "pending"]);
+        wait(20).await;
+        assert_eq!([state(&old).await, state(&new).await, state(&new[..12]).await], ["failed", "running", "running"]);
+    });
 }

@@ -124,6 +124,9 @@ impl Shown {
     pub(crate) fn task(&self, status: &TaskStatus<'_>, document: &Document) -> Value {
         let TaskStatus { id, slot, node, state, desired, since, reason, task } = status;
         let mut template = field(&self.spec(&document.content), "TaskTemplate").clone();
+        // In Docker, a task that is starting has a container.
+        let is_preparing = *state == State::Starting.word() && task.is_some_and(|task| task.record.container.is_none());
+        let state = if is_preparing { "preparing" } else { state };
         let mut status =
             json!({ "Timestamp": since, "State": state, "Message": state, "Err": reason, "PortStatus": {} });
         let mut more = json!({ "Version": { "Index": 1 }, "CreatedAt": since });
@@ -138,7 +141,11 @@ impl Shown {
             let container = json!({ "ContainerID": record.container.clone().unwrap_or_default(), "PID": 0,
                 "ExitCode": record.exit_code().unwrap_or(UNKNOWN_EXIT_CODE) });
             let ports = if ports.is_empty() { json!({}) } else { json!({ "Ports": ports }) };
-            status = with(status, json!({ "ContainerStatus": container, "PortStatus": ports }));
+            status = with(status, json!({ "PortStatus": ports }));
+            // Programs wait for the object, and then use its container.
+            if record.container.is_some() || !record.state.is_live() {
+                status = with(status, json!({ "ContainerStatus": container }));
+            }
             more = json!({ "Version": { "Index": record.at_ms }, "CreatedAt": time(record.created_ms),
                 "NetworksAttachments": self.attachments(task, &document.spec) });
         }

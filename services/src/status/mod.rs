@@ -1,12 +1,13 @@
 //! Services and tasks as people see them: how many run, and why the others wait. The Docker API and the command line show the same.
 //!
-//! [`waiting`] has the slots without a task, [`update`] the progress of an update, [`conflicts`] the findings about writes that have met,
+//! [`waiting`] has the slots without a task, [`pending_ids`] their ids, [`update`] the progress of an update, [`conflicts`] the findings about writes that have met,
 //! and [`slots`] those about slots that get no task. [`outages`] judges which services are down, whatever the cause.
 //! [`docker_json`] has services and tasks in the words of Docker.
 
 pub(crate) mod conflicts;
 pub(crate) mod docker_json;
 pub(crate) mod outages;
+mod pending_ids;
 pub(crate) mod slots;
 pub(crate) mod update;
 mod waiting;

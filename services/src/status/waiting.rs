@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use gossipd::record::NodeId;
 
+use super::pending_ids::Place;
 use super::{Listing, TaskStatus, desired};
 use crate::cluster::ListedTask;
 use crate::model::document::Document;
@@ -27,27 +28,18 @@ fn open_slots(service: &Service, replicas: u32, finished: &BTreeSet<u32>) -> Vec
     job.open_slots(replicas, finished).collect()
 }
 
-fn without_record(
-    document: &Document,
-    (slot, node): (u32, Option<NodeId>),
-    state: &'static str,
-    reason: String,
-) -> TaskStatus<'static> {
-    let place = node.map_or_else(|| format!("{slot:05}"), |node| node.to_string().chars().take(5).collect());
-    let id = place.chars().chain(document.id.chars().rev().take(20)).collect();
-    TaskStatus {
-        id,
-        slot,
-        node,
-        state,
-        desired: desired(document, true),
-        since: document.updated_at.clone(),
-        reason,
-        task: None,
-    }
-}
-
 impl Listing {
+    fn without_record(
+        &self,
+        document: &Document,
+        (slot, node): Place,
+        state: &'static str,
+        reason: String,
+    ) -> TaskStatus<'static> {
+        let (id, since) = (self.pending_id(document, (slot, node)), document.updated_at.clone());
+        TaskStatus { id, slot, node, state, desired: desired(document, true), since, reason, task: None }
+    }
+
     /// The host name of the other node, if this node is the survivor of two.
     pub(super) fn unheard_node(&self) -> Option<String> {
         let view = self.planner.view();
@@ -149,7 +141,7 @@ impl Listing {
             };
             let free = service.eligible.iter().copied().filter(|node| !has_task(*node));
             return free
-                .filter_map(|node| Some(without_record(document, (0, Some(node)), "pending", reason(node)?)))
+                .filter_map(|node| Some(self.without_record(document, (0, Some(node)), "pending", reason(node)?)))
                 .collect();
         };
         let unplaced = self.why_unplaced(document, &service);
@@ -160,7 +152,7 @@ impl Listing {
         let closed = runs().filter(|(slot, run)| **run == Run::Complete || !is_live(**slot)).map(|(slot, _)| *slot);
         let empty = open_slots(&service, replicas, &closed.chain(finished.iter().copied()).collect()).into_iter();
         let waiting = empty.filter(|slot| !is_live(*slot)).map(|slot| {
-            without_record(
+            self.without_record(
                 document,
                 (slot, None),
                 "pending",
@@ -181,7 +173,7 @@ impl Listing {
                 Run::Begun => ("shutdown", "its only run was lost with its node"),
             };
             let desired = desired(document, document.spec.is_job() && *run == Run::Complete);
-            TaskStatus { desired, ..without_record(document, (*slot, None), state, reason.to_owned()) }
+            TaskStatus { desired, ..self.without_record(document, (*slot, None), state, reason.to_owned()) }
         });
         waiting.chain(gone).collect()
     }
