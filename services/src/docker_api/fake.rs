@@ -31,6 +31,7 @@ fn engine() -> FakeDaemon {
         match request.target() {
             // The engine tells what it was asked for.
             "/containers/create?name=shell" => send(stream, 201, &body),
+            "/networks/local" => send(stream, 200, &json!({ "Name": "local" })),
             "/info" => send(stream, 200, &json!({ "Swarm": { "LocalNodeState": "inactive" } })),
             path if path.starts_with("/events?") => send(stream, 200, &json!({ "Type": "container", "timeNano": 1 })),
             path if path.starts_with("/networks?") => send(stream, 200, &json!([host])),

@@ -106,6 +106,10 @@ fn check_driver(body: &Value) -> Result<(), Refusal> {
     }
 }
 
+fn name_taken(name: &str, owner: &str) -> Refusal {
+    refuse(409, format!("network with name {name} already exists: it is {owner}; choose another name"))
+}
+
 impl Document<NetworkSpec> {
     /// Whether a spec or a container means this network: by its name, its id, or the id of a network that was merged into it.
     pub(super) fn is_meant_by(&self, reference: &str) -> bool {
@@ -244,6 +248,22 @@ impl Api {
         };
         let _ = timeout(ENCRYPTION_TIMEOUT, encrypted).await;
         plain()
+    }
+
+    /// Refuses a new overlay network if a local network has its name. Before version 1.44 of the API, the client has to ask for that.
+    pub(super) async fn refuse_name_of_local(&self, request: &Request) -> Option<Refusal> {
+        let name = text(field(&request.body, "Name"));
+        let is_checked =
+            request.version().is_none_or(|version| version >= 44) || *field(&request.body, "CheckDuplicate") == true;
+        let is_taken = is_checked && name != DOCKER_NETWORK && self.local_network(name).await? == name;
+        is_taken.then(|| name_taken(name, "a local network of this node"))
+    }
+
+    /// Refuses a new local network if an overlay network has its name. As in a Swarm, only a manager does.
+    pub(super) async fn refuse_name_of_overlay(&self, request: &Request) -> Option<Refusal> {
+        let name = text(field(&request.body, "Name"));
+        timeout(ENGINE_TIMEOUT, self.writes.manager()).await.ok()?.ok()?;
+        self.tables.snapshot().overlays.has_name(name).then(|| name_taken(name, "an overlay network"))
     }
 
     pub(crate) async fn create_network(&self, body: &Value) -> Reply {

@@ -63,7 +63,13 @@ impl Api {
             ("POST", ["networks", network, "connect"]) => self.connect(network, &request.body).await?,
             ("POST", ["networks", network, "disconnect"]) => self.disconnect(network, &request.body).await?,
             ("POST", ["networks", "prune"]) => self.prune_networks(request).await,
-            ("POST", ["networks", "create"]) if is_overlay(&request.body) => self.create_network(&request.body).await,
+            ("POST", ["networks", "create"]) if is_overlay(&request.body) => {
+                match self.refuse_name_of_local(request).await {
+                    Some(refusal) => Err(refusal),
+                    None => self.create_network(&request.body).await,
+                }
+            }
+            ("POST", ["networks", "create"]) => Err(self.refuse_name_of_overlay(request).await?),
             _ => return None,
         };
         Some(reply)

@@ -479,6 +479,7 @@ async fn store(agent: &Agent, spec: &Value) {
 #[tokio::test]
 async fn value_that_is_refused_today_keeps_no_stored_service_from_being_scaled_or_deployed() {
     let container = |more: Value| json!({ "ContainerSpec": more });
+    let port = |target: u16| json!({ "PublishedPort": 80, "TargetPort": target });
     for (template, more, refusal) in [
         (json!({ "RestartPolicy": { "Condition": "always" } }), json!({}), "expected none, on-failure, any"),
         (json!({}), json!({ "UpdateConfig": { "Order": "sideways" } }), "expected stop-first, start-first"),
@@ -489,6 +490,7 @@ async fn value_that_is_refused_today_keeps_no_stored_service_from_being_scaled_o
             json!({ "Labels": { "gossipd.publish.adress": "10.0.0.0/8" } }),
             "expected gossipd.publish.address",
         ),
+        (json!({}), json!({ "EndpointSpec": { "Ports": [port(80), port(20)] } }), "duplicate published ports provided"),
         (json!({}), json!({ "Labels": { "n": 1 } }), "expected an object of texts"),
         (json!({ "Networks": [{ "Target": "gone" }] }), json!({}), "no overlay network"),
         (container(json!({ "DNSConfig": { "Nameservers": ["dns.example"] } })), json!({}), "expected an IP address"),
@@ -584,4 +586,21 @@ async fn option_of_a_network_without_an_effect_gets_a_warning() {
         let found = answer["Warning"].as_str().unwrap();
         assert!(status == 201 && found.starts_with(warning) && found.is_empty() == warning.is_empty(), "{answer}");
     }
+}
+
+#[tokio::test]
+async fn local_and_overlay_network_share_a_name_only_where_docker_allows_it() {
+    let agent = Agent::start_manager().await;
+    for (version, driver, is_checked, status) in [
+        (44, "overlay", false, 409),
+        (41, "overlay", true, 409),
+        (41, "overlay", false, 201),
+        (41, "bridge", false, 409),
+    ] {
+        let network = json!({ "Name": "local", "Driver": driver, "CheckDuplicate": is_checked });
+        assert_eq!(agent.ask(&format!("POST /v1.{version}/networks/create"), &network).await.0, status, "{network}");
+    }
+    agent.create("services", &with("web", json!({ "TaskTemplate": { "Networks": [{ "Target": "local" }] } }))).await;
+    let (_, answer) = agent.ask("POST /networks/create", &json!({ "Name": "other" })).await;
+    assert_eq!(answer["message"], "not found by the engine");
 }

@@ -2,7 +2,7 @@
 //!
 //! Only what a request changes is checked: a service keeps what an earlier version has accepted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use gossipd::api::{PUBLISH_ADDRESS_LABEL, check_publish_agents};
@@ -135,6 +135,7 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
     problem.map_or_else(|| check_service(&content, &present), Err).map_err(|message| Cause::Invalid.refuse(message))?;
     check_references(tables, &spec, before)?;
     check_published(&spec, before)?;
+    check_targets(&spec, before)?;
     check_publish_address(&spec, before)?;
 
     let idle = spec.placement.idle_preferences().map(|key| {
@@ -245,6 +246,19 @@ fn check_published(spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refus
     let (wanted, before) = (published(spec), published(before));
     let Some((_, port)) = wanted.difference(&before).find(|port| RESERVED.contains(port)) else { return Ok(()) };
     Err(Cause::Invalid.refuse(format!("port {port} is the machine's own way in, or gossipd's: publish another one")))
+}
+
+/// Refuses a published port that leads to two ports of a task. `before`: the spec that this one replaces; it may keep such a port.
+fn check_targets(spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refused> {
+    let ambiguous = |spec: &ServiceSpec| -> BTreeSet<_> {
+        let mut targets = BTreeMap::new();
+        let ports = spec.ports.iter().map(|port| ((port.published, port.protocol), port.target));
+        ports.filter(|(port, target)| targets.entry(*port).or_insert(*target) != target).map(|(port, _)| port).collect()
+    };
+    let Some((port, protocol)) = (&ambiguous(spec) - &ambiguous(before)).pop_first() else { return Ok(()) };
+    let phrase = "rpc error: code = InvalidArgument desc = EndpointSpec: duplicate published ports provided";
+    Err(Cause::Invalid
+        .refuse(format!("{phrase}: {port}/{protocol} has two targets; publish one of them on another port")))
 }
 
 /// Refuses to restrict the published ports of tasks that listen on the addresses of their nodes themselves. `before`: the spec that this
