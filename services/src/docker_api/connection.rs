@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::api::Api;
+use super::containers::IS_TASK;
 use super::exchange::{Exchange, Units};
 use super::http::{Request, answer_text, discard_input, has_dot_segment};
 use super::refusal::{Refusal, Reply, refuse};
@@ -126,6 +127,9 @@ async fn serve_containers(client: &mut Exchange<'_>, mut request: Request, api: 
     let path: Vec<_> = request.path.trim_matches('/').split('/').skip(1).collect();
     let mut starting = None;
     let prepared = match (request.method.as_str(), path.as_slice()) {
+        ("GET", ["json"]) if request.filters().is_set(IS_TASK) => {
+            return reply_to(client, &request, api.containers_by_kind(&request).await).await;
+        }
         // Their sizes can take minutes.
         ("GET", ["json"] | [_, "json"]) if api.has_attachable_network() && !request.is_set("size") => {
             match api.containers(&request).await {

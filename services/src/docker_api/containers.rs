@@ -5,12 +5,16 @@ use serde_json::{Value, json};
 
 use super::api::Api;
 use super::http::Request;
-use super::refusal::Reply;
+use super::refusal::{Reply, refuse};
 use crate::cluster::documents::Documents;
 use crate::engine::containers::Container;
+use crate::engine::escape;
 use crate::model::attached::{MAC_ADDRESS, Overlays, SHORT_ID_CHARS};
 use crate::model::json::{entry, field, list, path, text};
 use crate::model::network::{DOCKER_NETWORK, NetworkSpec};
+
+/// The filter of `docker ps` for the containers of tasks, or for all other containers.
+pub(super) const IS_TASK: &str = "is-task";
 
 /// Shows the overlay networks of a container.
 fn show_networks(container: &mut Value, attached: &Overlays, overlays: &Documents<NetworkSpec>) {
@@ -55,7 +59,42 @@ impl Api {
         if let Some(spec) = found.is_object().then(|| Container::parse(&found).ok()?.overlays()).flatten() {
             show_networks(&mut found, &spec, &self.tables.snapshot().overlays);
         }
-        for one in found.as_array_mut().into_iter().flatten() {
+        if let Some(listed) = found.as_array_mut() {
+            self.show_listed(listed).await;
+        }
+        Some(Ok(found))
+    }
+
+    /// A list with the filter [`IS_TASK`]. For the engine, only the containers of its own Swarm are tasks.
+    pub(super) async fn containers_by_kind(&self, request: &Request) -> Reply {
+        let filters = request.filters();
+        let wants_tasks = match filters.words(IS_TASK) {
+            [word] if word == "true" || word == "1" => true,
+            [word] if word == "false" || word == "0" => false,
+            words => {
+                return Err(refuse(
+                    400,
+                    format!("invalid filter '{IS_TASK}={}': expected true or false", words.join(",")),
+                ));
+            }
+        };
+        // A limit counts after the filter, and includes stopped containers.
+        let limit = request.parameter("limit").and_then(|limit| limit.parse().ok()).filter(|limit| *limit > 0);
+        let (all, size, others) =
+            (request.is_set("all") || limit.is_some(), request.is_set("size"), filters.without(IS_TASK));
+        let target =
+            format!("{}/containers/json?all={all}&size={size}&filters={}", request.version_prefix(), escape(&others));
+        let answer = self.docker.send("GET", &target, None).await?;
+        let status = answer.status;
+        let found = answer.json().map_err(|error| refuse(status, format!("{error:#}")))?;
+        let wanted = list(&found).iter().filter(|one| field(one, "Labels").get(TASK_LABEL).is_some() == wants_tasks);
+        let mut listed = Vec::from_iter(wanted.take(limit.unwrap_or(usize::MAX)).cloned());
+        self.show_listed(&mut listed).await;
+        Ok(listed.into())
+    }
+
+    async fn show_listed(&self, listed: &mut [Value]) {
+        for one in listed {
             let is_attached = path(one, "NetworkSettings.Networks").get(DOCKER_NETWORK).is_some();
             if is_attached && field(one, "Labels").get(TASK_LABEL).is_none()
                 // The list does not say in which networks it is. It may be gone.
@@ -65,7 +104,6 @@ impl Api {
                 show_networks(one, &spec, &self.tables.snapshot().overlays);
             }
         }
-        Some(Ok(found))
     }
 }
 

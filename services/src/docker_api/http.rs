@@ -113,6 +113,13 @@ impl Filters {
         self.0.contains_key(key)
     }
 
+    /// The other filters, as the engine takes them.
+    pub(super) fn without(mut self, key: &str) -> String {
+        self.0.remove(key);
+        let set = |words: Vec<String>| Value::from_iter(words.into_iter().map(|word| (word, true)));
+        Value::from_iter(self.0.into_iter().map(|(key, words)| (key, set(words)))).to_string()
+    }
+
     pub(super) fn words(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }

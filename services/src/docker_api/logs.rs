@@ -16,7 +16,7 @@ use gossipd::api::CallRequest;
 use gossipd::client::Client;
 use gossipd_core::reserved::WORKER;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -96,7 +96,8 @@ impl LogRequest {
         self.parameters.insert("since".to_owned(), since);
     }
 
-    /// A line with what the client needs to name its task. The details come after the time.
+    /// A line with what the client needs to name its task. The details come after the time, where the engine has put the attributes of
+    /// `--log-opt` and a space.
     fn frame(&self, task: &ListedTask, kind: u8, line: &[u8]) -> Frame {
         if !self.has_details {
             return frame(kind, line);
@@ -106,15 +107,17 @@ impl LogRequest {
         let ListedTask { node, service_id, name, .. } = task;
         let id = TaskName::parse(name).id;
         let details = format!(
-            "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service_id},com.docker.swarm.task.id={id} "
+            "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service_id},com.docker.swarm.task.id={id}"
         );
-        frame(kind, &[time, details.as_bytes(), text].concat())
+        let comma = if text.starts_with(b" ") { "" } else { "," };
+        frame(kind, &[time, details.as_bytes(), comma.as_bytes(), text].concat())
     }
 
     /// A message in the place of a line.
     fn error_frame(&self, task: &ListedTask, error: &anyhow::Error) -> Frame {
         let time = if self.is_set("timestamps") { "- " } else { "" };
-        self.frame(task, STDERR, format!("{time}no log: {error:#}\n").as_bytes())
+        let attributes = if self.has_details { " " } else { "" };
+        self.frame(task, STDERR, format!("{time}{attributes}no log: {error:#}\n").as_bytes())
     }
 }
 
@@ -210,7 +213,8 @@ impl TaskLog {
     async fn copy(&mut self, frames: &mpsc::Sender<Frame>) -> Result<()> {
         let parameters = self.request.parameters.iter().filter(|(name, _)| PARAMETERS.contains(&name.as_str()));
         let query: Vec<_> = parameters.map(|(name, value)| format!("{name}={}", escape(value))).collect();
-        let path = format!("/containers/{}/logs?{}", self.task.name, query.join("&"));
+        let path =
+            format!("/containers/{}/logs?details={}&{}", self.task.name, self.request.has_details, query.join("&"));
         let open = async {
             let container = self.docker.send("GET", &format!("/containers/{}/json", self.task.name), None).await?;
             let mut log = self.docker.open("GET", &path, "", &[]).await?;
@@ -236,6 +240,12 @@ impl TaskLog {
             let (kind, line) = if has_frames {
                 let Some(read) = read_frame(&mut log, LINE_BYTES_MAX).await? else { return Ok(()) };
                 read
+            } else if self.request.has_details {
+                let mut line = Vec::new();
+                if (&mut log).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line).await? == 0 {
+                    return Ok(());
+                }
+                (STDOUT, line)
             } else {
                 let mut bytes = vec![0; CHUNK_BYTES];
                 let length = log.read(&mut bytes).await?;

@@ -9,6 +9,7 @@
 //! | `docker` | containers, beside the firewall rules of Docker and ufw |
 //! | `article` | the stock Docker client runs the commands of a tutorial about Swarm mode |
 //! | `beside_swarm` | the same commands have the same effects as on a real Docker Swarm |
+//! | `answers` | filters, logs and errors as programs for Docker expect them; the manual's recipe for old images |
 //! | `rolling` | services while they are updated, scaled and moved |
 //! | `encryption` | overlay networks that want encryption |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
@@ -37,6 +38,7 @@
 //! | `released` | options and tables of released versions |
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
+mod answers;
 mod article;
 mod attached;
 mod autoscaling;
