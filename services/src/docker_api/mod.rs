@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`sockets`] | the sockets, and who may use them |
 //! | [`connection`], [`exchange`] | the requests of a connection, and who answers each; requests that are passed on, also those that take the connection over |
-//! | [`http`], [`refusal`], [`frames`] | requests and answers |
+//! | [`http`], [`refusal`], [`phrases`], [`frames`] | requests and answers |
 //! | [`routes`], [`api`] | which handler answers a request; what all handlers need |
 //! | [`nodes`] | `/info`, `/swarm`, `/nodes` |
 //! | [`services`] | `/services`, `/tasks` |
@@ -38,6 +38,7 @@ pub(crate) mod http;
 mod logs;
 mod networks;
 pub(crate) mod nodes;
+mod phrases;
 mod prune;
 mod refusal;
 mod remote;

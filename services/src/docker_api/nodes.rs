@@ -1,6 +1,7 @@
 //! `/info`, `/nodes`, and joining and leaving: membership in Docker's words.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -68,11 +69,22 @@ fn availability(body: &Value) -> Result<Option<Availability>, Refusal> {
     word(body, "Availability", "active, pause or drain")
 }
 
+/// No tunnel leads to the address 0.0.0.0.
+fn data_path_address(body: &Value) -> Result<Option<String>, Refusal> {
+    let Some(address) = text(field(body, "DataPathAddr")) else { return Ok(None) };
+    let ip = address.parse::<IpAddr>().or_else(|_| address.parse::<SocketAddr>().map(|address| address.ip()));
+    if ip.is_ok_and(|ip| ip.is_unspecified()) {
+        let phrase = "data path address must be a non-zero IP address or network interface";
+        return Err(refuse(400, format!("{phrase}: other nodes cannot reach {address}; leave --data-path-addr out")));
+    }
+    Ok(Some(address))
+}
+
 fn options(body: &Value) -> Result<NodeOptions, Refusal> {
     Ok(NodeOptions {
         listen_addr: address(field(body, "ListenAddr")),
         advertise_addr: address(field(body, "AdvertiseAddr")),
-        data_path_addr: text(field(body, "DataPathAddr")),
+        data_path_addr: data_path_address(body)?,
         availability: availability(body)?,
     })
 }

@@ -16,6 +16,7 @@ fn filters_logs_and_errors_are_those_of_docker() {
         ["plain", "rich", "terminal"].into_iter().for_each(|name| wait_for_replicas(&swarm[0], name, "1/1"));
         check_details(&swarm[0]);
         check_task_filter(&swarm[0]);
+        check_phrases(&swarm[0], &swarm[2]);
     });
 }
 
@@ -41,4 +42,22 @@ fn check_task_filter(swarm: &Swarm<'_>) {
     let counts =
         ["true --all", "true --last 2", "true --filter name=rich"].map(|options| names(options).matches(".1.").count());
     assert_eq!(counts, [3, 2, 1]);
+}
+
+fn check_phrases(manager: &Swarm<'_>, other: &Swarm<'_>) {
+    let join = |token: &str| format!("join --token '{}' 10.130.0.1:7946", token.trim());
+    let token = manager.docker("swarm join-token --quiet worker");
+    manager.docker("swarm join-token --rotate --quiet worker");
+    other.docker("swarm leave");
+    for (command, phrase) in [
+        (join("").as_str(), "A valid join token is necessary"),
+        (&join(&token), "A valid join token is necessary"),
+        (&join("word"), "invalid join token"),
+        (&join(&format!("GDTKN-1-{}-{}", "1".repeat(50), "1".repeat(25))), "remote CA does not match fingerprint"),
+        ("init --advertise-addr 0.0.0.0:7000", "advertise address must be a non-zero IP address"),
+        ("init --data-path-addr 0.0.0.0", "data path address must be a non-zero IP address"),
+    ] {
+        let said = other.host.namespace.sh(&format!("! {} swarm {command} 2>&1", other.command())).unwrap();
+        assert!(said.contains(&format!("from daemon: {phrase}")), "{command}: {said}");
+    }
 }

@@ -136,9 +136,12 @@ fn locked_managers_keep_their_tasks_and_give_no_secret_until_one_is_unlocked() {
         let locked = docker(first, "service ls");
         assert!(locked.contains("needs to be unlocked"), "{locked}");
         assert_eq!(docker(first, "info --format {{.Swarm.LocalNodeState}}").lines().last(), Some("locked"));
+        assert!(docker(first, "swarm leave").contains("Swarm is encrypted and locked."));
         second.wait_for_text("gossipctl status", "locked managers");
         assert!(
-            first.sh(&format!("echo GDKEY-1-0 | {} swarm unlock", first.swarm.command())).contains("no unlock key")
+            first
+                .sh(&format!("echo GDKEY-1-0 | {} swarm unlock", first.swarm.command()))
+                .contains("invalid key provided: this is no unlock key")
         );
 
         let unlock =
