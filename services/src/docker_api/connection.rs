@@ -15,7 +15,7 @@ use super::containers::IS_TASK;
 use super::exchange::{Exchange, Units};
 use super::http::{Request, answer_text, discard_input, has_dot_segment};
 use super::refusal::{Refusal, Reply, refuse};
-use super::{events, logs, routes};
+use super::{events, images, logs, routes};
 use crate::host::http::{Error, Headers};
 use crate::writes::new_group;
 
@@ -91,6 +91,9 @@ async fn serve_request(client: &mut Exchange<'_>, api: &Api, uid: u32) -> io::Re
     }
     if let Some(volume) = request.path.strip_prefix("/volumes/").filter(|_| request.method == "DELETE") {
         api.release_volume(volume).await;
+    }
+    if images::is_prune(&request) {
+        return reply_to(client, &request, api.prune_images(&request).await).await;
     }
     if !is_swarm(&request.path) {
         return forward(client, api).await;

@@ -15,9 +15,10 @@
 //! | [`attach`], [`containers`] | containers in overlay networks: requests for them, and how clients see them |
 //! | [`networks`], [`prune`], [`files`] | overlay networks; configs and secrets |
 //! | [`volumes`] | the removal of a volume that ended tasks still have |
+//! | [`images`] | the removal of images that no service needs |
 //! | [`events`] | `docker events`, with those of the cluster |
 //!
-//! Requests about local containers, images and volumes never depend on gossipd. What is not supported is refused with a sentence.
+//! Other requests about local containers, images and volumes never depend on gossipd. What is not supported is refused with a sentence.
 
 pub(crate) mod agents;
 pub(crate) mod api;
@@ -34,7 +35,7 @@ mod fake;
 mod files;
 mod frames;
 pub(crate) mod http;
-
+mod images;
 mod logs;
 mod networks;
 pub(crate) mod nodes;

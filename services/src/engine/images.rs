@@ -58,13 +58,8 @@ impl Docker {
         if is_here && (image.contains('@') || !self.fetched.is_due(version)) {
             return Ok(());
         }
-        // Earlier versions have stored what clients without a login send.
-        let login = login
-            .filter(|login| is_login(login))
-            .or_else(|| own_login(image))
-            .map(|login| format!("X-Registry-Auth: {login}\r\n"));
         let first = if is_here { REFRESH_TIMEOUT } else { PULL_TIMEOUT };
-        let pulled = self.pull(image, &login.unwrap_or_default(), first).await;
+        let pulled = self.pull(image, &login_header(image, login), first).await;
         self.fetched.record(version, pulled.is_ok());
         match pulled {
             Err(error) if is_here => {
@@ -73,6 +68,21 @@ impl Docker {
             }
             pulled => pulled,
         }
+    }
+
+    /// The id of an image. None: this node has no image with the name.
+    ///
+    /// # Errors
+    /// The engine does not tell.
+    pub(crate) async fn image_id(&self, image: &str) -> Result<Option<String>> {
+        let answer = self.send("GET", &format!("/images/{}/json", escape(image)), None).await?;
+        Ok(if matches!(answer.status, 400 | 404) { None } else { Some(text(field(&answer.json()?, "Id")).to_owned()) })
+    }
+
+    /// Whether the registry of an image says that it has the image. `login`: see [`Docker::fetch_image`].
+    pub(crate) async fn registry_has(&self, image: &str, login: Option<String>) -> bool {
+        let (path, login) = (format!("/distribution/{image}/json"), login_header(image, login));
+        self.send_within(REFRESH_TIMEOUT, "GET", &path, &login, &[]).await.is_ok_and(|answer| answer.status == 200)
     }
 
     /// `first`: time limit of the first word from the registry.
@@ -99,6 +109,13 @@ impl Docker {
         let error = steps.filter_map(|step| Some(error_of(&step)?.to_owned())).next_back();
         error.map_or(Ok(()), |error| bail!("{error}"))
     }
+}
+
+/// The header line with the login of a service, or else with that of this machine.
+fn login_header(image: &str, of_service: Option<String>) -> String {
+    // Earlier versions have stored what clients without a login send.
+    let login = of_service.filter(|login| is_login(login)).or_else(|| own_login(image));
+    login.map(|login| format!("X-Registry-Auth: {login}\r\n")).unwrap_or_default()
 }
 
 /// The error in a step of a pull. Later engines leave `error` out.

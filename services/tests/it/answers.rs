@@ -1,7 +1,8 @@
 //! Answers of the Docker API that need real engines and daemons.
 
-use crate::cluster::wait_for;
-use crate::engine::Swarm;
+use crate::cluster::{unmet_requirement, wait_for};
+use crate::engine::{REGISTRY, Swarm, pack, start_registry};
+use crate::skip::skip;
 use crate::three_hosts::{on_three_hosts, wait_for_replicas};
 
 #[test]
@@ -60,4 +61,42 @@ fn check_phrases(manager: &Swarm<'_>, other: &Swarm<'_>) {
         let said = other.host.namespace.sh(&format!("! {} swarm {command} 2>&1", other.command())).unwrap();
         assert!(said.contains(&format!("from daemon: {phrase}")), "{command}: {said}");
     }
+}
+
+#[test]
+fn recipe_for_old_images_spares_those_of_specs_and_those_that_no_registry_has() {
+    if let Some(reason) = unmet_requirement(&["docker-registry --version"]) {
+        return skip(&reason);
+    }
+    on_three_hosts(|cluster, engines, swarm| {
+        let (dir, worker) = (cluster.hosts[0].dir.parent().unwrap(), &engines[1]);
+        let _registry = start_registry(&cluster.client, dir, "");
+        // The second `web:old` takes the tag from the first.
+        let pushed = ["web:old", "web:old", "web:previous", "web:present", "web:used", "web:renamed", "lost:lost"];
+        for (number, name) in pushed.into_iter().enumerate() {
+            worker.run(&format!("import -c 'ENV N={number}' {}/small.tar {REGISTRY}/{name}", dir.display()));
+            wait_for("the registry", || worker.try_run(&format!("push {REGISTRY}/{name}")));
+        }
+        std::fs::remove_dir_all(dir.join("registry/docker/registry/v2/repositories/lost")).unwrap();
+        worker.run(&format!("create {REGISTRY}/web:used true"));
+        worker.run(&format!("tag {REGISTRY}/web:renamed own:own"));
+        swarm[0].docker(&format!("service create --detach --replicas 0 --name web {REGISTRY}/web:previous"));
+        swarm[0].docker(&format!("service update --detach --image {REGISTRY}/web:present web"));
+
+        let client = cluster.client.sh("command -v docker").unwrap();
+        std::os::unix::fs::symlink("busybox", dir.join("small/bin/sleep")).unwrap();
+        worker.run(&format!("import {} {REGISTRY}/docker:cli", pack(client.trim().as_ref(), &dir.join("small"))));
+        let mut blocks = include_str!("../../../docs/services.md").split("```");
+        let recipe =
+            blocks.find(|block| block.contains("--name prune-images")).unwrap().split_once("# docker ").unwrap().1;
+        let path = std::env::var("PATH").unwrap();
+        let image = format!("--constraint node.hostname==swarm2 --env 'PATH=/bin:{path}' {REGISTRY}/docker:cli");
+        swarm[0].docker(&recipe.trim().replace("docker:cli", &image));
+        wait_for("the prune", || {
+            let log = swarm[0].docker("service logs prune-images");
+            if log.contains("Total reclaimed space") { Ok(()) } else { Err(log) }
+        });
+        let left = worker.run("images --format {{.Tag}} | sort | xargs");
+        assert_eq!(left, "cli latest lost own present previous renamed used");
+    });
 }
