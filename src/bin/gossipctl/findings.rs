@@ -6,6 +6,10 @@ use gossipd::cli::table::printable;
 
 use crate::api::{Finding, FindingCode, Severity};
 use crate::output::Exit;
+use crate::sentences::on_lines;
+
+/// The column in which the texts of a finding begin.
+const INDENT: usize = 28;
 
 /// The end of the help of `status` or `doctor`: the findings that it reports, exit codes and examples.
 pub(crate) fn help(command: &str, examples: &str) -> String {
@@ -34,7 +38,7 @@ pub(crate) fn count(findings: &[Finding]) -> String {
     format!("{}, {}", counted(count(Severity::Problem), "problem"), counted(count(Severity::Warning), "warning"))
 }
 
-/// List of findings, with the remedy below each.
+/// List of findings, with the remedies below each.
 pub(crate) fn list(findings: &[Finding]) -> String {
     let (mut out, findings) = (String::new(), without_repetitions(findings));
     for (at, Finding { code, severity, node: _, what, remedy }) in findings.iter().enumerate() {
@@ -42,7 +46,7 @@ pub(crate) fn list(findings: &[Finding]) -> String {
         // A remedy for several findings in a row is printed once.
         let next = findings.get(at + 1);
         if next.is_none_or(|next| (next.code, &next.remedy) != (*code, remedy)) {
-            let _ = writeln!(out, "                            {}", printable(remedy));
+            let _ = writeln!(out, "{:INDENT$}{}", "", on_lines(&printable(remedy), INDENT));
         }
     }
     out

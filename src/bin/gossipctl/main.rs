@@ -11,6 +11,7 @@
 //! | `external` | programs `gossipctl-NAME` of users |
 //! | `files` | files that commands write |
 //! | `names`, `findings` | nodes and networks in messages; findings of `status` and `doctor` |
+//! | `sentences` | a line for each remedy of a message |
 //! | `follow` | the event stream, for commands that go on |
 //! | `question` | the messages between `ask` and `answer` |
 //! | `resolver` | whether this machine resolves the cluster's names |
@@ -38,6 +39,7 @@ mod options;
 mod output;
 mod question;
 mod resolver;
+mod sentences;
 mod services;
 mod template;
 #[cfg(test)]

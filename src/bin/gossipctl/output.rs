@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::api::{Problem, ProblemKind, shorten};
 use crate::client::ClientError;
+use crate::sentences::on_lines;
 
 /// Exit codes of `gossipctl`. `--help` lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,14 +144,23 @@ impl Outcome {
         self.failures.first().map(|failure| failure.exit).or(self.findings_exit).unwrap_or(Exit::Ok)
     }
 
-    /// Text for stderr.
+    /// Text for stderr, with one line for each message, as scripts and logs expect.
     pub(crate) fn err(&self) -> String {
+        self.messages(|label, text| format!("{label}{text}\n"))
+    }
+
+    /// Text for stderr at a terminal: the remedies follow on lines of their own.
+    fn err_at_terminal(&self) -> String {
+        self.messages(|label, text| format!("{label}{}\n", on_lines(text, label.len())))
+    }
+
+    fn messages(&self, layout: fn(&str, &str) -> String) -> String {
         let mut text = String::new();
         for warning in &self.warnings {
-            text.push_str(&format!("Warning: {}\n", message(warning)));
+            text.push_str(&layout("Warning: ", &message(warning)));
         }
         for Failure { exit: _, message, candidates } in &self.failures {
-            text.push_str(&format!("Error: {}\n", self::message(message)));
+            text.push_str(&layout("Error: ", &self::message(message)));
             for candidate in candidates {
                 text.push_str(&format!("    {}\n", printable(candidate)));
             }
@@ -172,12 +182,13 @@ impl Outcome {
             exit = lost.exit();
             let _ = write_all(io::stderr().lock(), &lost.err());
         }
+        let text = if io::stderr().is_terminal() {
+            self.hints.iter().map(|hint| format!("{hint}\n")).chain([self.err_at_terminal()]).collect()
+        } else {
+            self.err()
+        };
         // A failed write to stderr cannot be reported.
-        if io::stderr().is_terminal() {
-            let _ =
-                write_all(io::stderr().lock(), &self.hints.iter().map(|hint| format!("{hint}\n")).collect::<String>());
-        }
-        let _ = write_all(io::stderr().lock(), &self.err());
+        let _ = write_all(io::stderr().lock(), &text);
         match (exit, self.command_exit) {
             (Exit::Ok, Some(code)) => ExitCode::from(code),
             _ => ExitCode::from(exit.code()),
@@ -239,6 +250,17 @@ mod tests {
 
     use super::*;
     use crate::testing::members;
+
+    #[test]
+    fn remedy_of_an_error_has_its_own_line_at_a_terminal_only() {
+        let failures = vec![Failure::new(Exit::Failed, "there is no node a; 'gossipctl members' lists the nodes")];
+        let outcome = Outcome { failures, ..Outcome::default() };
+        assert_eq!(outcome.err(), "Error: there is no node a; 'gossipctl members' lists the nodes\n");
+        assert_eq!(
+            outcome.err_at_terminal(),
+            "Error: there is no node a\n       'gossipctl members' lists the nodes\n"
+        );
+    }
 
     #[test]
     fn errors_map_to_exit_codes() {

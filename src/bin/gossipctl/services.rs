@@ -6,6 +6,7 @@ use gossipd::cli::table::printable;
 
 use crate::api::{ServiceRow, ServicesStatus};
 use crate::client::{Client, ClientError};
+use crate::sentences::on_lines;
 
 /// A longer name does not widen the other rows.
 const NAME_WIDTH_MAX: usize = 30;
@@ -34,7 +35,8 @@ pub(crate) fn section(status: &ServicesStatus, is_apart: bool) -> String {
     for ServiceRow { name, state, what, remedy, finding, .. } in &status.rows {
         let remedy = finding.map_or_else(|| printable(remedy), |code| format!("see the finding {}", code.word()));
         let _ = writeln!(out, "{:states$}   {:names$}   {}", state.word(), printable(name), printable(what));
-        let _ = writeln!(out, "{:states$}   {:names$}   {remedy}", "", "");
+        let indent = format!("{:states$}   {:names$}   ", "", "");
+        let _ = writeln!(out, "{indent}{}", on_lines(&remedy, indent.len()));
     }
     out
 }

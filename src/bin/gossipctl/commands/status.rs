@@ -168,7 +168,7 @@ mod tests {
         let mut report = report();
         report.findings = serde_json::from_value(serde_json::json!([
             { "code": "managers-down", "severity": "problem", "node": null, "what": "no manager is reachable", "remedy": "start one" },
-            { "code": "members-down", "severity": "warning", "node": null, "what": "1 member is down: swarm1", "remedy": "start it" },
+            { "code": "members-down", "severity": "warning", "node": null, "what": "1 member is down: swarm1", "remedy": "start it; or remove it" },
         ]))
         .unwrap();
         report.cluster.as_mut().unwrap().nodes.down = 1;
@@ -185,6 +185,7 @@ mod tests {
                                     start one
         warning   members-down      1 member is down: swarm1
                                     start it
+                                    or remove it
         ");
     }
 
