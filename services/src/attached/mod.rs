@@ -351,7 +351,7 @@ impl OwnAttached {
 
 /// The finding about an error that lasts.
 fn problem(error: &Error) -> Problem {
-    let remedy = "the services agent tries again every five seconds; correct what the message names";
+    let remedy = "correct the cause of this error; the services agent tries again every five seconds";
     Problem::new(
         Kind::Attached,
         format!("an overlay network does not work for a container of this node: {error:#}"),

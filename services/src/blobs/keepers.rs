@@ -36,7 +36,7 @@ const CALM_INTERVAL: Duration = Duration::from_secs(60);
 /// Characters of a list of names in a report.
 const NAMES_CHARS_MAX: usize = 300;
 
-const LOST_REMEDY: &str = "take the data from a backup (see the manual, operations.md), or promote a node that still runs a task with it; else give the services new secrets or configs ('docker service update', for a login with --with-registry-auth), and remove the old ones ('docker secret rm', 'docker config rm')";
+const LOST_REMEDY: &str = "restore the data from a backup (see the manual, operations.md); or promote a node that still runs a task with it; otherwise give the services new secrets or configs ('docker service update', for a login with --with-registry-auth); then remove the lost secrets or configs ('docker secret rm', 'docker config rm')";
 const LACKING_REMEDY: &str = "every manager needs a running services agent and Docker Engine, and room on the disk of the agent's state directory: the data then arrives by itself";
 
 /// The asked blobs that this node keeps. Only its disk counts: an agent that has just started knows no documents yet.

@@ -225,7 +225,8 @@ impl Blobs {
         let _held = self.asking.lock().await;
         let Ok(told) = client.data_key().await else { return Ok(()) };
         let was_locked = self.is_locked();
-        let done = self.key_file().follow(&told).context("the key of the secrets does not follow autolock");
+        let done =
+            self.key_file().follow(&told).context("the autolock setting cannot be applied to the key of the secrets");
         if was_locked && !told.locked {
             self.arrivals.send_replace(());
         }
@@ -238,7 +239,7 @@ impl Blobs {
         loop {
             let done = self.follow_lock(client).await;
             last_error.record(&done);
-            let remedy = "the services agent tries again every second; correct what the message names";
+            let remedy = "correct the cause of this error; the services agent tries again every second";
             let problem = done.err().map(|error| Problem::new(problem::Kind::Autolock, format!("{error:#}"), remedy));
             report.tell(client, Vec::from_iter(problem)).await;
             sleep(Duration::from_secs(1)).await;

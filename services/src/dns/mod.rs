@@ -135,7 +135,7 @@ pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) ->
         last_error.record(&served);
         if let Err(error) = served {
             let what = format!("the containers of this node find no service by its name: {error:#}");
-            let remedy = "the services agent tries again every second; correct what the message names";
+            let remedy = "correct the cause of this error; the services agent tries again every second";
             report.tell(&client, vec![Problem::new(Kind::Names, what, remedy)]).await;
         }
         sleep(RETRY).await;

@@ -379,7 +379,7 @@ impl Agent {
             Problem::new(
                 Kind::Mesh,
                 what,
-                "the services agent tries again every two seconds; correct what the message names",
+                "correct the cause of this error; the services agent tries again every two seconds",
             )
         };
         let pool = self.args.default_addr_pool;

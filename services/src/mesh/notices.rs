@@ -11,7 +11,7 @@ pub(super) fn finding(config: &NetworkConfig) -> Option<Problem> {
     if let Some(node) = config.mismatched.first() {
         return Some(Problem::new(
             Kind::Mesh,
-            format!("this node has no tunnel to node {node}: only one of both agents has --encrypted"),
+            format!("this node has no tunnel to node {node}: only one of the two agents has --encrypted"),
             "start the services agents of all nodes with --encrypted, or all without (/etc/default/gossipd-services)",
         ));
     }

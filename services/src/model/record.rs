@@ -52,7 +52,7 @@ const FIELDS: [&str; 12] = [
 
 /// What people see of a task whose record this version cannot read.
 const UNREADABLE: &str =
-    "left as it is: its record is damaged, or of a later version of gossipd-services, which has to be installed here";
+    "left as it is: its record is damaged, or of a later version of gossipd-services; install that version here";
 
 /// The value of [`TASK_LABEL`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

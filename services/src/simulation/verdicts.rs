@@ -95,7 +95,7 @@ fn slot_without_room_is_short_after_a_minute_unless_a_label_exempts_its_service(
         wait(6).await;
         assert_rows(
             &judge,
-            &["short web 1 of 2 tasks for 1 min: no suitable node (max replicas per node reached on all 1)"],
+            &["short web 1 of 2 tasks for 1 min: no suitable node (max replicas per node reached on 1 node)"],
         );
         assert_eq!(late.status(), ServicesStatus { not_judged: 1, ..ServicesStatus::default() });
         let labelled = |value| with(web.clone(), "Labels", json!({ "gossipd.monitor": value }));

@@ -48,8 +48,10 @@ fn of_spec(service: &Document) -> Option<Problem> {
     let (name, problem) = (&service.name, service.spec.problem.as_ref()?);
     Some(Problem::new(
         Kind::Conflicts,
-        format!("service {name} gets no new tasks, and its containers run on: {problem}"),
-        format!("on a manager: correct that with docker service update {name}, or docker service rm {name}"),
+        format!("service {name} gets no new tasks, and its containers keep running: {problem}"),
+        format!(
+            "on a manager, correct the spec with 'docker service update {name}'; or remove the service with 'docker service rm {name}'"
+        ),
     ))
 }
 
@@ -76,7 +78,9 @@ fn of_silent_agents(tables: &Tables) -> Option<Problem> {
         format!(
             "the state of the tasks on {nodes} is unknown: the services agent or the Docker Engine does not answer there"
         ),
-        format!("on {nodes}: systemctl restart gossipd-services, then gossipctl status"),
+        format!(
+            "on {nodes}: systemctl restart gossipd-services; if that does not help, 'gossipctl status' there names the cause"
+        ),
     ))
 }
 
@@ -89,7 +93,7 @@ fn of_full_disks(tables: &Tables) -> Option<Problem> {
         format!(
             "the state of the tasks on {nodes} is unknown, and no task starts there: gossipd cannot write to its disk"
         ),
-        format!("on {nodes}: make room on that disk, or make it writable; gossipctl status names it"),
+        format!("on {nodes}: make room on that disk, or make it writable; 'gossipctl status' there names the disk"),
     ))
 }
 
@@ -114,8 +118,10 @@ fn of_network(tables: &Tables, service: &Document) -> Option<Problem> {
         (&service.name, if is_internal { "; its tasks reach nothing outside of their networks" } else { "" });
     Some(Problem::new(
         Kind::Conflicts,
-        format!("service {name} uses the network {network}, which was removed at the same time{effect}"),
-        format!("on a manager: deploy its stack again, or docker service rm {name} and create the service again"),
+        format!("service {name} uses the network {network}, which was removed by a concurrent change{effect}"),
+        format!(
+            "on a manager, deploy its stack again; without a stack, run 'docker service rm {name}', and create the service again"
+        ),
     ))
 }
 
@@ -128,7 +134,7 @@ fn of_file(tables: &Tables, service: &Document) -> Option<Problem> {
         let (fate, create) = if documents.has_name(file) {
             (format!("replaced by another {kind} of that name"), String::new())
         } else {
-            ("removed at the same time".to_owned(), format!("docker {kind} create {file} FILE, then "))
+            ("removed by a concurrent change".to_owned(), format!("docker {kind} create {file} FILE, then "))
         };
         let name = &service.name;
         Some(Problem::new(Kind::Conflicts,

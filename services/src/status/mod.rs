@@ -152,7 +152,7 @@ impl Listing {
             return Some("state unknown: the disk of the node is full or read-only".to_owned());
         }
         if record.state != State::Claimed && !record.data.is_none() && !self.workers.contains(&task.node) {
-            return Some("state unknown: the Docker Engine does not answer, or the agent; the task keeps its slot, as it may still write".to_owned());
+            return Some("state unknown: the Docker Engine does not answer, or the services agent does not; the task is not replaced, as it may still write".to_owned());
         }
         if !self.workers.contains(&task.node) {
             return Some("state unknown: the services agent of the node does not answer".to_owned());

@@ -111,7 +111,7 @@ impl Listing {
         let fate = match last.map(|task| (task.record.state.is_live(), self.tables.host_name(task.node))) {
             Some((true, node)) => format!("{node} is down, and may still run it"),
             Some((false, node)) => format!("it was stopped on {node}"),
-            None => "no node tells of it".to_owned(),
+            None => "no node has a record of it".to_owned(),
         };
         let without = if service.mode == Mode::Global || service.job.is_some() {
             format!("rm {name}")
@@ -122,7 +122,7 @@ impl Listing {
             Kind::Slots,
             format!("task {task} runs only once, and its run has no result: {fate}"),
             format!(
-                "to run the service again: docker service update --force {name}; to do without: docker service {without}"
+                "to run the service again: docker service update --force {name}; to give up that run: docker service {without}"
             ),
         );
         Some((format!("run of {task}"), LOST_GRACE, problem))
@@ -158,7 +158,7 @@ fn of_survivor(other: &str, waiting: Vec<String>) -> Trouble {
     let problem = Problem::new(
         Kind::Slots,
         format!(
-            "tasks of {} wait for {other}: this node has not heard it since its start, and it may run them",
+            "tasks of {} wait for {other}: that node has not answered since this node started, and may still run them",
             some_of(waiting.into_iter())
         ),
         format!("start {other}, or connect it; if it is gone for good, on a manager: gossipctl node rm {other}"),

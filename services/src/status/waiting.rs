@@ -19,7 +19,11 @@ pub(super) const RESTS: &str = "the program has ended; waits for its restart";
 
 /// Why a task waits whose spec earlier agents refuse.
 fn needs_upgrade(service: &Service) -> String {
-    format!("no suitable node: the spec needs one with gossipd and gossipd-services 0.{}.0", service.agent_min)
+    format!("no suitable node: the spec needs a node with gossipd and gossipd-services 0.{}.0", service.agent_min)
+}
+
+fn counted(nodes: usize) -> String {
+    format!("{nodes} node{}", if nodes == 1 { "" } else { "s" })
 }
 
 /// The slots that should have a task. `finished`: those that get no other one.
@@ -52,7 +56,9 @@ impl Listing {
         let view = self.planner.view();
         let up = view.nodes.keys().filter(|id| self.is_up(**id)).count();
         Some(match unplaced(view, service)? {
-            Unplaced::Minority => format!("waits: {up} of {} nodes are reachable", view.nodes.len()),
+            Unplaced::Minority => {
+                format!("waits: {up} of {} nodes are reachable, and the others may still run it", view.nodes.len())
+            }
             Unplaced::Refused(Refusal::Excluded, _) => {
                 let nodes = self
                     .tables
@@ -62,23 +68,27 @@ impl Listing {
                 let nodes: Vec<_> = nodes.collect();
                 let unmet = document.spec.placement.unmet_constraints(Version::of(document).rules, &nodes);
                 if unmet.is_empty() || nodes.is_empty() {
-                    format!("no suitable node (constraints, availability, or no agent exclude all {up})")
+                    format!(
+                        "no suitable node (a drain, a pause, a constraint or a missing agent excludes {})",
+                        counted(up)
+                    )
                 } else {
-                    format!("no suitable node: none of {} meets {}", nodes.len(), unmet.join(" and "))
+                    format!("no suitable node: {} is not met on {}", unmet.join(" and "), counted(nodes.len()))
                 }
             }
             Unplaced::Refused(Refusal::EarlierAgent, _) => needs_upgrade(service),
             Unplaced::Refused(Refusal::Unreached, nodes) => format!(
-                "no suitable node (none of {nodes} has the shared volume with the same driver and options, or has its export mounted)"
+                "no suitable node (the shared volume is missing, has another driver or options, or is not mounted on {})",
+                counted(nodes)
             ),
             Unplaced::Refused(Refusal::Full, nodes) if document.spec.has_host_port() => {
-                format!("no suitable node (host-mode port already in use on all {nodes})")
+                format!("no suitable node (host-mode port already in use on {})", counted(nodes))
             }
             Unplaced::Refused(Refusal::Full, nodes) => {
-                format!("no suitable node (max replicas per node reached on all {nodes})")
+                format!("no suitable node (max replicas per node reached on {})", counted(nodes))
             }
             Unplaced::Refused(Refusal::NoRoom, nodes) => {
-                format!("no suitable node (what the task reserves is free on none of {nodes})")
+                format!("no suitable node (insufficient resources on {})", counted(nodes))
             }
         })
     }
@@ -86,7 +96,7 @@ impl Listing {
     /// Why a slot has no task. `unplaced`: see [`Listing::why_unplaced`].
     fn why_empty(&self, document: &Document, service: &Service, slot: u32, unplaced: Option<&String>) -> String {
         if let Some(other) = self.unheard_node() {
-            return format!("waits for {other}, which this node has not heard since its start");
+            return format!("waits for {other}, which has not answered since this node started");
         }
         if let Some(reason) = self.obstacle(document, slot).or_else(|| unplaced.cloned()) {
             return reason;
@@ -135,7 +145,7 @@ impl Listing {
             let reason = |node| match refusal_of(self.planner.view(), &service, node) {
                 Some(Refusal::Excluded | Refusal::Unreached | Refusal::Full) => None,
                 Some(Refusal::EarlierAgent) => Some(needs_upgrade(&service)),
-                Some(Refusal::NoRoom) => Some("what the task reserves is not free there".to_owned()),
+                Some(Refusal::NoRoom) => Some("insufficient resources on its node".to_owned()),
                 // Clients count the nodes of a job once.
                 None => service.job.is_some().then(String::new),
             };

@@ -46,7 +46,7 @@ pub(crate) async fn keep_hidden(daemon: &dyn Daemon, docker: &Docker, tables: &S
         failed_since = last_error.record(&done).then(|| failed_since.unwrap_or_else(Instant::now));
         // A container that ends in the middle of a pass is no problem.
         let lasting = done.err().filter(|_| failed_since.is_some_and(|since| since.elapsed() >= INTERVAL));
-        let remedy = "the services agent tries again every five seconds; correct what the message names";
+        let remedy = "correct the cause of this error; the services agent tries again every five seconds";
         let problem = |error| {
             let what =
                 format!("a task may get the address of a container outside of its networks for a name: {error:#}");

@@ -245,7 +245,7 @@ fn check_published(spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refus
         |spec: &ServiceSpec| BTreeSet::from_iter(spec.ports.iter().map(|port| (port.protocol, port.published)));
     let (wanted, before) = (published(spec), published(before));
     let Some((_, port)) = wanted.difference(&before).find(|port| RESERVED.contains(port)) else { return Ok(()) };
-    Err(Cause::Invalid.refuse(format!("port {port} is the machine's own way in, or gossipd's: publish another one")))
+    Err(Cause::Invalid.refuse(format!("port {port} is reserved for SSH or gossipd: publish another port")))
 }
 
 /// Refuses a published port that leads to two ports of a task. `before`: the spec that this one replaces; it may keep such a port.
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(refusal(spec(&[22, 8080]), spec(&[22])), None);
         assert_eq!(refusal(spec(&[80]), Value::Null), None);
         for (wanted, before) in [(spec(&[22]), Value::Null), (spec(&[22, 7946]), spec(&[7946]))] {
-            assert!(refusal(wanted, before).unwrap().starts_with("port 22 is the machine's own way in"));
+            assert!(refusal(wanted, before).unwrap().starts_with("port 22 is reserved for SSH"));
         }
     }
 }

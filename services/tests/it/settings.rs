@@ -102,7 +102,7 @@ fn generic_resources_are_counted_and_each_unit_belongs_to_one_task() {
         let mut found: Vec<_> = second.containers("learn").iter().map(variables).collect();
         found.sort();
         assert_eq!(found, ["a", "b"].map(|gpu| format!("DOCKER_RESOURCE_GPU={gpu} DOCKER_RESOURCE_SSD=1")));
-        assert!(first.swarm.docker("service ps --no-trunc learn").contains("what the task reserves is free on none"));
+        assert!(first.swarm.docker("service ps --no-trunc learn").contains("insufficient resources"));
     });
 }
 

@@ -177,5 +177,5 @@ fn assert_refusals_name_the_way_out(swarm: &Swarm<'_>) {
     assert!(service.contains("shop_db, shop_watcher, shop_web; to remove them: docker stack rm shop"), "{service}");
     swarm.docker("service create --detach --name huge --reserve-memory 900G small sleep 1000");
     let tasks = swarm.docker("service ps --no-trunc huge");
-    assert!(tasks.contains("what the task reserves is free on none of 3"), "{tasks}");
+    assert!(tasks.contains("insufficient resources on 3 nodes"), "{tasks}");
 }

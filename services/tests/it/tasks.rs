@@ -199,7 +199,7 @@ fn service_with_a_read_only_file_system_the_host_network_or_a_volume_does_as_its
         swarm[0].docker("node update --label-rm disk swarm2");
         wait_for_replicas(&swarm[0], "placed", "0/1");
         let tasks = swarm[0].docker("service ps --no-trunc placed");
-        assert!(tasks.contains("none of 3 meets node.labels.disk==ssd"), "{tasks}");
+        assert!(tasks.contains("node.labels.disk==ssd is not met on 3 nodes"), "{tasks}");
         let refused = format!("{} node update --availability gone swarm2 2>&1 || true", swarm[0].command());
         let refused = cluster.hosts[0].namespace.sh(&refused).unwrap();
         assert!(refused.contains("expected active, pause or drain"), "{refused}");

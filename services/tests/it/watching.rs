@@ -21,8 +21,8 @@ fn slot_that_no_node_takes_names_the_limit_and_status_names_a_program_that_keeps
     engine.run(&format!("import {archive} small"));
     let swarm = Swarm::start(&engine);
     for (name, option, reason) in [
-        ("limited", "--replicas-max-per-node 1", "max replicas per node reached on all 1"),
-        ("port", "--publish mode=host,published=9000,target=80", "host-mode port already in use on all 1"),
+        ("limited", "--replicas-max-per-node 1", "max replicas per node reached on 1 node"),
+        ("port", "--publish mode=host,published=9000,target=80", "host-mode port already in use on 1 node"),
     ] {
         let options = format!("--detach --no-resolve-image --name {name} --replicas 2 {option}");
         swarm.docker(&format!("service create {options} small /bin/busybox sleep 1000"));

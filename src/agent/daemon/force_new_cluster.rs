@@ -195,7 +195,7 @@ fn shown_name(member: &Member) -> String {
 fn refuse_if_managed(is_manager: bool, others: &[&Member]) -> Result<(), Problem> {
     if is_manager {
         return Err(ProblemKind::Conflict.problem(format!(
-            "this node is a manager, and the cluster needs no other one: to remove managers that are lost, run 'gossipctl node rm NODE'. {FORCE}"
+            "this node is a manager, and the cluster needs no new manager; to remove managers that are lost, run 'gossipctl node rm NODE'. {FORCE}"
         )));
     }
     let answers = |member: &&&Member| member.status.is_up();

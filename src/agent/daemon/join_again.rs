@@ -251,13 +251,15 @@ async fn untrusted(trust: &Trust, addr: SocketAddr, cluster: ClusterId) -> Probl
     ProblemKind::Refused.problem(match trust.why_refused(&found) {
         Cause::Ca(Side::Here) if found.is_removal => format!("{refused}: {}", here()),
         Cause::Ca(Side::Here) if is_only_manager => {
-            format!("{refused}: the CA was changed after the backup of this manager was made: {RESTORED_MANAGER}")
+            format!("{refused}: the CA was changed after the backup of this manager was made; {RESTORED_MANAGER}")
         }
         Cause::Ca(Side::Here) => format!("{refused}: the CA was changed meanwhile. To get its certificate, {}", here()),
-        Cause::Expired(Side::Here) => format!("{refused}: that of this node has expired. For a new one, {}", here()),
+        Cause::Expired(Side::Here) => {
+            format!("{refused}: the certificate of this node has expired. To renew it, {}", here())
+        }
         Cause::Ca(Side::There) if role == Role::Worker && found.peer.role == Role::Manager => {
             format!(
-                "{refused}: that manager was restored from a backup which is older than this node's CA: {}",
+                "{refused}: that manager was restored from a backup which is older than this node's CA; {}",
                 leave_or_follow(&addr.to_string())
             )
         }

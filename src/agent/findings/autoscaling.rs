@@ -10,7 +10,7 @@ use crate::agent::daemon::exclusion::Exclusion;
 use crate::agent::daemon::unattended::SeedState;
 use crate::agent::security::join::token_spec;
 
-const NEW_TOKEN: &str = "write the output of 'gossipctl join-token -q worker' (for managers: 'gossipctl join-token -q founder') on a manager of that cluster into the token file here, and into the launch template";
+const NEW_TOKEN: &str = "get a new token on a manager of that cluster: 'gossipctl join-token -q worker' (for managers: 'gossipctl join-token -q founder'); write it into the token file here, and into the launch template";
 const JOIN_BY_HAND: &str =
     "to let it in as a new node, run here the command that 'gossipctl join-token worker' prints on a manager";
 const NEW_FOUNDER_TOKEN: &str = "to let it in as a new node, wait until the CA has changed, and write the token that 'gossipctl join-token founder' prints on a manager into the token file here";
@@ -59,11 +59,11 @@ pub(super) fn report_outside(seeds: &SeedState, code: FindingCode) -> Option<(St
         }
         (FindingCode::NotInCluster, Some(error)) => (
             format!("this node is in no cluster, because its join fails: {error}"),
-            "start a manager, or correct the seeds or the token ('gossipctl join-token -q worker' on a manager prints it); gossipd reads the token file again at each try",
+            "start a manager: this node keeps trying; if a manager runs, check the addresses in join.remotes or --seed; if the token is refused, write a new token into the token file: 'gossipctl join-token -q worker' prints it on a manager",
         ),
         (FindingCode::NotInCluster, None) => (
             "this node is in no cluster".to_owned(),
-            "run 'gossipctl init' to make a new one, or 'gossipctl join' as 'gossipctl join-token worker' prints it on a manager",
+            "to create a cluster, run 'gossipctl init'; to join a cluster, run here the command that 'gossipctl join-token worker' prints on a manager",
         ),
         _ => return None,
     };
@@ -93,7 +93,7 @@ impl Autoscaling {
                 "most seeds have not answered since this group was founded, so the cluster may have another part; no member answers at {}",
                 list(&self.seeds.unmet)
             );
-            let remedy = "start the other managers, or correct the seeds; 'gossipctl doctor HOST' tests a seed. This warning ends a day after the group was founded";
+            let remedy = "start the other managers, or correct the seeds; 'gossipctl doctor HOST' tests a seed; this warning ends a day after the group was founded";
             (what, remedy.to_owned())
         })
     }
@@ -112,7 +112,7 @@ impl Autoscaling {
             "two groups with the same tokens and different seeds have merged, with the managers at {}: they share all settings and services now",
             self.merged.as_ref()?.replace(' ', " and ")
         );
-        let remedy = "if they are meant to be two clusters, give one group new machines with the tokens of another 'gossipctl prepare', and check the settings of the other group. This warning ends a day after the merge";
+        let remedy = "if they are meant to be two clusters, give one group new machines with the tokens of another 'gossipctl prepare', and check the settings of the other group; this warning ends a day after the merge";
         Some((what, remedy.to_owned()))
     }
 

@@ -251,7 +251,7 @@ mod tests {
         insta::assert_snapshot!(all.join("\n"), @"
         run 'gossipctl join-token worker' on manager m1, and here the command that it prints: this node keeps its id, its labels and its endpoints
         run 'gossipctl join-token manager' on manager m1, and here the command that it prints: this node keeps its id, its labels and its endpoints
-        if another manager runs, run 'gossipctl join-token manager' there, and here the command that it prints; if none does, stop gossipd here, and run 'gossipctl init --force-new-cluster' on another node, which loses no setting; or run 'gossipctl join-token worker' here, and the command that it prints on each other node, which loses the settings that are newer than the backup
+        if another manager runs, run 'gossipctl join-token manager' there, and here the command that it prints; if no other manager runs, stop gossipd here, and run 'gossipctl init --force-new-cluster' on another node, which loses no setting; to keep this manager and lose the settings that are newer than its backup, run 'gossipctl join-token worker' here, and the printed command on each other node
         gossipd runs on w2, but its certificate is of a former CA: run there the command that 'gossipctl join-token worker' prints on a manager
         gossipd runs on m2, but its certificate has expired: run there the command that 'gossipctl join-token manager' prints on a manager
         gossipd runs on w2, but this machine's clock is 400 days behind that of w2: run 'timedatectl' on these machines: where it says 'System clock synchronized: no', run 'timedatectl set-ntp true'

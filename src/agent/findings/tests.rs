@@ -220,8 +220,8 @@ fn healthy_cluster_has_no_findings() {
 fn ca_rotation_is_reported_until_it_is_complete() {
     let said =
         |facts: &Facts| facts.findings().into_iter().map(|f| format!("{}: {}", f.what, f.remedy)).collect::<String>();
-    insta::assert_snapshot!(said(&changing(&[], false)), @"the cluster's CA is being changed (manager m3 was removed): until that is over, a machine that has held the old key can still issue certificates: wait: it takes seconds, and 'gossipctl ca' shows how far it is; a node that reports ca-unknown needs 'gossipctl join' with a present token");
-    insta::assert_snapshot!(said(&changing(&["w3"], true)), @"the cluster's CA is being changed (manager m3 was removed), and waits for w3: until that is over, a machine that has held the old key can still issue certificates: start gossipd on the nodes that are down, or run 'gossipctl node rm NODE' on a manager");
+    insta::assert_snapshot!(said(&changing(&[], false)), @"the cluster's CA is being changed (manager m3 was removed): until that is over, a machine that has held the old key can still issue certificates: wait: it takes seconds, and 'gossipctl ca' shows how far it is; a node that reports ca-unknown needs 'gossipctl join' with a current token");
+    insta::assert_snapshot!(said(&changing(&["w3"], true)), @"the cluster's CA is being changed (manager m3 was removed), and waits for w3: until that is over, a machine that has held the old key can still issue certificates: start gossipd on the nodes that are down; if a node is gone for good, run 'gossipctl node rm NODE' on a manager");
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn problems_come_first_and_long_lists_are_shortened() {
     let said: Vec<_> = facts.findings().into_iter().map(|f| format!("{}: {}", f.severity.word(), f.what)).collect();
     insta::assert_snapshot!(said.join("\n"), @"
     problem: no manager is reachable (m2): no node can join, and certificates are not renewed
-    warning: this node, or its datagrams, are delayed
+    warning: this node answers other members late: its machine or its network is slow
     warning: 7 members are down: w1, w2, w3, w4, w5 and 2 more
     ");
 }

@@ -52,9 +52,9 @@ impl CaRotation {
             "the cluster's CA is being changed{reason}{waits}: until that is over, a machine that has held the old key can still issue certificates"
         );
         let remedy = if self.is_down {
-            "start gossipd on the nodes that are down, or run 'gossipctl node rm NODE' on a manager"
+            "start gossipd on the nodes that are down; if a node is gone for good, run 'gossipctl node rm NODE' on a manager"
         } else {
-            "wait: it takes seconds, and 'gossipctl ca' shows how far it is; a node that reports ca-unknown needs 'gossipctl join' with a present token"
+            "wait: it takes seconds, and 'gossipctl ca' shows how far it is; a node that reports ca-unknown needs 'gossipctl join' with a current token"
         };
         (what, remedy.to_owned())
     }
@@ -75,19 +75,17 @@ fn report_restore(Restore { has_old_ca, lost }: &Restore) -> Option<(String, Str
         return if *has_old_ca { report(what, ROTATE) } else { None };
     }
     let what = format!(
-        "this manager was restored from a backup, and nothing proves the settings that were made after it, so they are lost: {}",
+        "this manager was restored from a backup, and cannot verify the settings that were made after the backup, so they are lost: {}",
         shortened(lost, SETTINGS_MAX)
     );
     let end = if *has_old_ca {
         format!("then {ROTATE}, because {KEY}")
     } else {
-        "if you need no other one, 'systemctl restart gossipd' ends it".to_owned()
+        "if you do not need the rest, 'systemctl restart gossipd' clears this finding".to_owned()
     };
     report(
         what,
-        format!(
-            "set them again as far as you need them, and remove again nodes that were removed: this list gets shorter each time; {end}"
-        ),
+        format!("repeat the settings and node removals that you still need: each then leaves this list; {end}"),
     )
 }
 
@@ -99,7 +97,7 @@ impl MemberFacts {
             Code::CertExpired | Code::CertExpiring => self.check_certificate(code),
             Code::NoManager | Code::ManagersDown => self.check_managers(code),
             Code::NotSynced if self.is_forming => report(
-                "this node is in a new group that has not heard most of its seeds: its lists may lack a running cluster",
+                "this node is in a new group, and most of its seeds (join.remotes) have not answered: if a cluster already runs there, its nodes and services are missing here",
                 "wait: this ends when the seeds answer, or 60 s after this node has joined",
             ),
             Code::NotSynced if !self.is_joined => report(
@@ -138,7 +136,7 @@ impl MemberFacts {
                     "the cluster has used {} % of its room for labels, configs and services, and deleted ones stay: at 100 % it takes no new names",
                     self.spec_store_percent
                 ),
-                "use the same names again, for example for the configs of a new version; drain, roles and removals work at 100 %, too",
+                "reuse existing names, for example for the configs of a new version; drain, roles and removals work at 100 %, too",
             ),
             Code::IdentityConflict => self
                 .conflict
@@ -183,7 +181,9 @@ impl MemberFacts {
             Code::Storage => {
                 let error = self.write_error.as_ref()?;
                 report(
-                    format!("this node cannot store changes, and acknowledges no spec changes: {error}"),
+                    format!(
+                        "this node cannot store changes, and does not confirm drains, labels or other settings: {error}"
+                    ),
                     "make room on its disk, or make it writable again; gossipd detects that by itself",
                 )
             }
@@ -216,7 +216,7 @@ impl MemberFacts {
     fn report_conflict(&self, IdentityConflict { addr, yields, .. }: IdentityConflict) -> Option<(String, String)> {
         let own = self.advertise;
         let other = addr.map_or_else(|| "another machine".to_owned(), |addr| format!("the machine at {addr}"));
-        let (later, place) = if yields { ("this one", "here") } else { ("the other one", "there") };
+        let (later, place) = if yields { ("this machine", "here") } else { ("the other machine", "there") };
         report(
             format!(
                 "this machine ({own}) and {other} have the same identity, because one has a copy of the other's disk: {later} started later, and takes no part in the cluster"
@@ -230,7 +230,7 @@ impl MemberFacts {
     fn report_down(&self) -> Option<(String, String)> {
         let names: Vec<_> = self.down.iter().map(|(_, name)| name.clone()).collect();
         let are = if names.len() == 1 { "member is" } else { "members are" };
-        let start = "start gossipd there, or run 'gossipctl node rm NODE' on a manager if a node is gone for good";
+        let start = "start gossipd there; if a node is gone for good, run 'gossipctl node rm NODE' on a manager";
         let (needs, count) = self.refusals.needs_there();
         let remedy = match count {
             0 => start.to_owned(),
@@ -263,8 +263,8 @@ impl MemberFacts {
             ),
             FindingCode::Slow => (
                 Degraded::Slow,
-                "this node, or its datagrams, are delayed",
-                "give the machine more CPU time, or find out what stops it",
+                "this node answers other members late: its machine or its network is slow",
+                "check the load of the machine, and give it more CPU time; if it is idle, run 'gossipctl doctor' to test the network",
             ),
             FindingCode::ClockSkew => (
                 Degraded::ClockSkew,

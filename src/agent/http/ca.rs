@@ -54,7 +54,7 @@ async fn start_rotation(membership: &Membership, request: RotateCaRequest) -> Re
     let Authorities { change, .. } = membership.core.query(|node| node.authorities()).await?;
     if change.is_some() && !restart {
         return Err(ProblemKind::Conflict.problem(
-            "the CA is being changed already ('gossipctl ca' shows how far); --restart begins again with another new one",
+            "the CA is being changed already ('gossipctl ca' shows how far); --restart starts over with a new CA",
         ));
     }
     {

@@ -147,7 +147,7 @@ async fn set(
                 ""
             };
             return Err(ProblemKind::Conflict
-                .problem(format!("register {name} has not version {expected}: {what}; read it again{advice}")));
+                .problem(format!("register {name} does not have version {expected}: {what}; read it again{advice}")));
         }
     }
     let value = SpecValue::Register(name, value);

@@ -124,12 +124,12 @@ impl Refused {
 }
 
 /// What the only manager has to do that was restored from a backup which is older than the CA of the others.
-pub(crate) const RESTORED_MANAGER: &str = "if another manager runs, run 'gossipctl join-token manager' there, and here the command that it prints; if none does, stop gossipd here, and run 'gossipctl init --force-new-cluster' on another node, which loses no setting; or run 'gossipctl join-token worker' here, and the command that it prints on each other node, which loses the settings that are newer than the backup";
+pub(crate) const RESTORED_MANAGER: &str = "if another manager runs, run 'gossipctl join-token manager' there, and here the command that it prints; if no other manager runs, stop gossipd here, and run 'gossipctl init --force-new-cluster' on another node, which loses no setting; to keep this manager and lose the settings that are newer than its backup, run 'gossipctl join-token worker' here, and the printed command on each other node";
 
 /// What a worker can do if its only manager was restored from such a backup.
 pub(crate) fn leave_or_follow(manager: &str) -> String {
     format!(
-        "to keep all settings, stop gossipd on {manager}, and run 'gossipctl init --force-new-cluster' here; to lose those that are newer than its backup, run 'gossipctl join-token worker' on manager {manager}, and here the command that it prints"
+        "to keep all settings, stop gossipd on {manager}, and run 'gossipctl init --force-new-cluster' here; to keep that manager and lose the settings that are newer than its backup, run 'gossipctl join-token worker' on manager {manager}, and here the command that it prints"
     )
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn rejoin_here(role: Role, manager: Option<&str>, is_removed: bool) -
     );
     let token = format!("'gossipctl join-token {role}' on {on}, and here the command that it prints: this node");
     if is_removed {
-        format!("this node was removed: run 'gossipctl leave --force' here, then {token} joins as a new one")
+        format!("this node was removed: run 'gossipctl leave --force' here; then run {token} joins with a new id")
     } else {
         format!("run {token} keeps its id, its labels and its endpoints")
     }

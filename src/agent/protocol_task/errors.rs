@@ -85,7 +85,7 @@ pub(crate) enum AckError {
     #[error(transparent)]
     Stopped(#[from] Stopped),
     /// Too many requests wait already.
-    #[error("{WAITS_MAX} requests wait for confirmations already, and no more may; try again in a moment")]
+    #[error("{WAITS_MAX} requests wait for confirmations already, which is the limit; try again in a moment")]
     Busy,
 }
 

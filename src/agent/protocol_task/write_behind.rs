@@ -37,7 +37,7 @@ pub(crate) enum StoreError {
     #[error("it was not stored, and is not in force: {0}")]
     Disk(String),
     /// Too many changes wait for the disk.
-    #[error("too much waits for the disk already; try again")]
+    #[error("too many writes are waiting for the disk; try again")]
     Busy,
 }
 

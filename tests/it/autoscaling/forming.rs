@@ -52,7 +52,7 @@ fn new_group_with_silent_seeds_joins_only_with_the_state_of_its_cluster() {
         assert!(!is_joined(node), "{}", node.name);
         assert_eq!(node.get("/v1/health?strict=true").status, 503);
     }
-    wait_for_text(&worker, "has not heard most of its seeds", true);
+    wait_for_text(&worker, "most of its seeds (join.remotes) have not answered", true);
     let refused = second.put("/v1/registers/release", r#"{"value":"v1","if_version":0,"wait":"100ms"}"#);
     assert!(refused.status == 503 && refused.body.contains("waits for its seeds"), "{refused:?}");
 

@@ -187,7 +187,7 @@ impl Watched {
                     state,
                     for_ms,
                     &what,
-                    format!("if it should run on: docker service update --restart-condition any {name}"),
+                    format!("if it should keep running: docker service update --restart-condition any {name}"),
                 ))
             }
             Verdict::Listed(state) => self.worst_slot(now_ms).map(|slot| {
@@ -210,7 +210,7 @@ impl Watched {
             };
             // A second rollback would bring the failed spec back.
             let is_back = self.is_rollback || self.rollback.is_some();
-            let back = if is_back { String::new() } else { format!(", or run 'docker service rollback {name}'") };
+            let back = if is_back { String::new() } else { format!("; or run 'docker service rollback {name}'") };
             row(state, for_ms, &what, format!("deploy a corrected spec{back}"))
         });
         of_tasks.into_iter().chain(of_update).collect()

@@ -54,7 +54,7 @@ impl Region {
             remedy: remedy.to_owned(),
         };
         let slow = self.rtt.filter(|rtt| *rtt >= SLOW).map(|rtt| {
-            let what = format!("the way to {to} and back takes {} ms at best", rtt.as_millis());
+            let what = format!("the round trip to {to} takes at least {} ms", rtt.as_millis());
             finding(
                 FindingCode::RegionSlow,
                 what,
@@ -107,7 +107,7 @@ mod tests {
         );
         assert_eq!(
             found(&[("", 600, Some(20)), ("", 400, Some(20)), ("syd1", 500, Some(20)), ("syd1", 250, Some(20))]),
-            ["region-slow: the way to nodes without a region and back takes 400 ms at best"]
+            ["region-slow: the round trip to nodes without a region takes at least 400 ms"]
         );
     }
 }
