@@ -39,7 +39,8 @@ struct Mount {
 
 impl Mount {
     fn id(&self) -> u64 {
-        hash([&*self.at.to_string_lossy(), &self.source])
+        // The engine binds its folder onto itself, so only `root` tells that mount from a bind of another folder of the disk.
+        hash([&*self.at.to_string_lossy(), &self.source, &self.root.to_string_lossy()])
     }
 }
 
@@ -165,6 +166,19 @@ mod tests {
         assert!(db != 0 && db == mounts.export("/mnt/my db/"));
         assert!(["/mnt/filer/web", "/mnt/other/db"].iter().all(|path| ![0, db].contains(&mounts.export(path))));
         assert_eq!(["/mnt/filer2", "/mnt/filer/scratch/db", "/srv", ""].map(|path| mounts.export(path)), [0; 4]);
+    }
+
+    #[test]
+    fn mount_is_another_mount_with_another_disk_or_folder_and_none_in_memory() {
+        let id = |line: &str| {
+            Mounts::parse(&format!("{MOUNTS}50 21 8:1 {line} rw")).id_at(Path::new("/docker/volumes/data"))
+        };
+        let recorded = id("/large /docker rw - ext4 /dev/sda1");
+        assert_eq!(id("/large /docker ro shared:9 - ext4 /dev/sda1"), recorded);
+        for other in ["/docker /docker rw - ext4 /dev/sda1", "/large /docker rw - ext4 /dev/sdb", ""] {
+            assert!(id(other).is_some() && id(other) != recorded, "{other}");
+        }
+        assert_eq!(id("/ /docker rw - tmpfs memory"), None);
     }
 
     #[test]
