@@ -108,6 +108,8 @@ pub(crate) struct Mount {
     pub(crate) has_options: bool,
     /// The path of the host that these options bind.
     pub(crate) device: Option<String>,
+    /// The engine creates the path of the host if it is missing.
+    pub(crate) creates_path: bool,
 }
 
 /// A config or secret of a service, and its file in the containers.
@@ -274,7 +276,8 @@ impl Mount {
         };
         let (has_options, is_written) = (!is_blank(field(driver, "Options")), *field(mount, "ReadOnly") != true);
         let device = is_bind(text(path(driver, "Options.o"))).then(|| text(path(driver, "Options.device")).to_owned());
-        Some(Self { kind, source: source.to_owned(), is_written, has_options, device })
+        let creates_path = *path(mount, "BindOptions.CreateMountpoint") == true;
+        Some(Self { kind, source: source.to_owned(), is_written, has_options, device, creates_path })
     }
 }
 

@@ -10,7 +10,6 @@ use anyhow::{Result, bail};
 use futures_util::FutureExt as _;
 use gossipd::api::RegisterRequest;
 use gossipd::record::network::PublishMode;
-use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -22,9 +21,8 @@ use crate::engine::Unanswered;
 use crate::engine::containers::Listed;
 use crate::host::listeners;
 use crate::model::document::Document;
-use crate::model::json::{list, path, text};
 use crate::model::protocol::Rules;
-use crate::model::service::ENGINE_SOCKETS;
+use crate::model::service::{ENGINE_SOCKETS, MountKind, ServiceSpec};
 use crate::model::task::State;
 use crate::model::template::Expanded;
 use crate::model::volumes::inventory::{Inventory, Questions};
@@ -142,7 +140,7 @@ impl Steps {
             if !task.record.is_move {
                 return Some(conclude(&task, ready.map(|_| TaskEvent::Prepared)).await);
             }
-            Some(match ready.and_then(|(expanded, _)| check_paths(&expanded.content)) {
+            Some(match ready.and_then(|(expanded, _)| check_paths(&expanded.spec)) {
                 Ok(()) => Done::Task(id, TaskEvent::Prepared),
                 Err(error) => Done::Unprepared { id, reason: format!("{error:#}") },
             })
@@ -371,11 +369,9 @@ fn place(own: &OwnTasks, id: &str, document: &Document) -> Option<Place> {
 }
 
 /// The engine checks the paths of the host only when it creates the container, which would fill the empty volume from the image.
-fn check_paths(spec: &Value) -> Result<()> {
-    let is_needed =
-        |mount: &&Value| path(mount, "Type") == "bind" && path(mount, "BindOptions.CreateMountpoint") != true;
-    let mounts = list(path(spec, "TaskTemplate.ContainerSpec.Mounts")).iter().filter(is_needed);
-    let mut paths = mounts.map(|mount| text(path(mount, "Source")));
+fn check_paths(spec: &ServiceSpec) -> Result<()> {
+    let needed = spec.mounts.iter().filter(|mount| mount.kind == MountKind::Bind && !mount.creates_path);
+    let mut paths = needed.map(|mount| mount.source.as_str());
     let lacking = paths.find(|path| !ENGINE_SOCKETS.contains(path) && !Path::new(path).exists());
     lacking.map_or(Ok(()), |path| bail!("bind source path does not exist: {path}. Create it there"))
 }
