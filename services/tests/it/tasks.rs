@@ -21,8 +21,11 @@ fn task_that_one_node_cannot_start_runs_on_another() {
         wait_for_replicas(&swarm[0], "data", "6/6");
         let host = &cluster.hosts[0];
         let list = format!("{} --socket {} ls 2>&1", host.program("gossipctl-service"), host.socket());
-        let listed = host.namespace.sh(&list).unwrap();
-        assert!(listed.contains("service data could not start a task on swarm3 at "), "{listed}");
+        // If the last agent is slow, the other nodes start all tasks before it tries.
+        let listed = wait_for("the failed start", || {
+            let listed = host.namespace.sh(&list)?;
+            if listed.contains("service data could not start a task on swarm3 at ") { Ok(listed) } else { Err(listed) }
+        });
         assert!(listed.contains("/run/data"), "{listed}");
         let host = &cluster.hosts[2];
         let status = format!("{} --socket {} status 2>&1 || true", host.program("gossipctl"), host.socket());
