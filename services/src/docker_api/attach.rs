@@ -210,11 +210,13 @@ impl Api {
         let servers = container.host_config.dns.iter().map(String::as_str);
         let present = container.overlays().unwrap_or_else(|| Overlays::new(new_spec(&[], servers, subnet)));
         let mut spec = present.text().clone();
-        if present.membership.networks().any(|id| id == network.id) {
+        if container.state.status.lives() && present.membership.networks().any(|id| id == network.id) {
             return Err(refuse(403, format!("{name} is already attached to network {}", network.name)));
         }
         self.check_name(name)?;
-        let networks = [list(field(&spec, "Networks")), &[member]].concat();
+        // As in Docker, a container that does not run gets the new settings.
+        let others = list(field(&spec, "Networks")).iter().filter(|other| text(field(other, "Target")) != network.id);
+        let networks = Vec::from_iter(others.cloned().chain([member]));
         if let Some(place) = field_mut(&mut spec, "Networks") {
             *place = networks.into();
         }

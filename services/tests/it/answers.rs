@@ -17,6 +17,7 @@ fn filters_logs_and_errors_are_those_of_docker() {
         ["plain", "rich", "terminal"].into_iter().for_each(|name| wait_for_replicas(&swarm[0], name, "1/1"));
         check_details(&swarm[0]);
         check_task_filter(&swarm[0]);
+        check_second_connect(&swarm[0]);
         check_phrases(&swarm[0], &swarm[2]);
     });
 }
@@ -43,6 +44,14 @@ fn check_task_filter(swarm: &Swarm<'_>) {
     let counts =
         ["true --all", "true --last 2", "true --filter name=rich"].map(|options| names(options).matches(".1.").count());
     assert_eq!(counts, [3, 2, 1]);
+}
+
+fn check_second_connect(swarm: &Swarm<'_>) {
+    swarm.docker("network create --driver overlay --attachable office");
+    swarm.docker("create --name tool --network office --network-alias old small");
+    swarm.docker("network connect --alias new office tool");
+    let aliases = swarm.docker("inspect --format {{.NetworkSettings.Networks.office.Aliases}} tool");
+    assert!(aliases.starts_with("[new ") && !aliases.contains("old"), "{aliases}");
 }
 
 fn check_phrases(manager: &Swarm<'_>, other: &Swarm<'_>) {
