@@ -318,6 +318,12 @@ fn id_of_a_pending_task_keeps_leading_to_the_task_that_took_its_slot() {
         first.deploy(&nowhere).await.unwrap();
         let old = pending().await;
         first.deploy(&spec("web", 1, 1)).await.unwrap();
+        for _ in 0..200 {
+            let status = &first.api.task(&old).await.unwrap()["Status"];
+            let has_container = status.get("ContainerStatus").map(|container| container["ContainerID"] != "");
+            assert_eq!(has_container, (status["State"] == "starting" || status["State"] == "running").then_some(true));
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
         world.calm().await;
         assert_eq!([state(&old).await, state(&old[..12]).await], ["running"; 2]);
 
