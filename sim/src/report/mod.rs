@@ -20,6 +20,7 @@ mod text;
 pub(crate) mod units;
 
 pub use self::figures::argument;
+pub use self::outage::{DownReport, down_reports};
 pub use self::page::html;
 pub use self::text::{down_rows, idle_checks, request_rows, table, text};
 use crate::results::outcome::Outcome;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use gossipd::record::Status;
+use serde::Serialize;
 
 use super::charts::{FOOT, LANE, LEFT, Timeline, WIDTH};
 use super::svg::{Anchor, Svg};
@@ -234,17 +235,49 @@ pub(super) fn nodes(timeline: &Timeline, outcome: &Outcome) -> String {
 
 // ---- nodes that others list as down ----------------------------------------------------------------------------------
 
-/// Some nodes listed others as down for about the same time.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct DownReport {
+/// Some nodes listed others as down for about the same time, because of the same fault.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DownReport {
     pub(super) observers: Vec<usize>,
     pub(super) subjects: Vec<usize>,
+    cause: Option<Cause>,
     /// When the first observer listed the first of them as down.
     pub(super) from_us: u64,
     /// When the last observer listed the last of them as down.
     all_us: u64,
     /// When the last observer no longer did; none: it lasted until the end of the run.
     pub(super) to_us: Option<u64>,
+}
+
+/// Why a node was listed as down. Numbers are indices into the faults of the outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+struct Cause {
+    fault: usize,
+    /// Another fault, which kept the news from the observer until it ended.
+    delayed_by: Option<usize>,
+}
+
+impl Cause {
+    /// Of the faults that concern both nodes at that time: the end of the subject, else the latest fault that silences it, else the latest.
+    fn of(faults: &[FaultLane], (observer, subject): (usize, usize), at_us: u64) -> Option<Self> {
+        let halts = |fault: &FaultLane| stops(&fault.kind) || fault.kind == "pause";
+        let silences = |fault: &FaultLane| halts(fault) || fault.kind == "cut";
+        let concerns = |(_, fault): &(usize, &FaultLane)| {
+            let is_on_path = fault.hosts.is_empty() || fault.hosts.contains(&observer) && !halts(fault);
+            (fault.from_us..fault.to_us.unwrap_or(u64::MAX)).contains(&at_us)
+                && (fault.hosts.contains(&subject) || is_on_path)
+        };
+        let rank = |(_, fault): &(usize, &FaultLane)| {
+            (stops(&fault.kind), silences(fault), !fault.hosts.is_empty(), fault.from_us)
+        };
+        let (fault, cause) = faults.iter().enumerate().filter(concerns).max_by_key(rank)?;
+        let delays = |(_, other): &(usize, &FaultLane)| {
+            let has_ended_since = |to_us| to_us > cause.from_us.max(other.from_us) && to_us <= at_us;
+            silences(other) && other.hosts.contains(&observer) && other.to_us.is_some_and(has_ended_since)
+        };
+        let delayed_by = faults.iter().enumerate().filter(delays).max_by_key(|(_, other)| other.to_us);
+        Some(Self { fault, delayed_by: delayed_by.map(|(n, _)| n) })
+    }
 }
 
 impl DownReport {
@@ -265,21 +298,12 @@ impl DownReport {
         }
     }
 
-    /// "all of them 410 ms after the crash". The cause is the latest fault that lasted when the report began: of a subject if
-    /// there is one, else of an observer, else any.
+    /// "all of them 410 ms after the crash".
     pub(super) fn time_to_know(&self, faults: &[FaultLane]) -> Option<String> {
-        let lasts = |fault: &&FaultLane| (fault.from_us..fault.to_us.unwrap_or(u64::MAX)).contains(&self.from_us);
-        let has = |fault: &FaultLane, hosts: &[usize]| hosts.iter().any(|host| fault.hosts.contains(host));
-        let rank = |fault: &&FaultLane| {
-            (
-                stops(&fault.kind) && has(fault, &self.subjects),
-                has(fault, &self.subjects),
-                has(fault, &self.observers),
-                fault.from_us,
-            )
-        };
-        let cause = faults.iter().filter(lasts).max_by_key(rank)?;
-        Some(format!("all of them {} after the {}", units::span(self.all_us - cause.from_us), cause.kind))
+        let Cause { fault, delayed_by } = self.cause?;
+        let fault = faults.get(delayed_by.unwrap_or(fault))?;
+        let (since_us, part) = if delayed_by.is_some() { (fault.to_us?, "end of the ") } else { (fault.from_us, "") };
+        Some(format!("all of them {} after the {part}{}", units::span(self.all_us - since_us), fault.kind))
     }
 
     /// "dublin, by all others".
@@ -298,11 +322,14 @@ impl DownReport {
     }
 }
 
-/// Merges reports that `belong` together and were made at the same time.
+/// Merges reports that `belong` together, have the same cause, and were made at the same time.
 fn merged(reports: Vec<DownReport>, belong: impl Fn(&DownReport, &DownReport) -> bool) -> Vec<DownReport> {
     let mut all: Vec<DownReport> = Vec::new();
     for report in reports {
-        match all.iter_mut().find(|one| belong(one, &report) && one.is_at_the_same_time(&report)) {
+        match all
+            .iter_mut()
+            .find(|one| one.cause == report.cause && belong(one, &report) && one.is_at_the_same_time(&report))
+        {
             Some(one) => one.merge(&report),
             None => all.push(report),
         }
@@ -312,7 +339,7 @@ fn merged(reports: Vec<DownReport>, belong: impl Fn(&DownReport, &DownReport) ->
 
 /// All reports of nodes as down, in order. Reports about one region by one region are merged, then those by several
 /// regions about the same nodes.
-pub(super) fn down_reports(outcome: &Outcome) -> Vec<DownReport> {
+pub fn down_reports(outcome: &Outcome) -> Vec<DownReport> {
     let region =
         |host: &usize| outcome.regions.iter().position(|region| region.hosts.iter().any(|(number, _)| number == host));
     let regions =
@@ -332,6 +359,7 @@ fn single_reports(outcome: &Outcome) -> Vec<DownReport> {
     let report = |(observer, subject), from_us, to_us| DownReport {
         observers: vec![observer],
         subjects: vec![subject],
+        cause: Cause::of(&outcome.faults, (observer, subject), from_us),
         from_us,
         all_us: from_us,
         to_us,
@@ -455,6 +483,28 @@ mod tests {
         assert_eq!(down_reports(&crash)[0].time_to_know(&crash.faults).unwrap(), "all of them 1.00 s after the crash");
         let states: Vec<_> = History::of(&crash).states(4).into_iter().map(|(state, ..)| state).collect();
         assert_eq!(states, [NodeState::Ready, NodeState::Stopped, NodeState::Down]);
+    }
+
+    #[test]
+    fn second_fault_has_its_own_row_and_leaves_the_time_of_the_first() {
+        for kind in ["pause", "kill", "crash", "cut"] {
+            // Node 1 learns of the crash only after its own fault.
+            let changes = [(11, 0, 2, Status::Down), (19, 0, 1, Status::Down), (32, 1, 2, Status::Down)];
+            let both = outcome(&[("crash", &[2], 10, None), (kind, &[1], 12, Some(30))], &changes);
+            let times: Vec<_> = down_reports(&both).iter().filter_map(|row| row.time_to_know(&both.faults)).collect();
+            let wanted = [
+                "all of them 1.00 s after the crash".to_owned(),
+                format!("all of them 7.00 s after the {kind}"),
+                format!("all of them 2.00 s after the end of the {kind}"),
+            ];
+            assert_eq!(times, wanted);
+        }
+    }
+
+    #[test]
+    fn crash_of_a_third_node_is_no_cause() {
+        let late = outcome(&[("crash", &[2], 10, None), ("kill", &[1], 20, Some(21))], &[(22, 0, 1, Status::Down)]);
+        assert_eq!(down_reports(&late)[0].time_to_know(&late.faults), None);
     }
 
     #[test]
