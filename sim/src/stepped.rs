@@ -5,6 +5,7 @@ use std::rc::Rc;
 use crate::results::outcome::Outcome;
 use crate::run::{Run, Step, timeline};
 use crate::scenario::plan::{Fault, Plan};
+use crate::world::messages::Message;
 use crate::world::{Logs, World};
 
 /// A run that its caller moves on.
@@ -33,6 +34,11 @@ impl SteppedRun {
     /// Hosts and nodes.
     pub const fn world(&self) -> &World {
         &self.run.world
+    }
+
+    /// The messages since the last call. The first call starts the recording.
+    pub fn take_messages(&mut self) -> Vec<Message> {
+        self.run.world.take_messages()
     }
 
     /// Virtual time, in microseconds.

@@ -22,6 +22,7 @@ use rand::rngs::ChaCha12Rng;
 use super::World;
 use super::host::HostId;
 use super::hostile_packets::PAYLOAD_BYTES_MAX;
+use super::messages::Content;
 use crate::scenario::write_workload::{NETWORK, network_id};
 
 /// The number of the message `Gossip` in a SWIM packet.
@@ -48,9 +49,25 @@ pub enum Lie {
     OverlayAddress,
 }
 
+impl Lie {
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Left => "left",
+            Self::Maintenance => "maintenance",
+            Self::Alive(_) => "alive",
+            Self::Suspect(_) => "suspect",
+            Self::Down => "down",
+            Self::Moved => "moved",
+            Self::Invented(_) => "invented",
+            Self::OverlayAddress => "overlay-address",
+        }
+    }
+}
+
 impl World {
     /// The node on `liar` tells all other running nodes a lie about `victim`.
     pub fn lie(&mut self, liar: HostId, victim: HostId, lie: Lie) {
+        self.record_message(liar, victim, Content::Lie { claim: lie.word() });
         if lie == Lie::OverlayAddress {
             self.host_mut(victim).claim_false_versions();
         }

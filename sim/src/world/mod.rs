@@ -19,6 +19,7 @@
 //! | `hostile_packets`, `forged_specs` | input that nodes must refuse |
 //! | `lying_member` | false claims of a member about others |
 //! | `requests` | what share of requests would reach a healthy endpoint |
+//! | `messages` | a record of messages, for drawing them |
 //! | `oracle` | the true state, what each node reported, and the comparison of both |
 //!
 //! Which faults happen when is decided by `scenario::plan` and `run`.
@@ -37,6 +38,7 @@ mod host_lifecycle;
 mod hostile_packets;
 mod hosts;
 pub mod lying_member;
+pub mod messages;
 pub mod network;
 mod node_driver;
 mod node_under_test;
@@ -133,6 +135,7 @@ pub struct World {
     checks: Checks,
     counters: Counters,
     trace: RunHash,
+    recorder: Option<messages::Recorder>,
     logs: Logs,
 }
 
@@ -152,6 +155,7 @@ impl World {
             oracle: Oracle::default(),
             counters: Counters::default(),
             trace: RunHash::default(),
+            recorder: None,
             logs,
         }
     }

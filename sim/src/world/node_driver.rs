@@ -9,6 +9,7 @@ use gossipd::node::{Command, Effect, Event, Now, Peer, RpcError, RpcId};
 use super::connections::Segment;
 use super::costs::{HANDSHAKE_NS, INPUT_NS, SEND_NS};
 use super::host::{Admission, HostFault, HostId, Input};
+use super::messages::Content;
 use super::node_under_test::NodeUnderTest;
 use super::sim_event::SimEvent;
 use super::{HEADER_BYTES, World};
@@ -177,6 +178,7 @@ impl World {
     /// Gives the node on `host` one input, carries out all effects, and schedules its next timer.
     pub(super) fn with_node<T>(&mut self, host: HostId, input: impl FnOnce(&mut NodeUnderTest, Now) -> T) -> Option<T> {
         let (now_us, deltas) = (self.now_us(), self.deltas_applied(host));
+        let before = self.record_before_step(host);
         let target = self.host_mut(host);
         let now = target.now(now_us);
         let result = input(target.node_mut()?, now);
@@ -187,6 +189,9 @@ impl World {
         self.hit(host, &[HostFault::Clock]);
         while let Some(effect) = self.host_mut(host).node_mut().and_then(NodeUnderTest::poll_effect) {
             self.carry_out(host, effect);
+        }
+        if let Some(before) = before {
+            self.record_after_step(host, &before);
         }
         self.follow_identity(host);
         self.follow_tables(host);
@@ -267,6 +272,7 @@ impl World {
         }
         let Some(host) = self.hosts.at(to) else { return };
         let passage = self.net.datagram(from, host, &mut bytes);
+        self.record_message(from, host, Content::Datagram { takes_us: passage.delay_us, is_news: false });
         let Some(delay_us) = passage.delay_us else { return };
         if let Some(older) = passage.replayed {
             let older = SimEvent::Datagram { from, to, bytes: older, is_altered: false };
@@ -304,5 +310,8 @@ impl World {
         self.trace.number(self.now_us());
         self.trace.number(((from.index() as u64) << 32) | to.index() as u64);
         self.trace.digest(bytes);
+        if let Some(recorder) = &mut self.recorder {
+            recorder.sender = Some(from);
+        }
     }
 }

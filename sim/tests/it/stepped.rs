@@ -3,7 +3,9 @@
 use gossip_sim::results::outcome::Outcome;
 use gossip_sim::scenario::Scenario;
 use gossip_sim::stepped::SteppedRun;
+use gossip_sim::world::messages::Content;
 use gossip_sim::{Plan, run_plan};
+use gossipd::record::Status;
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -71,4 +73,26 @@ fn plan_with_another_past_begins_again() {
         run.replace_plan(other);
         assert_eq!((run.now_us(), run.active_faults().count()), (0, 0));
     }
+}
+
+#[test]
+fn recorded_messages_tell_how_each_node_learned_of_a_crash_and_change_no_outcome() {
+    let events = [EVENTS[0], EVENTS[4]].map(|event| format!("[[event]]\nat_ms = 6_000\n{event}\n")).concat();
+    let plan = plan(&format!("{CLUSTER}{events}"), 1);
+    let mut run = SteppedRun::new(plan.clone());
+    assert_eq!(run.take_messages(), []);
+    run.run_to(plan.span_us);
+    let messages = run.take_messages();
+    let down = Content::Learned { subject: 1, status: Status::Down };
+    for host in [0, 2, 3, 4] {
+        assert!(messages.iter().any(|one| one.to == host && one.content == down), "{host}");
+    }
+    assert!(messages.iter().any(|one| one.from != one.to && one.content == down));
+    assert!(messages.iter().any(|one| one.from == 2 && matches!(one.content, Content::Lie { .. })));
+    for wanted in [true, false] {
+        assert!(
+            messages.iter().any(|one| matches!(one.content, Content::Datagram { is_news, .. } if is_news == wanted))
+        );
+    }
+    assert!(run.outcome() == run_plan(&plan));
 }
