@@ -19,16 +19,18 @@ use gossip_sim::{Plan, report};
 const EXIT_CODES: &str = "\
 Exit codes, the worst of all runs:
   0  passed
-  1  a figure is out of bounds
+  1  a figure is out of bounds, or your program has failed
   2  wrong arguments, or a file cannot be read or written
   3  the nodes did not agree after the faults
-  4  a check was violated, or two runs with the same seed differ";
+  4  a check was violated, or two runs with the same seed differ
+  5  your program was not judged, because the machine was too busy";
 
 /// The argument of most commands.
 pub(crate) const SCENARIO: &str = "Your file (mine.toml), a plan, or a scenario of the catalogue by number or name (S10, one-way-deaf); @VARIANT selects a \
      variant (S10@64)";
 pub(crate) const REAL: &str =
     "Afterwards run the same events on real daemons, each in its own network namespace (Linux, root)";
+pub(crate) const ALLOW_PROGRAM: &str = "Let --real run the commands in the section [program] of the file";
 /// What `gossip-sim new` writes.
 const EXAMPLE: &str = include_str!("../scenarios/example.toml");
 
@@ -79,6 +81,8 @@ enum Command {
         seed: Option<u64>,
         #[arg(long, help = REAL)]
         real: bool,
+        #[arg(long, help = ALLOW_PROGRAM, requires = "real", conflicts_with_all = ["baseline", "logs", "verbose"])]
+        allow_program: bool,
         #[command(flatten)]
         how: How,
     },
@@ -117,6 +121,9 @@ enum Command {
     Verify(commands::sweep::VerifyFlags),
     /// Measure the speed of the simulator
     Bench(commands::bench::Flags),
+    /// Run the program of a file on one host of `--real`
+    #[command(hide = true)]
+    Supervise { job: String },
     /// Run mutants, nodes with a mistake on purpose, and show which check detects each
     #[cfg(feature = "mutants")]
     Mutants(commands::mutants::Flags),
@@ -213,7 +220,7 @@ fn list(out: &mut impl Write) -> anyhow::Result<u8> {
 }
 
 fn shrink_plan(scenario: &str, seed: Option<u64>, file: Option<&Path>, out: &mut impl Write) -> anyhow::Result<u8> {
-    let plan = plan_of(scenario, seed, None)?;
+    let plan = plan_of(scenario, seed, None)?.simulated().map_err(|error| anyhow!(error))?;
     let mut progress = |plan: &Plan, runs: usize| {
         let (hosts, faults) = (plan.hosts.len(), plan.faults.len());
         // A broken standard error must not end the run.
@@ -243,7 +250,14 @@ fn main_inner(cli: Cli, out: &mut impl Write) -> anyhow::Result<u8> {
             write!(out, "{}", commands::plan_text::plan(&plan_of(&scenario, None, None)?))?;
             Ok(0)
         }
-        Command::Run { scenario, seed, real, how } => run(&plan_of(&scenario, seed, how.baseline)?, real, &how, out),
+        Command::Run { scenario, seed, real, allow_program, how } => {
+            let plan = plan_of(&scenario, seed, how.baseline)?;
+            if real && plan.program.is_some() {
+                return commands::real::program::run(&plan, allow_program, how.json.as_deref(), out);
+            }
+            run(&plan.simulated().map_err(|error| anyhow!(error))?, real, &how, out)
+        }
+        Command::Supervise { job } => commands::real::program::supervisor::supervise(&job, out),
         Command::Sweep(flags) => commands::sweep::sweep(&flags, out),
         Command::Plan { scenario, seed, baseline } => {
             let plan = plan_of(&scenario, Some(seed), baseline)?;

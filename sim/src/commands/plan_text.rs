@@ -26,6 +26,9 @@ pub(crate) fn plan(plan: &Plan) -> String {
     let _ = writeln!(text, "{}\n{}", plan.scenario, plan.about);
     let profile = format!("{:?}", plan.profile).to_lowercase();
     let _ = writeln!(text, "{} nodes, {} s, profile {profile}", plan.hosts.len(), plan.span_us / 1_000_000);
+    if let Some(program) = &plan.program {
+        let _ = writeln!(text, "  each host runs {:?}, and the check {:?}", program.run.command, program.run.check);
+    }
     let regions = plan.named_regions();
     for fault in plan.faults.iter().take(FAULTS_MAX) {
         let until = fault.until_us.map_or("the end".to_owned(), |us| number(us, "us"));

@@ -40,7 +40,7 @@ pub(crate) struct ReportFlags {
 pub(crate) fn report(flags: &ReportFlags, out: &mut impl Write) -> anyhow::Result<u8> {
     let mut plans = Vec::new();
     for scenario in &flags.scenarios {
-        let plan = plan_of(scenario, flags.seed, None)?;
+        let plan = plan_of(scenario, flags.seed, None)?.simulated().map_err(|error| anyhow!(error))?;
         plans.push(plan.clone());
         let has_baseline = !flags.no_baseline && !flags.real && plan.regions.is_empty();
         plans.extend(has_baseline.then_some(Plan { protocol: Protocol::Foca, ..plan }));

@@ -17,7 +17,8 @@ use gossip_sim::{Plan, report};
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use rayon::prelude::*;
 
-use crate::{Baseline, code, protocol, write_json};
+use super::real::program;
+use crate::{ALLOW_PROGRAM, Baseline, code, protocol, write_json};
 
 /// Failed runs that are printed in full. For the others only the command to repeat them is printed.
 const PRINTED_MAX: usize = 6;
@@ -66,7 +67,7 @@ pub(crate) struct Flags {
     /// Continue with further seeds for this time
     #[arg(long, value_name = "TIME", value_parser = time)]
     time: Option<Duration>,
-    /// Parallel runs; 0: one per processor
+    /// Parallel runs; 0: one per processor, or one with --real
     #[arg(long, default_value_t = 0)]
     jobs: usize,
     /// Run only the quick variants
@@ -84,6 +85,11 @@ pub(crate) struct Flags {
     /// List the checks that were never made
     #[arg(long)]
     verbose: bool,
+    /// Run files that have a program, on real daemons (Linux, root)
+    #[arg(long, requires = "names", conflicts_with_all = ["time", "quick", "summary", "baseline", "verbose"])]
+    real: bool,
+    #[arg(long, help = ALLOW_PROGRAM, requires = "real")]
+    allow_program: bool,
 }
 
 #[derive(Args)]
@@ -108,7 +114,7 @@ impl Job {
 
 impl Job {
     fn plan(&self, seed: u64, protocol: Protocol) -> Result<Plan, String> {
-        Ok(Plan { protocol, ..self.scenario.plan(&self.variant, seed)? })
+        Plan { protocol, ..self.scenario.plan(&self.variant, seed)? }.simulated()
     }
 }
 
@@ -151,6 +157,11 @@ pub(crate) fn sweep(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8> {
     }
     let began = Instant::now();
     let Seeds { from, to } = flags.seeds;
+    if flags.real {
+        let plans = jobs.iter().flat_map(|job| (from..to).map(|seed| job.scenario.plan(&job.variant, seed)));
+        let plans = plans.collect::<Result<Vec<_>, _>>().map_err(|error| anyhow!(error))?;
+        return program::sweep(&plans, &pool(flags.jobs.max(1))?, flags.allow_program, flags.json.as_deref(), out);
+    }
     let (mut outcomes, mut seeds) = (Vec::new(), from..to);
     let pool = pool(flags.jobs)?;
     loop {
@@ -232,7 +243,7 @@ fn print_results(
 /// results must be equal.
 pub(crate) fn verify(flags: &VerifyFlags, out: &mut impl Write) -> anyhow::Result<u8> {
     let jobs = jobs(&flags.names, true)?;
-    let plans = jobs.iter().map(|job| job.scenario.plan(&job.variant, flags.seed)).collect::<Result<Vec<_>, _>>();
+    let plans = jobs.iter().map(|job| job.plan(flags.seed, Protocol::Gossipd)).collect::<Result<Vec<_>, _>>();
     let plans = plans.map_err(|error| anyhow!(error))?;
     let many: Vec<_> = pool(0)?.install(|| plans.par_iter().map(run_plan).collect());
     let (mut passed, mut failed) = (0, 0);

@@ -23,6 +23,7 @@ pub use self::figures::argument;
 pub use self::outage::{DownReport, down_reports};
 pub use self::page::html;
 pub use self::text::{down_rows, idle_checks, request_rows, table, text};
+pub use self::units::round_span;
 use crate::results::outcome::Outcome;
 
 /// A run, and the run to compare it with.

@@ -61,7 +61,7 @@ pub(crate) fn span(us: u64) -> String {
 }
 
 /// A time without trailing zeros: `8000000` → `8 s`.
-pub(crate) fn round_span(us: u64) -> String {
+pub fn round_span(us: u64) -> String {
     trimmed(&span(us))
 }
 

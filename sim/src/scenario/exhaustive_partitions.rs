@@ -135,6 +135,7 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
             drops_every: Some(5),
         }],
         history: 256,
+        program: None,
         hosts: (0..nodes).map(host).collect(),
     })
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer};
 use toml::Value;
 
 use super::plan::{Costs, Disk, Mode, Profile};
+use super::program::{Program, ServiceBounds, Target};
 
 /// Selects hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,6 +115,12 @@ pub struct ScenarioEvent {
     pub kind: String,
     /// When, in milliseconds.
     pub at_ms: u64,
+    /// The seed delays the event by up to this time, in milliseconds.
+    #[serde(default)]
+    pub vary_ms: u32,
+    /// The process that it hits.
+    #[serde(default)]
+    pub target: Target,
     /// How long, in milliseconds; none: until recovery.
     pub for_ms: Option<u64>,
     /// The hosts that it concerns. For a network fault the default is the smaller side, or both sides if they are
@@ -405,6 +412,11 @@ pub struct File {
     /// Optional checks that apply.
     #[serde(default)]
     pub checks: Vec<String>,
+    /// A program of the user on each host.
+    pub program: Option<Program>,
+    /// `[expect.service]`, which is read apart from the figures.
+    #[serde(skip)]
+    pub services: BTreeMap<String, ServiceBounds>,
     /// Bounds on figures.
     #[serde(default)]
     pub expect: BTreeMap<String, Range>,

@@ -5,7 +5,7 @@ use toml::{Table, Value};
 use super::mistake::{Mistake, nearest, unknown};
 
 /// Fields of every event.
-const COMMON: [&str; 4] = ["kind", "at_ms", "hosts", "each_ms"];
+const COMMON: [&str; 5] = ["kind", "at_ms", "hosts", "each_ms", "vary_ms"];
 /// Additional fields of every fault.
 const OF_FAULT: [&str; 3] = ["for_ms", "on_ms", "off_ms"];
 /// Additional fields of every fault of the network.
@@ -27,9 +27,9 @@ pub enum EventClass {
 /// Name, class and own fields of each kind.
 pub const KINDS: [(&str, EventClass, &[&str]); 27] = [
     ("crash", EventClass::HostFault, &["disk", "new_address"]),
-    ("kill", EventClass::HostFault, &["disk", "new_address", "announce_s"]),
+    ("kill", EventClass::HostFault, &["disk", "new_address", "announce_s", "target"]),
     ("leave", EventClass::HostFault, &[]),
-    ("pause", EventClass::HostFault, &[]),
+    ("pause", EventClass::HostFault, &["target"]),
     ("slow", EventClass::HostFault, &["service_us"]),
     ("starve", EventClass::HostFault, &["bytes"]),
     ("throttle", EventClass::HostFault, &["bytes"]),

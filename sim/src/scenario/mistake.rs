@@ -113,6 +113,7 @@ fn in_words(message: &str) -> String {
             "invalid type: map, expected a sequence",
             "expected a list: write this section with two brackets, such as [[event]]",
         ),
+        ("expected a sequence", "expected a list, such as [\"one\", \"two\"]"),
         ("expected a map", "expected a table, such as { paris = 25 }"),
     ];
     words.iter().fold(message.to_owned(), |message, (from, to)| message.replace(from, to))

@@ -7,7 +7,7 @@
 //! * `regions`, `select`: hosts by region and by selector; `resolve`: from a file to a plan;
 //! * `random_faults`, `random_regions`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
 //! * `catalogue`: the list of all scenarios;
-//! * `plan`: the plan; `write_workload`, `watch_workload`: its writes and its local watchers.
+//! * `plan`: the plan; `write_workload`, `watch_workload`: its writes and its local watchers; `program`: a user's program.
 
 pub mod catalogue;
 pub mod exhaustive_partitions;
@@ -15,6 +15,7 @@ pub mod file;
 pub mod kinds;
 mod mistake;
 pub mod plan;
+pub mod program;
 pub mod random_faults;
 mod random_regions;
 mod random_turnover;
@@ -164,6 +165,8 @@ impl Scenario {
         }
         let file = self.file(variant).map_err(wrong)?;
         let plan = resolve::resolve(&file, &label, seed).map_err(wrong)?;
+        let program = resolve::program(&file, self.path.as_deref().unwrap_or_default(), &plan.faults).map_err(wrong)?;
+        let plan = Plan { program, ..plan };
         plan.check().map_err(|error| wrong(error.into()))?;
         Ok(plan)
     }
@@ -202,12 +205,16 @@ impl Scenario {
             lay_over(&mut table, over);
         }
         let params = table.remove("params").and_then(|params| params.as_table().cloned()).unwrap_or_default();
-        let table = substitute(Value::Table(table), &params)?;
+        let mut table = substitute(Value::Table(table), &params)?;
         for (n, event) in table.get("event").and_then(Value::as_array).into_iter().flatten().enumerate() {
             let event = event.as_table().ok_or("an event is a table with a `kind`");
             event.map_err(Mistake::from).and_then(kinds::check).map_err(|error| error.within(n).within("event"))?;
         }
-        mistake::deserialize(table)
+        let services =
+            table.get_mut("expect").and_then(Value::as_table_mut).and_then(|expect| expect.remove("service"));
+        let services = services.map(mistake::deserialize).transpose();
+        let services = services.map_err(|error| error.within("service").within("expect"))?.unwrap_or_default();
+        Ok(File { services, ..mistake::deserialize(table)? })
     }
 
     /// A variant for each combination of the lists in `[grid]`.

@@ -10,6 +10,7 @@ use gossipd::record::spec::SpecValue;
 use gossipd::record::{Availability, Role};
 use serde::{Deserialize, Serialize};
 
+use super::program::ProgramPlan;
 use super::watch_workload::WatcherPlan;
 use super::write_workload::WriteLoad;
 use crate::results::outcome::{FaultLane, Protocol, Region, names};
@@ -530,6 +531,9 @@ pub struct Plan {
     /// The number of changes that a node keeps for watchers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub history: usize,
+    /// A program of the user on each host.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub program: Option<ProgramPlan>,
     /// Hosts.
     pub hosts: Vec<HostPlan>,
 }
@@ -538,6 +542,25 @@ impl Plan {
     /// The configuration of all nodes.
     pub fn config(&self) -> Config {
         Config { forget_after: self.forget_after_us.map(Duration::from_micros), ..self.profile.config() }
+    }
+
+    /// The plan, for a run in virtual time.
+    ///
+    /// # Errors
+    /// It has a program.
+    pub fn simulated(self) -> Result<Self, String> {
+        if self.program.is_none() {
+            return Ok(self);
+        }
+        Err(format!(
+            "{0} has a [program], which runs only beside real daemons: gossip-sim run {0} --real --allow-program",
+            self.scenario
+        ))
+    }
+
+    /// Whether a fault hits the user's program instead of the daemon.
+    pub fn hits_program(&self, fault: &Fault) -> bool {
+        self.program.as_ref().is_some_and(|program| program.faults.contains(&fault.id))
     }
 
     /// The plan as TOML.
@@ -617,6 +640,7 @@ impl Plan {
                 let arrow = if path.both { "–" } else { "→" };
                 format!("{} {arrow} {}", names(regions, &path.from), names(regions, &path.to))
             }
+            _ if self.hits_program(fault) => format!("the program on {}", names(regions, &fault.hosts)),
             _ => names(regions, &fault.hosts),
         }
     }

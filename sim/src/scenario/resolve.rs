@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use rand::RngExt as _;
+
 use super::file::{Extra, File, Prefer, Range, RecoveryFile, ScenarioEvent, Selector, Start, WatcherFile};
 use super::kinds::{self, EventClass};
 use super::mistake::{Mistake, unknown};
@@ -11,6 +13,7 @@ use super::plan::{
     Bound, Effect, Fault, Flap, HostPlan, IDS_PER_EVENT, Mode, OperatorAction, PPM, Path, Plan, Recovery, SpecSetting,
     What,
 };
+use super::program::{ProgramPlan, Target};
 use super::regions::Regions;
 use super::select::SelectorContext;
 use super::watch_workload::WatcherPlan;
@@ -18,7 +21,7 @@ use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, W
 use super::{random_faults, random_regions, random_turnover};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
-use crate::world::rng::RngStreams;
+use crate::world::rng::{Purpose, RngStreams};
 
 const MS: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;
@@ -41,7 +44,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         hosts.push(extra_host(extra, &context, n)?);
     }
     let (mut faults, mut operator_actions, mut write_loads) = (Vec::new(), Vec::new(), Vec::new());
-    if has_names {
+    if has_names && file.program.is_none() {
         write_loads.extend(first_endpoints(file, &regions));
     }
     for (n, event) in file.event.iter().enumerate() {
@@ -50,6 +53,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
             let message = "events begin at 5_000 milliseconds, because the cluster forms first; 8 s is 8_000";
             return Err(wrong(Mistake::from(message).within("at_ms")));
         }
+        let event = &delayed(event, rng, n);
         match kinds::class(&event.kind) {
             Some(EventClass::Write) => write_loads.extend(event_writes(event, &context, n as u64).map_err(wrong)?),
             Some(EventClass::Operator) => {
@@ -66,10 +70,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         }
         operator_actions.extend(random_faults::operator_actions(rng, regions.hosts(), file.start.managers));
     }
-    let written_us = write_loads.iter().map(|load| load.until_us.unwrap_or(load.at_us));
-    let set_us = operator_actions.iter().map(|action| action.at_us).chain(written_us);
-    let last_us = set_us.chain(hosts.iter().map(|host| host.start_us)).max();
-    let recovery = recovery(file, &context, &faults, last_us.unwrap_or_default())?;
+    let recovery = recovery(file, &context, &faults, last_us(&hosts, &operator_actions, &write_loads))?;
     let span_us = span_us(file, &recovery, has_names)?;
     let mut plan = Plan {
         scenario: format!("{label} {}", file.name).trim_end().to_owned(),
@@ -96,12 +97,55 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         write_loads,
         history: if file.watcher.is_empty() { 0 } else { file.history },
         watchers: file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<_, _>>()?,
+        program: None,
         hosts,
     };
     if is_random {
         vary(&mut plan, file, rng, has_names);
     }
     Ok(plan)
+}
+
+/// The time of the last start, operator action or write.
+fn last_us(hosts: &[HostPlan], actions: &[OperatorAction], loads: &[WriteLoad]) -> u64 {
+    let written_us = loads.iter().map(|load| load.until_us.unwrap_or(load.at_us));
+    let set_us = actions.iter().map(|action| action.at_us).chain(written_us);
+    set_us.chain(hosts.iter().map(|host| host.start_us)).max().unwrap_or_default()
+}
+
+/// An event at the time that the seed chooses within its `vary_ms`.
+fn delayed(event: &ScenarioEvent, rng: RngStreams, n: usize) -> ScenarioEvent {
+    let delay_ms = rng.named(Purpose::FaultTargets, &format!("time {n}")).random_range(0..=event.vary_ms);
+    ScenarioEvent { at_ms: event.at_ms + u64::from(delay_ms), ..event.clone() }
+}
+
+/// The program of the file at `path`, if it has one.
+pub(super) fn program(file: &File, path: &str, faults: &[Fault]) -> Result<Option<ProgramPlan>, Mistake> {
+    let hits_program = |event: &ScenarioEvent| event.target == Target::Program;
+    let Some(run) = &file.program else {
+        let missing = Mistake::from("this needs a section [program] with a `command`");
+        return match file.event.iter().position(hits_program) {
+            Some(n) => Err(missing.within("target").within(n).within("event")),
+            None if file.services.is_empty() => Ok(None),
+            None => Err(missing.within("service").within("expect")),
+        };
+    };
+    let checks_nothing = run.check.is_empty() && file.services.values().all(|bounds| bounds.replicas == 0);
+    let mistakes = [
+        (run.command.is_empty(), "`command` is empty; write for example [\"python3\", \"scheduler.py\"]"),
+        (file.region.is_empty(), "a program needs hosts with names: add a [[region]] with `name` and `nodes`"),
+        (checks_nothing, "any program would pass: add [expect.service.NAME] with `replicas`, or a `check`"),
+    ];
+    if let Some((_, message)) = mistakes.into_iter().find(|(is_made, _)| *is_made) {
+        return Err(Mistake::from(message).within("program"));
+    }
+    if let Some(n) = file.event.iter().position(|event| kinds::class(&event.kind) == Some(EventClass::Write)) {
+        let message = "this event would replace the endpoints of the program: remove it";
+        return Err(Mistake::from(message).within("kind").within(n).within("event"));
+    }
+    let event = |id: u64| file.event.get(usize::try_from(id / IDS_PER_EVENT).ok()?);
+    let faults = faults.iter().map(|fault| fault.id).filter(|id| event(*id).is_some_and(hits_program)).collect();
+    Ok(Some(ProgramPlan { file: path.into(), faults, run: run.clone(), services: file.services.clone() }))
 }
 
 /// Lets a random plan replace its machines, and spread them over regions. `has_names`: the file names its regions.
@@ -262,6 +306,7 @@ fn watcher(file: &WatcherFile, context: &SelectorContext<'_>) -> Result<WatcherP
 
 /// The time limit for agreement after the faults, unless the file says otherwise, in milliseconds.
 const WITHIN_MS: u64 = 5_000;
+const BEYOND_BOUND_MS: u64 = 3_000;
 
 fn recovery(file: &File, context: &SelectorContext<'_>, faults: &[Fault], last_us: u64) -> Result<Recovery, String> {
     let RecoveryFile { at_ms, within_ms: limit_ms, mode, core } = &file.recovery;
@@ -279,7 +324,10 @@ fn recovery(file: &File, context: &SelectorContext<'_>, faults: &[Fault], last_u
             (0..context.regions.hosts()).filter(|host| !touched.contains(host)).collect()
         }
     };
-    Ok(Recovery { at_us, within_us: limit_ms.unwrap_or(WITHIN_MS) * MS, mode: *mode, core })
+    // A run has to outlast the bounds of services, or it could not break them.
+    let bounds_ms = file.services.values().map(|bounds| bounds.missing_ms.max(bounds.surplus_after_heal_ms));
+    let within_ms = bounds_ms.map(|ms| u64::from(ms) + BEYOND_BOUND_MS).fold(limit_ms.unwrap_or(WITHIN_MS), u64::max);
+    Ok(Recovery { at_us, within_us: within_ms * MS, mode: *mode, core })
 }
 
 /// Seeds the random selections of an event. Another text would change all runs with such selections.

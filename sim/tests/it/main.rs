@@ -16,6 +16,7 @@ mod hostile;
 mod links;
 mod lying_member;
 mod machines;
+mod programs;
 mod real;
 mod reference;
 mod scenarios;

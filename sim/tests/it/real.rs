@@ -7,14 +7,18 @@ use testkit::turn::Turn;
 use crate::files::{File, sim};
 use crate::skip::skip;
 
+/// Skips the test if the output says that this machine cannot run real daemons.
+pub(crate) fn is_skipped(output: &str) -> bool {
+    let reasons = ["not installed", "cannot create namespaces", "needs the program gossipd"];
+    output.lines().find(|line| reasons.iter().any(|why| line.contains(why))).inspect(|line| skip(line)).is_some()
+}
+
 /// What the text says about the run of the real daemons. No daemon without a fault may have been listed as down by another
 /// one. None: this machine cannot run them.
 fn real(dir: &Path, scenario: &str) -> Option<String> {
     let _turn = Turn::take();
     let (code, text, stderr) = sim(dir, &["run", scenario, "--real"]);
-    if ["not installed", "cannot create namespaces", "needs the program gossipd"].iter().any(|why| stderr.contains(why))
-    {
-        skip(stderr.lines().last().unwrap_or_default());
+    if is_skipped(&stderr) {
         return None;
     }
     // 1: a time is out of its bounds, as on a busy machine.

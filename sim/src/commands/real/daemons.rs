@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use anyhow::{Context, anyhow, bail};
 use gossip_sim::Plan;
 use gossip_sim::scenario::plan::Profile;
 use gossipd::api::watch::Line;
-use gossipd::api::{InitResponse, JoinResponse, Members};
+use gossipd::api::{Degraded, InitResponse, JoinResponse, Member, Members};
 use gossipd::record::{NodeId, Status};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -20,10 +20,15 @@ use testkit::hosts::{self, Namespace};
 use testkit::http::http;
 use testkit::launch::{Launch, wait_for_api};
 
+use super::program::host::{CONFIG, ProgramHost, Setup};
+use super::program::supervisor::{Order, SOCKET};
+
 const PORT: u16 = 7946;
 /// Longest wait for an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A daemon reports itself as slow for two seconds after a late timer.
+const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A line of a daemon's event stream, and when it arrived. None: the stream has ended.
 pub(super) struct Record {
@@ -35,18 +40,30 @@ pub(super) struct Record {
 /// The lines of all streams, in the order of their arrival.
 pub(super) type Records = Arc<Mutex<Vec<Record>>>;
 
+/// When the daemon of a host has reported itself as slow, in order.
+type SlowReports = Arc<Mutex<Vec<(Instant, usize)>>>;
+
+/// The time from `began` to `at`, in microseconds.
+pub(super) fn micros(began: Instant, at: Instant) -> u64 {
+    u64::try_from(at.saturating_duration_since(began).as_micros()).unwrap_or(u64::MAX)
+}
+
 /// A host with its daemon.
 pub(super) struct Daemon {
     pub(super) host: usize,
     name: String,
     profile: &'static str,
     program: PathBuf,
+    user_program: Option<ProgramHost>,
     pub(super) namespace: Namespace,
+    /// The hardware address of the host.
+    pub(super) mac: String,
     process: Option<Child>,
     /// While the process is stopped: a shell that continues it as soon as its standard input ends.
     pause: Option<Child>,
     pub(super) id: Option<NodeId>,
     records: Records,
+    slow: SlowReports,
 }
 
 impl Daemon {
@@ -56,7 +73,7 @@ impl Daemon {
     }
 
     fn socket(&self) -> PathBuf {
-        format!("/proc/{}/root/run/gossipd.sock", self.namespace.pid()).into()
+        format!("/proc/{}/root{SOCKET}", self.namespace.pid()).into()
     }
 
     /// Starts the daemon, and waits until its API answers.
@@ -67,9 +84,9 @@ impl Daemon {
         let launch = Launch {
             hostname: &self.name,
             profile: self.profile,
-            config: "/dev/null".as_ref(),
+            config: Path::new(if self.user_program.is_some() { CONFIG } else { "/dev/null" }),
             state_dir: "/run/state".as_ref(),
-            socket: "/run/gossipd.sock".as_ref(),
+            socket: SOCKET.as_ref(),
             listen_addr: &self.ip(),
             port: PORT,
         };
@@ -77,14 +94,30 @@ impl Daemon {
         wait_for_api(self.process.insert(process), &socket).with_context(|| format!("node {}", self.name))
     }
 
-    /// Starts the daemon again. It returns to its cluster.
-    pub(super) fn restart(&mut self) -> anyhow::Result<()> {
-        self.start()?;
-        self.record()
+    /// Brings the daemon into a state. After a start, it returns to its cluster.
+    pub(super) fn set_state(&mut self, wanted: Order) -> anyhow::Result<()> {
+        if wanted == Order::Kill {
+            self.kill();
+        } else if self.process.is_none() {
+            self.start()?;
+            self.record()?;
+        }
+        if wanted == Order::Pause { self.pause() } else { self.resume() }
+    }
+
+    /// Passes an order to the supervisor of the user's program, if there is a program.
+    pub(super) fn order(&mut self, order: Order) -> anyhow::Result<()> {
+        self.user_program.as_mut().map_or(Ok(()), |program| program.order(&self.namespace, order))
+    }
+
+    /// Ends all processes of the host. The daemon ends first, so it does not see the program end.
+    pub(super) fn power_off(&mut self) -> anyhow::Result<()> {
+        self.set_state(Order::Kill)?;
+        self.user_program.as_mut().map_or(Ok(()), |program| program.power_off(&self.namespace))
     }
 
     /// `kill -9`.
-    pub(super) fn kill(&mut self) {
+    fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             // Both fail only if the process has ended.
             let _ = process.kill();
@@ -92,14 +125,14 @@ impl Daemon {
         }
     }
 
-    /// Whether a daemon runs here.
-    pub(super) const fn is_running(&self) -> bool {
-        self.process.is_some()
+    /// Whether a daemon runs here, and is not paused.
+    pub(super) const fn answers(&self) -> bool {
+        self.process.is_some() && self.pause.is_none()
     }
 
     /// Stops the process with SIGSTOP. It continues when this program ends: a stopped process could not end itself.
-    pub(super) fn pause(&mut self) -> anyhow::Result<()> {
-        let Some(process) = &self.process else { return Ok(()) };
+    fn pause(&mut self) -> anyhow::Result<()> {
+        let (Some(process), None) = (&self.process, &self.pause) else { return Ok(()) };
         let script = format!("trap '' INT TERM HUP; kill -STOP {0}; read line; kill -CONT {0}", process.id());
         let mut command = Command::new("sh");
         let command = command.args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -108,7 +141,7 @@ impl Daemon {
     }
 
     /// Continues the process after [`Self::pause`].
-    pub(super) fn resume(&mut self) -> anyhow::Result<()> {
+    fn resume(&mut self) -> anyhow::Result<()> {
         // `wait` closes the standard input first.
         self.pause.take().map(|mut pause| pause.wait()).transpose().context("cannot wait for sh")?;
         Ok(())
@@ -127,28 +160,51 @@ impl Daemon {
     /// Records the event stream until the daemon ends.
     fn record(&self) -> anyhow::Result<()> {
         let mut stream = UnixStream::connect(self.socket()).with_context(|| format!("the API of {}", self.name))?;
-        write!(stream, "GET /v1/watch?topics=members,endpoints HTTP/1.0\r\nHost: gossipd\r\n\r\n")?;
+        let mut copy = self.user_program.as_ref().map(|program| program.stream.try_clone()).transpose()?;
+        let topics = if copy.is_some() { "" } else { "?topics=members,endpoints" };
+        write!(stream, "GET /v1/watch{topics} HTTP/1.0\r\nHost: gossipd\r\n\r\n")?;
         let (records, observer) = (Arc::clone(&self.records), self.host);
         // The thread ends with the stream.
-        thread::spawn(move || {
+        let reader = thread::spawn(move || {
             let push = |line| {
                 let mut records = records.lock().unwrap_or_else(PoisonError::into_inner);
                 records.push(Record { at: Instant::now(), observer, line });
             };
-            for line in BufReader::new(stream).lines().map_while(Result::ok) {
+            for text in BufReader::new(stream).lines().map_while(Result::ok) {
                 // The header of the response is no JSON.
-                if let Ok(line) = serde_json::from_str(&line) {
+                if let Ok(line) = serde_json::from_str(&text) {
                     push(Some(line));
+                    // The verdict does not depend on the copy.
+                    let _ = copy.as_mut().map(|copy| writeln!(copy, "{text}"));
                 }
             }
             push(None);
         });
+        if self.user_program.is_some() {
+            self.watch_lateness(reader);
+        }
         Ok(())
+    }
+
+    /// Asks the daemon whether it is slow, as long as `reader` runs.
+    fn watch_lateness(&self, reader: thread::JoinHandle<()>) {
+        let (socket, slow, host) = (self.socket(), Arc::clone(&self.slow), self.host);
+        thread::spawn(move || {
+            while !reader.is_finished() {
+                let answer = http(&socket, "GET", "/v1/members/self", "").ok();
+                let own = answer.and_then(|answer| serde_json::from_str::<Member>(&answer.body).ok());
+                if own.is_some_and(|own| own.degraded.contains(&Degraded::Slow)) {
+                    slow.lock().unwrap_or_else(PoisonError::into_inner).push((Instant::now(), host));
+                }
+                thread::sleep(SLOW_INTERVAL);
+            }
+        });
     }
 }
 
 impl Drop for Daemon {
     fn drop(&mut self) {
+        self.user_program = None;
         self.kill();
     }
 }
@@ -179,15 +235,21 @@ pub(super) fn in_parallel<I: Send, R: Send>(
 /// All daemons of a plan.
 pub(super) struct Fleet {
     pub(super) daemons: Vec<Daemon>,
-    pub(super) records: Records,
+    records: Records,
+    pub(super) slow: SlowReports,
     _switch: Namespace,
 }
 
 impl Fleet {
+    /// The lines of all streams so far.
+    pub(super) fn records(&self) -> MutexGuard<'_, Vec<Record>> {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Starts the daemons of a plan, and forms a cluster of them.
-    pub(super) fn start(plan: &Plan, program: &Path) -> anyhow::Result<Self> {
+    pub(super) fn start(plan: &Plan, program: &Path, setup: Option<&Setup>) -> anyhow::Result<Self> {
         let switch = hosts::switch().map_err(|error| anyhow!(error))?;
-        let (records, count) = (Records::default(), plan.hosts.len());
+        let (records, slow, count) = (Records::default(), SlowReports::default(), plan.hosts.len());
         let profile = match plan.profile {
             Profile::Lan => "lan",
             Profile::Wan => "wan",
@@ -198,9 +260,25 @@ impl Fleet {
             let namespace = hosts::connected(&switch, host + 1, &name, &address);
             let namespace = namespace.map_err(|error| anyhow!("{name}: {error}"))?;
             hosts::add_neighbours(&namespace, host + 1, count).map_err(|error| anyhow!("{name}: {error}"))?;
-            let (program, records) = (program.to_owned(), Arc::clone(&records));
-            let mut daemon =
-                Daemon { host, name, profile, program, namespace, process: None, pause: None, id: None, records };
+            let link = namespace.sh("ip -brief link show eth1").map_err(|error| anyhow!("{name}: {error}"))?;
+            let mac = link.split_whitespace().nth(2).context("eth1 has no hardware address")?.to_owned();
+            let user_program = setup.map(|setup| ProgramHost::new(setup, &namespace, host, &name)).transpose()?;
+            let (program, records, slow) = (program.to_owned(), Arc::clone(&records), Arc::clone(&slow));
+            let (process, pause, id) = (None, None, None);
+            let mut daemon = Daemon {
+                host,
+                name,
+                profile,
+                program,
+                user_program,
+                namespace,
+                mac,
+                process,
+                pause,
+                id,
+                records,
+                slow,
+            };
             daemon.start()?;
             Ok(daemon)
         };
@@ -209,7 +287,7 @@ impl Fleet {
             name => (host, name.to_owned()),
         });
         let daemons = in_parallel(names, new)?;
-        let mut fleet = Self { daemons, records, _switch: switch };
+        let mut fleet = Self { daemons, records, slow, _switch: switch };
         fleet.form_cluster(plan)?;
         in_parallel(&fleet.daemons, Daemon::record)?;
         Ok(fleet)

@@ -2,13 +2,15 @@
 //!
 //! Each host of the plan is a set of namespaces on this machine (`hosts`) with a daemon (`daemons`). Faults of the network
 //! are packets that nftables drops. Delays are not reproduced. `replay` makes the outcome from the recorded event streams.
+//! `program` adds a program of the user to each host.
 
 mod daemons;
+pub(crate) mod program;
 mod replay;
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::sync::PoisonError;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,7 +23,8 @@ use gossipd::record::Role;
 use serde_json::{Value, json};
 use testkit::hosts::Namespace;
 
-use self::daemons::{Daemon, Fleet, in_parallel};
+use self::daemons::{Daemon, Fleet, in_parallel, micros};
+use self::program::supervisor::Order;
 
 /// Their addresses are in one /24 network.
 const HOSTS_MAX: usize = 250;
@@ -46,26 +49,25 @@ pub(crate) fn prepare(plan: &Plan) -> anyhow::Result<()> {
 /// Runs `plan` on real daemons. Everything that it has created ends with it.
 pub(crate) fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     let program = gossipd()?;
-    let note = |text: String| {
-        // A broken standard error must not end the run.
-        let _ = writeln!(std::io::stderr(), "{text}");
-    };
-    note(format!("starting {} daemons", plan.hosts.len()));
-    let fleet = Fleet::start(plan, &program)?;
+    note(&format!("starting {} daemons", plan.hosts.len()));
+    let fleet = Fleet::start(plan, &program, None)?;
     let steps = steps(plan);
     // Nothing happens before the first step.
     let from_us = steps.first().map_or(0, |(at_us, _)| at_us.saturating_sub(1_000_000)).max(FORMED_US);
-    note(format!("the cluster has formed; the run takes {} s", plan.span_us.saturating_sub(from_us) / 1_000_000));
-    let began = Instant::now() - Duration::from_micros(from_us);
-    let mut run = Run { plan, fleet, began, lanes: plan.lanes() };
+    note(&format!("the cluster has formed; the run takes {} s", plan.span_us.saturating_sub(from_us) / 1_000_000));
+    let mut run = Run::new(plan, fleet, from_us);
     for (at_us, step) in steps {
         run.sleep_until(at_us);
         run.step(step)?;
     }
     run.sleep_until(plan.span_us);
-    let ids: Vec<_> = run.fleet.daemons.iter().map(|daemon| daemon.id).collect();
-    let records = std::mem::take(&mut *run.fleet.records.lock().unwrap_or_else(PoisonError::into_inner));
-    Ok(replay::outcome(plan, run.lanes, &ids, &records, began))
+    Ok(run.outcome())
+}
+
+/// Tells the progress.
+fn note(text: &str) {
+    // A broken standard error must not end the run.
+    let _ = writeln!(std::io::stderr(), "{text}");
 }
 
 /// Refuses plans that only the simulator can carry out, and machines that lack something.
@@ -73,6 +75,11 @@ fn check(plan: &Plan) -> anyhow::Result<()> {
     let host = |host: &HostPlan| host.clone_of.is_none() && host.address_of.is_none();
     if plan.hosts.len() > HOSTS_MAX || !plan.hosts.iter().all(host) {
         bail!("--real runs up to {HOSTS_MAX} nodes, each with its own id and address");
+    }
+    // A name goes into scripts and into the names of files.
+    let is_plain = |name: &str| name.chars().all(|one| one.is_alphanumeric() || "-_.".contains(one));
+    if let Some(host) = plan.hosts.iter().find(|host| !is_plain(&host.name)) {
+        bail!("--real cannot call a host {:?}: use letters, digits and hyphens", host.name);
     }
     let is_possible = |fault: &&Fault| match fault.what {
         What::Kill { disk, new_address, announce_s } => disk == Disk::Intact && !new_address && announce_s.is_none(),
@@ -141,15 +148,34 @@ struct Run<'a> {
     /// Time 0 of the plan.
     began: Instant,
     lanes: Vec<FaultLane>,
+    /// A lane for each time that a fault was on.
+    periods: Vec<FaultLane>,
+    /// The faults that are on, each with the index of its period.
+    active: BTreeMap<usize, usize>,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    /// A run that is at the time `now_us` of its plan.
+    fn new(plan: &'a Plan, fleet: Fleet, now_us: u64) -> Self {
+        let began = Instant::now() - Duration::from_micros(now_us);
+        Self { plan, fleet, began, lanes: plan.lanes(), periods: Vec::new(), active: BTreeMap::new() }
+    }
+
+    /// What the daemons have listed. Faults of a program do not concern them.
+    fn outcome(&self) -> Outcome {
+        let mut lanes = self.lanes.clone();
+        let of_program = lanes.iter_mut().zip(&self.plan.faults).filter(|(_, fault)| self.plan.hits_program(fault));
+        of_program.for_each(|(lane, _)| lane.hosts.clear());
+        let ids: Vec<_> = self.fleet.daemons.iter().map(|daemon| daemon.id).collect();
+        replay::outcome(self.plan, lanes, &ids, &self.fleet.records(), self.began)
+    }
+
     fn sleep_until(&self, at_us: u64) {
         thread::sleep((self.began + Duration::from_micros(at_us)).saturating_duration_since(Instant::now()));
     }
 
     fn now_us(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
+        micros(self.began, Instant::now())
     }
 
     fn step(&mut self, step: Step) -> anyhow::Result<()> {
@@ -157,6 +183,12 @@ impl Run<'_> {
         match step {
             Step::FaultOn(n) => {
                 let now_us = self.now_us();
+                self.active.insert(n, self.periods.len());
+                self.periods.extend(self.lanes.get(n).map(|lane| FaultLane {
+                    from_us: now_us,
+                    to_us: None,
+                    ..lane.clone()
+                }));
                 let hits = self.begin(n)?;
                 // A flapping fault begins when it is on for the first time.
                 self.note(n, |lane| {
@@ -165,8 +197,12 @@ impl Run<'_> {
                 });
             }
             Step::FaultOff(n) => {
+                let period = self.active.remove(&n);
                 let hits = self.end(n)?;
                 let now_us = self.now_us();
+                if let Some(period) = period.and_then(|period| self.periods.get_mut(period)) {
+                    period.to_us = Some(now_us);
+                }
                 self.note(n, |lane| (lane.to_us, lane.hits) = (Some(now_us), lane.hits + hits));
             }
             Step::Operator(n) => {
@@ -199,6 +235,27 @@ impl Run<'_> {
         in_parallel(hit.map(|(_, daemon)| daemon), work).map(|hits| hits.into_iter().sum())
     }
 
+    /// Brings the processes of these hosts into the state that all their present faults give them. Returns the number of hosts.
+    fn settle(&mut self, hosts: &[usize]) -> anyhow::Result<u64> {
+        let plan = self.plan;
+        let faults: Vec<_> = self.active.keys().filter_map(|n| plan.faults.get(*n)).collect();
+        self.on(hosts, |daemon| {
+            let (mut of_daemon, mut of_program) = (Order::Run, Order::Run);
+            for fault in &faults {
+                let state = if plan.hits_program(fault) { &mut of_program } else { &mut of_daemon };
+                match fault.what {
+                    _ if !fault.hosts.contains(&daemon.host) => {}
+                    What::Crash { .. } => return daemon.power_off().map(|()| 1),
+                    What::Kill { .. } => *state = Order::Kill,
+                    What::Pause if *state == Order::Run => *state = Order::Pause,
+                    _ => {}
+                }
+            }
+            daemon.set_state(of_daemon)?;
+            daemon.order(of_program).map(|()| 1)
+        })
+    }
+
     /// The hosts that lose packets on a path.
     fn receivers(&self, path: &Path) -> Vec<usize> {
         let hosts = 0..self.plan.hosts.len();
@@ -209,31 +266,27 @@ impl Run<'_> {
     fn begin(&mut self, n: usize) -> anyhow::Result<u64> {
         let Some(fault) = self.plan.faults.get(n) else { return Ok(0) };
         match &fault.what {
-            What::Kill { .. } => self.on(&fault.hosts, |daemon| {
-                daemon.kill();
-                Ok(1)
-            }),
+            What::Kill { .. } | What::Pause => self.settle(&fault.hosts),
             // Packets are dropped first: a host without power sends neither TCP resets nor ICMP errors.
             What::Crash { .. } => self.on(&fault.hosts, |daemon| {
                 filter(daemon, n, "iifname eth1 counter drop", "oifname eth1 counter drop")?;
-                daemon.kill();
-                Ok(1)
+                daemon.power_off().map(|()| 1)
             }),
             What::Leave => self.on(&fault.hosts, |daemon| {
                 daemon.request("POST", "/v1/cluster/leave", &json!({ "force": true })).map(|_: Value| 1)
             }),
-            What::Pause => self.on(&fault.hosts, |daemon| daemon.pause().map(|()| 1)),
             What::Net { path, effect } => {
                 let chance = match effect {
                     Effect::Loss { ppm } => format!("numgen random mod 1000000 < {ppm} "),
                     _ => String::new(),
                 };
                 let udp = if path.udp_only { "meta l4proto udp " } else { "" };
-                let ips: Vec<_> = self.fleet.daemons.iter().map(Daemon::ip).collect();
+                // A program can send from any IP address.
+                let macs: Vec<_> = self.fleet.daemons.iter().map(|daemon| daemon.mac.clone()).collect();
                 self.on(&self.receivers(path), |daemon| {
-                    let senders = ips.iter().enumerate().filter(|(from, _)| is_affected(path, *from, daemon.host));
-                    let from = senders.map(|(_, ip)| ip.as_str()).collect::<Vec<_>>().join(", ");
-                    filter(daemon, n, &format!("{udp}ip saddr {{ {from} }} {chance}counter drop"), "")?;
+                    let senders = macs.iter().enumerate().filter(|(from, _)| is_affected(path, *from, daemon.host));
+                    let from = senders.map(|(_, mac)| mac.as_str()).collect::<Vec<_>>().join(", ");
+                    filter(daemon, n, &format!("{udp}ether saddr {{ {from} }} {chance}counter drop"), "")?;
                     Ok(0)
                 })
             }
@@ -245,12 +298,11 @@ impl Run<'_> {
     fn end(&mut self, n: usize) -> anyhow::Result<u64> {
         let Some(fault) = self.plan.faults.get(n) else { return Ok(0) };
         match &fault.what {
-            What::Kill { .. } => self.on(&fault.hosts, |daemon| daemon.restart().map(|()| 0)),
-            What::Crash { .. } => self.on(&fault.hosts, |daemon| {
-                remove_filter(daemon, n)?;
-                daemon.restart().map(|()| 0)
-            }),
-            What::Pause => self.on(&fault.hosts, |daemon| daemon.resume().map(|()| 0)),
+            What::Kill { .. } | What::Pause => self.settle(&fault.hosts).map(|_| 0),
+            What::Crash { .. } => {
+                self.on(&fault.hosts, |daemon| remove_filter(daemon, n))?;
+                self.settle(&fault.hosts).map(|_| 0)
+            }
             What::Net { path, .. } => self.on(&self.receivers(path), |daemon| remove_filter(daemon, n)),
             _ => Ok(0),
         }
@@ -267,7 +319,7 @@ impl Run<'_> {
             SpecSetting::Remove => ("remove", json!({ "force": true })),
         };
         let mut accepted = 0;
-        let by = self.plan.operators(action, |host| self.fleet.daemons.get(host).is_some_and(Daemon::is_running));
+        let by = self.plan.operators(action, |host| self.fleet.daemons.get(host).is_some_and(Daemon::answers));
         for daemon in by.iter().filter_map(|host| self.fleet.daemons.get(*host)) {
             for subject in action.subjects.iter().filter_map(name) {
                 let answer: anyhow::Result<Value> =
@@ -298,7 +350,7 @@ fn count(answer: anyhow::Result<Value>) -> u64 {
     match answer {
         Ok(_) => 1,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "refused: {error:#}");
+            note(&format!("refused: {error:#}"));
             0
         }
     }
@@ -308,7 +360,7 @@ fn count(answer: anyhow::Result<Value>) -> u64 {
 fn filter(daemon: &Daemon, fault: usize, incoming: &str, outgoing: &str) -> anyhow::Result<()> {
     let script = format!(
         "nft 'table inet fault{fault} {{
-           chain in {{ type filter hook input priority 0; {incoming}; }}
+           chain in {{ type filter hook prerouting priority 0; {incoming}; }}
            chain out {{ type filter hook output priority 0; {outgoing}; }}
          }}'"
     );

@@ -18,7 +18,7 @@ use gossipd::api::{Endpoint, Member};
 use gossipd::record::network::{EndpointId, EndpointState};
 use gossipd::record::{Availability, NodeId, Status};
 
-use super::daemons::Record;
+use super::daemons::{Record, micros};
 
 /// What one node lists.
 #[derive(Default)]
@@ -75,7 +75,7 @@ pub(super) fn outcome(
     };
     let recovery_us = lanes.iter().filter_map(|lane| lane.to_us).max().unwrap_or_default();
     for record in records {
-        let at_us = u64::try_from(record.at.saturating_duration_since(began).as_micros()).unwrap_or(u64::MAX);
+        let at_us = micros(began, record.at);
         replay.measure_until(at_us);
         replay.apply(at_us, record);
         if at_us >= recovery_us && replay.healed_us.is_none() && replay.agrees(at_us) {

@@ -1,0 +1,78 @@
+//! What a host has beside its daemon if it runs a program: a resolver, a boot id, the supervisor, and output files.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::anyhow;
+use testkit::hosts::Namespace;
+
+use super::supervisor::{Job, MOUNT_BOOT_ID, Order, Report, Supervisor};
+use super::user::make_file;
+
+/// The configuration of the daemon.
+pub(crate) const CONFIG: &str = "/run/gossipd.toml";
+const NEW_BOOT_ID: &str = "cat /proc/sys/kernel/random/uuid >/run/boot_id";
+
+/// What all hosts of a run share.
+#[derive(Clone)]
+pub(crate) struct Setup {
+    pub(crate) job: Job,
+    /// The output folder.
+    pub(crate) out: PathBuf,
+    /// The reports of all supervisors, each with its host.
+    pub(crate) reports: Arc<Mutex<Vec<(usize, Report)>>>,
+}
+
+pub(crate) struct ProgramHost {
+    setup: Setup,
+    host: usize,
+    log: File,
+    /// Gets the daemon's event stream.
+    pub(crate) stream: File,
+    supervisor: Option<Supervisor>,
+}
+
+impl ProgramHost {
+    /// Prepares a host, before its daemon starts. All changes are in its own namespaces.
+    pub(crate) fn new(setup: &Setup, namespace: &Namespace, host: usize, name: &str) -> anyhow::Result<Self> {
+        let (uid, gid) = setup.job.user.as_ref().map_or((0, 0), |user| (user.uid, user.gid));
+        // Faults do not reach eth0. The resolver's file can be a link into /run, which is empty here.
+        let script = format!(
+            r#"umask 022
+            ip link delete eth0
+            group=$(getent group {gid}) || {{ echo 'the group {gid} of the calling user has no name' >&2; exit 1; }}
+            printf '[api]\ngroup = "%s"\nwrite_uids = [{uid}]\n[dns]\nlisten = "127.0.0.1:53"\n' "${{group%%:*}}" >{CONFIG}
+            {NEW_BOOT_ID}
+            {MOUNT_BOOT_ID}
+            echo 'nameserver 127.0.0.1' >/run/resolver
+            file=$(readlink -m /etc/resolv.conf)
+            case $file in
+              /run/*) install -D -m 644 /run/resolver "$file" ;;
+              *) if [ -e "$file" ]; then mount --bind /run/resolver "$file"; fi ;;
+            esac"#
+        );
+        namespace.sh(&script).map_err(|error| anyhow!("{name}: {error}"))?;
+        let file = |ending| make_file(&setup.out.join(format!("{name}.{ending}")));
+        Ok(Self { setup: setup.clone(), host, log: file("log")?, stream: file("ndjson")?, supervisor: None })
+    }
+
+    pub(crate) fn order(&mut self, namespace: &Namespace, order: Order) -> anyhow::Result<()> {
+        if let Some(supervisor) = &mut self.supervisor {
+            return supervisor.order(order);
+        }
+        let (reports, host) = (Arc::clone(&self.setup.reports), self.host);
+        let tell = move |report| reports.lock().unwrap_or_else(PoisonError::into_inner).push((host, report));
+        self.supervisor.insert(Supervisor::start(namespace, &self.setup.job, self.log.try_clone()?, tell)?).order(order)
+    }
+
+    /// Ends the program and its children.
+    pub(crate) fn power_off(&mut self, namespace: &Namespace) -> anyhow::Result<()> {
+        if self.supervisor.take().is_some() {
+            writeln!(self.log, "gossip-sim: the host has lost power")?;
+            namespace.sh(NEW_BOOT_ID).map_err(|error| anyhow!(error))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,182 @@
+//! Runs the user's program on a host. `gossip-sim` starts itself for that, in a new PID namespace.
+//!
+//! Orders come on standard input, and reports go to standard output. When the input ends, the kernel ends all processes of the
+//! namespace. So no child of the program outlives a crash of its host, or a `kill -9` of the simulator.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Write};
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use gossip_sim::scenario::program::Program;
+use serde::{Deserialize, Serialize};
+use testkit::hosts::Namespace;
+
+use super::user::User;
+
+/// The socket of the daemon, on each host.
+pub(crate) const SOCKET: &str = "/run/gossipd.sock";
+/// Shows a host its own boot id.
+pub(crate) const MOUNT_BOOT_ID: &str = "mount --bind /run/boot_id /proc/sys/kernel/random/boot_id";
+/// Also the longest wait before a restart.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What runs on each host, where, and as which user.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Job {
+    pub(crate) program: Program,
+    pub(crate) folder: PathBuf,
+    /// None: root.
+    pub(crate) user: Option<User>,
+}
+
+/// The wanted state of the program, or the start of the check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Order {
+    Run,
+    Pause,
+    Kill,
+    Check,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Report {
+    Started,
+    /// The words complete "the program …".
+    Failed(String),
+    /// The words complete "the check …".
+    Checked(Result<(), String>),
+}
+
+/// The simulator's handle. Dropping it ends the program and all its children.
+pub(crate) struct Supervisor(Child);
+
+impl Supervisor {
+    pub(crate) fn start(
+        host: &Namespace,
+        job: &Job,
+        log: File,
+        tell: impl Fn(Report) + Send + 'static,
+    ) -> anyhow::Result<Self> {
+        let [nsenter, arguments @ ..] = host.entry();
+        // The shell stays process 1, and collects orphans.
+        let init = format!("{MOUNT_BOOT_ID} && \"$@\"; exit");
+        let mut command = Command::new(nsenter);
+        command.args(arguments).args(["unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-c", &init, "init"]);
+        command.arg(std::env::current_exe()?).arg("supervise").arg(serde_json::to_string(job)?);
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn().context("cannot run nsenter")?;
+        let lines = BufReader::new(child.stdout.take().context("the supervisor has no output")?).lines();
+        thread::spawn(move || {
+            lines.map_while(Result::ok).filter_map(|line| serde_json::from_str(&line).ok()).for_each(tell)
+        });
+        Ok(Self(child))
+    }
+
+    pub(crate) fn order(&mut self, order: Order) -> anyhow::Result<()> {
+        let input = self.0.stdin.as_mut().context("the supervisor has no input")?;
+        // As the cause of an error, a broken pipe would end the simulator with success.
+        send(input, &order).ok().context("the supervisor of a program has ended; the log of its host says why")
+    }
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        // `wait` closes the standard input first.
+        let _ = self.0.wait();
+    }
+}
+
+fn send(to: &mut impl Write, what: &impl Serialize) -> anyhow::Result<()> {
+    Ok(writeln!(to, "{}", serde_json::to_string(what)?)?)
+}
+
+impl Job {
+    fn spawn(&self, words: &[String]) -> Result<Child, String> {
+        let (name, arguments) = words.split_first().ok_or("has no command")?;
+        let mut command = Command::new(name);
+        // In its own group, a script's `kill 0` does not reach the simulator.
+        command.args(arguments).current_dir(&self.folder).env("GOSSIPD_SOCKET", SOCKET).process_group(0);
+        if let Some(user) = &self.user {
+            user.run_as(&mut command);
+        }
+        command
+            .stdin(Stdio::null())
+            .stdout(io::stderr())
+            .spawn()
+            .map_err(|error| format!("cannot start: {name}: {error}"))
+    }
+}
+
+struct Processes {
+    job: Job,
+    wanted: Order,
+    program: Option<Child>,
+    check: Option<Child>,
+}
+
+impl Processes {
+    fn obey(&mut self, order: Order) -> io::Result<Option<Report>> {
+        if order == Order::Check {
+            let started = self.job.spawn(&self.job.program.check).map(|check| self.check = Some(check));
+            return Ok(started.is_err().then_some(Report::Checked(started)));
+        }
+        if std::mem::replace(&mut self.wanted, order) == order {
+            return Ok(None);
+        }
+        if let Some(mut program) = self.program.take_if(|_| order == Order::Kill) {
+            program.kill()?;
+            program.wait()?;
+        }
+        let Some(program) = &self.program else { return Ok((order == Order::Run).then(|| self.start())) };
+        let signal = if order == Order::Pause { "STOP" } else { "CONT" };
+        Command::new("sh").args(["-c", &format!("kill -{signal} {}", program.id())]).status()?;
+        Ok(None)
+    }
+
+    fn start(&mut self) -> Report {
+        let started = self.job.spawn(&self.job.program.command).map(|program| self.program = Some(program));
+        started.map_or_else(Report::Failed, |()| Report::Started)
+    }
+
+    /// Looks for processes that have ended by themselves.
+    fn poll(&mut self) -> io::Result<Option<Report>> {
+        if let Some(status) = self.check.as_mut().map(Child::try_wait).transpose()?.flatten() {
+            self.check = None;
+            let result = if status.success() { Ok(()) } else { Err(format!("failed ({status})")) };
+            return Ok(Some(Report::Checked(result)));
+        }
+        let Some(status) = self.program.as_mut().map(Child::try_wait).transpose()?.flatten() else { return Ok(None) };
+        self.program = None;
+        // With these codes, a shell says that it cannot run a command.
+        if self.job.program.restart && !matches!(status.code(), Some(126 | 127)) {
+            writeln!(io::stderr(), "gossip-sim: the program has ended ({status}), and starts again")?;
+            return Ok((self.wanted == Order::Run).then(|| self.start()));
+        }
+        Ok(Some(Report::Failed(format!("ended by itself ({status})"))))
+    }
+}
+
+/// The hidden command `supervise`.
+pub(crate) fn supervise(job: &str, out: &mut impl Write) -> anyhow::Result<u8> {
+    let mut processes = Processes { job: serde_json::from_str(job)?, wanted: Order::Kill, program: None, check: None };
+    let (sender, orders) = mpsc::sync_channel(0);
+    thread::spawn(move || io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+    loop {
+        let report = match orders.recv_timeout(POLL_INTERVAL) {
+            Ok(line) => {
+                // A kill must not hide that the program had ended.
+                processes.poll()?.iter().try_for_each(|report| send(out, report))?;
+                processes.obey(serde_json::from_str(&line)?)?
+            }
+            Err(RecvTimeoutError::Timeout) => processes.poll()?,
+            Err(RecvTimeoutError::Disconnected) => return Ok(0),
+        };
+        report.iter().try_for_each(|report| send(out, report))?;
+    }
+}

@@ -1,0 +1,181 @@
+//! One run with a program: its start, the events, the check, and the failures.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use gossip_sim::Plan;
+use gossip_sim::report::round_span;
+use gossip_sim::results::outcome::FaultLane;
+use gossip_sim::scenario::program::ProgramPlan;
+use gossip_sim::scenario::write_workload::FORMED_US;
+
+use super::bounds::{Course, Failure, LATE_US};
+use super::host::Setup;
+use super::supervisor::{Order, Report};
+use super::tasks::counts;
+use super::verdict::{Service, Trial, Verdict};
+use crate::commands::real::daemons::{Fleet, micros};
+use crate::commands::real::{Run, gossipd, steps};
+
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+struct Judge<'a> {
+    run: Run<'a>,
+    program: &'a ProgramPlan,
+    setup: &'a Setup,
+}
+
+/// Runs a plan. All its processes have ended when this returns.
+pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow::Result<Trial> {
+    let fleet = Fleet::start(plan, &gossipd()?, Some(setup))?;
+    let mut judge = Judge { run: Run::new(plan, fleet, 0), program, setup };
+    let mut failures = judge.start()?;
+    let is_complete = failures.is_empty() && judge.play()?;
+    let (end_us, late_us) = (judge.run.now_us(), judge.late_us());
+    let course = Course { time: FORMED_US.min(end_us)..end_us, faults: &judge.run.periods, late_us: &late_us };
+    let mut services = BTreeMap::new();
+    for (name, bounds) in &program.services {
+        let counts = counts(&judge.run.fleet.records(), name, judge.run.began);
+        let (worst, found) = course.judge(name, bounds, &counts);
+        failures.extend(found.into_iter().filter(|_| is_complete));
+        services.insert(name.clone(), Service { worst, counts });
+    }
+    if is_complete {
+        failures.extend(judge.figures());
+        failures.extend(judge.check()?);
+    }
+    let mut failures = [judge.ended(), failures].concat();
+    failures.sort_by_key(|failure| !failure.is_certain);
+    let actions = judge.run.lanes.iter().skip(plan.faults.len()).filter(|lane| lane.from_us > 0);
+    Ok(Trial {
+        scenario: plan.scenario.clone(),
+        seed: plan.seed,
+        verdict: Verdict::of(&failures),
+        failures,
+        hosts: plan.hosts.iter().map(|host| host.name.clone()).collect(),
+        faults: judge.run.periods.iter().chain(actions).cloned().collect(),
+        services,
+        late_us,
+        out: setup.out.clone(),
+    })
+}
+
+impl Judge<'_> {
+    fn name(&self, host: usize) -> &str {
+        self.run.plan.hosts.get(host).map_or("", |host| &host.name)
+    }
+
+    /// What `pick` finds in the reports of the supervisors, by host.
+    fn reports<T>(&self, pick: impl Fn(&Report) -> Option<T>) -> BTreeMap<usize, T> {
+        let reports = self.setup.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.iter().filter_map(|(host, report)| Some((*host, pick(report)?))).collect()
+    }
+
+    fn ended(&self) -> Vec<Failure> {
+        let ended = self.reports(|report| if let Report::Failed(how) = report { Some(how.clone()) } else { None });
+        let failure =
+            |(host, how)| Failure { what: format!("the program on {} {how}", self.name(host)), is_certain: true };
+        ended.into_iter().map(failure).collect()
+    }
+
+    /// Waits until `is_done`, or until `end`. False: a program has ended, so the run has failed.
+    fn wait(&self, end: Instant, is_done: impl Fn() -> bool) -> bool {
+        while self.ended().is_empty() {
+            if is_done() || Instant::now() >= end {
+                return true;
+            }
+            thread::sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())));
+        }
+        false
+    }
+
+    /// When a daemon reported itself as slow, unless an event had paused it.
+    fn late_us(&self) -> Vec<u64> {
+        let was_paused = |at_us: u64, host: &usize| {
+            let time = |lane: &FaultLane| lane.from_us..lane.to_us.map_or(u64::MAX, |to_us| to_us + 2 * LATE_US);
+            let mut pauses = self.run.periods.iter().filter(|lane| lane.kind == "pause");
+            pauses.any(|lane| lane.hosts.contains(host) && time(lane).contains(&at_us))
+        };
+        let slow = self.run.fleet.slow.lock().unwrap_or_else(PoisonError::into_inner);
+        let slow = slow.iter().map(|(at, host)| (micros(self.run.began, *at), host));
+        slow.filter(|(at_us, host)| !was_paused(*at_us, host)).map(|(at_us, _)| at_us).collect()
+    }
+
+    /// A failure that is certain if the daemons were on time for most of the time since `from_us`.
+    fn failure(&self, what: String, from_us: u64) -> Failure {
+        let (time, late_us) = (from_us..self.run.now_us(), self.late_us());
+        let late = Course { time: time.clone(), faults: &[], late_us: &late_us }.late_within(&time);
+        Failure { what, is_certain: 2 * late <= time.end.saturating_sub(time.start) }
+    }
+
+    /// Starts the programs, and waits for their tasks. Returns what is missing.
+    fn start(&mut self) -> anyhow::Result<Vec<Failure>> {
+        let hosts: Vec<_> = (0..self.run.plan.hosts.len()).collect();
+        self.run.settle(&hosts)?;
+        let lacks = || -> Vec<String> {
+            let started = self.reports(|report| (*report == Report::Started).then_some(()));
+            let idle = hosts.iter().filter(|host| !started.contains_key(host));
+            let wrong = self.program.services.iter().filter_map(|(name, bounds)| {
+                let tasks = counts(&self.run.fleet.records(), name, self.run.began).last().map_or(0, |count| count.all);
+                (tasks != bounds.replicas).then(|| format!("{name} had {tasks} of {} tasks", bounds.replicas))
+            });
+            idle.map(|host| format!("the program on {} did not run", self.name(*host))).chain(wrong).collect()
+        };
+        let limit_us = u64::from(self.program.run.start_ms) * 1_000;
+        let end = Instant::now() + Duration::from_micros(limit_us);
+        if !self.wait(end, || lacks().is_empty()) || Instant::now() < end {
+            return Ok(Vec::new());
+        }
+        let failure = |what| self.failure(format!("{what} {} after the start (`start_ms`)", round_span(limit_us)), 0);
+        Ok(lacks().into_iter().map(failure).collect())
+    }
+
+    /// Carries out the events. False: a program has ended.
+    fn play(&mut self) -> anyhow::Result<bool> {
+        self.run.began = Instant::now() - Duration::from_micros(FORMED_US);
+        let mut behind_us = 0;
+        for (at_us, step) in steps(self.run.plan) {
+            if !self.wait(self.run.began + Duration::from_micros(at_us), || false) {
+                return Ok(false);
+            }
+            self.run.step(step)?;
+            behind_us = self.run.now_us().saturating_sub(at_us);
+        }
+        Ok(self.wait(self.run.began + Duration::from_micros(self.run.plan.span_us + behind_us), || false))
+    }
+
+    /// The bounds of `[expect]` that the daemons have broken.
+    fn figures(&self) -> Vec<Failure> {
+        let broken = self.run.outcome().expectations.into_iter().filter(|one| !one.holds);
+        let words =
+            broken.map(|one| format!("{} was {} {}, out of its bounds", one.name, one.actual.unwrap_or(0), one.unit));
+        words.map(|what| Failure { what, is_certain: self.late_us().is_empty() }).collect()
+    }
+
+    /// Runs the check on each host whose daemon answers.
+    fn check(&mut self) -> anyhow::Result<Vec<Failure>> {
+        if self.program.run.check.is_empty() {
+            return Ok(Vec::new());
+        }
+        let hosts: Vec<_> =
+            self.run.fleet.daemons.iter().filter(|daemon| daemon.answers()).map(|daemon| daemon.host).collect();
+        if hosts.is_empty() {
+            return Ok(vec![Failure { what: "no host was left to run the check".to_owned(), is_certain: true }]);
+        }
+        self.run.on(&hosts, |daemon| daemon.order(Order::Check).map(|()| 0))?;
+        let results =
+            || self.reports(|report| if let Report::Checked(result) = report { Some(result.clone()) } else { None });
+        if !self.wait(Instant::now() + CHECK_TIMEOUT, || results().len() == hosts.len()) {
+            return Ok(Vec::new());
+        }
+        let failure = |host: &usize| {
+            let endless = || Err(format!("did not end within {} s", CHECK_TIMEOUT.as_secs()));
+            let how = results().remove(host).unwrap_or_else(endless).err()?;
+            Some(self.failure(format!("the check on {} {how}", self.name(*host)), self.run.plan.recovery.at_us))
+        };
+        Ok(hosts.iter().filter_map(failure).collect())
+    }
+}

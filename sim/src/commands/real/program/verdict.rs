@@ -1,0 +1,114 @@
+//! The result of a run with a program, as data and as text.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use gossip_sim::report::round_span;
+use gossip_sim::results::outcome::FaultLane;
+use serde::Serialize;
+
+use super::bounds::{Count, Failure, Worst};
+
+const FAILURES_MAX: usize = 5;
+const ROWS_MAX: usize = 60;
+
+/// From best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Verdict {
+    Passed,
+    NotJudged,
+    Failed,
+}
+
+impl Verdict {
+    pub(super) fn of(failures: &[Failure]) -> Self {
+        let each = failures.iter().map(|failure| if failure.is_certain { Self::Failed } else { Self::NotJudged });
+        each.max().unwrap_or(Self::Passed)
+    }
+
+    pub(super) const fn exit_code(self) -> u8 {
+        match self {
+            Self::Passed => 0,
+            Self::Failed => 1,
+            Self::NotJudged => 5,
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Service {
+    pub(super) worst: Worst,
+    pub(super) counts: Vec<Count>,
+}
+
+/// What `--json` writes.
+#[derive(Serialize)]
+pub(super) struct Trial {
+    pub(super) scenario: String,
+    pub(super) seed: u64,
+    pub(super) verdict: Verdict,
+    /// The certain failures come first.
+    pub(super) failures: Vec<Failure>,
+    pub(super) hosts: Vec<String>,
+    pub(super) faults: Vec<FaultLane>,
+    pub(super) services: BTreeMap<String, Service>,
+    /// When a daemon reported itself as slow.
+    pub(super) late_us: Vec<u64>,
+    pub(super) out: PathBuf,
+}
+
+impl Trial {
+    /// The first line, which calls the run `name`.
+    pub(super) fn headline(&self, name: &str) -> String {
+        match self.failures.first() {
+            None => format!("✓ {name}: passed"),
+            Some(Failure { what, is_certain: true }) => format!("✗ {name}: {what}"),
+            Some(Failure { what, .. }) => {
+                format!("? {name}: not judged, as daemons were late on this busy machine: {what}")
+            }
+        }
+    }
+
+    /// Events and changes of tasks, by time.
+    fn rows(&self) -> Vec<(u64, String)> {
+        let mut rows = Vec::new();
+        for FaultLane { kind, target, from_us, to_us, hits, .. } in &self.faults {
+            let is_action = *to_us == Some(*from_us);
+            let refused = if is_action && *hits == 0 { " (no manager took it)" } else { "" };
+            rows.push((*from_us, format!("{kind}: {target}{refused}")));
+            rows.extend(to_us.filter(|_| !is_action).map(|to_us| (to_us, format!("end of the {kind}: {target}"))));
+        }
+        for (name, service) in &self.services {
+            for Count { at_us, all, usable, host, tasks } in &service.counts {
+                let host = self.hosts.get(*host).map_or("", String::as_str);
+                let tasks = if tasks.is_empty() { "no task".to_owned() } else { tasks.join(", ") };
+                let drained =
+                    if all == usable { String::new() } else { format!(", {} on drained nodes", all - usable) };
+                rows.push((*at_us, format!("  {host} has {tasks}; {name} has {all}{drained}")));
+            }
+        }
+        rows.sort_by_key(|(at_us, _)| *at_us);
+        rows
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut lines = vec![self.headline(&self.scenario)];
+        lines.extend(self.failures.iter().take(FAILURES_MAX).skip(1).map(|failure| format!("and {}", failure.what)));
+        let rows = self.rows();
+        lines.extend(rows.iter().take(ROWS_MAX).map(|(at_us, what)| format!("{:5.1} s  {what}", *at_us as f64 / 1e6)));
+        lines.extend(
+            (rows.len() > ROWS_MAX).then(|| format!("and {} more rows, which --json has", rows.len() - ROWS_MAX)),
+        );
+        for (name, Service { worst, .. }) in self.services.iter().filter(|_| self.failures.is_empty()) {
+            let [missing, healed] = [worst.missing_us, worst.surplus_after_heal_us].map(round_span);
+            lines.push(format!(
+                "{name} at worst: tasks missing for {missing}, a surplus of {}, a surplus after healing for {healed}",
+                worst.surplus
+            ));
+        }
+        lines.push(format!("output and event stream of each host: {}/HOST.log, HOST.ndjson", self.out.display()));
+        lines.push(format!("seed {} fixes the faults only: a real run does not repeat bit for bit", self.seed));
+        lines.join("\n  ")
+    }
+}

@@ -1,0 +1,70 @@
+//! `[program]` and `[expect.service.NAME]`: a program of the user on each host, and what it has to achieve.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// The section `[program]`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Program {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// A command that has to succeed on each host at the end.
+    #[serde(default)]
+    pub check: Vec<String>,
+    /// The program starts again if it ends. Otherwise its end fails the run.
+    #[serde(default)]
+    pub restart: bool,
+    /// Both commands run as root, also under `sudo`.
+    #[serde(default)]
+    pub root: bool,
+    /// Time limit for the first tasks, in milliseconds. The events wait for these tasks.
+    #[serde(default = "milliseconds::<30_000>")]
+    pub start_ms: u32,
+}
+
+/// A section `[expect.service.NAME]`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ServiceBounds {
+    /// The right number of tasks.
+    pub replicas: usize,
+    /// Longest time with fewer tasks, in milliseconds.
+    #[serde(default = "milliseconds::<5_000>")]
+    pub missing_ms: u32,
+    /// Longest time with more tasks while no cut, loss or pause lasts, in milliseconds.
+    #[serde(default = "milliseconds::<5_000>")]
+    pub surplus_after_heal_ms: u32,
+    /// Most tasks above `replicas` at any time.
+    pub surplus_max: Option<usize>,
+}
+
+const fn milliseconds<const DEFAULT: u32>() -> u32 {
+    DEFAULT
+}
+
+/// The process that a `kill` or a `pause` hits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Target {
+    /// gossipd.
+    #[default]
+    Daemon,
+    /// The user's program, without its children.
+    Program,
+}
+
+/// The part of a plan that concerns the program.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgramPlan {
+    /// The scenario file. Commands run in its folder.
+    pub file: PathBuf,
+    /// The ids of the faults that hit the program instead of the daemon.
+    pub faults: Vec<u64>,
+    /// What runs.
+    pub run: Program,
+    /// What it has to achieve, by the name of the service.
+    pub services: BTreeMap<String, ServiceBounds>,
+}

@@ -1,0 +1,177 @@
+//! Programs of users beside real daemons (`[program]`).
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use gossip_sim::Plan;
+use gossip_sim::scenario::Scenario;
+use serde_json::Value;
+use testkit::turn::Turn;
+
+use crate::files::{File, sim};
+use crate::real::is_skipped;
+use crate::skip::skip;
+
+const TWO: &str = "region = [{ name = 'a', nodes = 2 }]\nrecovery = { within_ms = 1_000 }\n";
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/python");
+
+fn command(file: &File, verb: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_gossip-sim"));
+    command.args([verb, "mine.toml", "--real", "--allow-program"]).current_dir(file.dir()).env_remove("SUDO_UID");
+    command
+}
+
+/// The exit code and all output. None: this machine cannot run real daemons.
+fn run(command: &mut Command) -> Option<(i32, String)> {
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (!is_skipped(&text)).then(|| (output.status.code().unwrap(), text))
+}
+
+fn log(file: &File, host: &str) -> String {
+    fs::read_to_string(file.dir().join(format!("mine.out/{host}.log"))).unwrap_or_default()
+}
+
+/// Runs a scenario of the examples. Returns the result and the output.
+fn example(scenario: &str) -> Option<(Value, String)> {
+    if Command::new("python3").arg("--version").output().is_err() {
+        skip("not installed: python3");
+        return None;
+    }
+    let file = File::new(scenario, "");
+    for entry in fs::read_dir(EXAMPLES).unwrap().flatten().filter(|entry| entry.path().is_file()) {
+        fs::copy(entry.path(), file.dir().join(entry.file_name())).unwrap();
+    }
+    fs::rename(file.dir().join(scenario), file.dir().join("mine.toml")).unwrap();
+    let _turn = Turn::take();
+    let (_, text) = run(command(&file, "run").args(["--json", "result.json"]))?;
+    let result = fs::read_to_string(file.dir().join("result.json")).expect(&text);
+    Some((serde_json::from_str(&result).unwrap(), text + &log(&file, "paris-1")))
+}
+
+#[test]
+fn example_scheduler_has_its_replicas_after_a_partition() {
+    let Some((result, text)) = example("split.toml") else { return };
+    let last = result["services"]["shop"]["counts"].as_array().unwrap().last().expect(&text);
+    assert!(last["all"] == 3 || result["verdict"] == "not-judged", "{text}");
+    assert!(!text.contains("the program on"), "{text}");
+}
+
+#[test]
+fn example_network_agent_passes_its_check() {
+    let Some((result, text)) = example("network.toml") else { return };
+    assert!(result["verdict"] != "failed" && !text.contains("PUT /v1/self/applied"), "{text}");
+}
+
+#[test]
+fn program_that_does_not_start_or_ends_or_has_no_tasks_fails_the_run() {
+    for (program, words) in [
+        ("command = ['./absent']\nrestart = true", "cannot start: ./absent"),
+        ("command = ['sh', '-c', 'absent']\nrestart = true", "ended by itself (exit status: 127)"),
+        ("command = ['true']", "ended by itself (exit status: 0)"),
+        ("command = ['sleep', '600']\nstart_ms = 500", "shop had 0 of 1 tasks 500 ms after the start"),
+    ] {
+        let file = File::new("fails", &format!("{TWO}[program]\n{program}\n[expect.service.shop]\nreplicas = 1"));
+        let Some((code, text)) = run(&mut command(&file, "sweep")) else { return };
+        assert!([1, 5].contains(&code) && text.contains(words) && text.contains("\n0 passed"), "{text}");
+    }
+}
+
+#[test]
+fn under_sudo_the_caller_runs_program_and_check_and_owns_the_output() {
+    let program = r#"[program]
+        command = ['sh', '-c', 'test -e /run/once && touch /run/twice && exec sleep 600; id -u; touch /run/once']
+        check = ['sh', '-c', 'until test -e /run/twice; do sleep 0.1; done; test -w "$GOSSIPD_SOCKET" -a $(hostname) = a-1']
+        restart = true"#;
+    let file = File::new("sudo", &format!("{TWO}{program}"));
+    let Some((code, text)) = run(command(&file, "run").env("SUDO_UID", "65534").env("SUDO_USER", "caller")) else {
+        return;
+    };
+    assert!(code != 0 && text.contains("as caller") && text.contains("the check on a-2 failed"), "{text}");
+    assert!(!text.contains("on a-1") && log(&file, "a-1").starts_with("65534\n"), "{text}");
+    assert_eq!(fs::metadata(file.dir().join("mine.out/a-1.ndjson")).unwrap().uid(), 65534);
+}
+
+/// The states of the processes that work in the folder of a file, such as `S` or `T`.
+fn processes(file: &File) -> Vec<String> {
+    let folder = file.dir().canonicalize().unwrap();
+    let all = fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
+    let here = all.filter(|process| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == folder));
+    here.filter_map(|process| Some(fs::read_to_string(process.join("stat")).ok()?.rsplit_once(") ")?.1[..1].to_owned()))
+        .collect()
+}
+
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let end = Instant::now() + Duration::from_secs(120);
+    while !holds() {
+        assert!(Instant::now() < end, "{what}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+#[test]
+fn children_outlive_a_kill_of_the_program_but_no_crash_and_no_kill_of_the_simulator() {
+    let text = r#"event = [
+          { kind = 'kill', target = 'program', hosts = 'a-1', at_ms = 6_000, for_ms = 200 },
+          { kind = 'crash', hosts = 'a-2', at_ms = 6_000, for_ms = 400 },
+          { kind = 'kill', hosts = 'a-2', at_ms = 6_100, for_ms = 100 },
+          { kind = 'pause', target = 'program', hosts = 'a-3', at_ms = 7_000, for_ms = 200_000 },
+        ]
+        [program]
+        command = ['sh', '-c', 'setsid flock -n /run/child sh -c "echo new; exec sleep 600" || echo old & exec sleep 600']
+        check = ['true']"#;
+    let probe = File::new("possible", &format!("{TWO}[program]\ncommand = ['true']\ncheck = ['true']"));
+    if run(&mut command(&probe, "run")).is_none() {
+        return;
+    }
+    let file = File::new("children", &(TWO.replace("nodes = 2", "nodes = 3") + text));
+    let mut simulator = command(&file, "run").stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    wait_until("the child is still there", || log(&file, "a-1") == "new\nold\n");
+    wait_until("a new child runs", || log(&file, "a-2") == "new\ngossip-sim: the host has lost power\nnew\n");
+    wait_until("the program is paused", || processes(&file).contains(&"T".to_owned()));
+    simulator.kill().unwrap();
+    simulator.wait().unwrap();
+    wait_until("all processes have ended", || processes(&file).is_empty());
+}
+
+#[test]
+fn program_runs_only_with_both_options() {
+    let file = File::new("consent", &format!("{TWO}[program]\ncommand = ['touch', 'ran']\ncheck = ['true']"));
+    let simulated: [&[&str]; 4] = [&["run"], &["sweep"], &["shrink"], &["report", "--real", "--html", "page"]];
+    for words in simulated {
+        let (code, _, error) = sim(file.dir(), &[words, &["mine.toml"]].concat());
+        assert!(code == 2 && error.contains("run mine.toml --real --allow-program"), "{error}");
+    }
+    for verb in ["run", "sweep"] {
+        let (code, _, error) = sim(file.dir(), &[verb, "mine.toml", "--real"]);
+        assert!(code == 2 && error.contains(r#"runs ["touch", "ran"] and ["true"] as "#), "{error}");
+    }
+    assert_eq!(fs::read_dir(file.dir()).unwrap().count(), 1);
+}
+
+#[test]
+fn mistakes_in_the_sections_of_a_program_name_their_line() {
+    for (text, words) in [
+        ("[program]\ncommand = []", ":3: `command` is empty"),
+        ("[program]\ncommand = 'python3 x.py'", ":4: invalid type: string \"python3 x.py\", expected a list"),
+        ("[program]\ncommand = ['x']", ":3: any program would pass"),
+        ("[expect.service.shop]\nreplicas = 1", ":3: this needs a section [program]"),
+        ("[expect.service.shop]\nreplica = 1", ":4: unknown field `replica`; did you mean `replicas`?"),
+        ("[[event]]\nkind = 'kill'\ntarget = 'program'\nhosts = 'a'\nat_ms = 5_000", ":5: this needs a section"),
+    ] {
+        let error = Scenario::of_user("mine.toml", &format!("{TWO}{text}")).unwrap().plan("", 1).unwrap_err();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[test]
+fn seeds_vary_the_times_of_the_example_and_its_plan_keeps_the_program() {
+    let scenario = Scenario::read(format!("{EXAMPLES}/chaos.toml").as_ref()).unwrap();
+    let times: BTreeSet<_> = (0..10).map(|seed| scenario.plan("", seed).unwrap().faults[0].at_us).collect();
+    assert!(times.len() > 5 && times.iter().all(|at_us| (5_000_000..=8_000_000).contains(at_us)), "{times:?}");
+    let plan = scenario.plan("", 1).unwrap();
+    assert_eq!(Plan::from_toml(&plan.to_toml().unwrap()).unwrap(), plan);
+}
