@@ -1,0 +1,70 @@
+"""A network agent, after docs/scheduler.md: routes each address of the network `overlay` to the node that has it.
+
+Run it as root on each node of one IPv4 subnet. In place of a container, the node a.b.c.N gets the address 10.0.9.N.
+"""
+
+import json
+import subprocess
+import time
+
+from gossipd import ERRORS, Cluster, call, follow
+
+NETWORK = "overlay"
+# Marks the routes of this program in the kernel.
+PROTOCOL = "201"
+REPORT_S = 20
+
+
+def ip(*words: str) -> str:
+    return subprocess.run(["ip", *words], check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def attach(cluster: Cluster) -> None:
+    number = cluster.me["address"].rpartition(":")[0].rpartition(".")[2]
+    address = f"10.0.9.{number}/32"
+    ip("address", "replace", address, "dev", "lo")
+    call("POST", f"/v1/networks/{NETWORK}/attach")
+    call("POST", f"/v1/networks/{NETWORK}/endpoints", {"set": [{"task": f"box.{number}", "addresses": [address]}]})
+
+
+def wanted_routes(cluster: Cluster) -> dict[str, str]:
+    """The gateway of each address on another node that is not down."""
+    others = [one for one in cluster.all("networks") if one["name"] == NETWORK and one["node"] != cluster.me["id"]]
+    gateways = {(one["network"], one["node"]): one["data_path_addr"] for one in others}
+    return {
+        address.partition("/")[0]: gateways[one["network"], one["node"]]
+        for one in cluster.all("endpoints")
+        if (one["network"], one["node"]) in gateways and not one["owner_down_since"]
+        for address in one["addresses"]
+    }
+
+
+def run() -> None:
+    # The kernel still has the routes of an earlier process.
+    routes = {route["dst"]: route["gateway"] for route in json.loads(ip("-json", "route", "show", "proto", PROTOCOL))}
+    reported, report_at = 0, 0.0
+    for passes, cluster in enumerate(follow()):
+        if passes == 0:
+            attach(cluster)
+        if not cluster.is_trusted:
+            continue
+        wanted = wanted_routes(cluster)
+        for address in routes.keys() - wanted.keys():
+            print(f"{address} is gone", flush=True)
+            ip("route", "delete", address, "proto", PROTOCOL)
+        for address, gateway in wanted.items() - routes.items():
+            print(f"{address} is at {gateway}", flush=True)
+            ip("route", "replace", address, "via", gateway, "proto", PROTOCOL)
+        routes = wanted
+        if cluster.revision != reported or time.monotonic() >= report_at:
+            call("PUT", "/v1/self/applied", {"revision": cluster.revision, "name": "routes"})
+            reported, report_at = cluster.revision, time.monotonic() + REPORT_S
+
+
+if __name__ == "__main__":
+    while True:
+        try:
+            run()
+        except ERRORS as error:
+            print(f"connecting again: {error}", flush=True)
+        time.sleep(0.3)
