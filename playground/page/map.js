@@ -3,9 +3,11 @@ import { $, button, element, fill, setAttribute, setText } from "./dom.js";
 
 const SYMBOLS = { ready: "●", suspect: "?", down: "✕", left: "–", drained: "◐", detour: "↷", unlisted: "·" };
 const BELIEFS = { detour: "reachable by a detour", unlisted: "not listed" };
-const TRUTHS = { crash: "off", kill: "killed", pause: "paused", leave: "left", lies: "lies", "restart-announced": "restarts" };
+const TRUTHS = { crash: "off", kill: "killed", pause: "paused", leave: "left", lies: "liar", "restart-announced": "restarts" };
 // More regions get no links: their number grows with the square.
 const LINKED_MAX = 8;
+// Up to so many nodes of a region stand in a circle.
+const CIRCLE_MAX = 10;
 const DIFFERENCES_MAX = 4;
 let tiles = [], links = [];
 
@@ -23,11 +25,12 @@ function moveFocus({ key, target, currentTarget }) {
 export function buildMap(regions, choose) {
   [tiles, links] = [[], []];
   const cards = regions.map(region => {
-    const nodes = element("div", "", "nodes");
+    const nodes = element("div", "", region.nodes.length <= CIRCLE_MAX && regions.length <= 3 ? "nodes circle" : "nodes");
     region.nodes.forEach((node, place) => {
       const [symbol, truth] = [element("b"), element("small")], tile = button("", () => choose({ node }));
       tile.append(element("span", "", "", symbol, ` ${node.selector.startsWith('"') ? place + 1 : node.host}`), truth);
       tile.tabIndex = place ? -1 : 0;
+      tile.style.setProperty("--turn", `${place / region.nodes.length}turn`);
       nodes.append(tile);
       tiles[node.host] = { node, tile, symbol, truth };
     });
@@ -53,7 +56,7 @@ export const faultsOfLink = (picture, { from, to }) => picture.faults.filter(fau
 // What is true of a node and what is listed, each as a word.
 export function stateOf(picture, host) {
   const { runs, is_drained: isDrained, listed } = picture.nodes[host];
-  const words = faultsOfNode(picture, host).map(({ kind }) => TRUTHS[kind] ?? kind);
+  const words = faultsOfNode(picture, host).map(({ kind, isDeaf }) => isDeaf ? "deaf" : TRUTHS[kind] ?? kind);
   const isStopped = !runs || words.includes("paused");
   const truth = [...new Set([...words, ...isDrained ? ["drained"] : []])].join(", ") || (runs ? "" : "off");
   // The event stream of a node does not tell its own start.
@@ -64,13 +67,24 @@ export function stateOf(picture, host) {
   return { belief, truth, differs, words: `listed as ${BELIEFS[belief] ?? belief}; in truth: ${isStopped ? truth : `it runs${truth && ` (${truth})`}`}` };
 }
 
-export function drawMap(picture) {
+// The centre of each host's node, from the corner of the map.
+export function placesOf(picture) {
+  const corner = $("stage").getBoundingClientRect();
+  return tiles.map(({ node, tile }) => {
+    const { x, y, width, height } = tile.getBoundingClientRect();
+    return { name: node.name, runs: picture.nodes[node.host].runs, x: x + width / 2 - corner.x, y: y + height / 2 - corner.y };
+  });
+}
+
+// The hosts in `knowing` light up.
+export function drawMap(picture, knowing) {
   const { observer } = picture, differences = new Map();
   for (const { node, tile, symbol, truth } of tiles.filter(Boolean)) {
     const state = stateOf(picture, node.host);
     setText(symbol, SYMBOLS[state.belief]);
-    setText(truth, state.truth.split(",")[0] || (node.host === observer ? "viewer" : ""));
-    setAttribute(tile, "class", `node ${state.belief}${state.differs ? " differs" : ""}${node.host === observer ? " observer" : ""}`);
+    setText(truth, state.truth.split(",")[0] || (knowing.has(node.host) ? "knows" : node.host === observer ? "viewer" : ""));
+    const marks = { differs: state.differs, observer: node.host === observer, knows: knowing.has(node.host), faulty: state.truth, liar: state.truth.includes("liar") };
+    setAttribute(tile, "class", ["node", state.belief, ...Object.keys(marks).filter(mark => marks[mark])].join(" "));
     setAttribute(tile, "aria-label", `${node.name}: ${state.words}`);
     if (state.differs) differences.set(state.words, [...differences.get(state.words) ?? [], node.name]);
   }

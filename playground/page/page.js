@@ -1,14 +1,21 @@
 // The clock, the file, and the controls. The simulator in the worker knows all else.
 import { menuOf, newFile } from "./actions.js";
 import { $, button, element, fill, seconds, setAttribute, setText } from "./dom.js";
+import { drawHeadline } from "./headline.js";
 import { fromLink, toLink } from "./link.js";
-import { buildMap, drawMap } from "./map.js";
+import { buildMap, drawMap, placesOf } from "./map.js";
+import { paceAt } from "./moments.js";
 import { drawResults } from "./results.js";
 import { Simulation } from "./simulation.js";
+import { drawTraffic } from "./traffic.js";
+import { eventWords, kindOf } from "./words.js";
 
 // The cluster forms until then.
 const FORMED_MS = 5000;
-const FRAME_MS = 50;
+const FRAME_MS = 30;
+const MARKS_MAX = 100;
+// As in the plan: the id of a fault tells its event.
+const IDS_PER_EVENT = 100_000;
 const FILE_BYTES_MAX = 1_000_000;
 // The run that is shown: its `source` (text, variant, seed, withFoca), and what its worker has answered.
 let run = null;
@@ -72,18 +79,27 @@ async function openLink() {
 
 function showFile(file) {
   run.source = { ...run.source, text: file.text, variant: file.variant };
+  run.file = file;
   setText($("about"), file.about || "mine.toml");
   $("file").value = file.text;
   $("time").max = run.spanMs;
   const command = `gossip-sim run mine.toml${file.variant && `@${file.variant}`} --seed ${run.source.seed}`;
   setText($("command"), `$ ${command}${run.source.withFoca ? `\n$ ${command} --baseline foca` : ""}`);
-  fill($("events"), file.events, events => events.length ? events.map(eventRow) : [element("li", "None yet. Each click adds one to the file.", "dim")]);
+  $("marks").replaceChildren(...file.moments.slice(0, MARKS_MAX).map(mark));
+  const faultsOf = number => file.faults.filter(({ id }) => Math.floor(id / IDS_PER_EVENT) === number);
+  fill($("events"), file.events.map((event, number) => ({ ...event, words: `${eventWords(file.regions, event, faultsOf(number))}.` })), events => events.length ? events.map(eventRow) : [element("li", "None yet. Each click adds one to the file.", "dim")]);
+}
+
+function mark({ kind, atMs, words }) {
+  const shown = Object.assign(element("i", "▼", kind === "end" ? "ready" : "down"), { title: `${seconds(atMs)}: ${words}`, onclick: () => goTo(atMs - 200) });
+  shown.style.left = `${Math.min(100, 100 * atMs / run.spanMs)}%`;
+  return shown;
 }
 
 function eventRow({ words, at_ms: atMs, for_ms: forMs }, number) {
   const remove = button("Remove", () => edit({ change: "remove_event", what: number }).then(() => $("events-title").focus()));
-  remove.ariaLabel = `Remove ${words}`;
-  const time = atMs === null ? "" : seconds(atMs) + (forMs === null ? "" : ` – ${seconds(atMs + forMs)}`);
+  remove.ariaLabel = `Remove: ${words}`;
+  const time = !Number.isInteger(atMs) ? "" : seconds(atMs) + (!Number.isInteger(forMs) ? "" : ` – ${seconds(atMs + forMs)}`);
   return element("li", "", "", element("time", time), element("span", words), remove);
 }
 
@@ -100,6 +116,11 @@ function goTo(ms) {
   Object.assign(run, { wantedMs: Math.max(0, Math.min(Math.round(ms), run.spanMs)), isStale: true });
 }
 
+function pace() {
+  const { value } = $("speed");
+  return value === "auto" ? paceAt(run.file.moments, run.nowMs, run.isRacing) : { rate: +value, untilMs: Infinity, words: "" };
+}
+
 // Moves a run towards the wanted time, and shows it.
 async function follow(shown) {
   for (let last = performance.now(); shown === run && !shown.hasStopped;) {
@@ -108,14 +129,14 @@ async function follow(shown) {
     if (passedMs < FRAME_MS && shown.nowMs === shown.wantedMs) continue;
     last = performance.now();
     const moves = isPlaying && !$("menu").open && shown.nowMs === shown.wantedMs;
-    if (moves) goTo(shown.nowMs + passedMs * $("speed").value);
+    if (moves) goTo(Math.min(shown.nowMs + passedMs * pace().rate, Math.ceil(pace().untilMs)));
     if (!shown.isStale && shown.nowMs === shown.wantedMs) continue;
     shown.isStale = false;
     const isResting = !isPlaying || shown.wantedMs === shown.spanMs;
     const answer = await shown.simulation.ask("go", { toMs: shown.wantedMs, observer: shown.observer, isResting });
     if (answer.error) return stop(answer.error);
     Object.assign(shown, { nowMs: answer.nowMs, picture: answer.picture });
-    draw(answer.report);
+    draw(answer);
   }
 }
 
@@ -125,15 +146,21 @@ function stop(why) {
   say(why);
 }
 
-function draw(report) {
-  const { nowMs, wantedMs, spanMs, picture, source } = run;
-  drawMap(picture);
+function draw({ report, news, messages }) {
+  const { nowMs, wantedMs, spanMs, picture, source, file } = run;
+  const { knowing, isRacing } = drawHeadline(news, nowMs, nowMs < FORMED_MS);
+  run.isRacing = isRacing;
+  for (const fault of picture.faults) fault.isDeaf = kindOf(file.faults.find(({ id }) => id === fault.id)) === "deaf";
+  drawMap(picture, knowing);
+  drawTraffic(messages, placesOf(picture), nowMs, isPlaying ? pace().rate : Math.min(pace().rate, 1));
+  setText($("pace"), isPlaying ? pace().words : "");
   setText($("now"), `${(nowMs / 1000).toFixed(1)} s${wantedMs - nowMs > 1000 ? " …" : ""}`);
+  $("now").dataset.ms = nowMs;
   if (!$("time").matches(":active")) $("time").value = wantedMs;
   setAttribute($("time"), "aria-valuetext", `${Math.floor(wantedMs / 1000)} seconds`);
   if (nowMs === spanMs && isPlaying) play(false);
   if (!report) return;
-  drawResults(report, spanMs, source.withFoca);
+  drawResults(report, file.regions, spanMs, source.withFoca);
   if (report.broken.length) stop(`The protocol has broken a safety rule (${report.broken.join("; ")}). This is a bug: please download mine.toml, and report it with seed ${source.seed}.`);
 }
 
@@ -206,5 +233,6 @@ $("link").onclick = async () => {
   const isCopied = await navigator.clipboard?.writeText(location.href).then(() => true, () => false);
   say(isCopied ? "The link is copied. It repeats this run." : "The address of this page now repeats this run.");
 };
+onresize = () => goTo(run?.wantedMs);
 onhashchange = openLink;
 openLink();

@@ -1,5 +1,6 @@
-// The figures of the run. Their words are those of `gossip-sim run`.
+// The figures of the run. They are those of `gossip-sim run`.
 import { $, element, fill, setText } from "./dom.js";
+import { downWords, duration } from "./words.js";
 
 const BAR = { width: 900, height: 26 };
 
@@ -19,13 +20,16 @@ function drawShares(canvas, shares, region, spanMs) {
   }
 }
 
-function downLines([[rows, more], hasEnded]) {
-  const times = (from, to) => element("span", `${from} ${hasEnded ? to : to.replace("end", "now")}`, "dim");
-  const line = ([who, from, to, known]) => element("li", "", "", element("b", who), " ", times(from, to), element("div", known));
+function downLines(regions, { reports: rows, more, faults }) {
+  const line = report => {
+    const [who, known] = downWords(regions, faults, report), { from_us: fromUs, to_us: toUs } = report;
+    const times = toUs === null ? `Since ${duration(fromUs)}.` : `From ${duration(fromUs)} to ${duration(toUs)}.`;
+    return element("li", "", "", element("b", who), element("div", known, "", " ", element("span", times, "dim")));
+  };
   return [...rows.map(line), ...more ? [element("li", `and ${more} more`)] : [], ...rows.length ? [] : [element("li", "no node", "dim")]];
 }
 
-export function drawResults({ requests, shares, downs, foca, end }, spanMs, withFoca) {
+export function drawResults({ requests, shares, downs, foca, end }, regions, spanMs, withFoca) {
   fill($("requests"), requests.map(([clients]) => clients), all => all.length
     ? all.map(clients => element("div", "", "share", element("b", clients), " ", element("span"), Object.assign(element("canvas"), BAR)))
     : [element("p", "Requests need a file with [[region]].", "dim")]);
@@ -34,8 +38,8 @@ export function drawResults({ requests, shares, downs, foca, end }, spanMs, with
     setText(row.querySelector("span"), words);
     drawShares(row.lastChild, shares, region, spanMs);
   });
-  fill($("downs"), [downs, Boolean(end)], downLines);
-  fill($("foca"), [foca ?? withFoca, Boolean(end)], data => foca ? downLines(data) : withFoca ? [element("li", "It has no counterpart of this file.", "dim")] : []);
+  fill($("downs"), [regions, downs.reports, downs.more], () => downLines(regions, downs));
+  fill($("foca"), [regions, foca?.reports ?? withFoca, foca?.more], () => foca ? downLines(regions, foca) : withFoca ? [element("li", "It has no counterpart of this file.", "dim")] : []);
   setText($("trace"), end?.trace ?? "known at the end");
   setText($("text"), end?.text ?? "");
   $("printed").hidden = !end;

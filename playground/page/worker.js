@@ -1,31 +1,52 @@
 // Runs the simulator beside the page. Each message gets one answer.
+import { momentsOf, topicAt, witnessesOf } from "./moments.js";
 import load, { Session, version } from "./simulator.js";
 
 // The page gets a picture after this much work, also while a long way is left.
 const SLICE_MS = 40;
 const STEP_MS = 20;
+// Messages are kept for this much simulated time.
+const MESSAGES_MS = 700;
+const MESSAGES_MAX = 4000;
 const loaded = load();
-let session = null, nextReport = 0;
+let session = null, nextReport = 0, moments = [], messages = [];
+
+function readFile() {
+  const file = JSON.parse(session.file());
+  moments = momentsOf(file);
+  return { ...file, moments };
+}
+
+function newsAt(nowMs, hosts) {
+  const topic = topicAt(moments, nowMs);
+  if (!topic) return null;
+  const spread = JSON.parse(session.spread(topic.hosts, topic.status ?? "", topic.atMs, Math.min(topic.untilMs, nowMs + 1)));
+  return { topic, witnesses: witnessesOf(moments, topic, hosts, nowMs), ...spread };
+}
 
 const requests = {
   open({ text, variant, seed, withFoca }) {
     session = new Session(text, variant, seed, withFoca);
-    return { file: JSON.parse(session.file()), version: version(), spanMs: session.span_ms() };
+    return { file: readFile(), version: version(), spanMs: session.span_ms() };
   },
 
   // `change` is add_event, end_event or remove_event.
   edit({ change, what }) {
     const atMs = session[change](what);
-    return { atMs, file: JSON.parse(session.file()), spanMs: session.span_ms() };
+    return { atMs, file: readFile(), spanMs: session.span_ms() };
   },
 
   go({ toMs, observer, isResting }) {
     if (toMs < session.now_ms()) session.rewind();
+    const [fromMs, lastMs] = [Math.max(0, toMs - MESSAGES_MS), session.now_ms()];
+    const collect = () => messages = messages.concat(JSON.parse(session.messages(fromMs))).slice(-MESSAGES_MAX);
+    messages = messages.filter(({ at_us: atUs }) => fromMs * 1000 <= atUs && atUs <= lastMs * 1000);
     for (const end = performance.now() + SLICE_MS; session.now_ms() < toMs && performance.now() < end;) {
       session.run_to(Math.min(toMs, session.now_ms() + STEP_MS));
+      collect();
     }
-    const nowMs = session.now_ms(), began = performance.now();
-    const answer = { nowMs, picture: { ...JSON.parse(session.picture(observer)), observer } };
+    const nowMs = session.now_ms(), picture = { ...JSON.parse(session.picture(observer)), observer };
+    const answer = { nowMs, picture, messages, news: newsAt(nowMs, [...picture.nodes.keys()]) }, began = performance.now();
     // The report of a large cluster is much work: it gets a tenth of the time.
     if (began >= nextReport || (nowMs === toMs && isResting)) {
       answer.report = JSON.parse(session.report());

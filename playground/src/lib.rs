@@ -3,6 +3,7 @@
 //! The file is the only state: each change goes into its text, and the plan is made from that text again.
 
 mod edit;
+mod spread;
 mod view;
 
 use gossip_sim::Plan;
@@ -10,6 +11,7 @@ use gossip_sim::results::outcome::Protocol;
 use gossip_sim::scenario::Scenario;
 use gossip_sim::scenario::plan::What;
 use gossip_sim::stepped::SteppedRun;
+use serde_json::json;
 use wasm_bindgen::prelude::wasm_bindgen;
 
 /// The name of the download. Errors and reports have it.
@@ -43,7 +45,7 @@ fn plan_of(text: &str, variant: &str, seed: u64) -> Result<(Plan, String), Strin
     }
     let scenario = Scenario::of_user(FILE_NAME, text)?;
     let variant = if variant.is_empty() { scenario.default_variant() } else { variant.to_owned() };
-    let plan = scenario.plan(&variant, seed)?;
+    let plan = scenario.plan(&variant, seed)?.simulated()?;
     let (nodes, seconds) = (plan.hosts.len(), plan.span_us / 1_000_000);
     if nodes > NODES_MAX {
         return Err(too_large(format!("The file has {nodes} nodes, and this page runs {NODES_MAX}")));
@@ -114,6 +116,20 @@ impl Session {
     pub fn picture(&self, observer: usize) -> String {
         let observer = self.ours.world().hosts().nth(observer);
         observer.map(|observer| view::picture(&self.ours, observer)).unwrap_or_default().to_string()
+    }
+
+    /// The messages since the last call, from a time on, as JSON.
+    pub fn messages(&mut self, from_ms: u32) -> String {
+        let mut messages = self.ours.take_messages();
+        messages.retain(|message| message.at_us >= u64::from(from_ms) * 1_000);
+        serde_json::to_string(&messages).unwrap_or_default()
+    }
+
+    /// When each node listed all `subjects` with a status, in both runs, as JSON.
+    pub fn spread(&self, subjects: &[usize], status: &str, from_ms: u32, until_ms: u32) -> String {
+        let during = u64::from(from_ms) * 1_000..u64::from(until_ms) * 1_000;
+        let of = |run| spread::spread(run, subjects, status, &during);
+        json!({"ours": of(&self.ours), "foca": self.foca.as_ref().map(of)}).to_string()
     }
 
     /// The file and its events, as JSON.

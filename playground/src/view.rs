@@ -1,5 +1,6 @@
 //! What the page shows, as JSON. Figures are the rows of the command line's report.
 
+use gossip_sim::results::outcome::Outcome;
 use gossip_sim::scenario::plan::{Fault, IDS_PER_EVENT, SpecSetting, What};
 use gossip_sim::stepped::SteppedRun;
 use gossip_sim::{HostId, Plan, report};
@@ -7,8 +8,22 @@ use serde_json::{Value, json};
 
 use crate::edit;
 
+/// As many as the command line prints.
+const DOWNS_MAX: usize = 12;
+
 fn hosts_of(plan: &Plan, region: usize) -> Vec<usize> {
     plan.hosts.iter().enumerate().filter(|(_, host)| host.region == region).map(|(number, _)| number).collect()
+}
+
+fn as_json(value: &toml_edit::Value) -> Value {
+    match value {
+        toml_edit::Value::String(text) => json!(text.value()),
+        toml_edit::Value::Integer(number) => json!(number.value()),
+        toml_edit::Value::Boolean(is_set) => json!(is_set.value()),
+        toml_edit::Value::Array(list) => list.iter().map(as_json).collect(),
+        toml_edit::Value::InlineTable(table) => table.iter().map(|(key, value)| (key, as_json(value))).collect(),
+        _ => Value::Null,
+    }
 }
 
 /// The text, the events, and what does not change in a run. A `selector` is the TOML that names a node or a region in an event.
@@ -26,19 +41,16 @@ pub(crate) fn file(text: &str, variant: &str, plan: &Plan) -> Value {
         let rtt_ms: Vec<_> = one_way_us.iter().map(|us| us / 500).collect();
         json!({"name": name, "selector": selector, "nodes": nodes, "rtt_ms": rtt_ms})
     };
-    let event = |event: &toml_edit::Table| {
-        let word = |(key, item): (&str, &toml_edit::Item)| {
-            let text = item.as_str().map_or_else(|| item.to_string().trim().to_owned(), str::to_owned);
-            if matches!(key, "kind" | "hosts") { text } else { format!("{key} {text}") }
-        };
-        let words: Vec<_> = event.iter().filter(|(key, _)| !matches!(*key, "at_ms" | "for_ms")).map(word).collect();
-        let time = |key| event.get(key).and_then(toml_edit::Item::as_integer);
-        json!({"words": words.join(", "), "at_ms": time("at_ms"), "for_ms": time("for_ms")})
+    let event = |event: &toml_edit::Table| -> Value {
+        event.iter().filter_map(|(key, item)| Some((key, as_json(item.as_value()?)))).collect()
     };
     json!({
         "text": text,
         "variant": variant,
         "about": plan.about,
+        "faults": plan.faults,
+        "actions": plan.operator_actions,
+        "recovery": plan.recovery,
         "regions": plan.network.latency_us.iter().take(plan.hosts.len()).enumerate().map(region).collect::<Vec<_>>(),
         "events": edit::events(text).iter().map(event).collect::<Vec<_>>(),
     })
@@ -74,12 +86,18 @@ pub(crate) fn picture(run: &SteppedRun, observer: HostId) -> Value {
                 ways.extend(regions.iter().enumerate().filter(is_hit).map(|(to, _)| [from, to]));
             }
         }
-        json!({"event": fault.id / IDS_PER_EVENT, "kind": fault.what.word(), "hosts": fault.hosts, "ways": ways})
+        json!({"id": fault.id, "event": fault.id / IDS_PER_EVENT, "kind": fault.what.word(), "hosts": fault.hosts, "ways": ways})
     };
     json!({
         "nodes": world.hosts().map(node).collect::<Vec<_>>(),
         "faults": run.active_faults().map(fault).collect::<Vec<_>>(),
     })
+}
+
+fn downs(outcome: &Outcome) -> Value {
+    let reports = if outcome.regions.is_empty() { Vec::new() } else { report::down_reports(outcome) };
+    let (shown, more) = reports.split_at(reports.len().min(DOWNS_MAX));
+    json!({"reports": shown, "more": more.len(), "faults": outcome.faults})
 }
 
 pub(crate) fn report(ours: &SteppedRun, foca: Option<&SteppedRun>) -> Value {
@@ -89,8 +107,8 @@ pub(crate) fn report(ours: &SteppedRun, foca: Option<&SteppedRun>) -> Value {
     json!({
         "requests": report::request_rows(&outcome),
         "shares": outcome.requests,
-        "downs": report::down_rows(&outcome),
-        "foca": foca.map(|run| report::down_rows(&run.outcome())),
+        "downs": downs(&outcome),
+        "foca": foca.map(|run| downs(&run.outcome())),
         "broken": broken.map(|check| format!("{}: {}", check.name, check.what)).collect::<Vec<_>>(),
         "end": ours.has_ended().then(|| json!({"trace": outcome.trace, "text": report::text(&outcome)})),
     })

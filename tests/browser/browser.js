@@ -17,6 +17,12 @@ export function launch() {
   return chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
 }
 
+// Moves the paused playground to a time, and waits for its picture.
+export async function showTime(page, ms) {
+  await page.getByLabel("Simulated time").fill(`${ms}`);
+  await page.locator(`#now[data-ms="${ms}"]`).waitFor();
+}
+
 // Returns the address of the playground.
 export async function servePlayground() {
   const server = createServer(async ({ url }, answer) => {

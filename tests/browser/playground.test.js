@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { launch, programs, root, servePlayground } from "./browser.js";
+import { launch, programs, root, servePlayground, showTime } from "./browser.js";
 
 const [browser, address, work] = [await launch(), await servePlayground(), mkdtempSync(join(tmpdir(), "playground-"))];
 after(() => browser.close().then(() => rmSync(work, { recursive: true })));
@@ -71,8 +71,12 @@ async function compareWithNative(page, use = byClick) {
   const [ours, foca] = commands.map(words => spawnSync(join(programs, "gossip-sim"), words, { cwd: work, encoding: "utf8" }).stdout);
   assert.equal(ours.match(/^trace +(\w+)/m)[1], trace);
   assert.equal(await page.locator("#text").textContent(), ours);
-  for (const [rows, printed] of [["#downs li:has(b), .share", ours], ["#foca li:has(b)", foca]]) {
-    for (const row of await page.locator(rows).allInnerTexts()) assert.ok(squeezed(printed).includes(squeezed(row)), `${row} in ${printed}`);
+  for (const row of await page.locator(".share").allInnerTexts()) assert.ok(squeezed(ours).includes(squeezed(row)), `${row} in ${ours}`);
+  const times = text => [...text.matchAll(/([\d.]+) (m?s) after the (?:end of the )?(\w+)/g)].map(([, number, unit, kind]) => [unit === "s" ? +number : number / 1000, kind]);
+  for (const [list, printed] of [["#downs", ours], ...await page.locator("#foca b").count() ? [["#foca", foca]] : []]) {
+    const shown = times(await page.locator(list).innerText()), native = times(printed);
+    assert.deepEqual(shown.map(([, kind]) => kind), native.map(([, kind]) => kind));
+    shown.forEach(([seconds], row) => assert.ok(Math.abs(seconds - native[row][0]) < 0.011, `${seconds} s in ${printed}`));
   }
   return trace;
 }
@@ -110,7 +114,7 @@ test("each action of an own cluster is an event, and the link repeats the run", 
   await choose(page, byClick, /^paris – tokyo:/, "Cut from paris to tokyo only");
   await named(page, "paris – tokyo: ✕ cut →").waitFor();
   await choose(page, byClick, "new-york", "Lose 30 % of the packets");
-  await named(page, /^Remove pause/).click();
+  await named(page, /^Remove: .* froze/).click();
   await page.locator("#events li").nth(8).waitFor({ state: "detached" });
   await choose(page, byClick, /^tokyo-4:/, "End the lies");
   const trace = await compareWithNative(page);
@@ -147,6 +151,7 @@ test("damaged, oversized and foreign links give a sentence, and a story still pl
     [linkOf(SMALL.replace("3", "201")), /201 nodes, and this page runs 200. 'gossip-sim run/],
     [linkOf(SMALL.replace("20", "600_000")), /lasts 600000 s/],
     [linkOf(`${SMALL}[[event]]\nkind = "crsh"`), /mine.toml:6: .*did you mean `crash`/],
+    [linkOf(`${SMALL}[program]\ncommand = ["true"]\ncheck = ["true"]`), /--real --allow-program/],
     [linkOf(SMALL, { seed: "-1" }), /whole number/],
     [linkOf(`${SMALL}[[event]]\nkind = "crash"\nat_ms = 6000\nhosts = { range = [0, 4_000_000_000] }`), /simulator has stopped|no host/],
     [linkOf(SMALL), /link is of gossipd 0, .* can differ/],
@@ -174,4 +179,50 @@ test("page on a phone has large targets and no sideways scrolling", async contex
   await page.locator("#downs b").first().waitFor();
   const small = await page.locator("button:visible, select:visible").evaluateAll(all => all.filter(one => Math.min(one.offsetWidth, one.offsetHeight) < 44).map(one => one.outerHTML));
   assert.deepEqual([small, await page.evaluate(() => document.documentElement.scrollWidth)], [[], 390]);
+});
+
+async function pausedStory(context, story) {
+  const page = await visit(context);
+  await page.getByRole("heading", { name: "loses power" }).waitFor();
+  if (story) await named(page, story).click().then(() => page.getByRole("heading", { name: STORIES[story] }).waitFor());
+  await named(page, "Pause").click();
+  return page;
+}
+
+const hasDrawing = page => page.locator("#traffic").evaluate(canvas => canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height).data.some(Boolean));
+
+test("nodes light up as they learn of a crash, and a second fault leaves its time", async context => {
+  const page = await pausedStory(context), lit = new Set();
+  for (let ms = 5500; ms <= 6600; ms += 50) lit.add(await showTime(page, ms).then(() => page.locator(".node.knows").count()));
+  assert.ok(lit.has(0) && lit.has(23) && lit.size > 2, `${[...lit]}`);
+  await showTime(page, 16_000);
+  const [, ours] = (await page.locator("#headline").innerText()).match(/^new-york-5 lost power. With gossipd, all knew in (\S+ s); with textbook SWIM, in \S+ s.$/);
+  await choose(page, byClick, /^new-york-2:/, "Pause the process");
+  await showTime(page, 26_000);
+  assert.match(squeezed(await page.locator("#downs").innerText()), new RegExp(`^All other nodes listed new-york-5 as down. That took ${ours} after the crash.* after the pause`));
+});
+
+test("clock is slow at a fault and skips quiet time, and the time bar marks the events", async context => {
+  const page = await visit(context);
+  for (const words of ["slow motion", "skipping quiet time", "slow motion"]) await page.locator("#pace", { hasText: words }).waitFor();
+  assert.deepEqual(await page.locator("#marks i").evaluateAll(all => all.map(mark => mark.title)), ["5.5 s: new-york-5 lost power", "35.5 s: new-york-5 got power again"]);
+});
+
+test("probes are drawn, but not with reduced motion", async context => {
+  const page = await pausedStory(context);
+  await showTime(page, 5400);
+  assert.ok(await hasDrawing(page));
+  await page.emulateMedia({ reducedMotion: "reduce" });
+  await showTime(page, 5450);
+  assert.ok(!await hasDrawing(page));
+});
+
+test("pictures of the liar and of the deaf node show what their titles say", async context => {
+  const lying = await pausedStory(context, "A member lies");
+  await showTime(lying, 8100);
+  assert.match(await lying.locator("#cluster").innerText(), /No healthy node was listed as down.*tokyo-3 lies: “.+!”/s);
+  const deaf = await pausedStory(context, "A node is deaf");
+  await showTime(deaf, 15_000);
+  assert.match(await deaf.locator("#race span").first().innerText(), /^23 of 23 know .*; 0 healthy nodes listed as down/);
+  assert.match(await deaf.locator(".node.down").innerText(), /6\s+deaf/);
 });
