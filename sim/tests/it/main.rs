@@ -16,7 +16,6 @@ mod hostile;
 mod links;
 mod lying_member;
 mod machines;
-mod programs;
 mod real;
 mod reference;
 mod scenarios;

@@ -1,5 +1,7 @@
 //! Simulated events on real daemons (`--real`).
 
+mod programs;
+
 use std::path::Path;
 
 use testkit::turn::Turn;
@@ -8,7 +10,7 @@ use crate::files::{File, sim};
 use crate::skip::skip;
 
 /// Skips the test if the output says that this machine cannot run real daemons.
-pub(crate) fn is_skipped(output: &str) -> bool {
+fn is_skipped(output: &str) -> bool {
     let reasons = ["not installed", "cannot create namespaces", "needs the program gossipd"];
     output.lines().find(|line| reasons.iter().any(|why| line.contains(why))).inspect(|line| skip(line)).is_some()
 }

@@ -11,8 +11,8 @@ use gossip_sim::scenario::Scenario;
 use serde_json::Value;
 use testkit::turn::Turn;
 
+use super::is_skipped;
 use crate::files::{File, sim};
-use crate::real::is_skipped;
 use crate::skip::skip;
 
 const TWO: &str = "region = [{ name = 'a', nodes = 2 }]\nrecovery = { within_ms = 1_000 }\n";
