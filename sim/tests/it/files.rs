@@ -18,7 +18,11 @@ pub(crate) struct File(PathBuf);
 
 impl File {
     pub(crate) fn new(name: &str, text: &str) -> Self {
-        let dir = std::env::temp_dir().join(format!("gossip-sim-{}-{name}", std::process::id()));
+        Self::below(&std::env::temp_dir(), name, text)
+    }
+
+    pub(crate) fn below(parent: &Path, name: &str, text: &str) -> Self {
+        let dir = parent.join(format!("gossip-sim-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let file = Self(dir.join("mine.toml"));
         if !text.is_empty() {
