@@ -5,14 +5,27 @@ import json
 import os
 import socket
 import sys
+import time
 
 from gossipd import send
 
-for member in json.load(send("GET", "/v1/members"))["members"]:
-    address = "10.0.9." + member["address"].rpartition(":")[0].rpartition(".")[2]
-    with socket.socket() as probe:
-        probe.settimeout(5)
-        result = probe.connect_ex((address, 9))
-    # No program listens on the port, so a host that is reached refuses the connection.
-    if result != (errno.ECONNREFUSED if member["status"] == "ready" else errno.ENETUNREACH):
-        sys.exit(f"{member['hostname']} is {member['status']}, but {address}: {os.strerror(result)}")
+# The agent may be in the middle of a change.
+PATIENCE_S = 15
+
+
+def wrong_route() -> str | None:
+    for member in json.load(send("GET", "/v1/members"))["members"]:
+        address = "10.0.9." + member["address"].rpartition(":")[0].rpartition(".")[2]
+        with socket.socket() as probe:
+            probe.settimeout(2)
+            result = probe.connect_ex((address, 9))
+        # No program listens on the port, so a host that is reached refuses the connection.
+        if result != (errno.ECONNREFUSED if member["status"] == "ready" else errno.ENETUNREACH):
+            return f"{member['hostname']} is {member['status']}, but {address}: {os.strerror(result)}"
+    return None
+
+
+end = time.monotonic() + PATIENCE_S
+while (problem := wrong_route()) and time.monotonic() < end:
+    time.sleep(0.5)
+sys.exit(problem)

@@ -1,4 +1,4 @@
-"""What both examples need of gossipd's API: requests, and tables that follow the event stream."""
+"""What both examples need of gossipd's API: requests, leases, and tables that follow the event stream."""
 
 import http.client
 import json
@@ -42,6 +42,35 @@ def send(method: str, path: str, body: Object | None = None) -> http.client.HTTP
 def call(method: str, path: str, body: Object | None = None) -> None:
     with send(method, path, body) as response:
         response.read()
+
+
+class Lease:
+    """An endpoint in the network `host` that ends 2 s after this program."""
+
+    def __init__(self, endpoint: Object) -> None:
+        self.body = json.dumps({"network": "host", "endpoints": [endpoint], "grace": "2s"})
+        self.take("/v1/lease")
+
+    def take(self, path: str) -> None:
+        stream, received = connect(), b""
+        stream.sendall(f"POST {path} HTTP/1.0\r\nContent-Length: {len(self.body)}\r\n\r\n{self.body}".encode())
+        while b'"type":"leased"' not in received:
+            if not (more := stream.recv(65536)):
+                raise ConnectionError(f"POST {path}: {received.decode()}")
+            received += more
+        self.stream, self.received = stream, received
+
+    def keep(self) -> bool:
+        """Renews the lease after a restart of the daemon. False: another request has replaced or removed the endpoint."""
+        while b'"type":"superseded"' not in self.received:
+            if not select.select([self.stream], [], [], 0)[0]:
+                return True
+            if more := self.stream.recv(65536):
+                self.received = self.received.rpartition(b"\n")[2] + more
+            else:
+                # Unlike /v1/lease, this route keeps an operator's disable.
+                self.take("/v1/lease/renew")
+        return False
 
 
 class Cluster:

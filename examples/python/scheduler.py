@@ -10,10 +10,9 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from http.client import HTTPResponse
 from pathlib import Path
 
-from gossipd import ERRORS, Cluster, Object, call, follow, send
+from gossipd import ERRORS, Cluster, Lease, Object, call, follow
 
 # The endpoint which says that this program runs on a node.
 PRESENCE = "scheduler"
@@ -81,7 +80,7 @@ class Scheduler:
     def __init__(self, defaults: dict[str, str]) -> None:
         self.defaults = defaults
         self.tasks: dict[str, Task] = {}
-        self.leases: dict[str, HTTPResponse] = {}
+        self.leases: dict[str, Lease] = {}
         self.acts_from = time.monotonic() + START_S
 
     def store_defaults(self, cluster: Cluster) -> None:
@@ -90,12 +89,22 @@ class Scheduler:
                 call("PUT", f"/v1/registers/wanted.{service}", {"value": f"replicas={replicas}"})
         self.defaults = {}
 
+    def keep_leases(self) -> None:
+        """Forgets each task that has ended or has lost its endpoint, so that it is placed again."""
+        if PRESENCE in self.leases and not self.leases[PRESENCE].keep():
+            sys.exit(f"the endpoint {PRESENCE} was replaced or removed: does a second scheduler run on this node?")
+        for name, task in list(self.tasks.items()):
+            if task.process.poll() is not None or (name in self.leases and not self.leases[name].keep()):
+                log(f"lost {name}")
+                self.tasks.pop(name).process.communicate()
+
     def start_and_stop(self, cluster: Cluster) -> None:
         mine = decide(cluster, set(self.tasks))
         for name in sorted(self.tasks.keys() - mine):
             log(f"stopping {name}")
-            call("POST", f"/v1/endpoints/{name}/disable?wait=500ms")
-            self.tasks.pop(name).process.communicate()
+            # The task ends with this block, even if the daemon does not answer.
+            with self.tasks.pop(name).process:
+                call("POST", f"/v1/endpoints/{name}/disable?wait=500ms")
         for name in sorted(mine - self.tasks.keys()):
             log(f"starting {name}")
             self.tasks[name] = Task(name, cluster.me["address"].rpartition(":")[0])
@@ -109,27 +118,24 @@ class Scheduler:
         for name in (listed | self.leases.keys()) - wanted.keys():
             call("POST", f"/v1/endpoints/{name}/remove")
             if name in self.leases:
-                self.leases.pop(name).close()
+                self.leases.pop(name).stream.close()
         for name in wanted.keys() - self.leases.keys():
             labels = wanted[name]["labels"] | {LABEL: "1", "gossipd.boot": BOOT_ID}
-            endpoint = wanted[name] | {"task": name, "labels": labels}
-            self.leases[name] = send("POST", "/v1/lease", {"network": "host", "endpoints": [endpoint], "grace": "2s"})
+            self.leases[name] = Lease(wanted[name] | {"task": name, "labels": labels})
 
     def run(self) -> None:
-        """Works until the connection to the daemon ends. Tasks outlast that, but leases do not."""
+        """Works until the connection to the daemon ends. Tasks outlast that."""
         try:
             for cluster in follow():
                 if cluster.is_trusted and cluster.me["role"] == "manager":
                     self.store_defaults(cluster)
-                self.tasks = {name: task for name, task in self.tasks.items() if task.process.poll() is None}
+                self.keep_leases()
                 self.announce(cluster)
                 if time.monotonic() >= self.acts_from:
                     self.start_and_stop(cluster)
                     self.announce(cluster)
         except ERRORS as error:
             log(f"connecting again: {error}")
-        while self.leases:
-            self.leases.popitem()[1].close()
 
 
 if __name__ == "__main__":
