@@ -14,7 +14,7 @@ export function namesOf(regions, hosts) {
 
 // The kind of a fault of the plan. A cut of all packets to its hosts only is "deaf".
 export function kindOf({ what: { kind, effect, path }, hosts }) {
-  return effect?.kind === "cut" && !path.both && !path.udp_only && hosts.length === 1 && `${path.to}` === `${hosts}` && path.from.includes(hosts[0]) ? "deaf" : effect?.kind ?? kind;
+  return effect?.kind === "cut" && !path.both && !path.udp_only && hosts.length === 1 && `${path.to}` === `${hosts}` && path.from?.includes(hosts[0]) ? "deaf" : effect?.kind ?? kind;
 }
 
 export function faultWords(regions, fault) {
@@ -26,7 +26,7 @@ export function faultWords(regions, fault) {
     }[kind] ?? `${who} got the fault “${kind}”`;
   }
   const [from, to] = [path.from, path.to].map(hosts => namesOf(regions, hosts ?? [])), packets = path.udp_only ? "UDP packets" : "packets";
-  const isAround = path.both && !path.pairs && new Set([...path.from, ...path.to]).size === regions.flatMap(({ nodes }) => nodes).length;
+  const isAround = path.both && !path.pairs && new Set([...path.from ?? [], ...path.to ?? []]).size === regions.flatMap(({ nodes }) => nodes).length;
   const way = path.pairs ? `between ${count(path.pairs.length, "pair")} of nodes` : isAround ? `of ${who}` : path.both ? `between ${from} and ${to}` : `from ${from} to ${to}`;
   return {
     cut: isAround && !path.udp_only ? `${who} lost the network` : `All ${packets} ${way} were dropped`,

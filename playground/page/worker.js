@@ -17,11 +17,12 @@ function readFile() {
   return { ...file, moments };
 }
 
-function newsAt(nowMs, hosts) {
+function newsAt(nowMs, nodes) {
   const topic = topicAt(moments, nowMs);
   if (!topic) return null;
   const spread = JSON.parse(session.spread(topic.hosts, topic.status ?? "", topic.atMs, Math.min(topic.untilMs, nowMs + 1)));
-  return { topic, witnesses: witnessesOf(moments, topic, hosts, nowMs), ...spread };
+  const isSuspected = topic.status === "down" && topic.hosts.some(host => ["suspect", "down"].includes(nodes[host].listed?.status));
+  return { topic, isSuspected, witnesses: witnessesOf(moments, topic, [...nodes.keys()], nowMs), ...spread };
 }
 
 const requests = {
@@ -46,7 +47,7 @@ const requests = {
       collect();
     }
     const nowMs = session.now_ms(), picture = { ...JSON.parse(session.picture(observer)), observer };
-    const answer = { nowMs, picture, messages, news: newsAt(nowMs, [...picture.nodes.keys()]) }, began = performance.now();
+    const answer = { nowMs, picture, messages, news: newsAt(nowMs, picture.nodes) }, began = performance.now();
     // The report of a large cluster is much work: it gets a tenth of the time.
     if (began >= nextReport || (nowMs === toMs && isResting)) {
       answer.report = JSON.parse(session.report());
