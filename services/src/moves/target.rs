@@ -57,10 +57,9 @@ impl Session {
         let (frames, arriving) = mpsc::channel(FRAMES_MAX);
         let unpacked = spawn_blocking(move || {
             let _hold = hold;
-            let mut staging = Staging::begin(data)?;
+            let staging = Staging::begin(data)?;
             let sum = stream::receive(arriving, &staging.tree())?;
             staging.sync()?;
-            staging.is_complete = true;
             anyhow::Ok((staging, sum))
         });
         let last = loop {
@@ -74,8 +73,9 @@ impl Session {
             }
         };
         drop(frames);
-        let (staging, sum) = unpacked.await?.with_context(|| format!("volume {name}"))?;
+        let (mut staging, sum) = unpacked.await?.with_context(|| format!("volume {name}"))?;
         ensure!(last == Some(Order::End(sum)), "the data of volume {name} has changed on its way");
+        staging.is_complete = true;
         self.received.insert(name, staging);
         Ok(())
     }
