@@ -43,6 +43,11 @@ const MEMORY: &str = "/run/gossipd-services/secrets";
 /// How long a blob is kept that no document names.
 const KEPT_FOR: Duration = Duration::from_secs(3_600);
 
+/// The text in the blob of a secret, such as a login at a registry.
+pub(crate) fn secret_text(blob: &[u8]) -> Option<String> {
+    Some(std::str::from_utf8(blob.get(SALT_BYTES..)?).ok()?.to_owned())
+}
+
 /// Whose blob it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {

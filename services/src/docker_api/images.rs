@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::http::Request;
 use super::refusal::{Reply, refuse};
-use crate::blobs::{SALT_BYTES, reference};
+use crate::blobs::{reference, secret_text};
 use crate::cluster::Tables;
 use crate::model::document::login_name;
 use crate::model::json::{field, list, path, text};
@@ -97,7 +97,7 @@ impl Api {
     fn login_for(&self, tables: &Tables, wanted: &str) -> Option<String> {
         tables.services.all().filter(|service| repository(&service.spec.image) == wanted).find_map(|service| {
             let blob = self.blobs.read(&reference(tables.secrets.find(&login_name(&service.id))?)?.hash).ok()??;
-            Some(std::str::from_utf8(blob.get(SALT_BYTES..)?).ok()?.to_owned())
+            secret_text(&blob)
         })
     }
 }

@@ -36,7 +36,7 @@ use super::exit::{EXIT_TIMEOUT, Exit, Witness, exit_of, unhealthy};
 use super::expected_volumes::{Expected, check_volumes};
 use super::files::ReadyFiles;
 use super::mounted_files;
-use crate::blobs::{Reference, SALT_BYTES};
+use crate::blobs::{Reference, secret_text};
 use crate::dns::hidden_names;
 use crate::engine::api::{Engine, Image};
 use crate::engine::containers::{Container, Health, Phase};
@@ -270,8 +270,7 @@ impl TaskContainer {
     pub(crate) async fn ensure_image(&self, name: &str) -> Result<()> {
         let login = match &self.login {
             Some(reference) => {
-                let text = self.access.blobs.wait_for("the login at the registry", reference, LOGIN_WAIT).await?;
-                text.get(SALT_BYTES..).and_then(|text| std::str::from_utf8(text).ok()).map(str::to_owned)
+                secret_text(&self.access.blobs.wait_for("the login at the registry", reference, LOGIN_WAIT).await?)
             }
             None => None,
         };
