@@ -1,8 +1,9 @@
 //! A task starts where its data is. No service here has a constraint that would lead it there.
 
-use crate::cluster::{present_programs, wait_for};
+use crate::cluster::{present_programs, unmet_requirement, wait_for};
 use crate::machines::Machine;
 use crate::released_programs::released_programs;
+use crate::skip::skip;
 use crate::three_hosts::{on_three_machines, wait_for_replicas};
 
 /// Tasks fail if they have `BAD`, are unhealthy with `/sick`, and end at once when they are told to.
@@ -454,7 +455,15 @@ fn move_between_both_versions(machines: &[Machine<'_>]) {
 #[test]
 fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_home_afterwards() {
     let Some(released) = released_programs() else { return };
+    // A folder in memory gets no stamp.
+    if let Some(reason) = unmet_requirement(&["df --exclude-type tmpfs /tmp"]) {
+        return skip(&reason);
+    }
     on_three_machines(&released, |machines| {
+        for Machine { host, .. } in &*machines {
+            let disk = "cp -a docker/root/volumes disk; mount --bind disk docker/root/volumes";
+            host.namespace.sh(&format!("cd {}; {disk}", host.dir.display())).unwrap();
+        }
         create(machines, "db", "--mount source=data,target=/data");
         let mut db = Database::write(machines);
         wait_for_replicas(&machines[0].swarm, "db", "1/1");
@@ -475,6 +484,12 @@ fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_h
 
         // The released agent reads the records of this agent, and finds the chosen copy.
         let store = task(machines, "mix_store", "");
+        for stamped in [&machines[db.home], &machines[store.0]] {
+            stamped.wait_for_text(
+                &format!("cat {}/services-state/volumes.json", stamped.host.dir.display()),
+                "root_stamp",
+            );
+        }
         machines.iter_mut().for_each(|machine| machine.install(&released));
         machines[0].swarm.docker("service scale --detach db=1");
         db.home = other;
