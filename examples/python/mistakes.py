@@ -15,7 +15,7 @@ MISTAKES = {
     "counts-down-nodes": ("chaos.toml", 'node["status"] in ("ready", "suspect") and ', ""),
     "ignores-drain": ("chaos.toml", ' and node["availability"] != "drain"', ""),
     "ignores-presence": ("chaos.toml", "taking &= ", "_ = "),
-    "keeps-both-copies": ("split.toml", 'one["node"] < me or ', ""),
+    "keeps-both-copies": ("split.toml", 'copy["node"] < me or ', ""),
 }
 
 

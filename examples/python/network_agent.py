@@ -29,13 +29,13 @@ def attach(cluster: Cluster) -> None:
 
 def wanted_routes(cluster: Cluster) -> dict[str, str]:
     """The gateway of each address on another node that is not down."""
-    others = [one for one in cluster.all("networks") if one["name"] == NETWORK and one["node"] != cluster.me["id"]]
-    gateways = {(one["network"], one["node"]): one["data_path_addr"] for one in others}
+    others = [peer for peer in cluster.all("networks") if peer["name"] == NETWORK and peer["node"] != cluster.me["id"]]
+    gateways = {(peer["network"], peer["node"]): peer["data_path_addr"] for peer in others}
     return {
-        address.partition("/")[0]: gateways[one["network"], one["node"]]
-        for one in cluster.all("endpoints")
-        if (one["network"], one["node"]) in gateways and not one["owner_down_since"]
-        for address in one["addresses"]
+        address.partition("/")[0]: gateways[endpoint["network"], endpoint["node"]]
+        for endpoint in cluster.all("endpoints")
+        if (endpoint["network"], endpoint["node"]) in gateways and not endpoint["owner_down_since"]
+        for address in endpoint["addresses"]
     }
 
 

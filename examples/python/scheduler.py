@@ -43,14 +43,14 @@ def decide(cluster: Cluster, running: set[str]) -> set[str]:
     me, members = cluster.me["id"], cluster.all("members")
     keeping = {node["id"] for node in members if node["status"] in ("ready", "suspect") and node["availability"] != "drain"}
     taking = {node["id"] for node in members if node["status"] == "ready" and node["availability"] == "active"}
-    endpoints = [one for one in cluster.all("endpoints") if LABEL in one["labels"]]
-    taking &= {one["node"] for one in endpoints if one["task"] == PRESENCE}
-    tasks = [one for one in endpoints if one["task"] != PRESENCE and one["node"] in keeping]
-    load, mine = Counter(one["node"] for one in tasks), set()
+    endpoints = [entry for entry in cluster.all("endpoints") if LABEL in entry["labels"]]
+    taking &= {entry["node"] for entry in endpoints if entry["task"] == PRESENCE}
+    tasks = [entry for entry in endpoints if entry["task"] != PRESENCE and entry["node"] in keeping]
+    load, mine = Counter(task["node"] for task in tasks), set()
     for name in wanted_tasks(cluster):
-        copies = [one for one in tasks if one["task"] == name]
+        copies = [task for task in tasks if task["task"] == name]
         # A task gives way only to a copy that works: on a lower node id, or anywhere if this node is drained.
-        is_replaced = any(one["state"] == "enabled" and (one["node"] < me or me not in keeping) for one in copies)
+        is_replaced = any(copy["state"] == "enabled" and (copy["node"] < me or me not in keeping) for copy in copies)
         if name in running and not is_replaced:
             mine.add(name)
         if not copies and taking:
@@ -114,7 +114,7 @@ class Scheduler:
         wanted = {name: task.endpoint for name, task in self.tasks.items()}
         # `drain --wait-empty` would wait for an enabled endpoint.
         wanted[PRESENCE] = {"state": "disabled", "labels": {}}
-        listed = {one["task"] for one in cluster.all("endpoints") if one["node"] == cluster.me["id"] and LABEL in one["labels"]}
+        listed = {entry["task"] for entry in cluster.all("endpoints") if entry["node"] == cluster.me["id"] and LABEL in entry["labels"]}
         for name in (listed | self.leases.keys()) - wanted.keys():
             call("POST", f"/v1/endpoints/{name}/remove")
             if name in self.leases:

@@ -69,7 +69,7 @@ pub(super) fn requests(timeline: &Timeline, pair: &Pair<'_>) -> String {
 fn draw_shares(timeline: &Timeline, svg: &mut Svg, (region, outcome): (usize, &Outcome), (top, height): (f64, f64)) {
     let every_us = interval_us(&outcome.requests);
     let share = |sample: &Requests| sample.ppm.get(region).copied().flatten();
-    for equal in outcome.requests.chunk_by(|one, next| share(one) == share(next)) {
+    for equal in outcome.requests.chunk_by(|earlier, next| share(earlier) == share(next)) {
         let (Some(first), Some(last)) = (equal.first(), equal.last()) else { continue };
         let (from, to) = (timeline.x(first.at_us), timeline.x(last.at_us + every_us));
         let size = |part: f64| (to - from, height * part);
@@ -290,7 +290,7 @@ impl DownReport {
     fn merge(&mut self, other: &Self) {
         self.from_us = self.from_us.min(other.from_us);
         self.all_us = self.all_us.max(other.all_us);
-        self.to_us = self.to_us.zip(other.to_us).map(|(one, other)| one.max(other));
+        self.to_us = self.to_us.zip(other.to_us).map(|(own, other)| own.max(other));
         for (all, more) in [(&mut self.observers, &other.observers), (&mut self.subjects, &other.subjects)] {
             all.extend(more);
             all.sort_unstable();
@@ -326,11 +326,10 @@ impl DownReport {
 fn merged(reports: Vec<DownReport>, belong: impl Fn(&DownReport, &DownReport) -> bool) -> Vec<DownReport> {
     let mut all: Vec<DownReport> = Vec::new();
     for report in reports {
-        match all
-            .iter_mut()
-            .find(|one| one.cause == report.cause && belong(one, &report) && one.is_at_the_same_time(&report))
-        {
-            Some(one) => one.merge(&report),
+        match all.iter_mut().find(|earlier| {
+            earlier.cause == report.cause && belong(earlier, &report) && earlier.is_at_the_same_time(&report)
+        }) {
+            Some(earlier) => earlier.merge(&report),
             None => all.push(report),
         }
     }
@@ -344,9 +343,9 @@ pub fn down_reports(outcome: &Outcome) -> Vec<DownReport> {
         |host: &usize| outcome.regions.iter().position(|region| region.hosts.iter().any(|(number, _)| number == host));
     let regions =
         |report: &DownReport| (report.observers.first().and_then(region), report.subjects.first().and_then(region));
-    let by_region = merged(single_reports(outcome), |one, other| regions(one) == regions(other));
-    let begins_with = |one: &DownReport, other: &DownReport| one.from_us.abs_diff(other.from_us) <= SAME_US;
-    let mut all = merged(by_region, |one, other| one.subjects == other.subjects && begins_with(one, other));
+    let by_region = merged(single_reports(outcome), |report, other| regions(report) == regions(other));
+    let begins_with = |report: &DownReport, other: &DownReport| report.from_us.abs_diff(other.from_us) <= SAME_US;
+    let mut all = merged(by_region, |report, other| report.subjects == other.subjects && begins_with(report, other));
     all.sort_by_key(|report| report.from_us);
     all
 }
@@ -458,10 +457,10 @@ mod tests {
 
     #[test]
     fn both_sides_of_a_partition_are_one_report_each() {
-        let pairs = (0..3).flat_map(|one| (3..5).flat_map(move |other| [(one, other), (other, one)]));
+        let pairs = (0..3).flat_map(|host| (3..5).flat_map(move |other| [(host, other), (other, host)]));
         let pairs: Vec<_> = pairs.collect();
-        let down = pairs.iter().zip(20..).map(|((one, other), at)| (at, *one, *other, Status::Down));
-        let ready = pairs.iter().map(|(one, other)| (40, *one, *other, Status::Ready));
+        let down = pairs.iter().zip(20..).map(|((host, other), at)| (at, *host, *other, Status::Down));
+        let ready = pairs.iter().map(|(host, other)| (40, *host, *other, Status::Ready));
         let cut = outcome(&[("cut", &[3, 4], 19, Some(39))], &down.chain(ready).collect::<Vec<_>>());
         assert_eq!(words(&cut), ["b, by all other regions 20-40", "a, by all other regions 21-40"]);
         assert_eq!(down_reports(&cut)[0].time_to_know(&cut.faults).unwrap(), "all of them 11.0 s after the cut");

@@ -77,7 +77,7 @@ fn check(plan: &Plan) -> anyhow::Result<()> {
         bail!("--real runs up to {HOSTS_MAX} nodes, each with its own id and address");
     }
     // A name goes into scripts and into the names of files.
-    let is_plain = |name: &str| name.chars().all(|one| one.is_alphanumeric() || "-_.".contains(one));
+    let is_plain = |name: &str| name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter));
     if let Some(host) = plan.hosts.iter().find(|host| !is_plain(&host.name)) {
         bail!("--real cannot call a host {:?}: use letters, digits and hyphens", host.name);
     }

@@ -141,7 +141,10 @@ mod tests {
             ServiceBounds { replicas: 3, missing_ms: 3_000, surplus_after_heal_ms: 5_000, surplus_max: Some(2) };
         let course = Course { time: 3 * S..60 * S, faults: &faults, late_us: &late_us };
         let (_, failures) = course.judge("shop", &bounds, &counts.iter().map(count).collect::<Vec<_>>());
-        failures.into_iter().map(|one| if one.is_certain { one.what } else { "not judged".to_owned() }).collect()
+        failures
+            .into_iter()
+            .map(|failure| if failure.is_certain { failure.what } else { "not judged".to_owned() })
+            .collect()
     }
 
     #[test]

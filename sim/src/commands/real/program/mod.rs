@@ -82,7 +82,7 @@ pub(crate) fn sweep(
     json: Option<&Path>,
     out: &mut impl Write,
 ) -> anyhow::Result<u8> {
-    let mut scenarios = plans.chunk_by(|one, next| one.scenario == next.scenario).filter_map(<[Plan]>::first);
+    let mut scenarios = plans.chunk_by(|plan, next| plan.scenario == next.scenario).filter_map(<[Plan]>::first);
     scenarios.try_for_each(|plan| admit(plan, is_allowed))?;
     let name = |trial: &Trial| format!("{} --seed {}", trial.scenario, trial.seed);
     let run = |plan: &Plan| {

@@ -149,9 +149,9 @@ impl Judge<'_> {
 
     /// The bounds of `[expect]` that the daemons have broken.
     fn figures(&self) -> Vec<Failure> {
-        let broken = self.run.outcome().expectations.into_iter().filter(|one| !one.holds);
-        let words =
-            broken.map(|one| format!("{} was {} {}, out of its bounds", one.name, one.actual.unwrap_or(0), one.unit));
+        let broken = self.run.outcome().expectations.into_iter().filter(|bound| !bound.holds);
+        let words = broken
+            .map(|bound| format!("{} was {} {}, out of its bounds", bound.name, bound.actual.unwrap_or(0), bound.unit));
         words.map(|what| Failure { what, is_certain: self.late_us().is_empty() }).collect()
     }
 
