@@ -10,6 +10,12 @@ pub(super) fn unix_ms(time: SystemTime) -> u64 {
     u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
+/// A long wait, divided by `GOSSIPD_TEST_SPEEDUP`. Only tests set that variable.
+pub(super) fn shortened(wait: Duration) -> Duration {
+    let divisor = std::env::var("GOSSIPD_TEST_SPEEDUP").ok().and_then(|text| text.parse().ok());
+    divisor.and_then(|divisor| wait.checked_div(divisor)).unwrap_or(wait)
+}
+
 /// RFC 3339 in UTC, with milliseconds.
 pub(super) fn rfc3339(unix_ms: u64) -> String {
     // The last millisecond of the year 9999; later times have no RFC 3339 text.

@@ -71,7 +71,7 @@ use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
 use super::storage::files::StateError;
 use super::storage::state_dir::{SharedState, StateDir, StoredCluster};
-use super::time::{parse_duration, rfc3339, unix_ms};
+use super::time::{parse_duration, rfc3339, shortened, unix_ms};
 
 /// How long a join, and a start of a member, wait for the first full-state sync. After that time they succeed without one.
 const FIRST_SYNC_DEADLINE: Duration = Duration::from_secs(5);
@@ -567,8 +567,9 @@ impl Daemon {
         let alone_since_ms = alone_since_ms.filter(|_| self.settings.join_token.is_some());
         // After its first minute, a group that is alone has complete lists.
         let is_new = |since_ms: u64| u128::from(stored.joined_at_ms.saturating_sub(since_ms)) < FORMING.as_millis();
-        let forming =
-            FORMING.checked_sub(age).filter(|_| start.is_admitted_early || alone_since_ms.is_some_and(is_new));
+        let forming = shortened(FORMING)
+            .checked_sub(age)
+            .filter(|_| start.is_admitted_early || alone_since_ms.is_some_and(is_new));
         (Arc::new(Surroundings::new(start.process, alone_since_ms)), forming)
     }
 

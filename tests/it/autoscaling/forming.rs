@@ -76,7 +76,10 @@ fn registers_of_a_lone_founder_lose_against_those_of_an_older_cluster() {
     // A cluster counts as older after 10 s.
     sleep(Duration::from_secs(11));
     zone.set_seeds_with_silent(&[], 2);
-    let mut founder = zone.member("m2");
+    let founder = with_fixed_port(Node::new("m2")).with_config(&zone.config("m2"));
+    let mut founder = founder.wrapped_in(&["env", "GOSSIPD_TEST_SPEEDUP=10"]);
+    founder.start();
+    wait_for_text(&founder, "Managers:", true);
     wait_until_joined(&founder);
     founder.wait_for_log(&["most seeds have not answered in time"]);
     founder.terminate_and_restart();
