@@ -283,6 +283,8 @@ impl Trial {
     pub(super) async fn suffer_random_events(&mut self, seed: u64) {
         let (mut random, (mut version, slots), mut is_split) = (numbers(seed), self.wanted, false);
         let is_off = |world: &Shared, machine: usize| world.lock().machines[machine].agent.is_none();
+        // Few seeds drain a node while it has a task and another node can take that task.
+        self.world.have(self.world.places(self.name).first().copied().unwrap_or(1), DRAIN, 6).await;
         for _ in 0..15 {
             let (machine, event) = (1 + random(4) as usize, random(8));
             self.world.lock().note(&format!("node{machine}: event {event}"));
