@@ -28,6 +28,7 @@ fn with_database(settings: &[Setting], story: impl AsyncFnOnce(&Shared, Operator
 }
 
 #[test]
+#[ignore = "long"]
 fn advice_for_a_drained_home_moves_a_database_with_on_failure_beside_a_global_reader() {
     with_database(&[Setting::OnFailure, Setting::GlobalReader, Setting::BackupJob], async |world, first| {
         world.begin(1, DRAIN);
@@ -44,6 +45,7 @@ fn advice_for_a_drained_home_moves_a_database_with_on_failure_beside_a_global_re
 }
 
 #[test]
+#[ignore = "long"]
 fn database_that_a_constraint_pins_moves_after_the_change_of_that_constraint_and_stays_if_the_move_fails() {
     with_database(&[], async |world, first| {
         first.deploy(&on(2, spec(VOLUME, 1, 1))).await.unwrap();
@@ -86,6 +88,7 @@ fn move_is_refused_without_a_trace_if_the_target_lacks_the_image_or_a_path_or_th
 }
 
 #[test]
+#[ignore = "long"]
 fn move_whose_task_does_not_run_fails_and_its_way_back_works() {
     for verb in ["use", "move"] {
         with_database(&[], async |world, _| {
@@ -103,6 +106,7 @@ fn move_whose_task_does_not_run_fails_and_its_way_back_works() {
 }
 
 #[test]
+#[ignore = "long"]
 fn replica_that_is_added_during_a_move_gets_a_copy_of_its_own() {
     for seconds in [1, 4, 6] {
         with_database(&[], async |world, first| {
@@ -118,6 +122,7 @@ fn replica_that_is_added_during_a_move_gets_a_copy_of_its_own() {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_waits_for_the_disk_of_its_volume_until_that_is_mounted_or_an_operator_accepts_the_folder() {
     for (is_empty, is_accepted) in [(true, false), (true, true), (false, false), (false, true)] {
         with_database(&[], async |world, _| {
@@ -165,6 +170,7 @@ fn task_starts_although_its_stamp_cannot_be_written_and_runs_on_when_its_disk_is
 }
 
 #[test]
+#[ignore = "long"]
 fn moved_slot_whose_new_home_is_unknown_waits_until_use_or_forget() {
     for verb in ["use", "forget"] {
         with_database(&[], async |world, _| {
@@ -187,6 +193,7 @@ fn moved_slot_whose_new_home_is_unknown_waits_until_use_or_forget() {
 }
 
 #[test]
+#[ignore = "long"]
 fn update_passes_the_slot_of_a_drained_node_and_stops_one_task_at_a_time_when_that_node_returns() {
     for seconds in [1, 4, 12] {
         with_database(&[], async |world, first| {
@@ -205,6 +212,7 @@ fn update_passes_the_slot_of_a_drained_node_and_stops_one_task_at_a_time_when_th
 }
 
 #[test]
+#[ignore = "long"]
 fn use_after_the_loss_of_a_machine_decides_for_all_slots_and_takes_the_volumes_of_several_services() {
     for rest in ["volume --slot volume.1", "volume uploads"] {
         with_database(&[Setting::BackupJob], async |world, first| {
@@ -225,6 +233,7 @@ fn use_after_the_loss_of_a_machine_decides_for_all_slots_and_takes_the_volumes_o
 }
 
 #[test]
+#[ignore = "long"]
 fn advice_for_a_database_that_reads_the_volume_of_another_node_takes_no_home_away() {
     for is_moved in [false, true] {
         with_database(&[], async |world, first| {
@@ -249,6 +258,7 @@ fn advice_for_a_database_that_reads_the_volume_of_another_node_takes_no_home_awa
 }
 
 #[test]
+#[ignore = "long"]
 fn service_whose_new_volume_is_on_another_node_gets_a_warning_and_restarts_with_its_former_spec() {
     with_database(&[Setting::OnFailure], async |world, first| {
         world.start(&first, &on(2, service("other", 1, &["dumps"]))).await;
@@ -269,6 +279,7 @@ fn service_whose_new_volume_is_on_another_node_gets_a_warning_and_restarts_with_
 }
 
 #[test]
+#[ignore = "long"]
 fn former_spec_without_volumes_restarts_but_no_former_spec_reads_a_copy_that_its_writer_has_left() {
     with_database(&[], async |world, first| {
         world.start(&first, &on(0, service("web", 1, &[]))).await;
@@ -285,6 +296,7 @@ fn former_spec_without_volumes_restarts_but_no_former_spec_reads_a_copy_that_its
 }
 
 #[test]
+#[ignore = "long"]
 fn readers_keep_the_copies_with_data_that_they_have_read_until_these_are_given_up() {
     tell([3, 1], async |world, first| {
         (0..2).for_each(|machine| world.lock().write_by_hand(machine, VOLUME, ["rsync".to_owned()]));

@@ -204,6 +204,7 @@ fn start_writes_the_endpoint_only_when_other_nodes_need_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn paused_task_runs_on_and_an_ended_task_is_replaced() {
     // All states that the engine has.
     for state in ["running", "paused", "restarting", "created", "removing", "exited", "dead"] {

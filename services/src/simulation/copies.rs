@@ -106,6 +106,7 @@ fn slot_waits_for_its_drained_or_paused_copy_although_another_node_has_a_volume_
 }
 
 #[test]
+#[ignore = "long"]
 fn finding_names_the_copy_of_a_former_slot_until_it_is_given_up() {
     holds(async |world, first, _| {
         world.start(&first, &spec("volume", 1, 2)).await;
@@ -153,6 +154,7 @@ fn further_replica_does_not_start_on_a_node_whose_copy_is_missing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn use_starts_a_slot_on_data_that_was_put_on_a_new_disk() {
     holds(async |world, first, _| {
         let home = world.start(&first, &spec("volume", 1, 1)).await;
@@ -270,6 +272,7 @@ fn use_is_refused_for_a_running_task_an_unclear_slot_and_earlier_agents() {
 }
 
 #[test]
+#[ignore = "long"]
 fn beside_an_outdated_agent_only_slots_with_homes_start_until_its_upgrade_or_removal() {
     for is_removed in [false, true] {
         tell([3, 1], async |world, first| {

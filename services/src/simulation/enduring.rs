@@ -117,6 +117,7 @@ impl Shared {
 
 /// Otherwise it would complete an update with a short monitor time.
 #[test]
+#[ignore = "long"]
 fn task_that_has_ended_while_its_start_waited_for_a_deaf_node_does_not_count_as_running() {
     super::story::tell([2, 1], async |world, first| {
         let mut broken = spec("global", 1, 0);
@@ -134,6 +135,7 @@ fn task_that_has_ended_while_its_start_waited_for_a_deaf_node_does_not_count_as_
 }
 
 #[test]
+#[ignore = "long"]
 fn claim_that_is_being_stopped_starts_no_container_if_its_slot_is_wanted_again() {
     for pause_ms in (500..10_000).step_by(500) {
         super::story::tell([2, 1], async |world, first| {

@@ -106,6 +106,7 @@ fn task_waits_for_the_machine_that_boots_last() {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_waits_for_a_removed_machine_until_its_volume_is_given_up() {
     with_home(1, async |db, [home, other, _]| {
         db.world.destroy(home);
@@ -176,6 +177,7 @@ fn first_task_goes_to_a_volume_that_was_there_before_and_further_tasks_spread() 
 }
 
 #[test]
+#[ignore = "long"]
 fn task_waits_for_its_own_volume_although_another_node_has_a_volume_of_that_name() {
     with_home(1, async |db, [home, other, _]| {
         db.add_volume(other);

@@ -133,6 +133,7 @@ fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_serv
 }
 
 #[test]
+#[ignore = "long"]
 fn failed_update_is_rolled_back_although_the_first_write_of_the_rollback_fails() {
     holds(async |world, _, last| {
         let mut web = spec("web", 1, 2);

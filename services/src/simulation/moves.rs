@@ -200,6 +200,7 @@ pub(super) fn between(from: usize, to: usize) -> MoveArgs {
 }
 
 #[test]
+#[ignore = "long"]
 fn writers_and_readers_move_together_from_a_drained_node_and_other_slots_run_on() {
     tell([3, 1], async |world, first| {
         first.deploy(&spec(VOLUME, 1, 1)).await.unwrap();
@@ -235,6 +236,7 @@ fn writers_and_readers_move_together_from_a_drained_node_and_other_slots_run_on(
 }
 
 #[test]
+#[ignore = "long"]
 fn killed_move_leaves_the_task_on_its_drained_node_or_sealed_and_the_finding_ends_that_in_both_ways() {
     // Before the copy, during the copy, after the seal, and after the commit.
     for (steps, verb) in

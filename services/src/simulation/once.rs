@@ -25,6 +25,7 @@ async fn start_on_worker(world: &Shared, first: &Operator, name: &str) -> usize 
 }
 
 #[test]
+#[ignore = "long"]
 fn one_shot_task_runs_to_its_end_once_whatever_its_node_suffers() {
     for (fault, seconds) in [
         (Fault::Partition, 3),
@@ -86,6 +87,7 @@ fn one_shot_task_runs_if_its_engine_hangs_for_longer_than_a_request_may_take() {
 }
 
 #[test]
+#[ignore = "long"]
 fn completed_task_stays_complete_when_its_machine_is_replaced_or_boots_last() {
     for (name, is_manager_away) in [("once", false), ("retry", false), ("once", true), ("retry", true)] {
         tell([5, 1], async |world, first| {
@@ -109,6 +111,7 @@ fn completed_task_stays_complete_when_its_machine_is_replaced_or_boots_last() {
 }
 
 #[test]
+#[ignore = "long"]
 fn run_that_was_lost_is_a_finding_until_the_operator_repeats_it_or_does_without_it() {
     for (is_destroyed, repeats) in [(true, true), (false, true), (false, false)] {
         tell([3, 1], async |world, first| {
@@ -134,6 +137,7 @@ fn run_that_was_lost_is_a_finding_until_the_operator_repeats_it_or_does_without_
 }
 
 #[test]
+#[ignore = "long"]
 fn slots_run_again_after_force_a_new_spec_or_a_scale_down_and_up_and_after_nothing_else() {
     for name in ["once", "retry"] {
         tell([2, 1], async |world, first| {
@@ -181,6 +185,7 @@ fn global_one_shot_task_runs_to_its_end_in_a_drain_and_not_again_after_a_reboot(
 }
 
 #[test]
+#[ignore = "long"]
 fn one_shot_task_runs_if_its_disk_gets_room_just_after_the_engine_has_refused_it() {
     for delay_ms in (0..600).step_by(10) {
         tell([1, 1], async |world, first| {

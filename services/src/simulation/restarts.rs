@@ -20,6 +20,7 @@ fn failing(policy: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "long"]
 fn program_that_ran_and_failed_starts_again_after_its_delay_unless_its_attempts_are_counted() {
     for (policy, starts) in
         [(json!({}), 11..=12), (json!({ "Delay": 0 }), 30..=60), (json!({ "MaxAttempts": 99 }), 4..=4)]
@@ -43,6 +44,7 @@ fn task_that_cannot_start_has_growing_pauses() {
 }
 
 #[test]
+#[ignore = "long"]
 fn wait_for_a_locked_manager_uses_up_no_attempt_and_leaves_no_finding() {
     tell([3, 1], async |world, first| {
         let (writes, data) = (&first.api.writes, b"text");
@@ -108,6 +110,7 @@ fn job_that_ends_while_its_agent_is_away_runs_once_also_if_the_engine_has_forgot
 
 /// The program ends with 0 after its stop signal.
 #[test]
+#[ignore = "long"]
 fn task_that_the_platform_has_stopped_has_not_completed() {
     let faults = [Fault::PowerCut, Fault::EngineRestarts, Fault::Agent];
     for (fault, has_folder) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {

@@ -122,6 +122,7 @@ fn both_halves_of_a_split_cluster_run_all_tasks_and_agree_afterwards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn two_machines_that_lost_each_other_agree_afterwards() {
     split_in_half(1, 2);
 }
@@ -271,6 +272,7 @@ fn machine_gets_no_more_tasks_than_it_has_room_for() {
 }
 
 #[test]
+#[ignore = "long"]
 fn scaling_starts_and_stops_only_the_difference() {
     trial(1, [3, 3], "web", async |mut web| {
         web.start(3).await;

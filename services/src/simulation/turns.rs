@@ -36,6 +36,7 @@ fn node_that_does_not_claim_is_passed_over_until_it_claims_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn update_goes_on_beside_a_node_that_does_not_act() {
     for (fault, count, wanted) in
         [(Fault::Deaf, 3, 3), (Fault::Deaf, 0, 2), (Fault::FullDisk, 3, 3), (Fault::FullDisk, 0, 2)]
@@ -59,6 +60,7 @@ fn update_goes_on_beside_a_node_that_does_not_act() {
 }
 
 #[test]
+#[ignore = "long"]
 fn ended_task_of_a_node_that_cannot_store_is_replaced_unless_it_has_data() {
     tell([3, 1], async |world, first| {
         first.deploy(&spec("canary", 1, 3)).await.unwrap();
@@ -104,6 +106,7 @@ fn running(world: &Shared) -> [usize; 3] {
 }
 
 #[test]
+#[ignore = "long"]
 fn survivor_of_two_starts_what_is_safe_after_its_reboot_and_the_rest_after_node_rm() {
     for (managers, early, late) in [(1, [2, 1, 0], [2, 1, 0]), (2, [0, 0, 0], [2, 0, 0])] {
         tell([2, managers], async |world, first| {
@@ -133,6 +136,7 @@ fn survivor_of_two_starts_what_is_safe_after_its_reboot_and_the_rest_after_node_
 }
 
 #[test]
+#[ignore = "long"]
 fn node_that_boots_cut_off_from_two_others_starts_nothing() {
     tell([3, 1], async |world, first| {
         first.deploy(&spec("canary", 1, 3)).await.unwrap();
@@ -147,6 +151,7 @@ fn node_that_boots_cut_off_from_two_others_starts_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn slot_that_is_pending_for_a_minute_without_a_reason_is_a_finding_until_its_node_acts() {
     for service in [on(1, spec("canary", 1, 1)), on(1, spec("global", 1, 1))] {
         tell([2, 1], async |world, first| {

@@ -16,6 +16,7 @@ async fn state(world: &Shared) -> [String; 2] {
 }
 
 #[test]
+#[ignore = "long"]
 fn update_that_has_ended_is_not_rolled_back_after_a_crash_and_the_return_of_a_machine() {
     for (count, is_manager_away) in [(4, false), (0, false), (4, true), (0, true)] {
         tell([4, 1], async |world, first| {
@@ -71,6 +72,7 @@ fn update_that_fails_is_rolled_back_by_the_next_manager_if_the_first_manager_doe
 }
 
 #[test]
+#[ignore = "long"]
 fn update_that_fails_while_a_machine_is_down_is_rolled_back() {
     for count in [0, 1, 3] {
         tell([3, 1], async |world, first| {

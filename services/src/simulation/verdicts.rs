@@ -68,6 +68,7 @@ fn assert_series(judge: &Judge, series: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn program_that_keeps_ending_is_down_until_its_spec_is_corrected_and_its_series_end_with_it() {
     judged(1, async |_, first, judge| {
         first.deploy(&broken(spec("web", 1, 2))).await.unwrap();

@@ -12,6 +12,7 @@ fn plan(name: &str, seed: u64) -> Plan {
 }
 
 #[test]
+#[ignore = "long"]
 fn same_seed_gives_the_same_run_and_another_seed_another_run() {
     let outcome = run_plan(&plan("S10@16", 1));
     assert_eq!(outcome, run_plan(&plan("S10@16", 1)));
@@ -37,7 +38,7 @@ fn log_does_not_change_a_run() {
 }
 
 #[test]
-#[ignore = "a long run; `.ci/run` runs it with `cargo test --release`"]
+#[ignore = "long"]
 fn watchers_do_not_change_a_run() {
     let watched = plan("S44", 1);
     let unwatched = Plan { watchers: Vec::new(), ..watched.clone() };
@@ -46,6 +47,7 @@ fn watchers_do_not_change_a_run() {
 }
 
 #[test]
+#[ignore = "long"]
 fn plan_is_unchanged_after_a_round_trip_through_toml() {
     for scenario in catalogue::all().unwrap() {
         let variants = scenario.variants();

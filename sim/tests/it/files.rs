@@ -73,6 +73,7 @@ fn new_file_runs_and_its_report_names_the_regions() {
 
 /// Most members are out of reach, and with them most of those that could confirm it.
 #[test]
+#[ignore = "long"]
 fn clients_of_a_region_that_is_cut_off_soon_ask_only_nodes_that_they_reach() {
     let file = File::new(
         "cut-off",

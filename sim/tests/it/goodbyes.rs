@@ -42,6 +42,7 @@ fn daemon_that_restarts_on_a_running_machine_is_never_suspect_also_with_loss() {
 }
 
 #[test]
+#[ignore = "long"]
 fn machine_that_is_silent_after_a_goodbye_is_suspect_as_soon_as_after_a_power_cut_and_down_after_its_window() {
     const SEEDS: u64 = 12;
     for count in [2, 3, 4, 12] {

@@ -93,6 +93,7 @@ fn paused_far_process_is_not_marked_as_its_machine_is_reached() {
 
 /// For the others, its reports are the same as those of a liar.
 #[test]
+#[ignore = "long"]
 fn one_member_of_the_third_region_that_reports_failures_causes_no_down() {
     for seed in 1..=4 {
         let (mut world, [west, east, south]) = regions(seed, [4, 4, 3]);

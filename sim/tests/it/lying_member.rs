@@ -55,6 +55,7 @@ fn crashed() -> (World, Vec<HostId>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_lie_of_one_member_deceives_the_others_for_long() {
     let is_overlay_redirected = |world: &World, host, [liar, victim]: [HostId; 2]| {
         let attachment = world.node(host).unwrap().endpoints().attachment(network_id(NETWORK), world.node_id(victim));

@@ -126,6 +126,7 @@ fn removing_a_fault_keeps_the_random_choices_of_others() {
 }
 
 #[test]
+#[ignore = "long"]
 fn all_partitions_of_three_nodes_pass_all_checks() {
     let (scenario, _) = catalogue::find("S47").unwrap();
     for name in scenario.variants().iter().filter(|name| name.starts_with("3-")) {

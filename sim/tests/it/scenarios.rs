@@ -278,6 +278,7 @@ fn short_partition_heals_soon_and_long_one_causes_few_rpcs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn muted_node_clears_its_suspicions_after_the_fault() {
     for seed in 1..=8 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);

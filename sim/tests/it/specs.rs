@@ -192,6 +192,7 @@ fn isolated_removed_node_causes_no_new_generations() {
 }
 
 #[test]
+#[ignore = "long"]
 fn run_with_a_refused_spec_fails_and_shrinks_to_it() {
     let (scenario, _) = catalogue::find("S45b").unwrap();
     let mut plan = scenario.plan("25", 1).unwrap();

@@ -32,6 +32,7 @@ fn without_matrices(outcome: Outcome) -> Outcome {
 }
 
 #[test]
+#[ignore = "long"]
 fn run_with_random_pauses_and_events_has_the_outcome_of_its_last_plan() {
     for seed in 0..6 {
         let mut rng = ChaCha12Rng::seed_from_u64(seed);

@@ -28,6 +28,7 @@ fn busiest(world: &mut World, span_us: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_at_its_generation_limit_causes_no_message_storm() {
     for seed in 1..=4 {
         let (mut world, hosts) = cluster(Setup::new(seed), 8);
@@ -73,6 +74,7 @@ fn process_killed_while_paused_causes_no_message_storm() {
 /// Indirect probers whose datagrams are refused too start no suspicion checks of their own. Otherwise all nodes would
 /// ask all others within milliseconds.
 #[test]
+#[ignore = "long"]
 fn few_nodes_check_a_killed_process() {
     for seed in 1..=4 {
         let (mut world, hosts) = cluster(Setup::new(seed), 64);
@@ -90,7 +92,7 @@ fn few_nodes_check_a_killed_process() {
 }
 
 #[test]
-#[ignore = "long runs; `.ci/run` runs it with `cargo test --release`"]
+#[ignore = "long"]
 fn former_message_storms_do_not_occur() {
     // These storms were in one data centre, without costs. A scenario with delays of its own gets no regions.
     let text = format!("{}\n[network]\nlatency_us = [[250]]\n", include_str!("../../scenarios/S46-random-faults.toml"));
@@ -105,6 +107,7 @@ fn former_message_storms_do_not_occur() {
 /// 60 daemons run on one slow machine. A node that is late reports no failures, so it must postpone its suspicion
 /// checks: they would keep all nodes late, and no failure would be detected.
 #[test]
+#[ignore = "long"]
 fn a_mass_failure_among_slow_nodes_is_detected_with_few_checks() {
     let (mut world, hosts) = cluster(Setup::new(1), 60);
     hosts.iter().for_each(|host| world.slow(*host, 5 * MS));
@@ -125,7 +128,7 @@ fn a_mass_failure_among_slow_nodes_is_detected_with_few_checks() {
 }
 
 #[test]
-#[ignore = "long runs; `.ci/run` runs it with `cargo test --release`"]
+#[ignore = "long"]
 fn searches_come_in_no_waves_so_a_large_cluster_heals_soon_whenever_a_partition_ends() {
     for cut_s in [121, 123, 125] {
         let text = include_str!("../../scenarios/S04-split-50-50.toml").replace("120_000", &format!("{cut_s}_000"));

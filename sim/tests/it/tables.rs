@@ -102,7 +102,7 @@ fn run(seed: u64, side: &[usize], order: &[Step], gap_us: u64) -> Result<(), Str
 }
 
 #[test]
-#[ignore = "576 runs; `.ci/run` runs it with `cargo test --release`"]
+#[ignore = "long"]
 fn deleted_endpoints_never_return_in_any_order_of_faults() {
     let mut cases = Vec::new();
     for disk in [Disk::Intact, Disk::NoTables] {
