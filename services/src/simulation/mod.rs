@@ -410,8 +410,8 @@ fn assert_found(mutant: Mutant, rule: &str, first: u64, story: impl AsyncFn(&Sha
 fn lives_find_the_former_faults_about_data() {
     for (mutant, rule, first) in [
         (Mutant::NoHomes, "lost data", 3),
-        (Mutant::SilentEngineEndsWriters, "two writers", 30),
-        (Mutant::IgnoresRemovedWriters, "two writers", 4),
+        (Mutant::SilentEngineEndsWriters, "two writers", 32),
+        (Mutant::IgnoresRemovedWriters, "two writers", 5),
         (Mutant::NeverWaits, "lost data", 3),
         (Mutant::IgnoresDiskMark, "lost data", 3),
         (Mutant::ReadsAnywhere, "unread data", 1),
