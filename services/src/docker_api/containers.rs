@@ -87,7 +87,8 @@ impl Api {
         let answer = self.docker.send("GET", &target, None).await?;
         let status = answer.status;
         let found = answer.json().map_err(|error| refuse(status, format!("{error:#}")))?;
-        let wanted = list(&found).iter().filter(|one| field(one, "Labels").get(TASK_LABEL).is_some() == wants_tasks);
+        let wanted =
+            list(&found).iter().filter(|listed| field(listed, "Labels").get(TASK_LABEL).is_some() == wants_tasks);
         let mut listed = Vec::from_iter(wanted.take(limit.unwrap_or(usize::MAX)).cloned());
         self.show_listed(&mut listed).await;
         Ok(listed.into())

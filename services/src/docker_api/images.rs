@@ -74,7 +74,7 @@ impl Api {
     async fn needed_images(&self, tables: &Tables) -> Result<BTreeSet<String>> {
         let containers = self.docker.get("/containers/json?all=true").await?;
         let mut needed =
-            BTreeSet::from_iter(list(&containers).iter().map(|one| text(field(one, "ImageID")).to_owned()));
+            BTreeSet::from_iter(list(&containers).iter().map(|listed| text(field(listed, "ImageID")).to_owned()));
         let specs = tables.services.all().flat_map(|service| service.previous.iter().chain([&service.content]));
         let named = BTreeSet::from_iter(specs.map(|spec| text(path(spec, "TaskTemplate.ContainerSpec.Image"))));
         for name in named {

@@ -99,8 +99,9 @@ impl World {
                 *is_news = is_mostly_news;
             }
         }
-        let changes = self.observations().changes().iter().skip(before.changes).filter(|one| one.old != one.new);
-        let learned: Vec<_> = changes.filter_map(|one| Some((one.subject, one.new?))).collect();
+        let changes =
+            self.observations().changes().iter().skip(before.changes).filter(|change| change.old != change.new);
+        let learned: Vec<_> = changes.filter_map(|change| Some((change.subject, change.new?))).collect();
         for (subject, status) in learned {
             self.record_message(sender, host, Content::Learned { subject, status });
         }

@@ -86,13 +86,15 @@ fn recorded_messages_tell_how_each_node_learned_of_a_crash_and_change_no_outcome
     let messages = run.take_messages();
     let down = Content::Learned { subject: 1, status: Status::Down };
     for host in [0, 2, 3, 4] {
-        assert!(messages.iter().any(|one| one.to == host && one.content == down), "{host}");
+        assert!(messages.iter().any(|message| message.to == host && message.content == down), "{host}");
     }
-    assert!(messages.iter().any(|one| one.from != one.to && one.content == down));
-    assert!(messages.iter().any(|one| one.from == 2 && matches!(one.content, Content::Lie { .. })));
+    assert!(messages.iter().any(|message| message.from != message.to && message.content == down));
+    assert!(messages.iter().any(|message| message.from == 2 && matches!(message.content, Content::Lie { .. })));
     for wanted in [true, false] {
         assert!(
-            messages.iter().any(|one| matches!(one.content, Content::Datagram { is_news, .. } if is_news == wanted))
+            messages
+                .iter()
+                .any(|message| matches!(message.content, Content::Datagram { is_news, .. } if is_news == wanted))
         );
     }
     assert!(run.outcome() == run_plan(&plan));
