@@ -16,6 +16,7 @@ use super::address_watch;
 use crate::agent::metrics;
 use crate::agent::mutex::lock;
 use crate::agent::protocol_task::handle::CoreHandle;
+use crate::agent::protocol_task::messages::CoreProgress;
 use crate::agent::security::token_rotation::finish_interrupted_rotations;
 use crate::agent::security::{Trust, ca_rotation, join, lost_managers, settings};
 use crate::agent::storage::state_dir::SharedState;
@@ -48,6 +49,11 @@ pub(in crate::agent) async fn maintain(
     }
 }
 
+/// Counts what starts a run early. The first sync does, as [`note_lost_managers`] waits for it and has to come before the first reaping.
+fn triggers(progress: &CoreProgress) -> u64 {
+    progress.changes + progress.specs + u64::from(progress.joined)
+}
+
 async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
     let (mut saved, mut saved_at) = (SavedContacts::default(), Instant::now());
     // The managers with which secrets were exchanged since the last change of a spec entry.
@@ -61,7 +67,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
     move_attachments(trust, core).await;
     for run in 0_u32.. {
         let changed = async {
-            match core.wait(|progress| progress.changes + progress.specs > changes).await {
+            match core.wait(|progress| triggers(progress) > changes).await {
                 Ok(_) => sleep(SETTLE_TIME).await,
                 Err(_) => pending().await,
             }
@@ -69,7 +75,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
         let interval = if is_ca_changing { CA_ROTATION_INTERVAL } else { INTERVAL };
         // A change or the end of the interval starts a run.
         let _ = timeout(interval, changed).await;
-        changes = core.progress().changes + core.progress().specs;
+        changes = triggers(&core.progress());
         let since_save = saved_at.elapsed() / u32::try_from(saved.members.len().max(1)).unwrap_or(u32::MAX);
         if since_save >= SAVE_PAUSE && save_contacts(core, state, &mut saved, since_save >= RESTARTS_PAUSE).await {
             saved_at = Instant::now();
