@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
 
 use gossipd::api::LeaseRequest;
 use gossipd::client::Client;
 
 use crate::harness::{GOSSIPCTL, GOSSIPD, Node, Output, command, is_root, unique_ip};
-use crate::sandbox::has_programs;
+use crate::sandbox::{Sandbox, can_use_namespaces, has_programs};
 
 /// The blocks of code of a page in a language, as one text.
 fn blocks(page: &str, language: &str) -> String {
@@ -33,7 +34,7 @@ fn requests_of_the_guide_for_schedulers_work() {
 
 /// Runs the guide for users without root as such a user, and another command before its last line. Returns the last line of the output,
 /// and the address of the node.
-fn run_without_root(more: &str) -> (String, String) {
+fn run_without_root(mut setpriv: Command, more: &str) -> (String, String) {
     let (home, ip) = (tempfile::tempdir().unwrap(), unique_ip().to_string());
     fs::set_permissions(home.path(), fs::Permissions::from_mode(0o777)).unwrap();
     // The folder of the build may be closed to other users.
@@ -43,7 +44,7 @@ fn run_without_root(more: &str) -> (String, String) {
     lines.insert(lines.len() - 1, more);
     let script = format!("PATH=$HOME/bin:$PATH; trap 'kill $! 2>/dev/null || true' EXIT\n{}", lines.join("\n"));
     let user: &[_] = if is_root() { &["--reuid=65534", "--regid=65534", "--clear-groups"] } else { &[] };
-    let output = Output::of(command("setpriv").args(user).args(["sh", "-ec", &script]).env("HOME", home.path()));
+    let output = Output::of(setpriv.args(user).args(["sh", "-ec", &script]).env("HOME", home.path()));
     assert_eq!(output.code, 0, "{output:?}");
     (output.stdout.lines().last().unwrap().to_owned(), ip)
 }
@@ -51,8 +52,16 @@ fn run_without_root(more: &str) -> (String, String) {
 #[test]
 fn commands_of_the_guide_for_users_without_root_work() {
     if has_programs(&["dig", "setpriv"]) {
-        let (answer, ip) = run_without_root("");
+        let (answer, ip) = run_without_root(command("setpriv"), "");
         assert_eq!(answer, ip);
+    }
+}
+
+#[test]
+fn user_outside_the_group_of_the_package_gets_a_private_socket() {
+    if can_use_namespaces(&["dig", "setpriv", "ip"]) {
+        let host = Sandbox::new(&["/etc"], "ip link set lo up; echo gossipd:x:4946: >>/etc/group");
+        assert_eq!(run_without_root(host.command("setpriv"), "stat -c %a $GOSSIPD_SOCKET").0, "600");
     }
 }
 
@@ -61,7 +70,7 @@ fn user_of_the_daemon_cannot_read_its_memory() {
     if has_programs(&["dig", "setpriv"]) {
         let readable =
             "for pid in $$ $!; do cat /proc/$pid/environ >/dev/null 2>&1 && printf 'open ' || printf closed; done";
-        assert_eq!(run_without_root(readable).0, "open closed");
+        assert_eq!(run_without_root(command("setpriv"), readable).0, "open closed");
     }
 }
 

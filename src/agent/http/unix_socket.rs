@@ -72,9 +72,17 @@ impl ApiSocket {
         }
         let listener = StdListener::bind(path).map_err(|e| io("bind", e))?;
         let socket = Self { path: path.to_owned(), _lock: lock };
-        if let Some(gid) = gid {
-            chown(path, None, Some(gid)).map_err(|e| io("give to its group", e))?;
-        }
+        let mode = match gid.map(|gid| chown(path, None, Some(gid))) {
+            None | Some(Ok(())) => mode,
+            // A user runs a daemon beside the package. The rights that were meant for the default group go to no other group.
+            Some(Err(error)) if group.is_none() && error.kind() == io::ErrorKind::PermissionDenied => {
+                tracing::warn!(
+                    "this user is not in the group {DEFAULT_GROUP}, so no group can use the socket; set api.group to share it"
+                );
+                mode & !0o070
+            }
+            Some(Err(error)) => return Err(io("set the group (api.group) of", error)),
+        };
         fs::set_permissions(path, Permissions::from_mode(mode)).map_err(|e| io("set the mode of", e))?;
         listener.set_nonblocking(true).map_err(|e| io("prepare", e))?;
         let listener = UnixListener::from_std(listener).map_err(|e| io("prepare", e))?;
