@@ -135,6 +135,7 @@ pub(super) fn program(file: &File, path: &str, faults: &[Fault]) -> Result<Optio
         (run.command.is_empty(), "`command` is empty; write for example [\"python3\", \"scheduler.py\"]"),
         (file.region.is_empty(), "a program needs hosts with names: add a [[region]] with `name` and `nodes`"),
         (checks_nothing, "any program would pass: add [expect.service.NAME] with `replicas`, or a `check`"),
+        (file.recovery.at_ms.is_some(), "the run has to outlast its last event: remove `at_ms` from [recovery]"),
     ];
     if let Some((_, message)) = mistakes.into_iter().find(|(is_made, _)| *is_made) {
         return Err(Mistake::from(message).within("program"));
@@ -142,6 +143,12 @@ pub(super) fn program(file: &File, path: &str, faults: &[Fault]) -> Result<Optio
     if let Some(n) = file.event.iter().position(|event| kinds::class(&event.kind) == Some(EventClass::Write)) {
         let message = "this event would replace the endpoints of the program: remove it";
         return Err(Mistake::from(message).within("kind").within(n).within("event"));
+    }
+    // Such a fault would heal with the last event, which may be its own start.
+    let is_endless = |fault: &&Fault| fault.until_us.is_none() && matches!(fault.what, What::Net { .. } | What::Pause);
+    if let Some(fault) = faults.iter().find(is_endless).filter(|_| file.recovery.mode == Mode::Heal) {
+        let n = usize::try_from(fault.id / IDS_PER_EVENT).unwrap_or_default();
+        return Err(Mistake::from("with a program, this event needs an end: add `for_ms`").within(n).within("event"));
     }
     let event = |id: u64| file.event.get(usize::try_from(id / IDS_PER_EVENT).ok()?);
     let faults = faults.iter().map(|fault| fault.id).filter(|id| event(*id).is_some_and(hits_program)).collect();

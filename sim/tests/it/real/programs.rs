@@ -192,6 +192,25 @@ fn mistakes_in_the_sections_of_a_program_name_their_line() {
 }
 
 #[test]
+fn file_whose_cut_would_not_be_judged_is_refused() {
+    let file = "region = [{ name = 'a', nodes = 2 }]\nprogram = { command = ['x'], check = ['x'] }\n[[event]]\nkind = 'cut'\nhosts = 'a-1'\nat_ms = 5_000";
+    let plan = |more| Scenario::of_user("mine.toml", &format!("{file}\n{more}")).unwrap().plan("", 1);
+    assert!(plan("").unwrap_err().contains("add `for_ms`"));
+    assert!(plan("for_ms = 9_000\n[recovery]\nat_ms = 6_000").unwrap_err().contains("remove `at_ms`"));
+    plan("for_ms = 9_000").unwrap();
+}
+
+#[test]
+fn drain_that_no_manager_takes_fails_the_run() {
+    let text = "program = { command = ['sleep', '600'], check = ['true'] }
+        event = [{ kind = 'kill', hosts = 'a-1', at_ms = 5_000 },
+          { kind = 'set-spec', availability = 'drain', hosts = 'a-2', at_ms = 5_100 }]";
+    let file = File::new("unmanaged", &format!("{TWO}{text}"));
+    let Some((code, text)) = run(&mut command(&file, "run")) else { return };
+    assert!([1, 5].contains(&code) && text.contains("no manager took the event"), "{text}");
+}
+
+#[test]
 fn seeds_vary_the_times_of_the_example_and_its_plan_keeps_the_program() {
     let scenario = Scenario::read(format!("{EXAMPLES}/chaos.toml").as_ref()).unwrap();
     let times: BTreeSet<_> = (0..10).map(|seed| scenario.plan("", seed).unwrap().faults[0].at_us).collect();

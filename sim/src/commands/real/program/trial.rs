@@ -43,20 +43,27 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
         failures.extend(found.into_iter().filter(|_| is_complete));
         services.insert(name.clone(), Service { worst, counts });
     }
+    let actions = judge.run.lanes.iter().skip(plan.faults.len()).filter(|lane| lane.from_us > 0);
+    let actions: Vec<_> = actions.cloned().collect();
+    for FaultLane { kind, target, from_us, .. } in actions.iter().filter(|lane| lane.hits == 0) {
+        failures.push(
+            judge.failure(format!("no manager took the event {kind} ({target}): add `managers` to a region"), *from_us),
+        );
+    }
     if is_complete {
         failures.extend(judge.figures());
         failures.extend(judge.check()?);
     }
     let mut failures = [judge.ended(), failures].concat();
     failures.sort_by_key(|failure| !failure.is_certain);
-    let actions = judge.run.lanes.iter().skip(plan.faults.len()).filter(|lane| lane.from_us > 0);
+
     Ok(Trial {
         scenario: plan.scenario.clone(),
         seed: plan.seed,
         verdict: Verdict::of(&failures),
         failures,
         hosts: plan.hosts.iter().map(|host| host.name.clone()).collect(),
-        faults: judge.run.periods.iter().chain(actions).cloned().collect(),
+        faults: judge.run.periods.iter().cloned().chain(actions).collect(),
         services,
         late_us,
         out: setup.out.clone(),

@@ -73,10 +73,9 @@ impl Trial {
     /// Events and changes of tasks, by time.
     fn rows(&self) -> Vec<(u64, String)> {
         let mut rows = Vec::new();
-        for FaultLane { kind, target, from_us, to_us, hits, .. } in &self.faults {
+        for FaultLane { kind, target, from_us, to_us, .. } in &self.faults {
             let is_action = *to_us == Some(*from_us);
-            let refused = if is_action && *hits == 0 { " (no manager took it)" } else { "" };
-            rows.push((*from_us, format!("{kind}: {target}{refused}")));
+            rows.push((*from_us, format!("{kind}: {target}")));
             rows.extend(to_us.filter(|_| !is_action).map(|to_us| (to_us, format!("end of the {kind}: {target}"))));
         }
         for (name, service) in &self.services {
