@@ -82,6 +82,14 @@ fn program_that_does_not_start_or_ends_or_has_no_tasks_fails_the_run() {
     }
 }
 
+#[test]
+fn failed_run_keeps_its_exit_code_if_its_output_is_closed() {
+    let file = File::new("closed", &format!("{TWO}[program]\ncommand = ['true']\ncheck = ['true']"));
+    let (_, closed) = std::io::pipe().unwrap();
+    let Some((code, text)) = run(command(&file, "run").stdout(closed)) else { return };
+    assert_eq!(code, 1, "{text}");
+}
+
 /// A file in a folder that each user can enter.
 fn public_file(name: &str, text: &str) -> File {
     let file = File::below("/tmp".as_ref(), name, text);

@@ -11,7 +11,7 @@ mod trial;
 mod user;
 mod verdict;
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -65,11 +65,16 @@ fn trial(plan: &Plan, out: PathBuf) -> anyhow::Result<Trial> {
     trial::trial(plan, program, &Setup { job: job(program)?, out, reports: Arc::default() })
 }
 
+/// A reader that hangs up, such as `head`, must not turn a failed run into the exit code 0.
+fn print(out: &mut impl Write, text: &str) -> io::Result<()> {
+    writeln!(out, "{text}").or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
+}
+
 pub(crate) fn run(plan: &Plan, is_allowed: bool, json: Option<&Path>, out: &mut impl Write) -> anyhow::Result<u8> {
     admit(plan, is_allowed)?;
     note(&format!("the run takes about {} s", plan.span_us / 1_000_000));
     let trial = trial(plan, output_folder(plan))?;
-    writeln!(out, "{}", trial.text())?;
+    print(out, &trial.text())?;
     write_json(json, &trial)?;
     Ok(trial.verdict.exit_code())
 }
@@ -93,11 +98,11 @@ pub(crate) fn sweep(
     let worst = trials.iter().map(|trial| trial.verdict).max().unwrap_or(Verdict::Passed);
     let with = |verdict| trials.iter().filter(move |trial| trial.verdict == verdict);
     if let Some(first) = with(worst).next().filter(|_| worst != Verdict::Passed) {
-        writeln!(out, "\n{}\n  to repeat: gossip-sim run {} --real --allow-program", first.text(), name(first))?;
+        print(out, &format!("\n{}\n  to repeat: gossip-sim run {} --real --allow-program", first.text(), name(first)))?;
     }
     let [passed, failed, open] =
         [Verdict::Passed, Verdict::Failed, Verdict::NotJudged].map(|verdict| with(verdict).count());
-    writeln!(out, "\n{passed} passed, {failed} failed, {open} not judged")?;
+    print(out, &format!("\n{passed} passed, {failed} failed, {open} not judged"))?;
     write_json(json, &trials)?;
     Ok(worst.exit_code())
 }
