@@ -61,6 +61,8 @@ fn admit(plan: &Plan, is_allowed: bool) -> anyhow::Result<()> {
 
 fn trial(plan: &Plan, out: PathBuf) -> anyhow::Result<Trial> {
     let program = program_of(plan)?;
+    // The program of an earlier seed may have put a link there.
+    make_folder(&output_folder(plan))?;
     make_folder(&out)?;
     trial::trial(plan, program, &Setup { job: job(program)?, out, reports: Arc::default() })
 }
