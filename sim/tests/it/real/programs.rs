@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use gossip_sim::Plan;
@@ -21,6 +21,8 @@ const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/python"
 fn command(file: &File, verb: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_gossip-sim"));
     command.args([verb, "mine.toml", "--real", "--allow-program"]).current_dir(file.dir()).env_remove("SUDO_UID");
+    // See `processes`.
+    command.env("TEST_FOLDER", file.dir());
     command
 }
 
@@ -46,10 +48,13 @@ fn example(scenario: &str) -> Option<(Value, String)> {
     needs("python3")?;
     let file = File::new(scenario, "");
     for entry in fs::read_dir(EXAMPLES).unwrap().flatten().filter(|entry| entry.path().is_file()) {
-        fs::copy(entry.path(), file.dir().join(entry.file_name())).unwrap();
+        let text = fs::read_to_string(entry.path()).unwrap().replace("START_S = 1.0", "START_S = 5.0");
+        fs::write(file.dir().join(entry.file_name()), text).unwrap();
     }
     let text = fs::read_to_string(file.dir().join(scenario)).unwrap();
     let text = text.replace("missing_ms = 5_", "missing_ms = 15_").replace("heal_ms = 5_", "heal_ms = 15_");
+    // With a task on each host, any cut hides tasks.
+    let text = text.replace("shop=3", "shop=5").replace("replicas = 3", "replicas = 5");
     fs::write(file.dir().join("mine.toml"), text.replace("[program]", "[program]\nstart_ms = 120_000")).unwrap();
     let (_, text) = run(command(&file, "run").args(["--json", "result.json"]))?;
     let result = fs::read_to_string(file.dir().join("result.json")).expect(&text);
@@ -59,7 +64,10 @@ fn example(scenario: &str) -> Option<(Value, String)> {
 #[test]
 fn example_scheduler_has_its_replicas_after_a_partition() {
     let Some((result, text)) = example("split.toml") else { return };
-    assert!(result["verdict"] != "failed", "{text}");
+    // A busy machine may break the bounds on time, but the cut has its effect and heals.
+    let shop = &result["services"]["shop"];
+    assert!(result["verdict"] != "failed" && shop["worst"]["surplus"] != 0, "{text}");
+    assert_eq!(shop["counts"].as_array().unwrap().last().unwrap()["all"], 5, "{text}");
 }
 
 #[test]
@@ -126,13 +134,22 @@ fn under_sudo_the_caller_runs_program_and_check_and_owns_the_output() {
     assert_eq!(fs::metadata(file.dir().join("mine.out/a-1.ndjson")).unwrap().uid(), 65534);
 }
 
-/// The states of the processes that work in the folder of a file, such as `S` or `T`.
+/// The states of the processes that a run of a file has started, such as `S` or `T`.
 fn processes(file: &File) -> Vec<String> {
-    let folder = file.dir().canonicalize().unwrap();
+    let mark = format!("TEST_FOLDER={}\0", file.dir().display());
     let all = fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
-    let here = all.filter(|process| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == folder));
+    let here = all.filter(|process| fs::read_to_string(process.join("environ")).is_ok_and(|all| all.contains(&mark)));
     here.filter_map(|process| Some(fs::read_to_string(process.join("stat")).ok()?.rsplit_once(") ")?.1[..1].to_owned()))
         .collect()
+}
+
+/// A simulator that gets `kill -9` when it is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
 }
 
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -146,10 +163,10 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 #[test]
 fn children_outlive_a_kill_of_the_program_but_no_crash_and_no_kill_of_the_simulator() {
     let text = r#"event = [
-          { kind = 'kill', target = 'program', hosts = 'a-1', at_ms = 6_000, for_ms = 200 },
-          { kind = 'crash', hosts = 'a-2', at_ms = 6_000, for_ms = 400 },
-          { kind = 'kill', hosts = 'a-2', at_ms = 6_100, for_ms = 100 },
-          { kind = 'pause', target = 'program', hosts = 'a-3', at_ms = 7_000, for_ms = 200_000 },
+          { kind = 'kill', target = 'program', hosts = 'a-1', at_ms = 9_000, for_ms = 200 },
+          { kind = 'crash', hosts = 'a-2', at_ms = 9_000, for_ms = 400 },
+          { kind = 'kill', hosts = 'a-2', at_ms = 9_100, for_ms = 100 },
+          { kind = 'pause', target = 'program', hosts = 'a-3', at_ms = 10_000, for_ms = 200_000 },
         ]
         [program]
         command = ['sh', '-c', 'setsid flock -n /run/child sh -c "echo new; exec sleep 600" || echo old & exec sleep 600']
@@ -160,12 +177,11 @@ fn children_outlive_a_kill_of_the_program_but_no_crash_and_no_kill_of_the_simula
     }
     let file = File::new("children", &(TWO.replace("nodes = 2", "nodes = 3") + text));
     let _turn = Turn::take();
-    let mut simulator = command(&file, "run").stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let simulator = Running(command(&file, "run").stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     wait_until("the child is still there", || log(&file, "a-1") == "new\nold\n");
     wait_until("a new child runs", || log(&file, "a-2") == "new\ngossip-sim: the host has lost power\nnew\n");
     wait_until("the program is paused", || processes(&file).contains(&"T".to_owned()));
-    simulator.kill().unwrap();
-    simulator.wait().unwrap();
+    drop(simulator);
     wait_until("all processes have ended", || processes(&file).is_empty());
 }
 
