@@ -23,14 +23,15 @@ function drawBar(row, progress, blamed, news, nowMs) {
 }
 
 // The parts of the line. Every second part is a figure.
-function lineOf({ topic, isSuspected, ours: { blamed } }, ours, foca, nowMs) {
+function lineOf({ topic, isSuspected, ours: { blamed }, foca: textbook }, ours, foca, nowMs) {
   const isOver = nowMs >= topic.untilMs, what = `${topic.words}${isOver ? ", and that is over" : ""}. `;
   if (!ours) return ["end", "action"].includes(topic.kind) ? [what] : [what, blamed ? count(blamed, "healthy node") : "No healthy node", ` ${blamed > 1 ? "were" : "was"} listed as down.`];
   if (!topic.status || ours.tookUs === 0) return [what];
   if (ours.tookUs === undefined) return [what + (isOver ? "Not all nodes noticed." : ours.knowing.length ? "The news is spreading…" : isSuspected ? "Other nodes suspect that, and are checking…" : "No other node knows yet.")];
   const first = [`${what}With gossipd, all knew in `, duration(ours.tookUs)];
   if (!foca) return [...first, "."];
-  return foca.tookUs === undefined ? [...first, `; with textbook SWIM, ${isOver ? "not all did" : "not yet"}.`] : [...first, "; with textbook SWIM, in ", duration(foca.tookUs), "."];
+  const wrongly = topic.kind === "deaf" && textbook.blamed > blamed ? [", and it accused ", count(textbook.blamed, "healthy node")] : [];
+  return foca.tookUs === undefined ? [...first, `; with textbook SWIM, ${isOver ? "not all did" : "not yet"}.`] : [...first, "; with textbook SWIM, in ", duration(foca.tookUs), ...wrongly, "."];
 }
 
 // `news` is the topic, its witnesses, and its spread in both runs. Returns the hosts that know, and whether others have yet to learn.

@@ -23,7 +23,7 @@ function drawShares(canvas, shares, region, spanMs) {
 function downLines(regions, { reports: rows, more, faults }) {
   const line = report => {
     const [who, known] = downWords(regions, faults, report), { from_us: fromUs, to_us: toUs } = report;
-    const times = toUs === null ? `Since ${duration(fromUs)}.` : `From ${duration(fromUs)} to ${duration(toUs)}.`;
+    const times = `The first node did so at ${duration(fromUs)}${toUs === null ? "" : `; it was over at ${duration(toUs)}`}.`;
     return element("li", "", "", element("b", who), element("div", known, "", " ", element("span", times, "dim")));
   };
   return [...rows.map(line), ...more ? [element("li", `and ${more} more`)] : [], ...rows.length ? [] : [element("li", "no node", "dim")]];
@@ -39,7 +39,7 @@ export function drawResults({ requests, shares, downs, foca, end }, regions, spa
     drawShares(row.lastChild, shares, region, spanMs);
   });
   fill($("downs"), [regions, downs.reports, downs.more], () => downLines(regions, downs));
-  fill($("foca"), [regions, foca?.reports ?? withFoca, foca?.more], () => foca ? downLines(regions, foca) : withFoca ? [element("li", "It has no counterpart of this file.", "dim")] : []);
+  fill($("foca"), [regions, foca?.reports ?? withFoca, foca?.more], () => foca ? downLines(regions, foca) : withFoca ? [element("li", "Not compared: the simulator cannot give it these events.", "dim")] : []);
   setText($("trace"), end?.trace ?? "known at the end");
   setText($("text"), end?.text ?? "");
   $("printed").hidden = !end;

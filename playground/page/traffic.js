@@ -51,7 +51,7 @@ function drawDatagrams({ pen, ink, places }, messages, nowUs, rate) {
   }
 }
 
-function drawLie({ pen, ink, places }, lie, width) {
+function drawLie({ pen, ink, places }, lie) {
   const bubble = $("lie");
   bubble.hidden = !lie;
   if (!lie) return;
@@ -59,8 +59,6 @@ function drawLie({ pen, ink, places }, lie, width) {
   ink("lie", 0.35);
   for (const place of places.filter(one => one !== liar && one.runs)) arrow(pen, liar, place, 1);
   setText(bubble, `${liar.name} lies: “${lieWords(lie.claim, places[lie.to].name)}”`);
-  bubble.style.left = `${Math.max(0, Math.min(liar.x - bubble.offsetWidth / 2, width - bubble.offsetWidth))}px`;
-  bubble.style.top = `${liar.y + NODE_RADIUS + 3}px`;
 }
 
 // `places` has the name and the centre of each host's node, and whether it runs. `rate` is the speed of the clock.
@@ -74,7 +72,7 @@ export function drawTraffic(messages, places, nowMs, rate) {
   Object.assign(canvas, { width: width * devicePixelRatio, height: height * devicePixelRatio });
   pen.scale(devicePixelRatio, devicePixelRatio);
   const shown = messages.filter(({ from, to }) => from !== to && places[from] && places[to]), sheet = { pen, ink, places };
-  drawLie(sheet, shown.findLast(({ kind }) => kind === "lie"), width);
+  drawLie(sheet, shown.findLast(({ kind }) => kind === "lie"));
   // At a high speed, dots would only flicker.
   if (!reducedMotion.matches && rate <= 1) drawDatagrams(sheet, shown, nowUs, rate);
   const learned = shown.filter(({ kind, at_us: atUs }) => kind === "learned" && nowUs - atUs < ARROW_US);
