@@ -59,6 +59,7 @@ impl Shared {
             chosen.for_each(|(_, files)| change(files));
         };
         change(&|files| _ = files.rows.insert(row.clone()));
+        let forgotten_before = self.lock().forgotten.len();
         self.lock().choosing += 1;
         let printed = choose::run(&*api.writes.daemon, &api.tables, args).await;
         self.lock().choosing -= 1;
@@ -74,6 +75,9 @@ impl Shared {
         for Choice { volume, used, .. } in stored {
             self.lock().rows.insert(Writer { service: used.service, slot: used.slot, volume }, row.clone());
         }
+        // The operator may have given up the chosen copy while the command waited for the old task.
+        let forgotten = self.lock().forgotten[forgotten_before..].to_vec();
+        forgotten.iter().for_each(|(machine, volume)| self.lock().release(*machine, volume, |_| true));
         printed
     }
 
@@ -83,6 +87,8 @@ impl Shared {
         let printed = forget::run(&*api.writes.daemon, &api.tables.snapshot(), node, volumes).await;
         if printed.is_err() {
             before.into_iter().for_each(|(writer, row)| _ = self.lock().rows.entry(writer).or_insert(row));
+        } else {
+            self.lock().forgotten.extend(volumes.iter().map(|volume| (machine_of(node), volume.clone())));
         }
         printed
     }

@@ -251,6 +251,14 @@ fn databases_keep_the_rules() {
 }
 
 #[test]
+#[ignore = "long"]
+fn copy_that_is_forgotten_while_use_waits_is_no_home() {
+    let (trace, broken) = live(11_000_123, 1);
+    assert!(trace.iter().any(|line| line.contains("Tasks no longer wait")), "the life has changed: {trace:#?}");
+    assert_eq!(broken, None);
+}
+
+#[test]
 fn in_the_usual_lives_each_operation_meets_each_option_and_each_operation() {
     let (mut with_setting, mut with_operation) = (BTreeSet::new(), BTreeSet::new());
     for (settings, rounds) in USUAL.0.map(|seed| draw(seed, USUAL.1)) {

@@ -144,6 +144,8 @@ struct World {
     rows: BTreeMap<Writer, String>,
     /// So many commands `volume use` run. Until they return, a task may start on the former copy, or on the chosen copy.
     choosing: u32,
+    /// The copies that an operator has given up with `volume forget`, in that order.
+    forgotten: Vec<(usize, String)>,
     /// How often a container has started for each slot and version.
     starts: BTreeMap<Run, u32>,
     /// The version that each service has got last, and how often an operator has changed a service to each version.
@@ -198,6 +200,7 @@ impl World {
             begun: Instant::now(),
             rows: BTreeMap::new(),
             choosing: 0,
+            forgotten: Vec::new(),
             starts: BTreeMap::new(),
             deployed: Default::default(),
             settled: BTreeSet::new(),
