@@ -174,15 +174,16 @@ impl<'a> Chosen<'a> {
         })
     }
 
-    /// Another slot that keeps its data in a copy.
-    fn neighbour(&self, copy: &Record<'_>) -> Option<&'a Use> {
-        self.tables.volumes.machines.uses(copy.node, &copy.name).find(|used| {
+    /// The other slots that keep their data in a copy.
+    fn neighbours(&self, copy: &Record<'_>) -> BTreeSet<(&'a String, u32)> {
+        let uses = self.tables.volumes.machines.uses(copy.node, &copy.name).filter(|used| {
             let is_wanted =
                 self.service(&used.service).is_some_and(|document| slots(&document.spec).all().contains(&used.slot));
             let is_there =
                 || self.last((&used.service, used.slot), &copy.name).is_some_and(|last| last.node == copy.node);
             !used.is_of(&copy.used.service, copy.used.slot) && is_wanted && is_there()
-        })
+        });
+        uses.map(|used| (&used.service, used.slot)).collect()
     }
 
     /// The registers that make these volumes the copies of their slots, and what the command says of them. The choices come first: they decide.
@@ -201,9 +202,11 @@ impl<'a> Chosen<'a> {
             let former = self.last((service, *slot), name).filter(|last| last.fate == Fate::Kept && last.node != node);
             let Some(former) = former else { continue };
             let place = machines.name(former.node);
-            if let Some(Use { service, slot, .. }) = self.neighbour(&former).filter(|_| sharers.is_none()) {
-                lines.push(format!("Slot {service}.{slot} keeps the copy on {place}."));
-            } else {
+            let staying = if sharers.is_none() { self.neighbours(&former) } else { BTreeSet::new() };
+            lines.extend(
+                staying.iter().map(|(service, slot)| format!("Slot {service}.{slot} keeps the copy on {place}.")),
+            );
+            if staying.is_empty() {
                 let until = machines.stamp(former.node, &former.name);
                 others.push((register_name(former.node, &former.name), until.to_string()));
                 lines.push(format!("The copy on {place} is given up. It is not deleted."));
