@@ -66,9 +66,14 @@ impl Shared {
         // A command that fails may have stored its choices, too.
         let mut stored = self.lock().machines[machine].gossipd.choices();
         stored.retain(|choice| choice.node == node_id(target) && !before.contains(choice));
-        if stored.is_empty() && printed.is_ok() {
-            // A move has decided in the same moment. Either command may win.
-            self.lock().rows.retain(|writer, _| !args.volumes.contains(&writer.volume));
+        let has_written = printed.as_ref().err().is_none_or(|error| error.to_string().contains("another command"));
+        if stored.is_empty() && has_written {
+            // Another command has decided for the slot in the same moment. Either command may win.
+            let is_meant = |Writer { service, slot, volume }: &Writer| {
+                args.volumes.contains(volume)
+                    && args.slot.as_ref().is_none_or(|named| *named == format!("{service}.{slot}"))
+            };
+            self.lock().rows.retain(|writer, _| !is_meant(writer));
         } else if stored.is_empty() {
             change(&|files| _ = files.rows.remove(&row));
         }

@@ -252,10 +252,12 @@ fn databases_keep_the_rules() {
 
 #[test]
 #[ignore = "long"]
-fn copy_that_is_forgotten_while_use_waits_is_no_home() {
-    let (trace, broken) = live(11_000_123, 1);
-    assert!(trace.iter().any(|line| line.contains("Tasks no longer wait")), "the life has changed: {trace:#?}");
-    assert_eq!(broken, None);
+fn use_that_a_forget_or_another_use_overtakes_says_so() {
+    for seed in [11_000_123, 11_002_542] {
+        let (trace, broken) = live(seed, 1);
+        assert!(trace.iter().any(|line| line.contains("another command has changed")), "{trace:#?}");
+        assert_eq!(broken, None);
+    }
 }
 
 #[test]

@@ -140,6 +140,11 @@ impl<'a> Chosen<'a> {
         }
     }
 
+    fn is_home_of(&self, (service, slot): &Slot) -> bool {
+        let mut copies = self.names.iter().filter_map(|name| self.last((service, *slot), name));
+        copies.any(|last| last.node == self.node && last.fate != Fate::GivenUp)
+    }
+
     /// The home of a slot, if it is on another machine that is down or removed.
     fn lost_home(&self, (service, slot): &Slot, name: &str) -> Option<Record<'a>> {
         let is_away = |node| node != self.node && Presence::of(&self.tables.members, node) != Presence::Up;
@@ -221,7 +226,7 @@ impl<'a> Chosen<'a> {
 ///
 /// # Errors
 /// Nothing is changed if an agent has earlier rules, the node lacks a volume, the slot is not clear, a task writes another copy, or this
-/// node is no manager. With `--stop`, the choice holds also if the task has not ended in time.
+/// node is no manager. With `--stop`, the choice holds also if the task has not ended in time; and another command may replace it meanwhile.
 pub(crate) async fn run(daemon: &dyn Daemon, shared: &SharedTables, args: &UseArgs) -> Result<Vec<String>> {
     check_agents(&shared.snapshot(), "use")?;
     becomes(shared, ANNOUNCEMENT_WAIT, |tables| Chosen::find(tables, args).is_ok()).await;
@@ -251,6 +256,12 @@ pub(crate) async fn run(daemon: &dyn Daemon, shared: &SharedTables, args: &UseAr
             tables.host_name(*node)
         );
         lines.push(format!("Task {name} has ended."));
+        ensure!(
+            becomes(shared, ANNOUNCEMENT_WAIT, |tables| Chosen { tables, node: chosen.node, names: chosen.names }
+                .is_home_of(slot))
+            .await,
+            "task {name} has ended, but another command has changed the choice meanwhile: 'gossipctl service volume ls' shows the home"
+        );
     }
     lines.extend(what_follows(&tables, &registers));
     Ok(lines)
