@@ -174,7 +174,10 @@ impl Shared {
             Operation::OldDisk => {
                 let old = self.enlarge_disk(machine).await;
                 wait(8).await;
-                show(old).await;
+                // As the manual says, files from before the first stamp count as a restore.
+                if old.stamp.is_some() || old.rows.is_empty() {
+                    show(old).await;
+                }
             }
             _ => self.have(machine, [Fault::FullDisk, Fault::FullEngineDisk][usize::from(seconds < 7)], seconds).await,
         }
