@@ -168,13 +168,16 @@ function draw({ report, news, messages }) {
 
 async function edit({ change, what }) {
   if (run.hasStopped) return;
+  const wasAtTheEnd = run.wantedMs === run.spanMs;
   const answer = await run.simulation.ask("edit", { change, what });
   if (answer.isFatal) return stop(answer.error);
   say(answer.error ?? "");
   if (answer.error) return;
+  // "To the end" may have been pressed while the simulator was busy with the edit.
+  const isFinishing = !wasAtTheEnd && run.wantedMs === run.spanMs;
   run.spanMs = answer.spanMs;
   showFile(answer.file);
-  goTo(answer.atMs ?? run.wantedMs);
+  goTo(isFinishing ? Infinity : answer.atMs ?? run.wantedMs);
 }
 
 function observe(host) {
