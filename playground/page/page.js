@@ -169,7 +169,7 @@ function draw({ report, news, messages }) {
 async function edit({ change, what }) {
   if (run.hasStopped) return;
   const wasAtTheEnd = run.wantedMs === run.spanMs;
-  const answer = await run.simulation.ask("edit", { change, what });
+  const answer = await run.simulation.ask("edit", { change, what, clickedMs: run.clickedMs });
   if (answer.isFatal) return stop(answer.error);
   say(answer.error ?? "");
   if (answer.error) return;
@@ -188,6 +188,7 @@ function observe(host) {
 function openMenu(chosen) {
   // An event has the time of the picture.
   if (!run.picture || run.wantedMs - run.nowMs > 1000) return say(`The file is running again up to ${seconds(run.wantedMs)}. Wait for that, please.`);
+  run.clickedMs = run.nowMs;
   const { title, state, actions } = menuOf(chosen, run.picture);
   setText($("menu-title"), title);
   setText($("menu-state"), state);

@@ -32,7 +32,9 @@ const requests = {
   },
 
   // `change` is add_event, end_event or remove_event.
-  edit({ change, what }) {
+  edit({ change, what, clickedMs }) {
+    // After an earlier edit, the file may still be running again up to the time of this click.
+    if (change !== "remove_event" && session.now_ms() < clickedMs) session.run_to(clickedMs);
     const atMs = session[change](what);
     return { atMs, file: readFile(), spanMs: session.span_ms() };
   },

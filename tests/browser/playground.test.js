@@ -118,6 +118,7 @@ test("each action of an own cluster is an event, and the link repeats the run", 
   await page.locator("#events li").nth(8).waitFor({ state: "detached" });
   await choose(page, byClick, /^tokyo-4:/, "End the lies");
   const trace = await compareWithNative(page);
+  assert.match(readFileSync(join(work, "mine.toml"), "utf8"), /kind = "lies"[^[]*for_ms = \d+/);
   await named(page, "Copy link").click();
   assert.equal(await traceAtTheEnd(await visit(context, new URL(page.url()).hash)), trace);
 });
