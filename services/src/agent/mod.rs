@@ -112,6 +112,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     let client = connect(socket, &docker, tasks.as_ref()).await?;
     let (blobs, state_dir) = (Blobs::new(&args.state_dir), args.state_dir.clone());
     let api = api_of(&args, Api { judge, ..Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone()) });
+    let _preparing = args.docker_api.is_some().then(|| tokio::spawn(api.attached.clone().prepare_network()));
     let tasks = sockets::serve_tasks(tasks, api.clone());
     let serve = |path: Option<PathBuf>, is_readonly| {
         let api = Api { is_readonly, ..api.clone() };

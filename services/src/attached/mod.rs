@@ -132,6 +132,15 @@ impl OwnAttached {
         Ok((me, subnet, self.tables.snapshot().used_addresses(of_engine)))
     }
 
+    /// Creates the engine's network before a container waits for it: the engine runs `iptables` dozens of times, and the mesh then checks
+    /// its own rules. After a failure, the first container tries again, and reports the error.
+    pub(crate) async fn prepare_network(self) {
+        self.local.wait_for_links().await;
+        if self.docker.network(DOCKER_NETWORK).await.is_err() {
+            let _ = self.ensure_network().await;
+        }
+    }
+
     // ---- changes of one container ------------------------------------------------------------------------------------
 
     /// Puts a container into these overlay networks. If it runs, or `starts` next, it has its address and its endpoint on all nodes before.

@@ -40,6 +40,12 @@ impl Local {
         *self.tunnel_mtu.borrow()
     }
 
+    /// Returns when the mesh has set up the bridge and the tunnels.
+    pub(crate) async fn wait_for_links(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.tunnel_mtu.subscribe().wait_for(Option::is_some).await;
+    }
+
     /// Until this time, the node counts as one that is about to leave its cluster.
     pub(crate) fn set_leaving(&self, until: Instant) {
         self.leaves_until.send_replace(Some(until));

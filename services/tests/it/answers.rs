@@ -7,7 +7,8 @@ use crate::three_hosts::{on_three_hosts, wait_for_replicas};
 
 #[test]
 fn filters_logs_and_errors_are_those_of_docker() {
-    on_three_hosts(|_, _, swarm| {
+    on_three_hosts(|_, engines, swarm| {
+        wait_for("the network, before any task", || engines[0].try_run("network inspect gossipd"));
         let options =
             "--detach --constraint node.hostname==swarm1 --stop-signal KILL --env 'A=b c' --container-label d=e";
         let logged = "--log-driver json-file --log-opt env=A --log-opt labels=d";
