@@ -256,10 +256,9 @@ pub(crate) async fn run(daemon: &dyn Daemon, shared: &SharedTables, args: &UseAr
             tables.host_name(*node)
         );
         lines.push(format!("Task {name} has ended."));
+        let holds = |tables: &Tables| Chosen { tables, node: chosen.node, names: chosen.names }.is_home_of(slot);
         ensure!(
-            becomes(shared, ANNOUNCEMENT_WAIT, |tables| Chosen { tables, node: chosen.node, names: chosen.names }
-                .is_home_of(slot))
-            .await,
+            becomes(shared, ANNOUNCEMENT_WAIT, holds).await,
             "task {name} has ended, but another command has changed the choice meanwhile: 'gossipctl service volume ls' shows the home"
         );
     }
