@@ -246,14 +246,9 @@ impl TaskContainer {
 
     /// The exit code of a container that has stopped. The engine gives the code 0 to a container that has never started.
     async fn exit_code(&self, container: &str) -> Option<i64> {
-        let found = timeout(EXIT_TIMEOUT, self.access.engine.inspect(container)).await;
-        exit_of(
-            &found
-                .ok()?
-                .ok()
-                .filter(|found| found.state.status != Phase::Created || Mutant::CreatedHasEnded.is_active())?,
-        )
-        .code
+        let found = timeout(EXIT_TIMEOUT, self.access.engine.inspect(container)).await.ok()?.ok()?;
+        let has_started = found.state.status != Phase::Created || Mutant::CreatedHasEnded.is_active();
+        exit_of(&found).code.filter(|_| has_started)
     }
 
     /// Stops what is left of earlier tasks of the slot: the engine or the agent may have been away when they had to stop.
@@ -285,11 +280,8 @@ impl TaskContainer {
         let of_engine = self.access.engine.ensure_network(subnet).await?;
         let tables = self.access.tables.snapshot();
         let service = tables.services.find(&self.service.id).context("the service is gone")?;
-        self.access
-            .local
-            .addresses
-            .choose(subnet, &tables.used_addresses(of_engine), &service.spec.membership)
-            .map(Some)
+        let used = tables.used_addresses(of_engine);
+        self.access.local.addresses.choose(subnet, &used, &service.spec.membership).map(Some)
     }
 
     /// Creates the container, with its files. Returns its id.
@@ -368,10 +360,8 @@ impl TaskContainer {
     async fn start_container(&self, container: &str, subnet: Subnet) -> Result<()> {
         self.access.engine.start(container).await?;
         let tables = self.access.tables.snapshot();
-        let mtu = tables
-            .services
-            .find(&self.service.id)
-            .and_then(|service| tables.mtu(&service.spec.membership, &self.access.local));
+        let service = tables.services.find(&self.service.id);
+        let mtu = service.and_then(|service| tables.mtu(&service.spec.membership, &self.access.local));
         if let Some(mtu) = mtu
             && let Err(error) = self.access.engine.limit_packets(container, subnet.gateway(), mtu).await
         {

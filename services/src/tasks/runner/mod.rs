@@ -210,11 +210,8 @@ impl Runner {
         let published = self.own.publish_rest().await;
         self.unpublished.record(&if published.is_ok() { self.own.note_shared_volumes().await } else { published });
         let is_present = |service: &str, version| {
-            tables
-                .snapshot()
-                .services
-                .find(service)
-                .is_some_and(|document| document.name == service && document.version == version)
+            let now = tables.snapshot();
+            now.services.find(service).is_some_and(|document| document.name == service && document.version == version)
         };
         self.start_failures.end_deferred(|| has_sender(&tables.snapshot()));
         let of_tasks = self.containers.problem().into_iter().chain(self.start_failures.problem(is_present));
