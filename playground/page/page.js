@@ -136,6 +136,7 @@ async function follow(shown) {
     const answer = await shown.simulation.ask("go", { toMs: shown.wantedMs, observer: shown.observer, isResting });
     if (answer.error) return stop(answer.error);
     Object.assign(shown, { nowMs: answer.nowMs, picture: answer.picture });
+    shown.isReplaying &&= shown.nowMs !== shown.wantedMs;
     draw(answer);
   }
 }
@@ -154,7 +155,7 @@ function draw({ report, news, messages }) {
   drawMap(picture, knowing);
   drawTraffic(messages, placesOf(picture), nowMs, isPlaying ? pace().rate : Math.min(pace().rate, 1));
   setText($("pace"), isPlaying ? pace().words : "");
-  setText($("now"), `${(nowMs / 1000).toFixed(1)} s${wantedMs - nowMs > 1000 ? " …" : ""}`);
+  setText($("now"), `${(nowMs / 1000).toFixed(1)} s${run.isReplaying || wantedMs - nowMs > 1000 ? " …" : ""}`);
   $("now").dataset.ms = nowMs;
   if (!$("time").matches(":active")) $("time").value = wantedMs;
   setAttribute($("time"), "aria-valuetext", `${Math.floor(wantedMs / 1000)} seconds`);
@@ -176,6 +177,9 @@ async function edit({ change, what }) {
   // "To the end" may have been pressed while the simulator was busy with the edit.
   const isFinishing = !wasAtTheEnd && run.wantedMs === run.spanMs;
   run.spanMs = answer.spanMs;
+  // The picture has the old numbers of the events, until the file has run again.
+  run.isReplaying ||= change === "remove_event";
+  if (run.isReplaying) setText($("now"), "…");
   showFile(answer.file);
   goTo(isFinishing ? Infinity : answer.atMs ?? run.wantedMs);
 }
@@ -187,7 +191,7 @@ function observe(host) {
 
 function openMenu(chosen) {
   // An event has the time of the picture.
-  if (!run.picture || run.wantedMs - run.nowMs > 1000) return say(`The file is running again up to ${seconds(run.wantedMs)}. Wait for that, please.`);
+  if (!run.picture || run.isReplaying || run.wantedMs - run.nowMs > 1000) return say(`The file is running again up to ${seconds(run.wantedMs)}. Wait for that, please.`);
   run.clickedMs = run.nowMs;
   const { title, state, actions } = menuOf(chosen, run.picture);
   setText($("menu-title"), title);
