@@ -60,6 +60,7 @@ impl Shared {
         };
         change(&|files| _ = files.rows.insert(row.clone()));
         let forgotten_before = self.lock().forgotten.len();
+        let rows_before = self.lock().rows.clone();
         self.lock().choosing += 1;
         let printed = choose::run(&*api.writes.daemon, &api.tables, args).await;
         self.lock().choosing -= 1;
@@ -73,7 +74,13 @@ impl Shared {
                 args.volumes.contains(volume)
                     && args.slot.as_ref().is_none_or(|named| *named == format!("{service}.{slot}"))
             };
-            self.lock().rows.retain(|writer, _| !is_meant(writer));
+            // The overtaken command returns late: a task that has started meanwhile keeps its row.
+            let mut world = self.lock();
+            let running = world.machines.iter().flat_map(|machine| machine.dockerd.running());
+            let running: Vec<_> = running.map(|program| program.name.clone()).collect();
+            world.rows.retain(|writer, row| {
+                !is_meant(writer) || running.contains(row) && rows_before.get(writer) != Some(row)
+            });
         } else if stored.is_empty() {
             change(&|files| _ = files.rows.remove(&row));
         }
