@@ -256,7 +256,7 @@ fn databases_keep_the_rules() {
 #[test]
 #[ignore = "long"]
 fn use_that_a_forget_or_another_use_overtakes_says_so() {
-    for seed in [11_000_123, 11_002_542] {
+    for seed in [11_011_133, 11_012_586, 11_018_998] {
         let (trace, broken) = live(seed, 1);
         assert!(trace.iter().any(|line| line.contains("another command has changed")), "{trace:#?}");
         assert_eq!(broken, None);

@@ -171,8 +171,13 @@ impl TaskContainer {
     /// Tells all nodes the address of a container that is about to start, if only those of its networks reach it.
     async fn announce(&self, address: IpAddr) {
         let tables = self.access.tables.snapshot();
-        let is_separated = tables.services.find(&self.service.id).is_some_and(|service| tables.is_separated(service));
-        if is_separated && let Err(error) = self.publish(Some(address), false, Vec::new(), Some(MESH_WAIT)).await {
+        let Some(service) = tables.services.find(&self.service.id).filter(|service| tables.is_separated(service))
+        else {
+            return;
+        };
+        // Without an overlay network, the container has the rights of an unknown address. So it needs no new rule on any node.
+        let wait = service.spec.membership.networks().next().map(|_| MESH_WAIT);
+        if let Err(error) = self.publish(Some(address), false, Vec::new(), wait).await {
             tracing::warn!("task {}: {error:#}", self.name);
         }
     }
