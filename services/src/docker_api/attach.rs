@@ -214,9 +214,12 @@ impl Api {
             return Err(refuse(403, format!("{name} is already attached to network {}", network.name)));
         }
         self.check_name(name)?;
-        // As in Docker, a container that does not run gets the new settings.
-        let others = list(field(&spec, "Networks")).iter().filter(|other| text(field(other, "Target")) != network.id);
-        let networks = Vec::from_iter(others.cloned().chain([member]));
+        // As in Docker, a container that does not run gets the new settings. The order stays: `inspect` shows the first network as its mode.
+        let mut networks = list(field(&spec, "Networks")).to_vec();
+        match networks.iter_mut().find(|other| text(field(other, "Target")) == network.id) {
+            Some(earlier) => *earlier = member,
+            None => networks.push(member),
+        }
         if let Some(place) = field_mut(&mut spec, "Networks") {
             *place = networks.into();
         }

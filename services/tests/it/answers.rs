@@ -50,7 +50,10 @@ fn check_task_filter(swarm: &Swarm<'_>) {
 fn check_second_connect(swarm: &Swarm<'_>) {
     swarm.docker("network create --driver overlay --attachable office");
     swarm.docker("create --name tool --network office --network-alias old small");
+    swarm.docker("network create --driver overlay --attachable store");
+    swarm.docker("network connect store tool");
     swarm.docker("network connect --alias new office tool");
+    assert_eq!(swarm.docker("inspect --format {{.HostConfig.NetworkMode}} tool").trim(), "office");
     let aliases = swarm.docker("inspect --format {{.NetworkSettings.Networks.office.Aliases}} tool");
     assert!(aliases.starts_with("[new ") && !aliases.contains("old"), "{aliases}");
 }
