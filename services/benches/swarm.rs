@@ -22,6 +22,8 @@ use testkit::services::cluster::{Cluster, unmet_requirement, wait_for};
 use testkit::services::engine::{Engine, Swarm, pack};
 
 const ROUNDS: usize = 3;
+/// The start of a container varies by half of its time, so the first task needs more rounds.
+const FIRST_TASK_ROUNDS: usize = 15;
 /// Services that are created for one figure.
 const BATCH: usize = 100;
 const POLL: Duration = Duration::from_millis(20);
@@ -49,9 +51,14 @@ struct Side {
 
 impl Side {
     fn create(&self, name: &str, replicas: u32) {
+        self.create_in(None, name, replicas);
+    }
+
+    fn create_in(&self, network: Option<&str>, name: &str, replicas: u32) {
         let command = ["/bin/busybox", "sh", "-c", "trap exit TERM; /bin/busybox sleep 9999 & wait"];
         let task = json!({
             "ContainerSpec": { "Image": "small:latest", "Command": command },
+            "Networks": Vec::from_iter(network.map(|network| json!({ "Target": network }))),
             "Placement": { "Constraints": [format!("node.hostname=={}", self.node)] },
             "RestartPolicy": { "Condition": "on-failure", "Delay": 0 },
         });
@@ -89,23 +96,39 @@ impl Side {
         begun.elapsed().as_secs_f64()
     }
 
-    fn round(&self, round: usize) -> [(&'static str, f64); 6] {
-        let name = &format!("web{round}");
-        let kill = |running: &BTreeSet<String>| {
-            call(&self.engine, "POST", &format!("/containers/{}/kill", running.first().unwrap()), &Value::Null);
-        };
-        let create = self.measure(1, |_| self.create(name, 1));
-        let restart = self.measure(1, kill);
-        let scale = self.measure(9, |_| self.update(name, |spec| spec["Mode"]["Replicated"]["Replicas"] = 10.into()));
-        let update = self.measure(10, |_| self.update(name, |spec| spec["TaskTemplate"]["ForceUpdate"] = 1.into()));
+    fn remove_with_tasks(&self, name: &str) {
         self.remove(name);
         wait_for("the end of the tasks", || {
             let all = call(&self.engine, "GET", "/containers/json?all=1", &Value::Null);
             if all == json!([]) { Ok(()) } else { Err(all.to_string()) }
         });
+    }
+
+    fn first_tasks(&self, round: usize) -> Vec<(&'static str, f64)> {
+        let name = &format!("first{round}");
+        let measure = |network| {
+            let seconds = self.measure(1, |_| self.create_in(network, name, 1));
+            self.remove_with_tasks(name);
+            seconds
+        };
+        let alone = measure(None);
+        call(&self.api, "POST", "/networks/create", &json!({ "Name": name, "Driver": "overlay" }));
+        let in_network = measure(Some(name));
+        vec![("create, until the first task runs", alone), ("the same in a new overlay network", in_network)]
+    }
+
+    fn round(&self, round: usize) -> Vec<(&'static str, f64)> {
+        let name = &format!("web{round}");
+        let kill = |running: &BTreeSet<String>| {
+            call(&self.engine, "POST", &format!("/containers/{}/kill", running.first().unwrap()), &Value::Null);
+        };
+        self.measure(1, |_| self.create(name, 1));
+        let restart = self.measure(1, kill);
+        let scale = self.measure(9, |_| self.update(name, |spec| spec["Mode"]["Replicated"]["Replicas"] = 10.into()));
+        let update = self.measure(10, |_| self.update(name, |spec| spec["TaskTemplate"]["ForceUpdate"] = 1.into()));
+        self.remove_with_tasks(name);
         let names = || (0..BATCH).map(|n| format!("empty{round}-{n}"));
-        [
-            ("create, until the first task runs", create),
+        vec![
             ("a task is killed, until the next task runs", restart),
             ("scale from 1 to 10", scale),
             ("rolling update of 10 tasks", update),
@@ -115,16 +138,16 @@ impl Side {
     }
 }
 
-fn compare(sides: [&Side; 2]) {
-    let rounds: Vec<_> = (0..ROUNDS).map(|round| sides.map(|side| side.round(round))).collect();
-    println!("| seconds, medians of {ROUNDS} | Swarm | gossipd | ratio |\n|---|---|---|---|");
+fn compare(sides: [&Side; 2], count: usize, measure: fn(&Side, usize) -> Vec<(&'static str, f64)>) {
+    let rounds: Vec<_> = (0..count).map(|round| sides.map(|side| measure(side, round))).collect();
+    println!("| seconds, medians of {count} | Swarm | gossipd | ratio |\n|---|---|---|---|");
     for (row, (name, _)) in rounds[0][0].iter().enumerate() {
         let [swarm, ours] = [0, 1].map(|side| {
             let mut times: Vec<_> = rounds.iter().map(|round| round[side][row].1).collect();
             times.sort_by(f64::total_cmp);
-            times[ROUNDS / 2]
+            times[count / 2]
         });
-        println!("| {name} | {swarm:.2} | {ours:.2} | {:.1} |", ours / swarm);
+        println!("| {name} | {swarm:.2} | {ours:.2} | {:.2} |", ours / swarm);
     }
 }
 
@@ -160,6 +183,9 @@ fn main() {
     let archive = pack("/bin/busybox".as_ref(), &dir.path().join("image"));
     engines.iter().for_each(|engine| drop(engine.run(&format!("import {archive} small"))));
     let agents: Vec<_> = engines[..3].iter().map(Swarm::start).collect();
+    // The engines have their data in memory. The Swarm's state belongs on the disk, where gossipd has its state.
+    let to_disk = "mkdir -p raft docker/root/swarm && mount --bind raft docker/root/swarm";
+    of_swarm.namespace.sh(&format!("cd {} && {to_disk}", of_swarm.dir.display())).unwrap();
     engines[3].run(&format!("swarm init --advertise-addr {0} --listen-addr {0}", hosts::v4(4)));
     wait_for("three nodes with engines", || {
         let engines = agents[0].docker("node ls --format {{.EngineVersion}}");
@@ -171,7 +197,8 @@ fn main() {
     let ours = Side { api: first.join("api"), engine: first.join("docker/sock"), node: "swarm1" };
     let is_asked = |name: &str| std::env::args().any(|argument| argument == name);
     if !is_asked("costs") {
-        compare([&swarm, &ours]);
+        compare([&swarm, &ours], FIRST_TASK_ROUNDS, Side::first_tasks);
+        compare([&swarm, &ours], ROUNDS, Side::round);
     }
     if !is_asked("times") {
         print_costs(&ours, agents[0].agent.as_ref().unwrap().0.id());
