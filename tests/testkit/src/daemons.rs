@@ -37,21 +37,28 @@ pub trait Build: 'static {
 const DEADLINE: Duration = Duration::from_secs(180);
 /// Pause between two polls of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// Log lines printed per daemon when a test fails.
 const LOG_LINES_SHOWN: usize = 80;
 
 /// Polls until `poll` returns `Ok`. After [`DEADLINE`], fails with the last error.
 #[track_caller]
 pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Result<T, String>) -> T {
-    let end = Instant::now() + DEADLINE;
+    let begun = Instant::now();
+    let end = begun + DEADLINE;
     loop {
+        let asked = Instant::now();
         match poll() {
             Ok(found) => return found,
             Err(last) => {
                 assert!(Instant::now() < end, "timeout after {DEADLINE:?} while waiting for {what}; last state: {last}")
             }
         }
-        thread::sleep(POLL_INTERVAL);
+        // Polls take the processors from what they wait for, above all polls that start a program. So the pause grows with the cost
+        // of a poll, and stays a small part of the whole wait.
+        let waited = begun.elapsed();
+        let pause = (asked.elapsed() * 16).clamp(waited / 16, waited / 4);
+        thread::sleep(pause.clamp(POLL_INTERVAL, POLL_INTERVAL_MAX));
     }
 }
 
