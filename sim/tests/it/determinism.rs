@@ -20,6 +20,7 @@ fn same_seed_gives_the_same_run_and_another_seed_another_run() {
 }
 
 #[test]
+#[ignore = "long"]
 fn plain_foca_is_selected_by_the_plan_and_reproducible() {
     let foca = Plan { protocol: Protocol::Foca, ..plan("S10@16", 1) };
     assert_eq!(Plan::from_toml(&foca.to_toml().unwrap()).unwrap(), foca);
@@ -32,6 +33,7 @@ fn plain_foca_is_selected_by_the_plan_and_reproducible() {
 }
 
 #[test]
+#[ignore = "long"]
 fn log_does_not_change_a_run() {
     let plan = plan("S20@5s", 1);
     assert_eq!(run_plan(&plan), run_logged(&plan, Logs::Discarded));

@@ -48,6 +48,7 @@ impl Drop for File {
 }
 
 #[test]
+#[ignore = "long"]
 fn new_file_runs_and_its_report_names_the_regions() {
     let file = File::new("new", "");
     assert_eq!(file.sim("new", &[]).0, 0);
@@ -88,6 +89,7 @@ fn clients_of_a_region_that_is_cut_off_soon_ask_only_nodes_that_they_reach() {
 }
 
 #[test]
+#[ignore = "long"]
 fn failing_file_is_reduced_to_a_plan_that_fails_in_the_same_way() {
     let file = File::new(
         "shrink",
@@ -192,6 +194,7 @@ fn documented_file_is_valid_and_documented_kinds_exist() {
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_that_prefer_their_region_notice_nothing_when_it_is_cut_off() {
     let regions = "[[region]]\nname = \"frankfurt\"\nnodes = 4\n[[region]]\nname = \"dublin\"\nnodes = 4\n";
     let cut = "[[event]]\nkind = \"cut\"\nhosts = \"dublin\"\nat_ms = 10_000\nfor_ms = 10_000\n";
@@ -203,6 +206,7 @@ fn clients_that_prefer_their_region_notice_nothing_when_it_is_cut_off() {
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_that_prefer_their_zone_notice_nothing_when_another_zone_fails_and_the_headline_says_what_they_saw() {
     let file = "[[region]]\nname = 'paris'\nnodes = 9\nzones = 3\n\
                 [[event]]\nkind = 'crash'\nhosts = 'paris-b'\nat_ms = 8_000\n";

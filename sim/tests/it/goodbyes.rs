@@ -24,6 +24,7 @@ fn usable_for_us(world: &mut World, host: HostId) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn daemon_that_restarts_on_a_running_machine_is_never_suspect_also_with_loss() {
     for (count, loss_ppm) in [(2, 0), (3, 0), (4, 50_000), (12, 50_000)] {
         for seed in 1..=4 {

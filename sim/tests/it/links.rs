@@ -24,6 +24,7 @@ fn unreached(world: &World, observer: HostId) -> Vec<HostId> {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_side_of_a_broken_link_marks_the_other_one_until_the_link_heals() {
     let (mut world, [west, east, south]) = regions(1, [4, 4, 2]);
     let cut = world.split(&west, &east);
@@ -43,6 +44,7 @@ fn each_side_of_a_broken_link_marks_the_other_one_until_the_link_heals() {
 }
 
 #[test]
+#[ignore = "long"]
 fn member_that_fails_behind_a_broken_link_is_down_on_both_sides_and_is_marked_again_after_its_return() {
     let (mut world, [west, east, _]) = regions(1, [4, 4, 2]);
     world.split(&west, &east);
@@ -58,6 +60,7 @@ fn member_that_fails_behind_a_broken_link_is_down_on_both_sides_and_is_marked_ag
 }
 
 #[test]
+#[ignore = "long"]
 fn far_machine_that_was_replaced_during_a_cut_is_not_taken_for_a_paused_process() {
     for seed in 1..=8 {
         let (mut world, [west, east, south]) = regions(seed, [2, 2, 1]);

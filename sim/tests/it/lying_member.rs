@@ -96,6 +96,7 @@ fn no_lie_of_one_member_deceives_the_others_for_long() {
 
 /// Only the liar suspects the victim, and it does so all the time.
 #[test]
+#[ignore = "long"]
 fn one_member_keeps_no_healthy_node_suspect() {
     let mut cluster = eight();
     // The victim refutes a suspicion with the next incarnation, so the liar names each one.

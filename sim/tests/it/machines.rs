@@ -81,6 +81,7 @@ fn node_joins_over_lossy_paths() {
 }
 
 #[test]
+#[ignore = "long"]
 fn run_with_a_fault_without_effect_fails() {
     let mut plan = plan("S20@3s");
     for fault in &mut plan.faults {
@@ -91,6 +92,7 @@ fn run_with_a_fault_without_effect_fails() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shrunk_plan_fails_in_the_same_way() {
     let mut plan = plan("S9");
     plan.bounds =
@@ -103,6 +105,7 @@ fn shrunk_plan_fails_in_the_same_way() {
 }
 
 #[test]
+#[ignore = "long"]
 fn hostile_and_altered_packets_change_nothing() {
     let outcome = run_plan(&Plan { span_us: 60 * SECOND, ..plan("S39") });
     for name in ["M8", "M9"] {
@@ -112,6 +115,7 @@ fn hostile_and_altered_packets_change_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn removing_a_fault_keeps_the_random_choices_of_others() {
     let both = plan("S39");
     let one = Plan {

@@ -1,7 +1,7 @@
 //! Reference hashes: a refactoring that keeps the behaviour of a node keeps the hash of every run.
 //!
 //! A change of behaviour or of the wire format changes the hashes. Accept the new ones in the same commit:
-//! `INSTA_UPDATE=always cargo test -p gossip-sim --test it reference`.
+//! `INSTA_UPDATE=always cargo test --workspace --test it reference -- --ignored`.
 
 use gossip_sim::results::metrics::FIGURES;
 use gossip_sim::run_plan;
@@ -29,6 +29,7 @@ const SCENARIOS: [&str; 16] = [
 ];
 
 #[test]
+#[ignore = "long"]
 fn runs_have_their_reference_traces() {
     let traces = SCENARIOS.par_iter().map(|name| {
         let outcome = run_plan(&catalogue::plan(name, 1).unwrap());

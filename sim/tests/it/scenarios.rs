@@ -82,6 +82,7 @@ fn joining_node_knows_all_members_after_one_sync() {
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_that_join_know_each_other() {
     for seed in 1..=3 {
         let (mut world, _) = cluster(Setup::new(seed), 32);
@@ -93,6 +94,7 @@ fn nodes_that_join_know_each_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn mass_join_converges_within_two_seconds() {
     for seed in 1..=10 {
         let mut world = World::new(Setup::new(seed));
@@ -116,6 +118,7 @@ fn crash_is_detected_by_all_nodes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn leave_is_seen_by_all_nodes_without_suspicion() {
     for seed in 1..=3 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);
@@ -174,6 +177,7 @@ fn node_that_restarts_at_a_new_address_stays_ready() {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_with_an_old_generation_rejoins() {
     for seed in 6..=9 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);
@@ -191,6 +195,7 @@ fn node_with_an_old_generation_rejoins() {
 }
 
 #[test]
+#[ignore = "long"]
 fn cluster_recovers_after_all_nodes_restart_without_peers() {
     for seed in 1..=3 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);
@@ -201,6 +206,7 @@ fn cluster_recovers_after_all_nodes_restart_without_peers() {
 }
 
 #[test]
+#[ignore = "long"]
 fn partition_heals_to_one_view() {
     for seed in 1..=3 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);
@@ -254,6 +260,7 @@ fn last_two_of_three_nodes_find_each_other_after_each_partition_within_a_minute(
 }
 
 #[test]
+#[ignore = "long"]
 fn short_partition_heals_soon_and_long_one_causes_few_rpcs() {
     let mut heal_us = Vec::new();
     for seed in 1..=9 {
@@ -355,6 +362,7 @@ fn node_that_left_and_returns_is_never_listed_as_down() {
 }
 
 #[test]
+#[ignore = "long"]
 fn mass_leave_causes_no_suspicion() {
     for seed in 1..=8 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);
@@ -373,6 +381,7 @@ fn mass_leave_causes_no_suspicion() {
 }
 
 #[test]
+#[ignore = "long"]
 fn cluster_forms_within_two_seconds_after_its_only_contact_returns() {
     for seed in 1..=8 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);
@@ -386,6 +395,7 @@ fn cluster_forms_within_two_seconds_after_its_only_contact_returns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn single_broken_path_causes_no_suspicion() {
     let (mut world, hosts) = cluster(Setup::new(1), 16);
     let at_us = world.now_us();
@@ -397,6 +407,7 @@ fn single_broken_path_causes_no_suspicion() {
 }
 
 #[test]
+#[ignore = "long"]
 fn ten_percent_loss_causes_no_false_down() {
     let setup = Setup { network: Network { loss_ppm: 100_000, ..Network::lan() }, ..Setup::new(1) };
     let (mut world, _) = cluster(setup, 16);
@@ -406,6 +417,7 @@ fn ten_percent_loss_causes_no_false_down() {
 }
 
 #[test]
+#[ignore = "long"]
 fn earlier_of_two_nodes_with_one_id_keeps_it_and_both_report_it() {
     for seed in 1..=8 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);
@@ -432,6 +444,7 @@ fn earlier_of_two_nodes_with_one_id_keeps_it_and_both_report_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_that_restarts_without_contacts_is_found_by_known_members() {
     let (mut world, hosts) = cluster(Setup::new(1), 16);
     // Long enough for full-state syncs to become rare.
@@ -444,6 +457,7 @@ fn node_that_restarts_without_contacts_is_found_by_known_members() {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_that_was_away_for_20_session_keys_is_back_within_two_seconds() {
     // A key change takes 60 s, and begins 90 s after the last one on average.
     let node = Config { session_key_ttl: Duration::from_secs(90), ..Config::lan() };

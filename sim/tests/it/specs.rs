@@ -91,6 +91,7 @@ fn cluster_with_old_disk(count: usize) -> (World, Vec<HostId>, HostId) {
 }
 
 #[test]
+#[ignore = "long"]
 fn deleted_label_of_an_old_disk_reaches_no_node_after_all_machines_were_replaced() {
     let (mut world, hosts, away) = cluster_with_old_disk(12);
     world.set_contacts(hosts[0], &hosts[1..2]);
@@ -237,6 +238,7 @@ fn spec_survives_clock_jumps_and_is_replaced_by_the_next_one() {
 
 /// With this seed, a manager with an old disk gets spec entries from a new node, and the tables of a network from a node with more entries.
 #[test]
+#[ignore = "long"]
 fn node_joins_with_the_peer_whose_spec_entries_it_has_although_another_gives_it_tables() {
     let plan = Plan { costs: None, ..catalogue::plan("S46@5", 1_500_005).unwrap() };
     assert_eq!(run_plan(&plan).verdict, Verdict::Passed);

@@ -77,6 +77,7 @@ fn plan_with_another_past_begins_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn recorded_messages_tell_how_each_node_learned_of_a_crash_and_change_no_outcome() {
     let events = [EVENTS[0], EVENTS[4]].map(|event| format!("[[event]]\nat_ms = 6_000\n{event}\n")).concat();
     let plan = plan(&format!("{CLUSTER}{events}"), 1);

@@ -99,6 +99,7 @@ fn sync_of_lists_with_one_difference_costs_a_small_part_of_a_list() {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_that_starts_gets_the_list_once_in_short_steps_and_joins_with_all_of_it() {
     let members = Vec::from_iter((0..600).map(|n| other(n, 1)));
     let bytes: usize = members.iter().map(|member| crate::wire::codec::encode(member).len()).sum();
@@ -122,6 +123,7 @@ fn node_that_starts_gets_the_list_once_in_short_steps_and_joins_with_all_of_it()
 }
 
 #[test]
+#[ignore = "long"]
 fn responders_with_the_whole_list_share_its_pages_and_a_shorter_list_does_not_end_the_join() {
     let members = Vec::from_iter((0..1_100).map(|n| other(n, 1)));
     for second in [1_100, 600] {
@@ -161,6 +163,7 @@ fn node_with_a_part_of_its_first_list_gives_that_part_to_no_other_node() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
     #[test]
+    #[ignore = "long"]
     fn sync_by_buckets_ends_in_the_same_lists_as_a_sync_of_whole_lists(
         states in prop::collection::vec(prop_oneof![3 => Just([1_u8, 1]), 1 => [0_u8..5, 0_u8..5]], 40..60),
     ) {

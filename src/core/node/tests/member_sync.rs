@@ -152,6 +152,7 @@ fn maintenance_window_ends_at_the_same_time_for_a_node_that_learns_of_it_late() 
 }
 
 #[test]
+#[ignore = "long"]
 fn push_of_many_members_is_split_at_the_size_limit_of_a_request() {
     let metadata = (0..4).map(|n| (format!("key{n}"), "x".repeat(1_000))).collect();
     let large = NodeMeta { details: Details { metadata, ..Details::default() }, ..node_meta(3) };

@@ -458,6 +458,7 @@ proptest! {
     /// A version has one content, versions only grow, deleted records stay deleted, readers know the present state, and
     /// all stores converge.
     #[test]
+    #[ignore = "long"]
     fn stores_converge_and_deleted_records_stay_deleted(
         nodes in 3_usize..=5,
         ops in proptest::collection::vec(op(5, false), 1..150),
@@ -467,6 +468,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "long"]
     fn stores_converge_after_restart_with_older_disk(
         nodes in 3_usize..=4,
         ops in proptest::collection::vec(op(5, true), 1..100),

@@ -94,6 +94,7 @@ fn measure(nodes: usize, loss_percent: u32) -> Measurement {
 }
 
 #[test]
+#[ignore = "long"]
 fn write_reaches_60_nodes_fast_and_with_few_duplicates() {
     const NODES: usize = 60;
     for (loss_percent, p99_us) in [(0, 5 * MS), (5, 200 * MS)] {
