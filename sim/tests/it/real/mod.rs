@@ -12,7 +12,11 @@ use crate::skip::skip;
 /// Skips the test if the output says that this machine cannot run real daemons.
 fn is_skipped(output: &str) -> bool {
     let reasons = ["not installed", "cannot create namespaces", "needs the program gossipd"];
-    output.lines().find(|line| reasons.iter().any(|why| line.contains(why))).inspect(|line| skip(line)).is_some()
+    output
+        .lines()
+        .find_map(|line| line.get(reasons.iter().find_map(|why| line.find(why))?..))
+        .inspect(|why| skip(why))
+        .is_some()
 }
 
 /// What the text says about the run of the real daemons. No daemon without a fault may have been listed as down by another
