@@ -18,7 +18,7 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::json;
 use tempfile::TempDir;
 use testkit::consul::{ROUTE_ALL, agent, put, request, traefik};
-use testkit::daemons::{Output, command, unique_ip, wait_for};
+use testkit::daemons::{Output, command, unique_ip, wait_closely_for, wait_for};
 use testkit::http::http;
 use testkit::web::{Program, WebServer, get};
 
@@ -53,7 +53,7 @@ impl Group {
             group.running.push((at, group.start(at)));
         }
         let begun = Instant::now();
-        (0..count).for_each(|at| wait_for("all members", || group.knows_all(at)));
+        (0..count).for_each(|at| wait_closely_for("all members", || group.knows_all(at)));
         (group, begun.elapsed())
     }
 

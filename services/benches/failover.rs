@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use common::present_programs;
+use testkit::daemons::wait_closely_for;
 use testkit::services::cluster::{Cluster, Running, unmet_requirement, wait_for};
 use testkit::services::engine::{Engine, Swarm, pack};
 use testkit::services::load;
@@ -43,7 +44,7 @@ fn vanish(lost: &Engine<'_>, daemon: &mut Running, others: &[&Engine<'_>]) -> Du
     lost.host.namespace.sh("ip link set eth1 down").unwrap();
     daemon.0.kill().unwrap();
     daemon.0.wait().unwrap();
-    wait_for("the tasks", || {
+    wait_closely_for("the tasks", || {
         let running = running(others);
         if running.iter().sum::<usize>() == TASKS { Ok(()) } else { Err(format!("{running:?}")) }
     });

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use gossipd::record::Status;
 use nix::sys::signal::Signal;
+use testkit::daemons::wait_closely_for;
 
 use crate::fleet::{Family, Fleet, Host, PORT, Stream, can_run_fleet, print_times};
 use crate::harness::{Node, wait_all_ready, wait_for, wait_for_probes, wait_for_status};
@@ -241,7 +242,7 @@ fn writes_on_both_sides_of_a_partition_converge_after_it() {
     let healed_at = Instant::now();
     [3, 4, 0, 1, 2].into_iter().for_each(|at| fleet.hosts[at].heals());
     wait_all_ready(&fleet.nodes());
-    wait_for("the same spec entries and endpoints on all nodes", || {
+    wait_closely_for("the same spec entries and endpoints on all nodes", || {
         let all: Vec<_> = fleet.nodes().into_iter().map(specs_and_endpoints).collect::<Result<_, _>>()?;
         let has = |word: &&str| all[0].contains(*word);
         let words = ["during.2", "during.4", "before.0", "drain", "pause", "right"];

@@ -43,7 +43,18 @@ const LOG_LINES_SHOWN: usize = 80;
 
 /// Polls until `poll` returns `Ok`. After [`DEADLINE`], fails with the last error.
 #[track_caller]
-pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Result<T, String>) -> T {
+pub fn wait_for<T>(what: &str, poll: impl FnMut() -> Result<T, String>) -> T {
+    wait(what, POLL_INTERVAL_MAX, poll)
+}
+
+/// The same with pauses that do not grow, for a wait whose time is measured.
+#[track_caller]
+pub fn wait_closely_for<T>(what: &str, poll: impl FnMut() -> Result<T, String>) -> T {
+    wait(what, POLL_INTERVAL, poll)
+}
+
+#[track_caller]
+fn wait<T>(what: &str, pause_max: Duration, mut poll: impl FnMut() -> Result<T, String>) -> T {
     let begun = Instant::now();
     let end = begun + DEADLINE;
     loop {
@@ -58,7 +69,7 @@ pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Result<T, String>) -> T
         // of a poll, and stays a small part of the whole wait.
         let waited = begun.elapsed();
         let pause = (asked.elapsed() * 16).clamp(waited / 16, waited / 4);
-        thread::sleep(pause.clamp(POLL_INTERVAL, POLL_INTERVAL_MAX));
+        thread::sleep(pause.clamp(POLL_INTERVAL, pause_max));
     }
 }
 
