@@ -577,12 +577,16 @@ impl<B: Build> Drop for Node<B> {
             let _ = reader.join();
         }
         if thread::panicking() {
-            let log = self.log();
-            let lines: Vec<_> = log.lines().collect();
-            let first_shown = lines.len().saturating_sub(LOG_LINES_SHOWN);
-            eprintln!("---- log of {} ({}), last lines\n{}", self.name, self.ip, lines[first_shown..].join("\n"));
+            show_log(&format!("{} ({})", self.name, self.ip), &self.log(), LOG_LINES_SHOWN);
         }
     }
+}
+
+/// Adds the end of a log to the output of a test that has failed.
+pub(crate) fn show_log(whose: &str, log: &str, count: usize) {
+    let lines: Vec<_> = log.lines().collect();
+    let first_shown = lines.len().saturating_sub(count);
+    eprintln!("---- log of {whose}, last lines\n{}", lines[first_shown..].join("\n"));
 }
 
 /// Runs `work` for all `items` in parallel threads. Results are in the order of the items.

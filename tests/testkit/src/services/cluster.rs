@@ -7,9 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use super::load::{self, PORT};
+use crate::daemons::show_log;
 pub use crate::daemons::wait_for;
 use crate::hosts::{self, Namespace};
 use crate::turn::Turn;
+
+/// Lines of each agent's log in the output of a failed test.
+const LOG_LINES_SHOWN: usize = 15;
 
 /// A process that is killed when this value is dropped.
 pub struct Running(pub Child);
@@ -223,6 +227,11 @@ impl Drop for Host {
     fn drop(&mut self) {
         self.agent = None;
         let _ = self.namespace.sh("ip link del gossipdwg0 || true; ip link del gossipdtun0");
+        if std::thread::panicking()
+            && let Ok(log) = fs::read_to_string(self.log("agent.log"))
+        {
+            show_log(&format!("the agent of swarm{}", self.number), &log, LOG_LINES_SHOWN);
+        }
     }
 }
 
