@@ -357,11 +357,13 @@ impl Agent {
         let taken: BTreeSet<_> = subnets.iter().filter(|(node, _)| **node != me).map(|(_, subnet)| *subnet).collect();
         let pool = self.args.default_addr_pool;
         let present = || links::present_subnet(pool).filter(|subnet| !taken.contains(subnet));
-        let free = subnets
-            .get(&me)
-            .copied()
-            .or_else(present)
-            .or_else(|| pool.free(me, &taken, |subnet| self.surroundings.overlaps.have(subnet)));
+        let new = || {
+            let tables = self.shared.tables.snapshot();
+            let running = tables.members.iter().filter(|member| member.status.is_up()).map(|member| member.id);
+            let rivals = running.filter(|node| !subnets.contains_key(node)).collect();
+            pool.free(me, &rivals, &taken, |subnet| self.surroundings.overlaps.have(subnet))
+        };
+        let free = subnets.get(&me).copied().or_else(present).or_else(new);
         let subnet = free.context("all subnets are taken: start the agents with a larger --default-addr-pool")?;
         let addresses = vec![format!("{}/24", subnet.gateway())];
         let (task, state) = (Some(GATEWAY.to_owned()), EndpointState::Disabled);

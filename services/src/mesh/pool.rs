@@ -80,7 +80,7 @@ mod tests {
         let pool: Pool = "10.210.0.0/22".parse().unwrap();
         let claim = |n, routes: &[&str]| {
             let overlaps = Overlaps::find(pool, routes.iter().map(|route| route.parse().unwrap()));
-            pool.free(NodeId::from_bytes([n; 16]), &BTreeSet::new(), |subnet| overlaps.have(subnet))
+            pool.free(NodeId::from_bytes([n; 16]), &BTreeSet::new(), &BTreeSet::new(), |subnet| overlaps.have(subnet))
                 .unwrap()
                 .to_string()
         };

@@ -1,7 +1,7 @@
 //! Overlay subnets: each node has one /24 of the address pool.
 //!
 //! A node claims a subnet with an endpoint in the network `ingress`: the task `gateway`, with the subnet's first address.
-//! Two nodes may claim the same subnet at the same time. gossipd reports that as a conflict, and all nodes name the same
+//! Two nodes that do not know each other yet may claim the same subnet. gossipd reports that as a conflict, and all nodes name the same
 //! owner. The other node then claims the next free subnet.
 
 use std::collections::BTreeSet;
@@ -91,17 +91,37 @@ impl Pool {
         is_inside.then_some(Subnet(addr.to_bits() & !0xff))
     }
 
-    /// A free subnet for a node. The search starts at a place that depends on the node, so that nodes that start together
-    /// seldom choose the same one. Subnets that are to be avoided come last. None: all are taken.
+    /// A free subnet for a node. Subnets that are to be avoided come last. None: all are taken.
+    ///
+    /// `rivals`: the nodes that may claim a subnet at the same time. Each node lets the rivals with lower ids choose first, so nodes that
+    /// know each other choose different subnets, without a message.
     pub(crate) fn free(
         self,
         node: NodeId,
+        rivals: &BTreeSet<NodeId>,
         taken: &BTreeSet<Subnet>,
         avoids: impl Fn(Subnet) -> bool,
     ) -> Option<Subnet> {
-        let start = node.as_bytes().iter().fold(0_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(*byte)));
-        let nth = |n: u32| Subnet(self.first + ((start.wrapping_add(n) % self.len()) << 8));
-        (0..self.len()).map(nth).filter(|subnet| !taken.contains(subnet)).min_by_key(|subnet| avoids(*subnet))
+        let untaken = (0..self.len()).map(|n| self.nth(n)).filter(|subnet| !taken.contains(subnet));
+        let (avoided, good): (BTreeSet<_>, _) = untaken.partition(|subnet| avoids(*subnet));
+        let mut free = if good.is_empty() { avoided } else { good };
+        let without_rivals = self.choice(node, &free);
+        for rival in rivals.range(..node) {
+            let Some(subnet) = self.choice(*rival, &free) else { break };
+            free.remove(&subnet);
+        }
+        // A rival may never run an agent, so it must not keep this node from a subnet.
+        self.choice(node, &free).or(without_rivals)
+    }
+
+    /// The search starts at a place that depends on the node, so that nodes that do not know each other seldom choose the same subnet.
+    fn choice(self, node: NodeId, free: &BTreeSet<Subnet>) -> Option<Subnet> {
+        let hash = node.as_bytes().iter().fold(0_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(*byte)));
+        free.range(self.nth(hash % self.len())..).next().or(free.first()).copied()
+    }
+
+    fn nth(self, n: u32) -> Subnet {
+        Subnet(self.first + (n << 8))
     }
 }
 
@@ -179,16 +199,37 @@ mod tests {
     }
 
     #[test]
-    fn node_gets_a_free_subnet_until_all_are_taken() {
+    fn node_gets_a_free_subnet_until_all_are_taken_however_many_members_have_none() {
         let pool: Pool = "10.210.0.0/22".parse().unwrap();
         let mut taken = BTreeSet::new();
         let node = NodeId::from_bytes([7; 16]);
-        while let Some(subnet) = pool.free(node, &taken, |_| false) {
+        let rivals = (0..20).map(|n| NodeId::from_bytes([n; 16])).collect();
+        while let Some(subnet) = pool.free(node, &rivals, &taken, |_| false) {
             assert_eq!(pool.subnet_of(subnet.gateway()), Some(subnet));
             assert!(taken.insert(subnet));
         }
         let texts: Vec<_> = taken.iter().map(ToString::to_string).collect();
         assert_eq!(texts, ["10.210.0.0/24", "10.210.1.0/24", "10.210.2.0/24", "10.210.3.0/24"]);
         assert_eq!(pool.subnet_of([10, 210, 4, 1].into()), None);
+    }
+
+    #[test]
+    fn nodes_that_know_each_other_choose_different_subnets_whichever_claims_have_arrived() {
+        let pool: Pool = "10.210.0.0/20".parse().unwrap();
+        for seed in 0..200 {
+            let mut random = crate::random::numbers(seed);
+            let nodes: Vec<_> = (0..12)
+                .map(|_| NodeId::from_bytes(std::array::from_fn(|_| u8::try_from(random(256)).unwrap())))
+                .collect();
+            let avoids = |subnet| seed % 2 == 0 && subnet < pool.nth(4);
+            let mut claims = Vec::<(NodeId, Subnet)>::new();
+            for node in &nodes {
+                let (heard, taken): (BTreeSet<_>, _) = claims.iter().copied().filter(|_| random(2) == 0).unzip();
+                let rivals = nodes.iter().copied().filter(|rival| !heard.contains(rival)).collect();
+                let subnet = pool.free(*node, &rivals, &taken, avoids).unwrap();
+                assert!(!avoids(subnet) && claims.iter().all(|(_, other)| *other != subnet), "seed {seed}");
+                claims.push((*node, subnet));
+            }
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! No connection to a published port fails when a task is stopped as planned, or when a host, a daemon or an agent ends.
 
+use std::fs;
 use std::thread;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use crate::cluster::{Cluster, Host, present_programs, unmet_requirement, wait_fo
 use crate::hosts::{self, Namespace};
 use crate::load::{Answers, Load, PORT, assert_no_outage};
 use crate::near::register;
+use crate::real_hosts::with_tools;
 use crate::skip::skip;
 
 #[test]
@@ -127,7 +129,7 @@ fn encrypted_tunnels_lead_to_tasks_on_other_nodes() {
     hosts[0].agent_flags = &[];
     hosts[0].start_agent();
     wait_for("the message", || {
-        let log = std::fs::read_to_string(hosts[2].log("agent.log")).unwrap();
+        let log = fs::read_to_string(hosts[2].log("agent.log")).unwrap();
         if log.contains("only one of both nodes has --encrypted") { Ok(()) } else { Err(log) }
     });
 }
@@ -139,4 +141,29 @@ pub(crate) fn no_wireguard() -> Option<String> {
         .sh("mount -t tmpfs run /run; ip link add wg9 type wireguard || wireguard-go wg9; ip link del wg9")
         .is_ok();
     (!works).then(|| "neither the kernel nor wireguard-go provides WireGuard".to_owned())
+}
+
+#[test]
+fn agents_that_start_together_keep_the_subnets_that_they_claim_first() {
+    with_tools(&[], |dir| {
+        let mut cluster = Cluster::of(dir, present_programs(), 4);
+        // The routes leave four subnets, so nearly each node's search ends at 10.210.252.0/24.
+        let parts = "0.0/17 128.0/18 192.0/19 224.0/20 240.0/21 248.0/22";
+        for host in &cluster.hosts {
+            host.namespace.sh(&format!("for part in {parts}; do ip route add 10.210.$part dev eth1; done")).unwrap();
+            wait_for("all members", || {
+                let listed = host.ctl("node ls");
+                if listed.matches("Ready").count() == 4 { Ok(()) } else { Err(listed) }
+            });
+        }
+        cluster.hosts.iter_mut().for_each(Host::start_agent);
+        cluster.hosts.iter_mut().for_each(Host::start_task);
+        for host in &cluster.hosts {
+            // The bridge has a lost subnet only for a moment, which a poll can miss.
+            let (log, subnet) = (fs::read_to_string(host.log("agent.log")).unwrap(), host.subnet());
+            let first = log.lines().find(|line| line.contains(" subnet 10.210.25"));
+            assert!(first.is_some_and(|line| line.contains(&subnet)), "{log}");
+        }
+        cluster.wait_for_targets(4);
+    });
 }
