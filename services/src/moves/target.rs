@@ -1,6 +1,7 @@
 //! The target of a move.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -54,28 +55,7 @@ impl Session {
     ) -> Result<()> {
         let (hold, data) = (self.hold()?, self.docker.create_volume(&name, labels).await?.data);
         self.pin(&name).await;
-        let (frames, arriving) = mpsc::channel(FRAMES_MAX);
-        let unpacked = spawn_blocking(move || {
-            let _hold = hold;
-            let staging = Staging::begin(data)?;
-            let sum = stream::receive(arriving, &staging.tree())?;
-            staging.sync()?;
-            anyhow::Ok((staging, sum))
-        });
-        let last = loop {
-            match link.incoming.recv().await.context("the command has ended")? {
-                Frame::Message(order) => break serde_json::from_slice(&order).ok(),
-                Frame::Data(bytes) => {
-                    if frames.send(bytes).await.is_err() {
-                        break None;
-                    }
-                }
-            }
-        };
-        drop(frames);
-        let (mut staging, sum) = unpacked.await?.with_context(|| format!("volume {name}"))?;
-        ensure!(last == Some(Order::End(sum)), "the data of volume {name} has changed on its way");
-        staging.is_complete = true;
+        let staging = stage(&name, data, hold, &mut link.incoming).await?;
         self.received.insert(name, staging);
         Ok(())
     }
@@ -96,5 +76,72 @@ impl Session {
             committed.with_context(|| format!("volume {name}"))?;
         }
         Ok(())
+    }
+}
+
+/// Unpacks an archive beside the volume with the folder `data`, and compares its checksum. `hold` lasts as long as a thread writes.
+async fn stage(
+    name: &str,
+    data: PathBuf,
+    hold: impl Send + 'static,
+    incoming: &mut mpsc::Receiver<Frame>,
+) -> Result<Staging> {
+    let (frames, arriving) = mpsc::channel(FRAMES_MAX);
+    let unpacked = spawn_blocking(move || {
+        let _hold = hold;
+        let staging = Staging::begin(data)?;
+        let sum = stream::receive(arriving, &staging.tree())?;
+        staging.sync()?;
+        anyhow::Ok((staging, sum))
+    });
+    let last = loop {
+        match incoming.recv().await.context("the command has ended")? {
+            Frame::Message(order) => break serde_json::from_slice(&order).ok(),
+            Frame::Data(bytes) => {
+                if frames.send(bytes).await.is_err() {
+                    break None;
+                }
+            }
+        }
+    };
+    drop(frames);
+    let (mut staging, sum) = unpacked.await?.with_context(|| format!("volume {name}"))?;
+    ensure!(last == Some(Order::End(sum)), "the data of volume {name} has changed on its way");
+    staging.is_complete = true;
+    Ok(staging)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use std::fs;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn tree_outlasts_a_failed_move_only_if_it_has_arrived_unchanged() {
+        for (row, stays) in [(b"balance 100", true), (b"balance 900", false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let [source, data] = ["source", "_data"].map(|name| dir.path().join(name));
+            fs::create_dir(&source).and_then(|()| fs::create_dir(&data)).unwrap();
+            fs::write(source.join("row"), "balance 100").unwrap();
+            let (frames, mut incoming) = mpsc::channel(FRAMES_MAX);
+            let of_source = frames.clone();
+            let sum = spawn_blocking(move || stream::send(&source, of_source)).await.unwrap().unwrap();
+            let mut archive = Vec::new();
+            while let Ok(Frame::Data(bytes)) = incoming.try_recv() {
+                archive.extend(bytes);
+            }
+            let at = archive.windows(row.len()).position(|bytes| bytes == b"balance 100").unwrap();
+            archive.splice(at..at + row.len(), *row);
+            frames.send(Frame::Data(archive)).await.unwrap();
+            frames.send(Frame::message(&Order::End(sum))).await.unwrap();
+
+            let error = stage("db", data.clone(), (), &mut incoming).await.err().map(|error| error.to_string());
+            assert_eq!(error.as_deref(), (!stays).then_some("the data of volume db has changed on its way"));
+            assert_eq!(dir.path().join("gossipd-move/tree/row").exists(), stays);
+            assert_eq!(content(&data, None).unwrap(), Content::Nothing);
+        }
     }
 }
