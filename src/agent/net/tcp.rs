@@ -14,7 +14,7 @@ use gossipd_core::node::{Peer, RpcError};
 use gossipd_core::wire::certificate::{SERVER_NAME, ca_digest};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
@@ -373,6 +373,10 @@ impl Request {
     pub(crate) async fn read(tcp: TcpStream, config: Arc<ServerConfig>) -> Result<Self, StreamError> {
         tcp.set_nodelay(true).map_err(StreamError::Connect)?;
         let mut stream = within(HANDSHAKE_DEADLINE, Stage::Handshake, async {
+            // An overloaded node gets to a connection after its client has given up. Handshakes with such clients would keep the node overloaded.
+            if tcp.ready(Interest::READABLE).await.map_err(StreamError::Tls)?.is_read_closed() {
+                return Err(StreamError::Tls(io::ErrorKind::UnexpectedEof.into()));
+            }
             TlsAcceptor::from(config).accept(tcp).await.map_err(StreamError::Tls)
         })
         .await?;
@@ -515,6 +519,25 @@ mod tests {
         // Larger than one write: the first one draws the reset that fails the next one.
         let error = connection.unwrap().ask(Topic::Rpc, &[0; 1 << 20]).await.unwrap_err();
         assert_eq!(error.outcome(), RpcError::Untrusted, "{error}");
+    }
+
+    #[tokio::test]
+    async fn client_that_gave_up_while_its_connection_waited_gets_no_handshake() {
+        let (now, cluster) = (SystemTime::now(), ClusterId::from_bytes([1; 16]));
+        let (ca, _, authority) = Authority::create(cluster, NodeKey::generate().unwrap(), now).unwrap();
+        let configs = member(&ca, &authority, now);
+        let (listener, addr) = listening().await;
+        let mut client = std::net::TcpStream::connect(addr).unwrap();
+        let mut tls = rustls::ClientConnection::new(configs.client, SERVER_NAME.try_into().unwrap()).unwrap();
+        tls.write_tls(&mut client).unwrap();
+        // The server sees the same as after a close, and the test can still read an answer.
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+        let (tcp, _) = listener.accept().await.unwrap();
+        while !tcp.ready(Interest::READABLE).await.unwrap().is_read_closed() {
+            tokio::task::yield_now().await;
+        }
+        assert!(Request::read(tcp, configs.server).await.is_err());
+        assert_eq!(tls.read_tls(&mut client).unwrap_or(0), 0);
     }
 
     #[test]
