@@ -4,8 +4,10 @@
 //! `programs::calls`.
 
 use std::collections::{BTreeMap, HashMap};
+use std::iter;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
@@ -25,6 +27,8 @@ use crate::agent::security::{Trust, join};
 pub(in crate::agent) const CONNECTIONS_MAX: usize = 512;
 /// Open connections from one host, so that a single host cannot use up [`CONNECTIONS_MAX`].
 const CONNECTIONS_PER_HOST_MAX: usize = 64;
+/// Connections accepted in one turn. Datagrams wait for their handshakes, because all tasks share one thread.
+const ACCEPTED_AT_ONCE: usize = 8;
 /// Pause after a failed accept (no descriptors left), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -63,31 +67,49 @@ pub(in crate::agent) async fn serve(
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
             accepted = listener.accept() => accepted,
         };
-        let (tcp, from) = match accepted {
-            Ok(accepted) => accepted,
+        let batch = match accepted {
+            Ok(first) => with_waiting(first, &listener),
             Err(error) => {
                 tracing::debug!(%error, "accept");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        let host = host_of(from.ip());
-        // The query fails only while the daemon stops.
-        let is_member = service.core.query(move |node| node.is_any_at(|ip| host_of(ip) == host)).await;
-        let Some(mut slot) = Slot::take(&open, host, is_member.unwrap_or(false)) else {
-            metrics::connection("limited");
-            continue;
-        };
-        let service = Arc::clone(&service);
-        connections.spawn(async move {
-            let result = tokio::select! {
-                biased;
-                _ = &mut slot.evicted => "limited",
-                is_served = handle(tcp, from, &service) => if is_served { "served" } else { "failed" },
-            };
-            metrics::connection(result);
+        let hosts: Vec<_> = batch.iter().map(|(_, from)| host_of(from.ip())).collect();
+        let members = service.core.query(move |node| {
+            hosts.into_iter().filter(|host| node.is_any_at(|ip| host_of(ip) == *host)).collect::<Vec<_>>()
         });
+        // The query fails only while the daemon stops.
+        let members = members.await.unwrap_or_default();
+        for (tcp, from) in batch {
+            let host = host_of(from.ip());
+            let Some(mut slot) = Slot::take(&open, host, members.contains(&host)) else {
+                metrics::connection("limited");
+                continue;
+            };
+            let service = Arc::clone(&service);
+            connections.spawn(async move {
+                let result = tokio::select! {
+                    biased;
+                    _ = &mut slot.evicted => "limited",
+                    is_served = handle(tcp, from, &service) => if is_served { "served" } else { "failed" },
+                };
+                metrics::connection(result);
+            });
+        }
     }
+}
+
+/// `first`, and the connections that wait behind it, up to [`ACCEPTED_AT_ONCE`].
+///
+/// A query waits for a turn of the protocol task. With a query for each connection, a busy daemon would accept more slowly than clients retry.
+fn with_waiting(first: (TcpStream, SocketAddr), listener: &TcpListener) -> Vec<(TcpStream, SocketAddr)> {
+    let waiting = iter::from_fn(|| match listener.poll_accept(&mut Context::from_waker(Waker::noop())) {
+        // A lasting error comes again at the next accept.
+        Poll::Ready(accepted) => accepted.ok(),
+        Poll::Pending => None,
+    });
+    iter::once(first).chain(waiting).take(ACCEPTED_AT_ONCE).collect()
 }
 
 /// The host of an address: an IPv4 address, or the /64 network of an IPv6 address, because one host can use all of it.
@@ -223,6 +245,16 @@ mod tests {
     fn ip(n: usize) -> IpAddr {
         let [.., high, low] = n.to_be_bytes();
         [10, 0, high, low].into()
+    }
+
+    #[tokio::test]
+    async fn waiting_connections_are_accepted_in_limited_batches() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let connect = |_| std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let _clients: Vec<_> = (0..ACCEPTED_AT_ONCE + 2).map(connect).collect();
+        for expected in [ACCEPTED_AT_ONCE, 2] {
+            assert_eq!(with_waiting(listener.accept().await.unwrap(), &listener).len(), expected);
+        }
     }
 
     /// Opens `each` connections from each of `hosts` hosts that are no members.
