@@ -26,7 +26,7 @@ use super::program::supervisor::{Order, SOCKET};
 const PORT: u16 = 7946;
 /// Longest wait for an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A daemon reports itself as slow for two seconds after a late timer.
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -209,18 +209,6 @@ impl Drop for Daemon {
     }
 }
 
-/// Waits until `holds` returns true.
-fn wait_for(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let end = Instant::now() + TIMEOUT;
-    while !holds()? {
-        if Instant::now() > end {
-            bail!("{what}: not ready after {} s", TIMEOUT.as_secs());
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
-}
-
 /// Runs `work` for all items in parallel.
 pub(super) fn in_parallel<I: Send, R: Send>(
     items: impl IntoIterator<Item = I>,
@@ -306,14 +294,21 @@ impl Fleet {
             daemon.id = Some(node_id);
             Ok(())
         })?;
-        let count = self.daemons.len();
-        let lists_all = |daemon: &Daemon| {
-            let members: Members = daemon.request("GET", "/v1/members", &Value::Null)?;
-            Ok(members.members.iter().filter(|member| member.status == Status::Ready).count() == count)
-        };
-        in_parallel(&self.daemons, |daemon| {
-            wait_for(&format!("the member list of {}", daemon.name), || lists_all(daemon))
-        })?;
-        Ok(())
+        // One after the other: requests to all daemons at once would take the processors that they need to join.
+        self.daemons.iter().try_for_each(|daemon| self.wait_for_members(daemon))
+    }
+
+    /// Waits until `observer` lists all daemons as ready.
+    fn wait_for_members(&self, observer: &Daemon) -> anyhow::Result<()> {
+        let end = Instant::now() + TIMEOUT;
+        loop {
+            let Members { members, .. } = observer.request("GET", "/v1/members", &Value::Null)?;
+            let is_ready = |id| members.iter().any(|member| Some(member.id) == id && member.status == Status::Ready);
+            let Some(missing) = self.daemons.iter().find(|daemon| !is_ready(daemon.id)) else { return Ok(()) };
+            if Instant::now() > end {
+                bail!("{} does not list {} as ready after {} s", observer.name, missing.name, TIMEOUT.as_secs());
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
     }
 }
