@@ -3,7 +3,7 @@
 //! With autolock, the file [`SEALED`] takes the place of [`OPEN`]: it is encrypted with a key that gossipd tells only while it is unlocked.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,7 +11,7 @@ use gossipd::api::DataKey;
 use zeroize::Zeroizing;
 
 use super::read_file;
-use crate::host::files::write_file;
+use crate::host::files::{if_found, write_file};
 use crate::model::crypto;
 
 /// The names of the files, also in a backup.
@@ -85,10 +85,7 @@ impl KeyFile {
         let (name, content) = self.stored_form(key)?;
         write_file(&self.dir.join(name), &content)?;
         let other = self.dir.join(if name == OPEN { SEALED } else { OPEN });
-        let mut file = match OpenOptions::new().write(true).open(&other) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            opened => opened?,
-        };
+        let Some(mut file) = if_found(OpenOptions::new().write(true).open(&other))? else { return Ok(()) };
         // In this order: after a crash, a file of zeros would count as the key.
         fs::remove_file(&other)?;
         fs::File::open(&self.dir)?.sync_all()?;

@@ -16,10 +16,10 @@ mod key;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use gossipd::client::Client;
@@ -30,7 +30,7 @@ use zeroize::Zeroizing;
 use self::key::KeyFile;
 use crate::cluster::Tables;
 use crate::cluster::report::Reporter;
-use crate::host::files::{check_in_memory, write_file};
+use crate::host::files::{check_in_memory, if_found, write_file};
 use crate::host::tools::LastError;
 use crate::model::crypto;
 use crate::model::document::{Document, FileSpec, is_login_name, login_name};
@@ -163,11 +163,7 @@ pub(crate) struct Blobs {
 }
 
 fn read_file(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>> {
-    match fs::read(path) {
-        Ok(data) => Ok(Some(Zeroizing::new(data))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
-    }
+    if_found(fs::read(path).map(Zeroizing::new)).with_context(|| format!("cannot read {}", path.display()))
 }
 
 impl Blobs {

@@ -1,11 +1,16 @@
 //! Files of the agent.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+
+/// `None` if the file or folder does not exist. Other errors stay: an unreadable file is not a missing file.
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    result.map(Some).or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(None) } else { Err(error) })
+}
 
 /// Writes a file that is there whole, or not at all.
 pub(crate) fn write_file(path: &Path, data: &[u8]) -> Result<()> {
@@ -49,6 +54,12 @@ pub(crate) fn check_in_memory(dir: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_file_is_none_and_unreadable_file_is_an_error() {
+        assert!(matches!(if_found(fs::read("/proc/self/absent")), Ok(None)));
+        assert!(if_found(fs::read("/proc/self")).is_err());
+    }
 
     #[test]
     fn place_on_a_disk_is_told_from_one_in_memory() {

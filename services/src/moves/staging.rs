@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::engine::exports::Mounts;
 use crate::host::archive::pack::survey;
-use crate::host::files::write_file;
+use crate::host::files::{if_found, write_file};
 use crate::model::volumes::orders::Content;
 
 const FOLDER: &str = "gossipd-move";
@@ -76,11 +76,8 @@ impl Staging {
 
     /// The stamp goes first: without the tree, it would speak for the volume.
     fn clear(&self) -> io::Result<()> {
-        let done = |done: io::Result<()>| {
-            done.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-        };
-        done(fs::remove_file(self.folder.join(SEAL)).and_then(|()| File::open(&self.folder)?.sync_all()))?;
-        done(fs::remove_dir_all(&self.folder))
+        if_found(fs::remove_file(self.folder.join(SEAL)).and_then(|()| File::open(&self.folder)?.sync_all()))?;
+        if_found(fs::remove_dir_all(&self.folder)).map(drop)
     }
 
     pub(super) fn tree(&self) -> PathBuf {

@@ -2,12 +2,12 @@
 //! container runs.
 
 use std::fs::{self, DirBuilder, Permissions};
-use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
+use crate::host::files::if_found;
 use crate::model::tar::File;
 
 /// Has a folder for each container.
@@ -46,9 +46,7 @@ fn write_below(dir: &Path, container: &str, files: &[File]) -> Result<Vec<(PathB
 
 /// Removes the files of a container that has ended.
 pub(crate) fn remove(container: &str) {
-    if let Err(error) = fs::remove_dir_all(Path::new(DIR).join(container))
-        && error.kind() != io::ErrorKind::NotFound
-    {
+    if let Err(error) = if_found(fs::remove_dir_all(Path::new(DIR).join(container))) {
         tracing::warn!("configs of {container}: {error}");
     }
 }

@@ -4,14 +4,14 @@
 //! A new field needs a default. 0.3.0 does not know the file.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use gossipd::record::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::host::files::write_file;
+use crate::host::files::{if_found, write_file};
 use crate::model::volumes::machine::Machine;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,10 +31,8 @@ impl Memory {
     /// There is a file that cannot be read.
     pub(crate) fn read(path: &Path) -> Result<Option<Self>> {
         let shown = || format!("cannot read {}", path.display());
-        match fs::read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            text => serde_json::from_slice(&text.with_context(shown)?).map(Some).with_context(shown),
-        }
+        let Some(text) = if_found(fs::read(path)).with_context(shown)? else { return Ok(None) };
+        serde_json::from_slice(&text).map(Some).with_context(shown)
     }
 
     /// # Errors

@@ -4,9 +4,9 @@
 //! gossipd 0.4.0 does not know the file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use gossipd::record::NodeId;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::cluster::{Tables, pasts};
-use crate::host::files::write_file;
+use crate::host::files::{if_found, write_file};
 use crate::model::document::Document;
 use crate::model::mutants::Mutant;
 use crate::model::past::{Past, Run};
@@ -59,10 +59,7 @@ pub(super) struct Memory {
 }
 
 fn read(file: &Path) -> Result<Stored> {
-    match fs::read(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored::default()),
-        text => Ok(serde_json::from_slice(&text?)?),
-    }
+    Ok(if_found(fs::read(file))?.map(|text| serde_json::from_slice(&text)).transpose()?.unwrap_or_default())
 }
 
 impl Memory {
