@@ -48,6 +48,12 @@ pub(super) fn micros(began: Instant, at: Instant) -> u64 {
     u64::try_from(at.saturating_duration_since(began).as_micros()).unwrap_or(u64::MAX)
 }
 
+/// The name of a host. Only plans with regions have names of their own.
+pub(super) fn host_name(plan: &Plan, host: usize) -> String {
+    let named = plan.hosts.get(host).filter(|host| !host.name.is_empty());
+    named.map_or_else(|| format!("n{host}"), |host| host.name.clone())
+}
+
 /// A host with its daemon.
 pub(super) struct Daemon {
     pub(super) host: usize,
@@ -243,7 +249,8 @@ impl Fleet {
             Profile::Wan => "wan",
             Profile::Local => "local",
         };
-        let new = |(host, name): (usize, String)| {
+        let new = |host| {
+            let name = host_name(plan, host);
             let address = format!("ip addr add {}/16 dev eth1", hosts::v4(host + 1));
             let namespace = hosts::connected(&switch, host + 1, &name, &address);
             let namespace = namespace.map_err(|error| anyhow!("{name}: {error}"))?;
@@ -270,11 +277,7 @@ impl Fleet {
             daemon.start()?;
             Ok(daemon)
         };
-        let names = plan.hosts.iter().enumerate().map(|(host, plan)| match plan.name.as_str() {
-            "" => (host, format!("n{host}")),
-            name => (host, name.to_owned()),
-        });
-        let daemons = in_parallel(names, new)?;
+        let daemons = in_parallel(0..count, new)?;
         let mut fleet = Self { daemons, records, slow, _switch: switch };
         fleet.form_cluster(plan)?;
         in_parallel(&fleet.daemons, Daemon::record)?;

@@ -18,7 +18,7 @@ use gossipd::api::{Endpoint, Member};
 use gossipd::record::network::{EndpointId, EndpointState};
 use gossipd::record::{Availability, NodeId, Status};
 
-use super::daemons::{Record, micros};
+use super::daemons::{Record, host_name, micros};
 
 /// What one node lists.
 #[derive(Default)]
@@ -64,15 +64,7 @@ pub(super) fn outcome(
     records: &[Record],
     began: Instant,
 ) -> Outcome {
-    let mut replay = Replay {
-        plan,
-        lanes: &lanes,
-        hosts: ids.iter().enumerate().filter_map(|(host, id)| Some(((*id)?, host))).collect(),
-        views: ids.iter().map(|_| StreamState::default()).collect(),
-        changes: Vec::new(),
-        requests: Vec::new(),
-        healed_us: None,
-    };
+    let mut replay = Replay::new(plan, &lanes, ids);
     let recovery_us = lanes.iter().filter_map(|lane| lane.to_us).max().unwrap_or_default();
     for record in records {
         let at_us = micros(began, record.at);
@@ -135,7 +127,19 @@ fn agreement(agrees: bool) -> CheckResult {
     }
 }
 
-impl Replay<'_> {
+impl<'a> Replay<'a> {
+    fn new(plan: &'a Plan, lanes: &'a [FaultLane], ids: &[Option<NodeId>]) -> Self {
+        Self {
+            plan,
+            lanes,
+            hosts: ids.iter().enumerate().filter_map(|(host, id)| Some(((*id)?, host))).collect(),
+            views: ids.iter().map(|_| StreamState::default()).collect(),
+            changes: Vec::new(),
+            requests: Vec::new(),
+            healed_us: None,
+        }
+    }
+
     // ---- event streams -------------------------------------------------------------------------------------------
 
     fn apply(&mut self, at_us: u64, record: &Record) {
@@ -311,7 +315,7 @@ impl Replay<'_> {
             change.new == Some(Status::Down) && change.subject_is_healthy && change.observer_is_healthy
         };
         let wrong: Vec<_> = self.changes.iter().filter(is_false).collect();
-        let name = |host: usize| self.plan.hosts.get(host).map_or_else(String::new, |host| host.name.clone());
+        let name = |host| host_name(self.plan, host);
         let example = |change: &&StatusChange| format!("{} about {}", name(change.observer), name(change.subject));
         CheckResult {
             name: "D1".to_owned(),
@@ -319,6 +323,26 @@ impl Replay<'_> {
             checked: self.changes.len() as u64,
             failed: wrong.len() as u64,
             examples: wrong.iter().take(8).map(example).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gossip_sim::scenario::Scenario;
+
+    use super::*;
+
+    #[test]
+    fn false_down_names_both_hosts_with_and_without_regions() {
+        for (file, expected) in
+            [("nodes = 2", "n0 about n1"), ("region = [{ name = 'a', nodes = 2 }]", "a-1 about a-2")]
+        {
+            let plan = Scenario::of_user("mine.toml", file).unwrap().plan("", 1).unwrap();
+            let subject = NodeId::from_bytes([1; 16]);
+            let mut replay = Replay::new(&plan, &[], &[None, Some(subject)]);
+            replay.note_change((1, 0), (subject, 1), (Some(Status::Ready), Some(Status::Down)));
+            assert_eq!(replay.false_downs().examples, [expected]);
         }
     }
 }
