@@ -3,6 +3,7 @@
 mod programs;
 
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 use testkit::turn::Turn;
 
@@ -34,6 +35,13 @@ fn real(dir: &Path, scenario: &str) -> Option<String> {
     Some(real.to_owned())
 }
 
+/// The same for 25 daemons or more. Such fleets run one at a time: a debug build that gets 2 % of a processor cannot answer its probes.
+fn large(scenario: &str) -> Option<String> {
+    static RUNNING: Mutex<()> = Mutex::new(());
+    let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    real(Path::new("."), scenario)
+}
+
 #[test]
 fn file_of_a_user_runs_on_real_daemons() {
     let file = File::new(
@@ -54,23 +62,23 @@ fn file_of_a_user_runs_on_real_daemons() {
 
 #[test]
 fn one_of_25_real_processes_is_killed() {
-    let Some(real) = real(Path::new("."), "S2@25") else { return };
+    let Some(real) = large("S2@25") else { return };
     assert!(real.contains("24 detections") && real.contains("missed 0"), "{real}");
 }
 
 #[test]
 fn one_of_25_real_hosts_crashes() {
-    let Some(real) = real(Path::new("."), "S2@machine-25") else { return };
+    let Some(real) = large("S2@machine-25") else { return };
     assert!(real.contains("24 detections") && real.contains("missed 0"), "{real}");
 }
 
 #[test]
 fn one_of_25_real_nodes_leaves() {
-    let Some(real) = real(Path::new("."), "S3@25") else { return };
+    let Some(real) = large("S3@25") else { return };
     assert!(real.contains("leave max"), "{real}");
 }
 
 #[test]
 fn one_of_32_real_processes_is_stopped_for_five_seconds() {
-    real(Path::new("."), "S20@5s");
+    large("S20@5s");
 }
