@@ -297,13 +297,13 @@ impl Fleet {
             daemon.id = Some(node_id);
             Ok(())
         })?;
+        let end = Instant::now() + TIMEOUT;
         // One after the other: requests to all daemons at once would take the processors that they need to join.
-        self.daemons.iter().try_for_each(|daemon| self.wait_for_members(daemon))
+        self.daemons.iter().try_for_each(|daemon| self.wait_for_members(daemon, end))
     }
 
     /// Waits until `observer` lists all daemons as ready.
-    fn wait_for_members(&self, observer: &Daemon) -> anyhow::Result<()> {
-        let end = Instant::now() + TIMEOUT;
+    fn wait_for_members(&self, observer: &Daemon, end: Instant) -> anyhow::Result<()> {
         loop {
             let Members { members, .. } = observer.request("GET", "/v1/members", &Value::Null)?;
             let is_ready = |id| members.iter().any(|member| Some(member.id) == id && member.status == Status::Ready);
