@@ -164,8 +164,7 @@ pub const ALL: &[Metric] = &[
 /// # Errors
 /// A recorder is installed already.
 pub fn install() -> Result<Recorder, metrics::SetRecorderError<Recorder>> {
-    let recorder = Recorder::default();
-    metrics::set_global_recorder(recorder.clone())?;
+    let recorder = Recorder::install()?;
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     // Present from the start, so that the first increase is visible.
     for direction in ["send", "receive"] {

@@ -99,8 +99,7 @@ impl Family {
 pub(crate) async fn start(address: SocketAddr, further: impl Fn() -> String + Clone + Send + 'static) -> Result<()> {
     let refused = || format!("cannot serve metrics on {address}: choose another address with --metrics-listen");
     let listener = TcpListener::bind(address).await.with_context(refused)?;
-    let recorder = Recorder::default();
-    metrics::set_global_recorder(recorder.clone())?;
+    let recorder = Recorder::install()?;
     ALL.into_iter().for_each(Family::register);
     let render = move || recorder.render(&ALL.map(|family| family.metric)) + &further();
     tokio::spawn(async move {

@@ -128,6 +128,16 @@ fn sample(text: &mut String, name: &str, labels: &str, value: impl std::fmt::Dis
 }
 
 impl Recorder {
+    /// Makes a new recorder the recorder of this process.
+    ///
+    /// # Errors
+    /// A recorder is installed already.
+    pub fn install() -> Result<Self, metrics::SetRecorderError<Self>> {
+        let recorder = Self::default();
+        metrics::set_global_recorder(recorder.clone())?;
+        Ok(recorder)
+    }
+
     /// These metrics in Prometheus' text format, version 0.0.4.
     pub fn render(&self, metrics: &[Metric]) -> String {
         let mut text = String::new();
