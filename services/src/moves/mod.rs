@@ -82,8 +82,10 @@ impl Session {
     /// Keeps a volume from a prune. Returns why that has failed. The move goes on all the same, as a full disk may be its reason.
     async fn pin(&mut self, name: &str) -> Option<String> {
         let pinned = self.docker.pin_volume(name).await.map(|pin| self.pins.insert(name.to_owned(), pin));
-        let warning = |error| format!("volume {name} is not safe from a prune during its move: {error:#}");
-        pinned.err().map(warning).inspect(|warning| tracing::warn!("{warning}"))
+        let error = pinned.err()?;
+        let warning = format!("volume {name} is not safe from 'docker system prune' during its move: {error:#}");
+        tracing::warn!("{warning}");
+        Some(warning)
     }
 
     async fn follow_orders(&mut self, link: &mut Link) -> Result<()> {

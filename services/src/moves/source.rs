@@ -34,7 +34,10 @@ impl Session {
     pub(super) async fn measure(&mut self, names: Vec<String>) -> Result<Report> {
         let disk = rustix::fs::statvfs(&self.state_dir)?;
         let (free_bytes, folder) = (disk.f_bfree.saturating_mul(disk.f_frsize), self.state_dir.display());
-        ensure!(free_bytes >= STATE_BYTES, "the disk with {folder} is full: free 2 MB there, which is enough");
+        ensure!(
+            free_bytes >= STATE_BYTES,
+            "the disk with {folder} is full: free 2 MB there, for the state of the move"
+        );
         let mut volumes = BTreeMap::new();
         for name in names {
             let PlainVolume { data, labels } = self.unwritten(&name, true).await?;

@@ -174,7 +174,8 @@ impl Advice<'_> {
             Unread::Apart(node, own) => {
                 let (written, own) = (name(node), name(own));
                 let what = format!("has it on {written}, while the other volumes of the task are on {own}");
-                (what, format!("bring them together with '{}'", move_command(&written, &own, &[volume.to_owned()])))
+                let command = move_command(&written, &own, &[volume.to_owned()]);
+                (what, format!("bring the volumes together with '{command}'"))
             }
         };
         problem(

@@ -161,7 +161,10 @@ impl Plan {
         for node in [self.from, self.to] {
             let name = tables.host_name(node);
             ensure!(Presence::of(&tables.members, node) == Presence::Up, "{name} is down: start it");
-            ensure!(!tables.is_mute(node), "the disk of gossipd on {name} is full: free 2 MB there, which is enough");
+            ensure!(
+                !tables.is_mute(node),
+                "the disk of gossipd on {name} is full: free 2 MB there, for the state of the move"
+            );
             ensure!(
                 tables.workers().contains(&node),
                 "{name} has no agent or Docker Engine that answers: start both there"
