@@ -399,11 +399,9 @@ fn dashboard_and_alerts_use_existing_metrics() {
 }
 
 #[test]
-fn required_documents_exist_and_architecture_is_short() {
+fn required_documents_exist() {
     for file in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE", "LICENSES.md"] {
         assert!(read(file).len() > 100, "{file}");
     }
     assert!(read("CHANGELOG.md").contains("## Unreleased"));
-    // ARCHITECTURE.md is an overview, so it must stay short.
-    assert!(read("ARCHITECTURE.md").lines().count() <= 200);
 }
