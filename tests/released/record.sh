@@ -1,17 +1,21 @@
 #!/bin/bash
 # Records what the programs of a released version store, answer and print. README.md lists the files.
 #
-#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.5.0/bin 0.5.0
+#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.6.0/bin 0.6.0
 #
-# Needs root, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
+# Needs root, attr, e2fsprogs, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
 # wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes five minutes.
 set -euo pipefail
 if [ -z "${INSIDE:-}" ]; then
-  # All processes and files end with these namespaces.
-  exec env INSIDE=1 COLUMNS=100 unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc \
-    "$BASH" "$0" "$(realpath "$1")" "$(realpath "$2")"
+  # Volumes in memory get no stamps.
+  disk=$(mktemp -d -p /var/tmp)
+  trap 'rm -rf "$disk"' EXIT
+  # All processes, and all other files, end with these namespaces.
+  INSIDE=1 COLUMNS=100 unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc \
+    "$BASH" "$0" "$(realpath "$1")" "$(realpath "$2")" "$disk"
+  exit
 fi
-PATH=$1:$PATH out=$2 run=/run
+PATH=$1:$PATH out=$2 disk=$3 run=/run
 ip link set lo up
 mount -t tmpfs none $run
 rm -rf "${out:?}"/{state,agent,group,*.ndjson,*.json,*.txt}
@@ -254,10 +258,19 @@ await "get 1 /v1/specs | grep vips/"
 # A job that is done. Its completions are in a register.
 swarm service create --quiet --name batch --mode replicated-job --replicas 3 --max-concurrent 2 busybox /busybox true
 await "swarm service ls | grep '3/3 completed' && get 1 /v1/specs | grep jobs/"
+# Two updates whose program fails. The first is paused, and the second is rolled back.
+for service in paused:pause reverted:rollback; do
+  swarm service create --quiet --name "${service%:*}" --update-failure-action "${service#*:}" --restart-max-attempts 1 --restart-delay 1s \
+    --stop-grace-period 1s busybox /busybox sleep 10000
+  swarm service update --detach --args '/busybox false' "${service%:*}"
+done
+await "swarm service inspect --format '{{.UpdateStatus.State}}' paused | grep -x paused && test \$(swarm service ps paused | grep -c Failed) = 2"
+await "swarm service inspect --format '{{.UpdateStatus.State}}' reverted | grep -x rollback_completed"
+await "get 1 /v1/status/services | grep paused | grep rolled-back"
 for path in /nodes /nodes/self /info /swarm /services /services/web '/services/web?insertDefaults=true' '/services?filters={"name":["web"]}' \
   /tasks '/tasks?filters={"service":{"web":true}}' '/configs?filters={"name":["greeting"]}' /configs/greeting /networks/front \
   /networks/inner /networks/sealed /services/store /services/batch '/services?status=true&filters={"name":["batch"]}' \
-  /secrets /secrets/password /services/none; do
+  /services/paused /services/reverted /secrets /secrets/password /services/none; do
   engine GET "$path"
 done
 engine POST /services/create '{"Name": "web"}'
@@ -265,7 +278,7 @@ engine POST /services/create '{"Name": "web"}'
 # ---- answers ---------------------------------------------------------------------------------------------------------
 for path in self status health members members/swarm2 specs registers/example networks networks/blue networks/blue/seen endpoints \
   endpoints/shop.1 join-tokens join-tokens/worker ca discovery/prometheus 'discovery/prometheus?service=web' members/none \
-  'members?status=lost' 'endpoints?service=shop&near=true' cluster/settings; do
+  'members?status=lost' 'endpoints?service=shop&near=true' cluster/settings status/services; do
   api 1 GET "/v1/$path"
 done
 api 1 POST /v1/doctor '{}'
@@ -302,6 +315,8 @@ output gossipctl-service inspect web
 output gossipctl-service inspect --pretty web
 output gossipctl-service ps batch
 output gossipctl-service inspect --pretty batch
+output gossipctl-service ps paused
+output gossipctl-service ps reverted
 
 # ---- stored state ----------------------------------------------------------------------------------------------------
 await "grep 127.0.77.2 $run/1/state/contacts.json && grep 127.0.77.1 $run/2/state/contacts.json"
@@ -321,6 +336,7 @@ jq -c '[.type, .topic, .cause, .reason, .old == null, ((.new // .value // {}) | 
 cd group
 group=$run/group
 mkdir $group
+mount --bind "$disk" $group
 gossipctl prepare --cert-expiry 175200h .
 found() { start 5 --seed 127.0.77.5 --seed 127.0.77.7 --token-file "$out/group/founder-token"; }
 join() { ctl 6 join --token "$(cat worker-token)" 127.0.77.5; }
@@ -351,8 +367,12 @@ machine() {
   ln -s "/proc/${agent[$1]}"/root/run/gossipd-services/*.sock /run/gossipd-services/
   tar -C $run/image -c . | local_engine "$1" import - busybox
 }
+mkdir -p services.d $run/5
+printf '[[service]]\nname = "held"\nport = 8080\n' >services.d/held.toml
+cp -r services.d $run/5
 found
 await "ctl 5 join-token worker"
+await "ctl 5 endpoint disable held"
 start 6
 join
 machine 5
@@ -387,11 +407,12 @@ database chosen 6
 fill 5 chosen
 volumes use --stop --node swarm5 chosen
 await "local_engine 5 ps | grep chosen.1"
-# The target cannot replace a mount point, so this move fails after the seal.
+# The target cannot replace an immutable folder, so this move fails after the seal.
 database sealed 5
 target=$(local_engine 6 volume inspect --format '{{.Mountpoint}}' "$(local_engine 6 volume create sealed)")
-nsenter --mount --target "${agent[6]}" mount --bind "$target" "$target"
-if volumes move --from swarm5 --to swarm6 sealed; then exit 1; fi
+chattr +i "$target"
+volumes move --from swarm5 --to swarm6 sealed || true
+chattr -i "$target"
 await "get 5 /v1/status | grep 'both copies are sealed'"
 manager service create --detach --name once --constraint node.hostname==swarm6 --restart-condition none busybox /busybox sleep 1
 await "grep -e -c $group/5/state/past.json && get 5 /v1/specs | grep ' -c'"
@@ -399,6 +420,10 @@ await "grep far $group/5/state/volumes.json"
 kill -9 "${pid[6]}"
 await "get 5 /v1/endpoints | grep absent"
 await "manager service ps --no-trunc far | grep waits"
+for volume in chosen moved rows; do
+  stamp=$(getfattr --name trusted.gossipd.stamp --encoding hex --absolute-names $group/5/root/volumes/$volume/_data | sed -n 's/.*=0x//p')
+  echo "$volume $stamp" >>stamps.txt
+done
 group_api() { request $run/5/socket group/api.ndjson GET "/v1/$1"; }
 for path in self members specs networks endpoints ca join-tokens cluster/founder-token; do group_api $path; done
 asked=5 output gossipctl-service volume ls

@@ -11,6 +11,7 @@ use crate::blobs::{Blobs, Reference};
 use crate::model::past::Run;
 use crate::model::volumes::announcement::Announcement;
 use crate::model::volumes::known::{Machines, pages};
+use crate::model::volumes::root_stamp::{Doubt, Root};
 use crate::tasks::volumes_file::{self, Memory};
 
 /// The clusters that also have two moves, a chosen copy and a one-shot task.
@@ -76,11 +77,10 @@ fn file_of_volumes_of_released_agents_keeps_its_fields_and_homes() {
         assert_eq!(lost(&old, &serde_json::to_value(&memory).unwrap(), &[]), [""; 0]);
         let mut machines = Machines::default();
         memory.machines.iter().for_each(|(node, machine)| machines.learn(*node, machine));
-        // Only its register says that a volume is given up.
-        assert_eq!(
-            volumes(&machines),
-            Vec::from_iter(made_in(&group).iter().map(|line| line.replace("given up", "home")))
-        );
+        // Before 0.6.0, only its register said that a volume was given up.
+        let stored = if is_before(group.parent().unwrap(), "0.6.0") { "home" } else { "given up" };
+        let expected = Vec::from_iter(made_in(&group).iter().map(|line| line.replace("given up", stored)));
+        assert_eq!(volumes(&machines), expected);
     }
 }
 
@@ -124,5 +124,24 @@ async fn one_shot_task_that_released_agents_have_noted_stays_complete() {
         let daemon = fake::daemon(&group);
         let tables = tables(&daemon).await.1.snapshot();
         assert_eq!(tables.noted_past(tables.services.find("once").unwrap()).run(1), Some(Run::Complete));
+    }
+}
+
+#[test]
+fn stamps_of_released_agents_fit_their_records_and_a_missing_disk_is_found() {
+    for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.6.0")) {
+        let memory = Memory::read(&volumes_file::path(&group.join("agent"))).unwrap().unwrap();
+        let machine = memory.machines.values().find(|machine| machine.hostname == "swarm5").unwrap();
+        let stamps = read(group, "stamps.txt");
+        assert_eq!(stamps.lines().count(), 3);
+        for (volume, attribute) in stamps.lines().map(|line| line.split_once(' ').unwrap()) {
+            let [id, count] = [&attribute[..16], &attribute[16..]].map(|half| u64::from_str_radix(half, 16).unwrap());
+            let record = machine.volumes[volume].root_stamp.unwrap();
+            let stamped = Root { stamp: Some((id, count)), mount: record.mount, has_files: false };
+            assert_eq!(record.doubt(stamped), None, "{volume}");
+
+            let unmounted = Root { stamp: None, mount: !record.mount, has_files: false };
+            assert_eq!(record.obstacle(unmounted), Some(Doubt::Empty), "{volume}");
+        }
     }
 }

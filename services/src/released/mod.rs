@@ -60,8 +60,14 @@ fn made_with(version: &Path) -> [&'static str; 4] {
             "greeting large shop_page",
             "password shop_token",
         ],
-        _ => [
+        "0.3.0" | "0.4.0" | "0.5.0" => [
             "batch failing once private reader shop_job shop_web store web",
+            "front inner sealed shop_back shop_default",
+            "greeting large shop_page",
+            "password shop_token",
+        ],
+        _ => [
+            "batch failing once paused private reader reverted shop_job shop_web store web",
             "front inner sealed shop_back shop_default",
             "greeting large shop_page",
             "password shop_token",

@@ -1,10 +1,11 @@
 //! The second cluster of a released version: the tokens of `gossipctl prepare`, and its founder before and after autolock.
 
+use std::fs;
 use std::path::Path;
 
 use serde_json::json;
 
-use super::recorded::{answer, copy_folder, groups, lost, read};
+use super::recorded::{answer, copy_folder, groups, is_before, lost, read};
 use crate::harness::{Node, wait_for, wait_for_output, wait_for_token, with_fixed_port};
 
 /// Starts a node with a copy of a recorded state directory.
@@ -34,6 +35,20 @@ fn released_founder_starts_as_the_manager_that_it_was() {
         assert_eq!(node.id(), answer(&group, "/v1/self")["id"]);
         wait_for_answers(&node, &group, &OF_MANAGER);
         wait_for_answers(&node, &group, &["/v1/specs"]);
+    }
+}
+
+#[test]
+fn service_that_was_disabled_in_a_released_version_stays_disabled() {
+    for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.6.0")) {
+        let mut node = with_fixed_port(Node::new("swarm5"));
+        copy_folder(&group.join("founder"), &node.state_dir());
+        copy_folder(&group.join("services.d"), &node.dir().join("services.d"));
+        // Its endpoint shows that the daemon has read the files.
+        fs::write(node.dir().join("services.d/later.toml"), "[[service]]\nname = 'later'\nport = 1").unwrap();
+        node.start();
+        wait_for_output(&node, &["endpoint", "ls"], "later");
+        assert_eq!(node.get("/v1/endpoints/held").json()["state"], "disabled");
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | module | promise |
 //! |---|---|
-//! | `client`, `client_0_2` to `client_0_5`, `client_fields` | programs that use the released client compile |
+//! | `client`, `client_0_2` to `client_0_6`, `client_fields` | programs that use the released client compile |
 //! | `group` | tokens of `prepare`, founders and locked managers go on working |
 //! | `openapi` | requests that were accepted are accepted, and answers have the fields that they had |
 //! | `state` | stored state opens, and says what it said |
@@ -14,6 +14,7 @@ mod client_0_2;
 mod client_0_3;
 mod client_0_4;
 mod client_0_5;
+mod client_0_6;
 mod client_fields;
 mod group;
 mod openapi;
@@ -28,10 +29,10 @@ use gossipd::api::watch::{Line, View};
 use gossipd::api::{
     AttachRequest, AttachResponse, CaResponse, ClusterSettings, DataKey, Diagnosis, DoctorRequest, Endpoint,
     EndpointAcks, Endpoints, EndpointsRequest, EndpointsResponse, FounderToken, Health, HistoryEntry, InitRequest,
-    InitResponse, JoinRequest, JoinResponse, JoinToken, LeaderLine, LeaseLine, LeaveRequest, LeaveResponse, Member,
+    InitResponse, JoinRequest, JoinResponse, JoinToken, LeaderLine, LeaseLine, LeaveOutcome, LeaveRequest, Member,
     Members, Metadata, Network, Networks, Problem, PrometheusTargets, RegisterRequest, RegisterResponse, RemoveRequest,
-    RemoveResponse, ReplaceRequest, RotateRequest, SelfInfo, SpecEntry, Specs, StatusReport, UnlockKey, UpdateRequest,
-    UpdateResponse,
+    RemoveResponse, ReplaceRequest, RotateRequest, SelfInfo, ServicesStatus, SpecEntry, Specs, StatusReport, UnlockKey,
+    UpdateRequest, UpdateResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -68,6 +69,7 @@ fn exchange<Request: DeserializeOwned, Answer: DeserializeOwned + Serialize>(
 const TYPES: &[(&str, Check)] = &[
     ("GET /v1/self", exchange::<(), SelfInfo>),
     ("GET /v1/status", exchange::<(), StatusReport>),
+    ("GET /v1/status/services", exchange::<(), ServicesStatus>),
     ("GET /v1/health", exchange::<(), Health>),
     ("GET /v1/members", exchange::<(), Members>),
     ("GET /v1/members/*", exchange::<(), Member>),
@@ -88,7 +90,7 @@ const TYPES: &[(&str, Check)] = &[
     ("POST /v1/endpoints/*/*", exchange::<(), EndpointsResponse>),
     ("POST /v1/cluster/init", exchange::<InitRequest, InitResponse>),
     ("POST /v1/cluster/join", exchange::<JoinRequest, JoinResponse>),
-    ("POST /v1/cluster/leave", exchange::<LeaveRequest, LeaveResponse>),
+    ("POST /v1/cluster/leave", exchange::<LeaveRequest, LeaveOutcome>),
     ("GET /v1/join-tokens", exchange::<(), Vec<JoinToken>>),
     ("GET /v1/join-tokens/*", exchange::<(), JoinToken>),
     ("POST /v1/join-tokens/*/rotate", exchange::<RotateRequest, JoinToken>),
@@ -238,9 +240,13 @@ fn metrics_of_released_versions_keep_name_type_and_labels() {
                 assert_eq!(format!("{:?}", metric.kind).to_lowercase(), kind, "{name}");
                 count += 1;
             } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
-                let metric = known(name).unwrap();
-                let labels = labels.split('}').next().unwrap().split(',').map(|label| label.split('=').next().unwrap());
-                labels.for_each(|key| assert!(metric.labels.contains(&key), "{name} has no label {key}"));
+                // The buckets of a histogram have a name and a label of their own.
+                let histogram = name.strip_suffix("_bucket");
+                let metric = known(histogram.unwrap_or(name)).unwrap();
+                for key in labels.split('}').next().unwrap().split(',').map(|label| label.split('=').next().unwrap()) {
+                    let is_bound = histogram.is_some() && key == "le";
+                    assert!(is_bound || metric.labels.contains(&key), "{name} has no label {key}");
+                }
             }
         }
         assert!(count > 30);

@@ -57,6 +57,8 @@ const OUTPUT: &[&str] = &[
     "clock_within_ms",
     "findings",
     "listen_addr",
+    // The agent tells them, and none runs here.
+    "services",
 ];
 
 /// The nodes of a released cluster, and their new addresses.
