@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::Serialize;
@@ -71,6 +72,12 @@ fn wait<T>(what: &str, pause_max: Duration, mut poll: impl FnMut() -> Result<T, 
         let pause = (asked.elapsed() * 16).clamp(waited / 16, waited / 4);
         thread::sleep(pause.clamp(POLL_INTERVAL, pause_max));
     }
+}
+
+/// The tests of a program share its limit, and some hold hundreds of connections. A login shell allows 1,024 files, until a program asks for more.
+fn raise_limit_of_open_files() {
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
 }
 
 /// A loopback address that no other test uses.
@@ -190,6 +197,7 @@ impl<B: Build> Node<B> {
     /// A daemon that is not running yet.
     pub fn new(name: &str) -> Self {
         crate::turn::enter();
+        raise_limit_of_open_files();
         Self {
             name: name.to_owned(),
             ip: unique_ip(),
