@@ -212,8 +212,14 @@ fn write_all(mut to: impl Write, text: &str) -> io::Result<()> {
 
 /// Prints a warning to stderr immediately. For commands that keep running.
 pub(crate) fn warn(text: &str) {
-    // A failed write to stderr cannot be reported.
-    let _ = writeln!(io::stderr().lock(), "Warning: {}", message(text));
+    let line = format!("Warning: {}", message(text));
+    if cfg!(test) {
+        // The test library keeps the output of this macro, and shows it only if a test fails.
+        eprintln!("{line}");
+    } else {
+        // A failed write to stderr cannot be reported.
+        let _ = writeln!(io::stderr().lock(), "{line}");
+    }
 }
 
 /// Indented JSON document.

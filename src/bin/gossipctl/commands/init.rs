@@ -65,7 +65,7 @@ pub(crate) async fn run(socket: &Path, args: InitArgs) -> Result<Outcome, Failur
         // Before the request, and not with the other warnings: the operator can still stop the command.
         if !removed.is_empty() {
             let _ = io::stderr().write_all(removed.as_bytes());
-            if io::stdin().is_terminal() && !force && !is_confirmed(&mut io::stdin().lock()) {
+            if io::stdin().is_terminal() && !force && !is_confirmed(&mut io::stdin().lock(), &mut io::stderr()) {
                 return Err(Failure::new(Exit::Failed, "nothing was changed".to_owned()));
             }
         }
@@ -87,8 +87,8 @@ fn is_other_manager(member: &Member) -> bool {
 }
 
 /// Asks whether to go on. Only `y` and `yes` confirm.
-fn is_confirmed(input: &mut impl io::BufRead) -> bool {
-    let _ = write!(io::stderr(), "Go on? [y/N] ");
+fn is_confirmed(input: &mut impl io::BufRead, terminal: &mut impl io::Write) -> bool {
+    let _ = write!(terminal, "Go on? [y/N] ");
     let mut answer = String::new();
     let _ = input.read_line(&mut answer);
     matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn only_yes_confirms() {
         for (typed, expected) in [("y\n", true), ("Yes\n", true), ("\n", false), ("", false), ("no\n", false)] {
-            assert_eq!(is_confirmed(&mut typed.as_bytes()), expected, "{typed:?}");
+            assert_eq!(is_confirmed(&mut typed.as_bytes(), &mut io::sink()), expected, "{typed:?}");
         }
     }
 
