@@ -1,8 +1,10 @@
 //! The daemons of `testkit::daemons`, with the programs that cargo has built for these tests and the types of their API.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::net::{SocketAddr, UdpSocket};
-use std::process::Child;
+use std::process::{Child, Command, Stdio};
+use std::thread;
 
 use gossipd::api::{Member, SelfInfo};
 use gossipd::record::Status;
@@ -43,6 +45,20 @@ pub(crate) fn is_closed(addr: SocketAddr) -> bool {
 
 /// A process that is killed when this value is dropped.
 pub(crate) struct Running(pub(crate) Child);
+
+impl Running {
+    /// Starts a program without input. Its warnings go into the test's output, which is shown only if the test fails.
+    pub(crate) fn start(command: &mut Command) -> Self {
+        let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let lines = BufReader::new(child.stderr.take().unwrap()).lines();
+        thread::spawn(|| {
+            for line in lines.map_while(Result::ok) {
+                eprintln!("{line}");
+            }
+        });
+        Self(child)
+    }
+}
 
 impl Drop for Running {
     fn drop(&mut self) {

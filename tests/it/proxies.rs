@@ -138,7 +138,7 @@ fn file_gets_its_former_text_back_when_the_command_fails() {
     let following = ["render", "--template", "hosts", "--output", out.to_str().unwrap(), "--exec", "test -e $0.good"];
     let following = following.map(|word| word.replace("$0", out.to_str().unwrap()));
     let following: Vec<_> = following.iter().map(String::as_str).collect();
-    let _running = Running(node.ctl_command(&following).stdin(Stdio::null()).spawn().unwrap());
+    let _running = Running::start(&mut node.ctl_command(&following));
     let wait_listed = |expected: bool| {
         wait_for(&format!("program-report: {expected}"), || {
             let status = node.ctl(&["status"]).stdout;
@@ -190,7 +190,7 @@ fn additions_wait_for_the_interval_and_removals_do_not() {
     let exec = format!("echo \"$(cat {})\" >>{}", out.display(), runs.display());
     let (template, out) = (template.to_str().unwrap(), out.to_str().unwrap());
     let render = ["render", "--template", template, "--output", out, "--exec", &exec, "--exec-interval", "1h"];
-    let _running = Running(node.ctl_command(&render).stdin(Stdio::null()).spawn().unwrap());
+    let _running = Running::start(&mut node.ctl_command(&render));
     let expect_runs = |expected: &str| {
         wait_for(&format!("the runs {expected:?}"), || {
             let text = std::fs::read_to_string(&runs).unwrap_or_default();
@@ -249,7 +249,7 @@ fn failed_command_of_render_runs_again() {
     let (out, runs) = (dir.path().join("hosts"), dir.path().join("runs"));
     let exec = format!("echo x >>{0}; test $(wc -l <{0}) -ge 2", runs.display());
     let render = ["render", "--template", "hosts", "--output", out.to_str().unwrap(), "--exec", &exec];
-    let mut running = Running(node.ctl_command(&render).stdin(Stdio::null()).spawn().unwrap());
+    let mut running = Running::start(&mut node.ctl_command(&render));
     wait_for("the second run", || {
         let text = std::fs::read_to_string(&runs).unwrap_or_default();
         if text.lines().count() == 2 { Ok(()) } else { Err(text) }

@@ -1,7 +1,7 @@
 //! Services of a machine: `gossipctl endpoint add`, health checks, leased commands, and the services directory.
 
 use std::net::{SocketAddr, TcpListener};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use gossipd::api::{CHECK_FAILURE_LABEL, Endpoint, Endpoints};
 use gossipd::record::network::EndpointState;
@@ -128,10 +128,6 @@ fn invalid_check_or_network_change_is_refused() {
     assert!(listed(&node, "").unwrap().is_empty());
 }
 
-fn spawn(command: &mut Command) -> Running {
-    Running(command.stdin(Stdio::null()).spawn().unwrap())
-}
-
 fn terminate(running: &Running) {
     kill(Pid::from_raw(i32::try_from(running.0.id()).unwrap()), Signal::SIGTERM).unwrap();
 }
@@ -142,7 +138,7 @@ fn endpoint_exists_as_long_as_its_command_runs() {
     let [one, two] = nodes.as_slice() else { panic!("two nodes") };
     // The command ends by itself: the endpoint goes, and gossipctl returns its exit code.
     let mut ended =
-        spawn(&mut one.ctl_command(&["endpoint", "add", "web", "--port", "80", "--", "sh", "-c", "exit 7"]));
+        Running::start(&mut one.ctl_command(&["endpoint", "add", "web", "--port", "80", "--", "sh", "-c", "exit 7"]));
     assert_eq!(ended.0.wait().unwrap().code(), Some(7));
     wait_for_none(one);
     one.ctl(&["endpoint", "add", "web", "--port", "80", "--", "/no/such"]).fails(1, &["cannot run /no/such"]);
@@ -157,7 +153,7 @@ fn endpoint_exists_as_long_as_its_command_runs() {
         state.display()
     );
     let mut running =
-        spawn(&mut one.ctl_command(&["endpoint", "add", "web", "--port", "80", "--", "sh", "-c", &script]));
+        Running::start(&mut one.ctl_command(&["endpoint", "add", "web", "--port", "80", "--", "sh", "-c", &script]));
     wait_for_state(two, EndpointState::Enabled);
     terminate(&running);
     assert_eq!(running.0.wait().unwrap().code(), Some(3));
@@ -174,7 +170,7 @@ fn command_check_decides_the_health_and_survives_a_restart_of_the_daemon() {
     let flag = dir.path().join("healthy");
     let check = format!("test -e {}", flag.display());
     let add = ["endpoint", "add", "db", "--port", "5432", "--check-command", &check, "--check-interval", "100ms"];
-    let mut running = spawn(&mut node.ctl_command(&add));
+    let mut running = Running::start(&mut node.ctl_command(&add));
     wait_for("the reason of the command", || {
         let inspected = node.ctl(&["endpoint", "inspect", "db"]).stdout;
         if inspected.contains("exit status: 1") { Ok(()) } else { Err(inspected) }
