@@ -65,8 +65,7 @@ fn aborted_daemon_writes_no_core_dump() {
     let abort_itself = ["sh", "-c", "kill -ABRT $$"];
     let other = command(allow_dumps[0]).args(&allow_dumps[1..]).args(abort_itself).current_dir(&dir).status().unwrap();
     if !other.core_dumped() {
-        eprintln!("this machine writes no core dumps of any process");
-        return;
+        return skip("this machine writes no core dumps of any process");
     }
     let mut node = Node::new("a").wrapped_in(&allow_dumps);
     node.start();
