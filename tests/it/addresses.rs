@@ -67,6 +67,7 @@ fn both(addr: &str) -> (String, String) {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn join_command_printed_by_init_works_on_a_host_with_several_addresses() {
     let Some([manager, mut worker]) = two_machines() else { return };
     let texts = ["could not choose an address", "(198.51.100.1 on eth0, 10.130.0.1 on eth1)", "--advertise-addr"];
@@ -102,6 +103,7 @@ fn join_command_printed_by_init_works_on_a_host_with_several_addresses() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn init_ignores_docker_bridges_and_advertises_the_only_other_address() {
     if !sandbox::can_use_namespaces(&["ip", "nsenter", "hostname"]) {
         return;
@@ -121,6 +123,7 @@ fn init_ignores_docker_bridges_and_advertises_the_only_other_address() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn advertising_a_nonlocal_address_without_listen_addr_is_refused() {
     let Some([mut machine, _peer]) = two_machines() else { return };
     let texts =
@@ -146,6 +149,7 @@ fn advertising_a_nonlocal_address_without_listen_addr_is_refused() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn join_behind_a_dropping_firewall_names_the_port_and_the_fix() {
     let Some([manager, worker]) = two_machines() else { return };
     manager.node.ctl(&["init", "--advertise-addr", "eth1"]).ok();
@@ -189,6 +193,7 @@ fn join_is_refused_if_the_manager_cannot_connect_back() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn ipv6_address_in_an_ipv4_cluster_is_refused() {
     let Some([manager, worker]) = two_machines() else { return };
     manager.node.ctl(&["init", "--advertise-addr", "eth1"]).ok();
@@ -249,6 +254,7 @@ fn only_node_of_a_cluster_changes_its_address_and_joins_no_other_cluster() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn link_that_is_down_is_reported() {
     let Some([machine, peer]) = two_machines() else { return };
     machine.node.ctl(&["init", "--advertise-addr", "eth1", "--data-path-addr", "eth0"]).ok();
@@ -271,6 +277,7 @@ fn has_no_address(node: &Node) -> bool {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn members_that_start_before_their_interfaces_have_addresses_wait_for_them() {
     let Some([mut manager, mut worker]) = two_machines() else { return };
     // The manager names its interface, and the worker its address.

@@ -418,6 +418,7 @@ const UNPRIVILEGED: u32 = 65_534;
 const OTHER_GROUP: u32 = 65_533;
 
 #[test]
+#[ignore = "needs root"]
 fn only_root_and_configured_users_may_write() {
     if !is_root() {
         return skip("needs root to run commands as another user");

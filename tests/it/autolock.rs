@@ -188,6 +188,7 @@ fn change_of_autolock_names_the_managers_that_do_not_follow_it() {
 }
 
 #[test]
+#[ignore = "needs tar"]
 fn restored_manager_needs_the_key_and_without_it_a_forced_cluster_ends_autolock() {
     if has_no_tar() {
         return;
@@ -265,6 +266,7 @@ fn earlier_manager_prevents_autolock_and_is_a_finding_if_it_comes_later() {
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn managers_of_both_versions_share_the_unlock_key_and_each_version_unlocks_the_disk_of_the_other() {
     let Some(released) = released_programs() else { return };
     let present = Path::new(crate::harness::GOSSIPD).parent().unwrap();

@@ -319,6 +319,7 @@ fn founder_token_on_the_disk_is_a_finding_with_autolock_until_it_is_deleted() {
 }
 
 #[test]
+#[ignore = "needs bash and shellcheck"]
 fn file_of_seeds_follows_its_command_and_stays_when_the_command_fails() {
     if !has_programs(&["bash", "shellcheck"]) {
         return;

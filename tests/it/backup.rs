@@ -31,6 +31,7 @@ pub(crate) fn restore(archive: &Path, node: &Node) {
 }
 
 #[test]
+#[ignore = "needs tar"]
 fn backup_during_writes_opens_and_has_what_was_acknowledged_before() {
     if has_no_tar() {
         return;
@@ -78,6 +79,7 @@ fn backup_during_writes_opens_and_has_what_was_acknowledged_before() {
 }
 
 #[test]
+#[ignore = "needs tar"]
 fn restored_member_takes_part_again_with_the_endpoints_of_the_backup() {
     if has_no_tar() {
         return;

@@ -24,6 +24,7 @@ fn wait_all_contacts_stored(nodes: &[Node]) {
 }
 
 #[test]
+#[ignore = "needs tar"]
 fn all_members_join_the_only_manager_again_that_was_restored_from_before_a_ca_change() {
     if has_no_tar() {
         return;
@@ -93,6 +94,7 @@ fn all_members_join_the_only_manager_again_that_was_restored_from_before_a_ca_ch
 }
 
 #[test]
+#[ignore = "needs tar"]
 fn worker_takes_over_from_the_only_manager_that_was_restored_from_before_a_ca_change_and_loses_nothing() {
     if has_no_tar() {
         return;

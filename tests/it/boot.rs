@@ -88,6 +88,7 @@ fn check_services_agent(machine: &Machine) {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn systemd_runs_the_sandboxed_unit_and_restarts_a_hung_daemon() {
     if !can_use_namespaces(&[PROGRAMS, &["systemctl", "setpriv", "curl"]].concat()) {
         return;
@@ -155,6 +156,7 @@ systemctl daemon-reload && systemctl start docker
 ";
 
 #[test]
+#[ignore = "needs root and tools"]
 fn request_that_a_stopping_engine_has_missed_does_not_start_it_again() {
     if !can_use_namespaces(&[PROGRAMS, &["systemctl", "curl", "ss"]].concat()) {
         return;

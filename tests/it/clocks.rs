@@ -41,6 +41,7 @@ fn start(name: &str, offset: &str) -> Node {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn machine_whose_clock_is_a_year_ahead_is_told_so_and_is_back_once_its_clock_is_right() {
     if has_one_clock_only() {
         return;
@@ -70,6 +71,7 @@ fn machine_whose_clock_is_a_year_ahead_is_told_so_and_is_back_once_its_clock_is_
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn of_three_clocks_that_drift_apart_only_the_outer_ones_are_reported() {
     if has_one_clock_only() {
         return;
@@ -90,6 +92,7 @@ fn of_three_clocks_that_drift_apart_only_the_outer_ones_are_reported() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn jump_of_the_clock_is_in_the_history() {
     if has_one_clock_only() {
         return;

@@ -39,6 +39,7 @@ fn written_files() -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "needs cloud-init and gzip"]
 fn user_data_is_valid_and_has_the_present_scripts() {
     if !has_programs(&["cloud-init", "gzip"]) {
         return;
@@ -121,6 +122,7 @@ pub(crate) fn manager_beside(sandbox: &Sandbox) -> Node {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn droplet_that_joins_as_a_manager_keeps_no_token() {
     if !can_use_namespaces(&[PROGRAMS, &["ufw", "apt-get"]].concat()) {
         return;
@@ -136,6 +138,7 @@ fn droplet_that_joins_as_a_manager_keeps_no_token() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn droplet_joins_the_cluster_at_first_boot() {
     let programs: Vec<_> = PROGRAMS.iter().copied().chain(["ufw", "apt-get"]).collect();
     if !can_use_namespaces(&programs) {
@@ -184,6 +187,7 @@ fn droplet_joins_the_cluster_at_first_boot() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn first_droplet_creates_the_cluster() {
     let programs: Vec<_> = PROGRAMS.iter().copied().chain(["ufw", "apt-get"]).collect();
     if !can_use_namespaces(&programs) {
@@ -203,6 +207,7 @@ fn first_droplet_creates_the_cluster() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn droplet_names_what_the_firewall_closes_and_removes_and_goes_on_even_at_a_terminal() {
     if !can_serve_site() {
         return;
@@ -219,6 +224,7 @@ fn droplet_names_what_the_firewall_closes_and_removes_and_goes_on_even_at_a_term
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn user_data_of_a_site_installs_its_release() {
     if !can_serve_site() {
         return;
@@ -258,6 +264,7 @@ sys.exit(script.wait())
 "#;
 
 #[test]
+#[ignore = "needs root and tools"]
 fn droplet_waits_for_the_lock_of_dpkg_and_a_second_run_finishes_what_is_missing() {
     if !can_use_namespaces(&[PROGRAMS, &["ufw", "apt-get", "python3"]].concat()) {
         return;
@@ -307,6 +314,7 @@ fn droplet_waits_for_the_lock_of_dpkg_and_a_second_run_finishes_what_is_missing(
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn founder_token_in_the_user_data_needs_its_own_variable_and_drains_the_manager() {
     if !can_use_namespaces(&[PROGRAMS, &["ufw", "apt-get"]].concat()) {
         return;

@@ -203,6 +203,7 @@ fn comparable(value: Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs consul"]
 fn answers_equal_those_of_a_real_consul_in_each_state() {
     if !has_programs(&["consul"]) {
         return;
@@ -245,6 +246,7 @@ fn answers_equal_those_of_a_real_consul_in_each_state() {
 }
 
 #[test]
+#[ignore = "needs consul, traefik, prometheus-upstream and python3"]
 fn clients_of_consul_follow_an_endpoint_and_keep_it_while_the_daemon_is_away() {
     // Debian builds Prometheus without its client for Consul.
     if !has_programs(&["consul", "traefik", "prometheus-upstream", "python3"]) {

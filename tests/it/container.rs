@@ -35,6 +35,7 @@ fn wait_for_text(engine: &Engine<'_>, line: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn containers_form_a_cluster_without_root_and_get_udp_behind_a_published_port() {
     let programs = Path::new(GOSSIPD).parent().unwrap();
     if let Some(reason) = unmet_requirement(programs, &["dockerd --version", "busybox true", "docker-compose version"])

@@ -202,6 +202,7 @@ impl Worker<'_> {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn decisions_outlast_each_event_and_health_ends_with_a_boot() {
     if !can_run_fleet() {
         return;

@@ -99,12 +99,14 @@ fn deletions_hold_when_an_old_disk_returns_to_new_machines() {
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn deletions_hold_when_an_old_disk_of_the_released_version_returns_to_new_machines() {
     let Some(released) = released_programs() else { return };
     check_replacement(&released);
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn deletions_of_a_released_manager_reach_a_new_manager_after_the_upgrade() {
     let Some(released) = released_programs() else { return };
     let mut first = started("first", &released, "");

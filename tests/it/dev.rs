@@ -243,6 +243,7 @@ fn web_page_needs_its_token_and_restarts_a_killed_node() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn web_page_starts_nodes_while_no_daemon_answers() {
     if !has_programs(&["chromium"]) {
         return;
@@ -275,6 +276,7 @@ fn web_page_starts_nodes_while_no_daemon_answers() {
 }
 
 #[test]
+#[ignore = "needs dig"]
 fn printed_commands_register_a_service_and_resolve_its_name() {
     if !has_programs(&["dig"]) {
         return;

@@ -62,6 +62,7 @@ fn endpoint_is_usable_while_it_is_enabled_on_a_ready_node_that_is_not_drained() 
 }
 
 #[test]
+#[ignore = "needs curl and python3"]
 fn examples_of_the_documentation_in_shell_and_python_work() {
     if !has_programs(&["curl", "python3"]) {
         return;
@@ -83,6 +84,7 @@ fn examples_of_the_documentation_in_shell_and_python_work() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn alert_rules_are_valid() {
     if has_programs(&["promtool"]) {
         let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring/alerts.yml");
@@ -91,6 +93,7 @@ fn alert_rules_are_valid() {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn prometheus_scrapes_the_nodes_and_drops_a_killed_one() {
     if !has_programs(&["prometheus"]) {
         return;

@@ -37,6 +37,7 @@ fn expect(server: SocketAddr, arguments: &[&str], expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs dig"]
 fn names_of_nodes_and_usable_endpoints_resolve() {
     if !has_programs(&["dig"]) {
         return;
@@ -124,6 +125,7 @@ fn join_second(sandbox: &Sandbox) {
 
 /// With the packaged files, every program of the machine resolves the names, also beside the servers of a hosting provider.
 #[test]
+#[ignore = "needs root and tools"]
 fn programs_resolve_names_through_systemd_resolved() {
     // `.ci/run` unpacks the programs into PATH. To install their package would replace the machine's `/etc/resolv.conf`.
     const INSTALLED: &str = "/lib/systemd/systemd-resolved";
@@ -234,6 +236,7 @@ END
 
 /// Resolvers check what they are told more strictly than `dig`, and programs sort the addresses that they get.
 #[test]
+#[ignore = "needs root and tools"]
 fn programs_behind_other_name_servers_resolve_names_and_spread_their_load() {
     if !can_use_namespaces(&["ip", "getent", "unbound", "named", "dnsmasq", "delv", "dig"]) {
         return;

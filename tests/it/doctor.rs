@@ -130,6 +130,7 @@ impl Pair {
 
 /// One run of `doctor` with eight members, each behind a different fault.
 #[test]
+#[ignore = "needs root and tools"]
 fn doctor_names_each_blocked_direction_and_protocol() {
     if !can_use_namespaces(&["nft", "ip", "unshare", "nsenter"]) {
         return;
@@ -186,6 +187,7 @@ fn doctor_names_each_blocked_direction_and_protocol() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn doctor_lists_the_ports_to_open_for_a_host_behind_a_dropping_firewall() {
     if !can_use_namespaces(&["nft", "ip", "unshare", "nsenter"]) {
         return;
@@ -209,6 +211,7 @@ fn doctor_lists_the_ports_to_open_for_a_host_behind_a_dropping_firewall() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn doctor_reports_a_local_ufw_that_blocks_gossip() {
     if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
         return;

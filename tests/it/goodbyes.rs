@@ -23,6 +23,7 @@ fn wait_for_usable(node: &Node, count: usize) {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn endpoints_stay_while_a_daemon_restarts_and_go_when_its_machine_is_silent_long_before_it_is_down() {
     if !can_run_fleet() {
         return;

@@ -17,6 +17,7 @@ fn blocks(page: &str, language: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn requests_of_the_guide_for_schedulers_work() {
     if !has_programs(&["curl"]) {
         return;
@@ -50,6 +51,7 @@ fn run_without_root(mut setpriv: Command, more: &str) -> (String, String) {
 }
 
 #[test]
+#[ignore = "needs dig and setpriv"]
 fn commands_of_the_guide_for_users_without_root_work() {
     if has_programs(&["dig", "setpriv"]) {
         let (answer, ip) = run_without_root(command("setpriv"), "");
@@ -58,6 +60,7 @@ fn commands_of_the_guide_for_users_without_root_work() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn user_outside_the_group_of_the_package_gets_a_private_socket() {
     if can_use_namespaces(&["dig", "setpriv", "ip"]) {
         let host = Sandbox::new(&["/etc"], "ip link set lo up; echo gossipd:x:4946: >>/etc/group");
@@ -66,6 +69,7 @@ fn user_outside_the_group_of_the_package_gets_a_private_socket() {
 }
 
 #[test]
+#[ignore = "needs dig and setpriv"]
 fn user_of_the_daemon_cannot_read_its_memory() {
     if has_programs(&["dig", "setpriv"]) {
         let readable =

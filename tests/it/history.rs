@@ -126,6 +126,7 @@ fn idle_node_writes_nothing_and_a_stop_of_its_process_is_a_gap() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn history_stops_before_the_disk_is_full_and_makes_up_for_the_gap() {
     if !can_use_namespaces(&["ip", "nsenter", "fallocate"]) {
         return;

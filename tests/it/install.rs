@@ -159,6 +159,7 @@ impl Machine {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn one_line_creates_a_cluster_and_uninstall_removes_what_it_has_added() {
     if !can_serve_site() {
         return;
@@ -215,6 +216,7 @@ fn one_line_creates_a_cluster_and_uninstall_removes_what_it_has_added() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn machine_without_apt_joins_with_the_tarball_and_prints_no_token() {
     if !can_serve_site() {
         return;
@@ -249,6 +251,7 @@ fn machine_without_apt_joins_with_the_tarball_and_prints_no_token() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn upgrade_needs_the_option_goes_one_version_and_keeps_the_configuration() {
     if !can_serve_site() {
         return;
@@ -282,6 +285,7 @@ fn upgrade_needs_the_option_goes_one_version_and_keeps_the_configuration() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn firewall_that_would_close_a_port_is_refused_at_a_terminal_and_named_elsewhere() {
     if !can_serve_site() {
         return;
@@ -309,6 +313,7 @@ fn firewall_that_would_close_a_port_is_refused_at_a_terminal_and_named_elsewhere
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn package_that_ufw_removes_is_refused_at_a_terminal_and_named_elsewhere() {
     if !can_serve_site() {
         return;
@@ -326,6 +331,7 @@ fn package_that_ufw_removes_is_refused_at_a_terminal_and_named_elsewhere() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn join_on_a_member_fails_only_if_the_host_is_of_another_cluster() {
     if !can_serve_site() {
         return;
@@ -357,6 +363,7 @@ fn join_on_a_member_fails_only_if_the_host_is_of_another_cluster() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn script_and_doctor_say_whether_programs_resolve_the_names() {
     if !can_use_namespaces(&[PROGRAMS, TOOLS, &["dnsmasq", "getent"]].concat()) {
         return;
@@ -374,6 +381,7 @@ fn script_and_doctor_say_whether_programs_resolve_the_names() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn wrong_input_or_system_is_named_before_the_first_change() {
     if !can_serve_site() {
         return;

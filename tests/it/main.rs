@@ -1,8 +1,8 @@
 //! Integration tests: real `gossipd` processes, used through `gossipctl`, the API socket and the network.
 //!
 //! Each node has its own state directory, configuration, API socket and address in 127.0.0.0/8, and a port chosen by
-//! the system. So tests run in parallel, also on a host with other daemons. Tests that need root or a missing program
-//! are skipped; with `GOSSIPD_TEST_REQUIRE=all` they fail instead.
+//! the system. So tests run in parallel, also on a host with other daemons. Tests that need root or a further program
+//! are ignored, and `.ci/tests.txt` has their tiers. With `--ignored`, they skip what this machine lacks.
 #![cfg(all(feature = "agent", feature = "cli"))]
 #![allow(
     clippy::unwrap_used,

@@ -132,6 +132,7 @@ fn log_lines_have_priorities_only_if_standard_error_is_the_journal() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn alerts_about_services_fire_once_for_all_managers() {
     if has_programs(&["promtool"]) {
         let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/alerts_test.yml");

@@ -50,6 +50,7 @@ fn package() -> &'static str {
 }
 
 #[test]
+#[ignore = "needs bash"]
 fn completions_and_manual_pages_are_generated() {
     let dir = tempfile::tempdir().unwrap();
     generate(dir.path());
@@ -106,6 +107,7 @@ fn tab_completes_commands_and_names() {
 const GLIBC_MAX: (u32, u32) = (2, 34);
 
 #[test]
+#[ignore = "needs readelf"]
 fn programs_need_no_later_glibc_than_the_supported_distributions_have() {
     if !has_programs(&["readelf"]) {
         return;
@@ -123,6 +125,7 @@ fn programs_need_no_later_glibc_than_the_supported_distributions_have() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn package_installs_removes_and_purges_cleanly() {
     if !can_use_namespaces(PROGRAMS) {
         return;
@@ -185,6 +188,7 @@ fn package_installs_removes_and_purges_cleanly() {
 
 /// needrestart evaluates the file as Perl, after its own table of exceptions.
 #[test]
+#[ignore = "needs perl"]
 fn needrestart_defers_the_daemon_and_no_other_unit() {
     if !has_programs(&["perl"]) {
         return;
@@ -201,6 +205,7 @@ fn needrestart_defers_the_daemon_and_no_other_unit() {
 
 /// A restart announces itself to the other nodes. A stop would show as a failure there, or as a leave.
 #[test]
+#[ignore = "needs root and tools"]
 fn package_upgrade_restarts_the_daemon_once_and_stops_nothing() {
     if !can_use_namespaces(PROGRAMS) {
         return;

@@ -65,6 +65,7 @@ fn availability(observer: &Node, node: &Node) -> (String, Option<String>) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn page_shows_findings_and_failed_nodes_first_and_keeps_the_focus() {
     if !has_programs(&["chromium"]) {
         return;
@@ -106,6 +107,7 @@ fn page_shows_findings_and_failed_nodes_first_and_keeps_the_focus() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn page_names_a_service_that_is_down() {
     if !has_programs(&["chromium"]) {
         return;
@@ -119,6 +121,7 @@ fn page_names_a_service_that_is_down() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn page_drains_with_a_reason_and_undoes_it() {
     if !has_programs(&["chromium"]) {
         return;
@@ -157,6 +160,7 @@ fn page_drains_with_a_reason_and_undoes_it() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn page_shows_its_last_state_without_a_daemon_and_all_events_after_an_interruption() {
     if !has_programs(&["chromium"]) {
         return;
@@ -190,6 +194,7 @@ fn page_shows_its_last_state_without_a_daemon_and_all_events_after_an_interrupti
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn page_on_a_phone_has_labels_and_large_targets() {
     if !has_programs(&["chromium"]) {
         return;
@@ -213,6 +218,7 @@ fn page_on_a_phone_has_labels_and_large_targets() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn change_of_one_node_among_a_thousand_changes_one_row() {
     if !has_programs(&["chromium"]) {
         return;
@@ -238,6 +244,7 @@ fn change_of_one_node_among_a_thousand_changes_one_row() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn partition_takes_one_row_for_its_nodes_in_both_lists() {
     if !has_programs(&["chromium"]) {
         return;
@@ -265,6 +272,7 @@ fn partition_takes_one_row_for_its_nodes_in_both_lists() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn page_server_that_ends_is_named_by_the_page() {
     if !has_programs(&["chromium"]) {
         return;
@@ -278,6 +286,7 @@ fn page_server_that_ends_is_named_by_the_page() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn page_shows_what_has_happened_before_a_restart() {
     if !has_programs(&["chromium"]) {
         return;

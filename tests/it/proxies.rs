@@ -107,6 +107,7 @@ fn accepts_any_services(template: &str, check: &str) {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn nginx_accepts_the_file_whatever_services_there_are() {
     if has_programs(&["nginx"]) {
         accepts_any_services("nginx", "pid /dev/null;\nevents {}\nhttp { access_log off; include INCLUDED; }\n");
@@ -114,6 +115,7 @@ fn nginx_accepts_the_file_whatever_services_there_are() {
 }
 
 #[test]
+#[ignore = "needs haproxy"]
 fn haproxy_accepts_the_file_whatever_services_there_are() {
     if has_programs(&["haproxy"]) {
         accepts_any_services(
@@ -226,6 +228,7 @@ fn command_that_failed_at_the_first_run_runs_again_after_a_restart() {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn nginx_sends_requests_to_usable_endpoints_only() {
     if !has_programs(&["nginx"]) {
         return;
@@ -234,6 +237,7 @@ fn nginx_sends_requests_to_usable_endpoints_only() {
 }
 
 #[test]
+#[ignore = "needs haproxy"]
 fn haproxy_sends_requests_to_usable_endpoints_only() {
     if !has_programs(&["haproxy"]) {
         return;
@@ -281,6 +285,7 @@ fn command_of_render_that_hangs_is_killed_with_its_children_and_has_failed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn replaced_file_keeps_its_owner_and_mode() {
     if !is_root() {
         return crate::skip::skip("only root can give a file to another user");
@@ -298,6 +303,7 @@ fn replaced_file_keeps_its_owner_and_mode() {
 }
 
 #[test]
+#[ignore = "needs haproxy"]
 fn haproxy_uses_a_far_endpoint_when_the_near_one_refuses_connections() {
     if !has_programs(&["haproxy"]) {
         return;
@@ -323,6 +329,7 @@ fn haproxy_uses_a_far_endpoint_when_the_near_one_refuses_connections() {
 }
 
 #[test]
+#[ignore = "needs haproxy"]
 fn server_template_of_the_manual_gives_haproxy_30_endpoints_with_their_weights() {
     if !has_programs(&["haproxy"]) {
         return;

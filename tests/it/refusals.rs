@@ -218,6 +218,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn init_on_a_full_disk_fails_and_leaves_no_partial_state() {
     let Some(mut node) = on_small_disk("full", 16) else { return };
     let dir = state_dir_of(&node);
@@ -245,6 +246,7 @@ fn init_on_a_full_disk_fails_and_leaves_no_partial_state() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn join_on_a_full_disk_fails_and_leaves_no_partial_state() {
     let Some(node) = on_small_disk("full", 16) else { return };
     let manager = Node::started("manager");
@@ -273,6 +275,7 @@ fn join_on_a_full_disk_fails_and_leaves_no_partial_state() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn token_rotation_on_a_full_disk_fails_and_keeps_the_old_token() {
     let Some(node) = on_small_disk("full", 64) else { return };
     node.init();
@@ -311,6 +314,7 @@ fn wait_storage_finding(node: &Node, is_reported: bool) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn node_with_a_full_disk_reports_it_and_confirms_no_writes() {
     let Some(worker) = on_small_disk("full", 64) else { return };
     let manager = Node::started("manager");
@@ -351,6 +355,7 @@ fn node_with_a_full_disk_reports_it_and_confirms_no_writes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn member_starts_on_a_full_disk_and_reports_it() {
     if !can_mount() {
         return;
@@ -370,6 +375,7 @@ fn member_starts_on_a_full_disk_and_reports_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn init_and_leave_on_a_read_only_disk_fail_with_the_reason() {
     let Some(node) = on_small_disk("fixed", 16) else { return };
     let dir = state_dir_of(&node);
@@ -401,6 +407,7 @@ fn init_and_leave_on_a_read_only_disk_fail_with_the_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn daemon_does_not_start_with_a_read_only_state_directory() {
     if !is_root() || !Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success()) {
         return skip("needs root and unshare for a read-only file system");
@@ -416,6 +423,7 @@ fn daemon_does_not_start_with_a_read_only_state_directory() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn state_directory_of_another_user_is_refused() {
     if !is_root() {
         return skip("needs root to give a directory to another user");

@@ -73,6 +73,7 @@ impl Publisher {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn earlier_version_stays_installable_after_a_correction() {
     if !can_use_namespaces(TOOLS) {
         return;
@@ -99,6 +100,7 @@ fn earlier_version_stays_installable_after_a_correction() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn release_on_github_installs_from_its_address_and_from_a_folder() {
     if !can_use_namespaces(TOOLS) {
         return;
@@ -125,6 +127,7 @@ fn release_on_github_installs_from_its_address_and_from_a_folder() {
 }
 
 #[test]
+#[ignore = "needs gpg, sed, awk and grep"]
 fn release_refuses_to_run_without_its_inputs() {
     if !has_programs(&["gpg", "sed", "awk", "grep"]) {
         return;

@@ -178,6 +178,7 @@ fn node_rejoins_with_one_valid_contact_address() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn node_follows_a_new_address_of_its_interface() {
     let in_namespace = "ip link set lo up && exec \"$@\"";
     let probe = Output::of(command("unshare").args(["-n", "sh", "-c", in_namespace, "sh", "true"]));

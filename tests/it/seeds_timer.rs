@@ -42,6 +42,7 @@ impl Timer {
 }
 
 #[test]
+#[ignore = "needs bash and shellcheck"]
 fn seeds_are_due_each_minute_only_while_a_node_looks_for_its_cluster() {
     if !has_programs(&["bash", "shellcheck", "timeout"]) {
         return;
@@ -77,6 +78,7 @@ fn seeds_are_due_each_minute_only_while_a_node_looks_for_its_cluster() {
 }
 
 #[test]
+#[ignore = "needs bash and sed"]
 fn words_for_a_machine_without_an_address_are_no_seeds() {
     if !has_programs(&["bash", "sed"]) {
         return;

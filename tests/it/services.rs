@@ -83,6 +83,7 @@ fn service_is_found_on_all_nodes_while_its_health_check_passes() {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn check_with_a_host_header_finds_its_site_among_several() {
     if !has_programs(&["nginx"]) {
         return;

@@ -94,6 +94,7 @@ fn stream_of_usable_endpoints_follows_nodes_and_endpoints() {
 }
 
 #[test]
+#[ignore = "needs dig"]
 fn node_that_has_not_synced_says_so_and_takes_no_service_away() {
     if !has_programs(&["dig"]) {
         return;

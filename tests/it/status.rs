@@ -103,6 +103,7 @@ fn removed_node_reports_who_removed_it_and_why() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn isolation_and_a_missing_address_are_reported() {
     if !can_use_namespaces(&["ip", "nft", "unshare", "nsenter"]) {
         return;

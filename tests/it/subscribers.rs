@@ -102,6 +102,7 @@ fn change_is_confirmed_when_the_slowest_program_has_applied_it_also_after_a_rest
 }
 
 #[tokio::test]
+#[ignore = "needs the released programs"]
 async fn program_with_a_name_and_a_renewed_lease_works_with_the_released_daemon() {
     let Some(programs) = released_programs() else { return };
     let mut node = Node::new("one").with_programs(&programs);

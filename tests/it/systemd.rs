@@ -26,6 +26,7 @@ fn write_unit(dir: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn unit_file_is_valid_and_sandboxed() {
     if !has_programs(&["systemd-analyze"]) {
         return;
@@ -40,6 +41,7 @@ fn unit_file_is_valid_and_sandboxed() {
 }
 
 #[test]
+#[ignore = "needs systemd-sysusers and systemd-tmpfiles"]
 fn sysusers_and_tmpfiles_create_user_and_directories() {
     if !has_programs(&["systemd-sysusers", "systemd-tmpfiles"]) {
         return;

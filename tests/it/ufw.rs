@@ -129,6 +129,7 @@ fn esp(sandbox: &Sandbox) -> [bool; 2] {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn gossip_is_open_on_the_private_interface_only() {
     if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
         return;
@@ -153,6 +154,7 @@ fn gossip_is_open_on_the_private_interface_only() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn firewall_setup_is_idempotent_and_undo_restores_the_old_rules() {
     if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
         return;
@@ -181,6 +183,7 @@ fn firewall_setup_is_idempotent_and_undo_restores_the_old_rules() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn firewall_setup_limits_open_ssh_rules_and_keeps_stricter_ones() {
     if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
         return;
@@ -213,6 +216,7 @@ fn firewall_setup_limits_open_ssh_rules_and_keeps_stricter_ones() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn firewall_setup_refuses_missing_and_public_interfaces() {
     if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
         return;
@@ -250,6 +254,7 @@ fn firewall_setup_refuses_missing_and_public_interfaces() {
 }
 
 #[test]
+#[ignore = "needs shellcheck"]
 fn deploy_scripts_pass_shellcheck() {
     if !has_programs(&["shellcheck"]) {
         return;
@@ -259,6 +264,7 @@ fn deploy_scripts_pass_shellcheck() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn operator_keeps_ssh_on_another_port_and_against_rules_that_were_not_in_force() {
     if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
         return;
@@ -288,6 +294,7 @@ fn operator_keeps_ssh_on_another_port_and_against_rules_that_were_not_in_force()
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn ssh_stays_open_on_ports_that_only_its_configuration_or_its_socket_unit_has() {
     if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
         return;
@@ -321,6 +328,7 @@ for program, protocol, address, port in map(str.split, sys.argv[1:]):
 "#;
 
 #[test]
+#[ignore = "needs root and tools"]
 fn only_ports_that_lose_their_clients_are_listed_and_keep_ports_keeps_them() {
     if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter", "python3"]) {
         return;

@@ -158,6 +158,7 @@ fn node_has_synced_when_all_other_members_are_removed_and_after_its_restart() {
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn new_founder_has_joined_when_it_has_the_state_of_a_released_node() {
     let Some(released) = released_programs() else { return };
     let group = Group::prepare();
@@ -181,6 +182,7 @@ fn new_founder_has_joined_when_it_has_the_state_of_a_released_node() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn seed_at_the_loopback_address_of_its_own_name_counts_as_the_founder() {
     if !can_run_fleet() {
         return;

@@ -47,6 +47,7 @@ fn wait_for_distances(node: &Node) {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn no_node_is_down_and_both_sides_avoid_the_endpoints_behind_the_link_until_it_heals() {
     if !can_run_fleet() || !has_programs(&["dig"]) {
         return;

@@ -41,6 +41,7 @@ fn is_degraded(node: &Node, reason: &str) -> Result<(), String> {
 
 /// Prints the time from `kill -9` to the event in each other host's stream. `gossip-sim run S2@25 --real` does the same with 25 hosts.
 #[test]
+#[ignore = "needs root and tools"]
 fn killed_daemon_is_down_at_all_others_and_no_other_node_is() {
     if !can_run_fleet() {
         return;
@@ -56,6 +57,7 @@ fn killed_daemon_is_down_at_all_others_and_no_other_node_is() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn daemon_stopped_for_three_seconds_is_not_down() {
     if !can_run_fleet() {
         return;
@@ -70,6 +72,7 @@ fn daemon_stopped_for_three_seconds_is_not_down() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn daemon_with_a_new_address_keeps_its_node_id() {
     if !can_run_fleet() {
         return;
@@ -115,6 +118,7 @@ fn daemon_with_a_new_address_keeps_its_node_id() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn no_node_is_down_at_20_percent_packet_loss() {
     if !can_run_fleet() {
         return;
@@ -128,6 +132,7 @@ fn no_node_is_down_at_20_percent_packet_loss() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn host_with_blocked_udp_is_ready_and_reports_udp_blocked() {
     if !can_run_fleet() {
         return;
@@ -166,6 +171,7 @@ fn test_one_way_fault(way: &str, interface: &str) {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn host_that_receives_nothing_is_down_and_declares_no_other_node_down() {
     if can_run_fleet() {
         test_one_way_fault("in", "iifname eth1");
@@ -173,6 +179,7 @@ fn host_that_receives_nothing_is_down_and_declares_no_other_node_down() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn host_that_sends_nothing_is_down_and_declares_no_other_node_down() {
     if can_run_fleet() {
         test_one_way_fault("out", "oifname eth1");
@@ -180,6 +187,7 @@ fn host_that_sends_nothing_is_down_and_declares_no_other_node_down() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn host_without_link_is_down_and_declares_no_other_node_down() {
     if !can_run_fleet() {
         return;
@@ -202,6 +210,7 @@ fn specs_and_endpoints(node: &Node) -> Result<String, String> {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn writes_on_both_sides_of_a_partition_converge_after_it() {
     if !can_run_fleet() {
         return;
@@ -254,6 +263,7 @@ fn writes_on_both_sides_of_a_partition_converge_after_it() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn restarted_seeds_without_contacts_are_found_by_the_others() {
     if !can_run_fleet() {
         return;
@@ -278,6 +288,7 @@ fn restarted_seeds_without_contacts_are_found_by_the_others() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn no_datagram_is_fragmented_at_an_mtu_of_1280_bytes() {
     if !can_run_fleet() || !sandbox::has_programs(&["ping"]) {
         return;
@@ -363,6 +374,7 @@ fn test_cluster_on(family: Family, addresses: impl Fn(&Host) -> (String, String)
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn cluster_forms_on_ipv6_only_hosts() {
     if can_run_fleet() {
         test_cluster_on(Family::V6, |host| (format!("[{}]", host.v6()), format!("[{}]", host.v6())));
@@ -370,6 +382,7 @@ fn cluster_forms_on_ipv6_only_hosts() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn cluster_forms_on_dual_stack_hosts() {
     if can_run_fleet() {
         test_cluster_on(Family::Both, |host| ("0.0.0.0".to_owned(), host.v4()));

@@ -131,12 +131,14 @@ fn check_cluster(founders: &Path, others: &Path) {
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn present_nodes_join_a_released_cluster_and_all_agree() {
     let Some(released) = released_programs() else { return };
     check_cluster(&released, present_programs());
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn released_nodes_join_a_present_cluster_and_all_agree() {
     let Some(released) = released_programs() else { return };
     check_cluster(present_programs(), &released);
@@ -203,6 +205,7 @@ fn restart_with(nodes: &mut [Node], n: usize, programs: &Path, step: usize) {
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn upgrade_and_downgrade_node_by_node_lose_no_write_and_show_no_node_as_down() {
     let Some(released) = released_programs() else { return };
     // A busy machine may take long to start a process.

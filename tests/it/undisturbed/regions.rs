@@ -43,6 +43,7 @@ fn wait_for_lossy_regions(host: &Host, expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn cluster_over_three_regions_knows_distances_and_losses_and_only_the_killed_node_is_down() {
     if !can_run_fleet() {
         return;
@@ -122,6 +123,7 @@ fn upgrade_and_downgrade(released: &Path, profile: &'static str) {
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn cluster_over_far_regions_is_upgraded_and_downgraded_with_the_profile_lan_and_no_node_is_down() {
     let Some(released) = released_programs() else { return };
     if can_run_fleet() {
@@ -130,6 +132,7 @@ fn cluster_over_far_regions_is_upgraded_and_downgraded_with_the_profile_lan_and_
 }
 
 #[test]
+#[ignore = "needs the released programs"]
 fn cluster_over_far_regions_is_upgraded_and_downgraded_with_the_profile_wan_and_no_node_is_down() {
     let Some(released) = released_programs() else { return };
     if can_run_fleet() {

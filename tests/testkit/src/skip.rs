@@ -1,7 +1,6 @@
 //! Skips tests that cannot run on this machine. The test program ends with one line that counts them, and says what they need.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::{LazyLock, Mutex};
@@ -40,8 +39,7 @@ impl Skipped {
 
 /// Reports that the current test cannot run on this machine, and why.
 ///
-/// With `GOSSIPD_TEST_REQUIRE=all` the test fails instead. With `GOSSIPD_TEST_SKIPPED=FILE` the test's name is appended
-/// to that file, so that `.ci/run` can run the skipped tests again once their tools are installed.
+/// With `GOSSIPD_TEST_REQUIRE=all`, as in `.ci/run`, the test fails instead.
 pub fn skip(reason: &str) {
     static ALL: LazyLock<Mutex<(Skipped, Child)>> = LazyLock::new(|| {
         let printer = Command::new("sh").args(["-c", LAST_LINE]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
@@ -56,10 +54,6 @@ pub fn skip(reason: &str) {
     let (skipped, printer) = &mut *ALL.lock().unwrap();
     skipped.add(&test, reason);
     writeln!(printer.stdin.as_ref().unwrap(), "{}", skipped.line()).unwrap();
-    if let Some(path) = std::env::var_os("GOSSIPD_TEST_SKIPPED") {
-        let mut file = fs::File::options().create(true).append(true).open(path).unwrap();
-        file.write_all(format!("{test}\n").as_bytes()).unwrap();
-    }
 }
 
 #[cfg(test)]
@@ -76,7 +70,7 @@ mod tests {
     fn program_with_a_skipped_test_ends_with_one_line_about_all_needs() {
         let mut program = Command::new(std::env::current_exe().unwrap());
         program.args(["--ignored", "test_without_its_tools"]);
-        let output = program.env_remove("GOSSIPD_TEST_REQUIRE").env_remove("GOSSIPD_TEST_SKIPPED").output().unwrap();
+        let output = program.env_remove("GOSSIPD_TEST_REQUIRE").output().unwrap();
         let line = "tests that were skipped, though listed as ok: 1 (needs root; not installed: dig, nginx)\n";
         assert_eq!(String::from_utf8(output.stderr).unwrap(), line);
     }

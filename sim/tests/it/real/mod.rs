@@ -45,6 +45,7 @@ fn large(arguments: &[&str]) -> Option<String> {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn file_of_a_user_runs_on_real_daemons() {
     let file = File::new(
         "real",
@@ -63,24 +64,28 @@ fn file_of_a_user_runs_on_real_daemons() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn one_of_25_real_processes_is_killed() {
     let Some(real) = large(&["S2@25"]) else { return };
     assert!(real.contains("24 detections") && real.contains("missed 0"), "{real}");
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn one_of_25_real_hosts_crashes() {
     let Some(real) = large(&["S2@machine-25"]) else { return };
     assert!(real.contains("24 detections") && real.contains("missed 0"), "{real}");
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn one_of_25_real_nodes_leaves() {
     let Some(real) = large(&["S3@25"]) else { return };
     assert!(real.contains("leave max"), "{real}");
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn one_of_32_real_processes_is_stopped_for_five_seconds() {
     let folder = File::new("stopped", "");
     let results = folder.dir().join("results.json");

@@ -62,6 +62,7 @@ fn example(scenario: &str) -> Option<(Value, String)> {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn example_scheduler_has_its_replicas_after_a_partition() {
     let Some((result, text)) = example("split.toml") else { return };
     // A busy machine may break the bounds on time, but the cut has its effect and heals.
@@ -71,12 +72,14 @@ fn example_scheduler_has_its_replicas_after_a_partition() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn example_network_agent_passes_its_check() {
     let Some((result, text)) = example("network.toml") else { return };
     assert!(result["verdict"] != "failed" && !text.contains("PUT /v1/self/applied"), "{text}");
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn program_that_does_not_start_or_ends_or_has_no_tasks_fails_the_run() {
     for (program, words) in [
         ("command = ['./absent']\nrestart = true", "cannot start: ./absent"),
@@ -91,6 +94,7 @@ fn program_that_does_not_start_or_ends_or_has_no_tasks_fails_the_run() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn failed_run_keeps_its_exit_code_if_its_output_is_closed() {
     let file = File::new("closed", &format!("{TWO}[program]\ncommand = ['true']\ncheck = ['true']"));
     let (_, closed) = std::io::pipe().unwrap();
@@ -106,6 +110,7 @@ fn public_file(name: &str, text: &str) -> File {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn task_of_a_crashed_host_is_missing_although_other_nodes_list_it() {
     let text = r#"event = [{ kind = 'crash', hosts = 'a-2', at_ms = 5_000 }]
         expect.service.shop = { replicas = 2, missing_ms = 100 }
@@ -120,6 +125,7 @@ fn task_of_a_crashed_host_is_missing_although_other_nodes_list_it() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn under_sudo_the_caller_runs_program_and_check_and_owns_the_output() {
     let program = r#"[program]
         command = ['sh', '-c', 'test -e /run/once && touch /run/twice && exec sleep 600; id -u; touch /run/once']
@@ -161,6 +167,7 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn children_outlive_a_kill_of_the_program_but_no_crash_and_no_kill_of_the_simulator() {
     let text = r#"event = [
           { kind = 'kill', target = 'program', hosts = 'a-1', at_ms = 9_000, for_ms = 200 },
@@ -225,6 +232,7 @@ fn file_whose_cut_would_not_be_judged_is_refused() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
 fn drain_that_no_manager_takes_fails_the_run() {
     let text = "program = { command = ['sleep', '600'], check = ['true'] }
         event = [{ kind = 'kill', hosts = 'a-1', at_ms = 5_000 },
