@@ -9,7 +9,15 @@ defaults:
   run:
     shell: bash -el {0}
 jobs:
+  checks:
+    uses: ./.github/workflows/part.yml
+
+  full:
+    uses: ./.github/workflows/full.yml
+
+  # All jobs that publish need this job.
   build:
+    needs: [checks, full]
     runs-on: ubuntu-latest
     outputs:
       is-newest: ${{ steps.tag.outputs.is-newest }}
