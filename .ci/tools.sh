@@ -50,7 +50,7 @@ from_conda() {
 
 # from_crates NAME@VERSION [OPTION...]
 from_crates() {
-  cargo install --quiet --locked --debug --root "$cache/crates" --target-dir "$work/crates" "$@"
+  CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$cache/crates" --target-dir "$work/crates" "$@"
   PATH=$cache/crates/bin:$PATH
 }
 
@@ -145,5 +145,6 @@ install_cargo_fuzz() {
 
 install_semver_checks() {
   step "tools: cargo-semver-checks"
-  from_crates cargo-semver-checks@0.51.0
+  # It asks for optimised dependencies, whose build takes longer than all its work here.
+  from_crates cargo-semver-checks@0.51.0 --config 'profile.dev.package."*".opt-level=0'
 }
