@@ -15,7 +15,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use gossipd::api::nearness;
-use gossipd::record::NodeId;
+use gossipd::record::{NodeId, Status};
 use gossipd_core::dns::Data;
 use gossipd_core::traffic::Traffic;
 
@@ -65,16 +65,27 @@ fn find<'a>(tables: &'a Tables, name: &str, seen: &BTreeSet<&str>, stack: Option
     })
 }
 
-/// The addresses of the containers that users have started with this name, or with this alias.
+/// The addresses of the containers that users have started with this name, or with this alias. Those of suspects come last.
 fn attached(tables: &Tables, name: &str, seen: &BTreeSet<&str>) -> Option<Vec<Ipv4Addr>> {
     let is_up = |node| tables.members.get(node).is_some_and(|member| member.status.is_up());
     let named = tables.attached().iter().filter(|container| container.has_name(name, seen) && is_up(container.node));
-    let addresses: Vec<_> = named.filter_map(|container| only_v4(container.address)).collect();
-    (!addresses.is_empty()).then_some(addresses)
+    best(
+        named.filter_map(|container| Some((is_suspect(tables, container.node), only_v4(container.address)?))).collect(),
+    )
+}
+
+fn is_suspect(tables: &Tables, node: NodeId) -> bool {
+    tables.members.get(node).is_some_and(|member| member.status == Status::Suspect)
+}
+
+/// The addresses with the lowest rank.
+fn best<R: Ord + Copy>(ranked: Vec<(R, Ipv4Addr)>) -> Option<Vec<Ipv4Addr>> {
+    let best = ranked.iter().map(|(rank, _)| *rank).min()?;
+    Some(ranked.into_iter().filter(|(rank, _)| *rank == best).map(|(_, address)| address).collect())
 }
 
 /// The addresses of the tasks in these networks whose containers have this host name or short id. Tasks of the stack come first, and tasks
-/// that are ending come last.
+/// that are ending come last. Among equals, those of suspects are left out.
 fn by_host_name(tables: &Tables, name: &str, seen: &BTreeSet<&str>, stack: Option<&str>) -> Option<Vec<Ipv4Addr>> {
     let has_name = |task: &&ListedTask| {
         let short_id = task.record.container.as_ref().and_then(|id| id.get(..SHORT_ID_CHARS));
@@ -88,11 +99,10 @@ fn by_host_name(tables: &Tables, name: &str, seen: &BTreeSet<&str>, stack: Optio
         let is_seen = !tables.networks(membership).is_disjoint(seen) && tables.members.get(task.node)?.status.is_up();
         let serving = v4(task).next().filter(|_| task.record.state.has_begun());
         let address = serving.or_else(|| only_v4(tables.leaving_address(task)?)).filter(|_| is_seen)?;
-        Some(((serving.is_none(), stack.is_none() || membership.stack.as_deref() != stack), address))
+        let is_foreign = stack.is_none() || membership.stack.as_deref() != stack;
+        Some(((serving.is_none(), is_foreign, is_suspect(tables, task.node)), address))
     };
-    let all: Vec<_> = tables.tasks().iter().filter(has_name).filter_map(found).collect();
-    let best = all.iter().map(|(rank, _)| *rank).min()?;
-    Some(all.into_iter().filter(|(rank, _)| *rank == best).map(|(_, address)| address).collect())
+    best(tables.tasks().iter().filter(has_name).filter_map(found).collect())
 }
 
 /// The host names of the containers on a node that a container with this membership does not reach. The engine would answer them.
@@ -258,7 +268,7 @@ fn is_ready(task: &ListedTask, has_starting: bool) -> bool {
 }
 
 /// The addresses of a service's tasks that take traffic: of the nearest ones, if it prefers them. `has_starting`: of all, also of those
-/// that are not ready yet, or are about to move.
+/// that are not ready yet, or are about to move; of those of suspects only if there are no others.
 fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv4Addr> {
     let traffic = |task: &ListedTask| {
         tables.members.get(task.node).map_or(Traffic::None, |member| placement::observed(member).traffic())
@@ -266,7 +276,9 @@ fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv
     let own = tables.tasks().iter().filter(|task| task.service_id == service.id);
     let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting) && traffic(task) != Traffic::None).collect();
     if has_starting {
-        return ready.into_iter().flat_map(v4).collect();
+        let ranked =
+            ready.into_iter().flat_map(|task| v4(task).map(|address| (is_suspect(tables, task.node), address)));
+        return best(ranked.collect()).unwrap_or_default();
     }
     let (first, labels) = (ready.iter().map(|task| traffic(task)).min(), service.spec.traffic_labels());
     ready.retain(|task| Some(traffic(task)) == first);
@@ -318,7 +330,8 @@ pub(super) mod tests {
         view_with_attached(documents, tasks, &[])
     }
 
-    /// `attached`: containers of users, each with its network, an alias there and the last number of its address.
+    /// `attached`: containers of users, each with its network, an alias there and the last number of its address. From 240 on, these
+    /// numbers are on a suspect.
     fn view_with_attached(
         documents: &[[Value; 2]],
         tasks: &[(&str, &str, State, u8)],
@@ -327,16 +340,20 @@ pub(super) mod tests {
         let node = NodeId::from_bytes([1; 16]);
         let member = json!({ "id": node, "address": "10.130.0.1:7946", "status": "ready", "since": "", "incarnation": 0, "self": true,
             "generation": 0, "labels": {}, "degraded": [] });
+        let silent = NodeId::from_bytes([2; 16]);
+        let suspect = json!({ "id": silent, "address": "10.130.0.2:7946", "status": "suspect", "since": "", "incarnation": 0,
+            "self": false, "generation": 0, "labels": {}, "degraded": [] });
+        let owner = |n: u8| if n < 240 { node } else { silent };
         let endpoint = |(number, (task, service, state, n)): (u8, &(&str, &str, State, u8))| {
             let record = TaskRecord { created_ms: number.into(), ..TaskRecord::new(1, (1, 0), *state) };
             let (name, label) = record.label();
-            json!({ "id": EndpointId::from_bytes([number; 16]), "network": NetworkId::from_bytes([8; 16]), "node": node, "task": task,
+            json!({ "id": EndpointId::from_bytes([number; 16]), "network": NetworkId::from_bytes([8; 16]), "node": owner(*n), "task": task,
                 "service": { "id": service, "name": service }, "state": "enabled", "addresses": [format!("10.210.1.{n}/24")],
                 "ports": [], "aliases": [], "task_aliases": [], "labels": { name: label } })
         };
         let attached = attached.iter().map(|(name, network, alias, n)| {
             let text = json!({ "ID": format!("{n:064}"), "Name": name, "Networks": [{ "Target": network, "Aliases": [alias] }] });
-            json!({ "id": EndpointId::from_bytes([*n; 16]), "network": NetworkId::from_bytes([8; 16]), "node": node, "task": name,
+            json!({ "id": EndpointId::from_bytes([*n; 16]), "network": NetworkId::from_bytes([8; 16]), "node": owner(*n), "task": name,
                 "state": "enabled", "addresses": [format!("10.210.1.{n}/24")], "ports": [], "aliases": [], "task_aliases": [],
                 "labels": { CONTAINER_LABEL: text.to_string() } })
         });
@@ -345,7 +362,7 @@ pub(super) mod tests {
         let tables = SharedTables::new();
         tables.apply(&Update::Snapshot {
             revision: 1,
-            members: vec![serde_json::from_value(member).unwrap()],
+            members: [member, suspect].map(|member| serde_json::from_value(member).unwrap()).into(),
             specs: documents.iter().flatten().cloned().map(|spec| serde_json::from_value(spec).unwrap()).collect(),
             networks: Vec::new(),
             endpoints: (1..)
@@ -432,6 +449,30 @@ pub(super) mod tests {
         assert_eq!((found("far", "web"), found("shell", "web")), (vec![202], vec![2]), "an alias of another network");
         let name = |asking| reverse(&tables, "200.1.210.10.in-addr.arpa", spec(asking));
         assert_eq!((name("web"), name("other")), (Some(Some("shell.back".to_owned())), Some(None)));
+    }
+
+    #[test]
+    fn name_leads_to_a_suspect_only_if_no_other_node_has_the_name() {
+        let tables = view_with_attached(
+            &[
+                service("web", 1, None, &[("back", "www")]),
+                service("db", 2, None, &[("back", "sql")]),
+                document("networks", "back", 1, "{}".to_owned()),
+            ],
+            &[
+                ("web.1.x", "web", State::Running, 2),
+                ("web.2.y", "web", State::Running, 240),
+                ("db.1.z", "db", State::Running, 241),
+            ],
+            &[("first", "back", "tool", 200), ("second", "back", "tool", 242)],
+        );
+        let tables = tables.snapshot();
+        let known = Known { tables: &tables, local: &Local::default() };
+        let asking = tables.services.find("web").map(|service| &*service.spec.membership);
+        for (name, n) in [("web", 2), ("tasks.web", 2), ("db", 241), ("tasks.db", 241), ("tool", 200), ("second", 242)]
+        {
+            assert_eq!(resolve(known, name, asking), Some(vec![Ipv4Addr::new(10, 210, 1, n)]), "{name}");
+        }
     }
 
     #[test]
