@@ -69,6 +69,7 @@ pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) ->
         let is_ready = is_worker && has_announced;
         let node = Node {
             down_since_ms: is_down.then_some(now_ms),
+            is_suspect: member.status == Status::Suspect,
             has_failed_alone: alone.contains(&member.id),
             is_shutting_down: member.is_shutting_down(),
             availability: member.availability.unwrap_or(Availability::Active),
@@ -151,6 +152,7 @@ impl ViewData {
             now_ms: 0,
             nodes,
             membership_changed_ms: 0,
+            suspects_changed_ms: 0,
             is_complete: true,
             tasks,
             silence_ms: *silence_ms,

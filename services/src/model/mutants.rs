@@ -4,6 +4,8 @@
 pub(crate) enum Mutant {
     /// A node fills slots although it sees less than half of the members.
     FillsInMinority,
+    /// A node counts suspects among the members that it sees.
+    CountsSuspects,
     /// The planner ignores what managers have noted about jobs.
     IgnoresCompletions,
     /// A task of an exclusive service starts beside another task of its slot.

@@ -19,6 +19,8 @@ pub(crate) struct Nodes {
     pub(crate) all: BTreeMap<NodeId, Node>,
     /// When a node went down or came back last.
     pub(crate) changed_ms: u64,
+    /// When a suspicion began or ended last.
+    pub(crate) suspects_changed_ms: u64,
 }
 
 impl Nodes {
@@ -37,6 +39,12 @@ impl Nodes {
         };
         if states(&all) != states(&self.all) {
             self.changed_ms = now_ms;
+        }
+        let suspects = |nodes: &BTreeMap<NodeId, Node>| -> Vec<_> {
+            nodes.iter().filter(|(_, node)| node.is_suspect).map(|(id, _)| *id).collect()
+        };
+        if suspects(&all) != suspects(&self.all) {
+            self.suspects_changed_ms = now_ms;
         }
         self.all = all;
     }

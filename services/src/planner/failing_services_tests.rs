@@ -60,6 +60,7 @@ impl Month {
         let tasks = arrivals.update(self.now_ms, all);
         let present = Node {
             down_since_ms: None,
+            is_suspect: false,
             availability: Availability::Active,
             is_manager: true,
             is_worker: true,
@@ -77,6 +78,7 @@ impl Month {
             now_ms: self.now_ms,
             nodes: &nodes.all,
             membership_changed_ms: nodes.changed_ms,
+            suspects_changed_ms: nodes.suspects_changed_ms,
             is_complete: true,
             has_never_synced: false,
             tasks: &tasks,

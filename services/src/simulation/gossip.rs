@@ -32,10 +32,12 @@ use crate::model::protocol::AGENT_NUMBER;
 use crate::model::volumes::known::Choice;
 use crate::status::time;
 
-/// How long a member is silent until it is down.
+/// How long a member is silent until it is suspect. With the profile `lan`, or if its machine refuses connections, it is down then.
 const DETECTION: Duration = Duration::from_millis(300);
 /// The same for the only other member that is up.
 const ALONE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a member is silent until it is down, with the default profile.
+pub(super) const LATE_DETECTION: Duration = Duration::from_secs(4);
 const LEASE_GRACE: Duration = Duration::from_secs(5);
 
 /// What a report says, and its remedy.
@@ -69,6 +71,12 @@ struct Knowledge {
 pub(super) struct Gossipd {
     me: usize,
     pub(super) is_running: bool,
+    /// The daemon has ended, and its machine refuses connections.
+    pub(super) refuses: bool,
+    /// How long a member is silent until it is down.
+    pub(super) down_after: Duration,
+    /// The machines that have refused a connection since the last tick.
+    pub(super) refused_by: BTreeSet<usize>,
     /// The daemon takes no news.
     pub(super) is_slow: bool,
     /// So many of the next writes of registers fail.
@@ -117,6 +125,9 @@ impl Gossipd {
         let mut daemon = Self {
             me,
             is_running: true,
+            refuses: false,
+            down_after: DETECTION,
+            refused_by: BTreeSet::new(),
             is_slow: false,
             failing_writes: 0,
             is_full: false,
@@ -217,6 +228,7 @@ impl Gossipd {
         (self.is_running, self.starts, self.heard) = (true, self.starts + 1, vec![None; self.members.len()]);
         self.lease = (self.lease.0 + 1, Some(Instant::now() + LEASE_GRACE));
         self.generation += 1;
+        self.refuses = false;
         for other in self.others() {
             self.known.tables[other] = Table::default();
             set_down(&mut self.members[other], self.clock_ahead_ms);
@@ -363,23 +375,30 @@ impl Gossipd {
         }
     }
 
-    /// The simulated gossipd ends the agent's lease when it is due, and lists silent members as down. While it hears none of several members, it keeps its list.
+    /// The simulated gossipd ends the agent's lease when it is due, and lists silent members as suspect, then as down. While it hears none of several members, it keeps its list.
     pub(super) fn tick(&mut self) {
         self.set_full(self.me, self.is_full);
         if self.lease.1.take_if(|end| *end <= Instant::now() && !self.is_full).is_some() {
             self.write(Vec::new(), &[endpoint_id(WORKER)]);
         }
         let mut up = self.others();
-        up.retain(|other| self.members[*other].status == Status::Ready);
+        up.retain(|other| self.members[*other].status.is_up());
         let limit = if up.len() > 1 { DETECTION } else { ALONE_TIMEOUT };
         let is_silent = |other: &&usize| self.heard[**other].is_none_or(|(at, _)| at.elapsed() > limit);
         let silent: Vec<_> = up.iter().filter(is_silent).copied().collect();
         self.is_isolated = up.len() > 1 && silent.len() == up.len();
         self.reader.iter().for_each(|reader| reader.set_standing(self.standing()));
+        let refused_by = std::mem::take(&mut self.refused_by);
+        if self.is_isolated {
+            return;
+        }
         for other in silent {
-            if !self.is_isolated && self.heard[other].is_some() {
-                let ahead_ms = self.clock_ahead_ms;
+            let Some((heard, _)) = self.heard[other] else { continue };
+            let ahead_ms = self.clock_ahead_ms;
+            if refused_by.contains(&other) || heard.elapsed() > self.down_after {
                 self.change_member(other, |member| set_down(member, ahead_ms));
+            } else {
+                self.change_member(other, |member| member.status = Status::Suspect);
             }
         }
     }
@@ -414,13 +433,12 @@ impl Socket {
         answer
     }
 
-    /// Waits until all members that are ready have a change. Returns the members that lack it.
+    /// Waits until all members that are up have a change. Returns the members that lack it.
     async fn confirm(&self, limit: Duration, has_it: impl Fn(&Gossipd) -> bool) -> Vec<NodeId> {
         let end = Instant::now() + limit;
         let unconfirmed = |world: &World| {
             let members = world.machines[self.machine].gossipd.members.iter().zip(&world.machines);
-            let without =
-                members.filter(|(member, machine)| member.status == Status::Ready && !has_it(&machine.gossipd));
+            let without = members.filter(|(member, machine)| member.status.is_up() && !has_it(&machine.gossipd));
             without.map(|(member, _)| member.id).collect::<Vec<_>>()
         };
         while !unconfirmed(&self.world.lock()).is_empty() && Instant::now() < end {

@@ -185,11 +185,15 @@ impl Shared {
                 .nth(chosen % own.dockerd.running().count().max(1))
                 .map(|program| program.id.clone());
             match fault {
-                Fault::Gossipd => own.gossipd.stop(),
+                Fault::Gossipd => {
+                    own.gossipd.stop();
+                    own.gossipd.refuses = true;
+                }
                 Fault::Engine(condition) => own.dockerd.condition = condition,
                 Fault::Partition => own.is_cut_off = true,
                 Fault::PowerCut => {
                     own.gossipd.stop();
+                    own.gossipd.refuses = false;
                     own.dockerd.restart();
                 }
                 Fault::Crash => own.dockerd.end(137, |program| Some(&program.id) == victim.as_ref()),

@@ -17,6 +17,7 @@
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
+//! | [`suspects`] | stories about nodes that are silent, and not down yet |
 //! | [`once`] | stories about tasks that run once, or until their first success |
 //! | [`updates`] | stories about the end of an update |
 //! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
@@ -25,6 +26,9 @@
 //! | [`costs`] | the work that one spec, record or announcement can cause |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
+//!
+//! A silent machine is down after 0.3 s, as with the profile `lan`. In trials and in the general lives, it is suspect then, and
+//! [down after 4 s](Shared::choose_profile).
 //!
 //! # Rules
 //! 1. No task starts while another one writes to its volume or folder. As the manual says, a node that the others have not heard for some time
@@ -69,6 +73,7 @@ mod outages;
 mod restarts;
 mod slots;
 mod story;
+mod suspects;
 mod trial;
 mod turns;
 mod updates;
@@ -176,6 +181,15 @@ impl Shared {
     fn lock(&self) -> MutexGuard<'_, World> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Gives the daemons the times of the default profile. Each third seed keeps those of `lan`.
+    fn choose_profile(&self, seed: u64) {
+        if !seed.is_multiple_of(3) {
+            for machine in &mut self.lock().machines {
+                machine.gossipd.down_after = gossip::LATE_DETECTION;
+            }
+        }
+    }
 }
 
 impl World {
@@ -233,13 +247,19 @@ impl World {
 
     fn tick(&mut self) {
         let all = self.all();
-        for (from, to) in self.all().flat_map(|from| all.clone().map(move |to| (from, to))) {
-            if let Ok([from, to]) = self.machines.get_disjoint_mut([from, to])
-                && [&from, &to].iter().all(|machine| machine.gossipd.is_running && !machine.is_cut_off)
+        for (sender, to) in self.all().flat_map(|from| all.clone().map(move |to| (from, to))) {
+            if let Ok([from, to]) = self.machines.get_disjoint_mut([sender, to])
+                && to.gossipd.is_running
+                && !from.is_cut_off
+                && !to.is_cut_off
                 && from.side == to.side
                 && !self.has_real_protocol
             {
-                to.gossipd.hear(&from.gossipd);
+                if from.gossipd.is_running {
+                    to.gossipd.hear(&from.gossipd);
+                } else if from.gossipd.refuses {
+                    to.gossipd.refused_by.insert(sender);
+                }
             }
         }
         for machine in &mut self.machines {
@@ -375,7 +395,10 @@ fn assert_lives(usual: (Range<u64>, u32), life: fn(u64, u32) -> (Vec<String>, Op
 #[ignore = "long"]
 fn lives_keep_the_rules() {
     assert_lives((1..9, 30), |seed, steps| {
-        run(seed, shape_of(seed), async |world| world.live_until_outage(steps).await)
+        run(seed, shape_of(seed), async |world| {
+            world.choose_profile(seed);
+            world.live_until_outage(steps).await;
+        })
     });
 }
 

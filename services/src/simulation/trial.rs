@@ -143,7 +143,10 @@ pub(super) struct Trial {
 /// Runs a story about a service that is not deployed yet.
 #[track_caller]
 pub(super) fn trial(seed: u64, [machines, managers]: [usize; 2], name: &'static str, story: impl AsyncFnOnce(Trial)) {
-    let (trace, broken) = run(seed, Shape { machines, managers }, async |world| story(Trial::new(world, name)).await);
+    let (trace, broken) = run(seed, Shape { machines, managers }, async |world| {
+        world.choose_profile(seed);
+        story(Trial::new(world, name)).await;
+    });
     assert_eq!(broken, None, "seed {seed}:\n{}", trace.join("\n"));
 }
 

@@ -57,7 +57,8 @@ impl Listing {
         let up = view.nodes.keys().filter(|id| self.is_up(**id)).count();
         Some(match unplaced(view, service)? {
             Unplaced::Minority => {
-                format!("waits: {up} of {} nodes are reachable, and the others may still run it", view.nodes.len())
+                let reached = view.nodes.values().filter(|node| node.is_reached()).count();
+                format!("waits: {reached} of {} nodes are reachable, and the others may still run it", view.nodes.len())
             }
             Unplaced::Refused(Refusal::Excluded, _) => {
                 let nodes = self

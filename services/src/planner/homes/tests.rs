@@ -78,6 +78,7 @@ impl Facts {
     fn parse<'a>(text: &str, spec_of: impl Fn(&str) -> &'a ServiceSpec) -> Self {
         let ready = Node {
             down_since_ms: None,
+            is_suspect: false,
             has_failed_alone: false,
             is_shutting_down: false,
             availability: Availability::Active,
@@ -210,6 +211,7 @@ fn decide(services: &str, facts: &str) -> String {
         now_ms: 60_000,
         nodes: &nodes,
         membership_changed_ms: 0,
+        suspects_changed_ms: 0,
         is_complete: true,
         has_never_synced: false,
         tasks: &Arrivals::default().update(0, tasks),

@@ -175,6 +175,8 @@ impl Task {
 pub(crate) struct Node {
     /// Since when it is down; none: it is up.
     pub(crate) down_since_ms: Option<u64>,
+    /// The node is up, but silent. It may be late, dead, or on the other side of a partition.
+    pub(crate) is_suspect: bool,
     /// The node has [failed alone](crate::planner::failures), so it is in no other part of a partition.
     pub(crate) has_failed_alone: bool,
     /// The node has announced that its machine shuts down. Its engine gives each task its grace period then.
@@ -193,4 +195,11 @@ pub(crate) struct Node {
     pub(crate) capacity: Resources,
     /// The number of its agent's rules.
     pub(crate) agent: u16,
+}
+
+impl Node {
+    /// Whether the node answers. A suspect keeps its tasks, but no decision relies on it.
+    pub(crate) const fn is_reached(&self) -> bool {
+        self.down_since_ms.is_none() && !self.is_suspect
+    }
 }

@@ -48,6 +48,7 @@
 //! # Partitions
 //! A node fills slots only if it sees at least half of the members, and membership has been still for a moment
 //! ([`View::may_fill`]). Without that, a node that is alone starts everything, and a healing partition causes needless starts.
+//! A suspect keeps its tasks until it is down. But it is not among the members that a node sees, and no task stops in favour of its tasks.
 //! Members that have [failed alone](crate::planner::failures) do not count, except for jobs and tasks with data.
 //! While a cluster is split in half, both sides run all tasks. After that, one task of each slot stays.
 //!
@@ -231,8 +232,9 @@ impl<'a> Planner<'a> {
         self.view.now_ms.saturating_sub(task.since_ms)
     }
 
+    /// Whether other tasks may give way to a task, and an update may go on after it.
     fn serves(&self, task: &Task) -> bool {
-        task.state == State::Running && self.view.is_up(task.node)
+        task.state == State::Running && self.view.is_reached(task.node)
     }
 
     /// Whether a running task has served for so long. One that this node knows since a change of membership has to serve for [`STABLE_MS`]:

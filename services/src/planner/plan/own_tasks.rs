@@ -32,7 +32,8 @@ impl<'a> Planner<'a> {
 
     /// Whether another node is ready to take the place of a task.
     fn has_successor(&self, task: &Task) -> bool {
-        self.others(task).any(|other| other.state == State::Claimed && other.is_ready && self.view.is_up(other.node))
+        self.others(task)
+            .any(|other| other.state == State::Claimed && other.is_ready && self.view.is_reached(other.node))
     }
 
     fn next_step(&self, task: &Task) -> Option<Action> {

@@ -13,6 +13,7 @@ const ME: NodeId = NodeId::from_bytes([2; 16]);
 fn node(availability: Availability, is_worker: bool) -> Node {
     Node {
         down_since_ms: None,
+        is_suspect: false,
         availability,
         is_manager: true,
         is_worker,
@@ -69,6 +70,7 @@ fn with_task<T>(
         now_ms,
         nodes: &nodes,
         membership_changed_ms,
+        suspects_changed_ms: 0,
         is_complete,
         has_never_synced: false,
         tasks,
@@ -178,6 +180,39 @@ fn three_of_seven_nodes_fill_slots_if_the_others_have_failed_one_by_one_but_not_
                 .map(|service| plan(view, service).iter().any(|action| matches!(action, Action::Claim { .. })))
         });
         assert_eq!(claims, [has_failed_alone, false, false]);
+    }
+}
+
+#[test]
+fn suspects_are_no_part_of_the_half_that_fills_slots() {
+    // Whether one of four nodes claims a slot without data, and a slot of a job.
+    for (suspects, expected) in [(1, [true, true]), (2, [true, false]), (3, [false, false])] {
+        let other = |n| Node { is_suspect: n < suspects, ..node(Availability::Active, true) };
+        let others = Vec::from_iter((0..3).map(|n| (NodeId::from_bytes([3 + n; 16]), other(n))));
+        let claims = with_task(5, State::Running, Mode::Replicated(2), &[ME], &others, |view, plain| {
+            let job = Service { job: Some(Job { concurrent_max: 2 }), is_exclusive: true, ..plain.clone() };
+            let early = View { suspects_changed_ms: view.now_ms - 500, ..view };
+            assert_eq!(plan(early, plain), [], "further suspects may follow");
+            [plain, &job].map(|service| plan(view, service).iter().any(|action| matches!(action, Action::Claim { .. })))
+        });
+        assert_eq!(claims, expected, "{suspects} suspects");
+    }
+}
+
+#[test]
+fn task_gives_way_to_no_task_of_a_suspect() {
+    let other = NodeId::from_bytes([1; 16]);
+    for (state, is_suspect) in
+        [State::Running, State::Claimed].into_iter().flat_map(|state| [(state, false), (state, true)])
+    {
+        let others = [(other, Node { is_suspect, ..node(Availability::Active, true) })];
+        let actions = with_task(5, State::Running, Mode::Replicated(1), &[other], &others, |view, service| {
+            let own = view.tasks.first().unwrap().clone();
+            let next = Task { id: "t2".to_owned(), node: other, state, is_ready: true, ..own.clone() };
+            let service = Service { is_exclusive: state == State::Claimed, ..service.clone() };
+            plan(View { tasks: &Tasks::from_iter([own, next]), ..view }, &service)
+        });
+        assert_eq!(actions.is_empty(), is_suspect, "{state:?}: {actions:?}");
     }
 }
 

@@ -30,6 +30,8 @@ pub(crate) struct View<'a> {
     pub(crate) nodes: &'a BTreeMap<NodeId, Node>,
     /// When a node went down or came back last.
     pub(crate) membership_changed_ms: u64,
+    /// When a suspicion began or ended last.
+    pub(crate) suspects_changed_ms: u64,
     /// The tables of the other nodes are complete, and this node hears others.
     pub(crate) is_complete: bool,
     /// gossipd has synced with no other node since its start.
@@ -44,6 +46,11 @@ pub(crate) struct View<'a> {
 impl View<'_> {
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.down_since_ms.is_none())
+    }
+
+    /// See [`Node::is_reached`].
+    pub(crate) fn is_reached(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(Node::is_reached)
     }
 
     /// Whether a node is up, or has not been down for longer than this.
@@ -85,9 +92,9 @@ impl View<'_> {
         self.nodes.get(&node).is_some_and(|node| node.is_passed_over) && !Mutant::WaitsForItsTurn.is_active()
     }
 
-    /// Whether membership has not changed for a moment.
-    pub(super) const fn is_still(&self) -> bool {
-        self.now_ms.saturating_sub(self.membership_changed_ms) > SETTLE_MS
+    /// Whether membership has not changed for a moment. A partition begins with one suspect, and further suspects follow.
+    pub(super) fn is_still(&self) -> bool {
+        self.now_ms.saturating_sub(self.membership_changed_ms.max(self.suspects_changed_ms)) > SETTLE_MS
     }
 
     /// Whether this node may fill slots of others.
@@ -100,8 +107,8 @@ impl View<'_> {
     fn may_fill_shared(&self) -> bool {
         let has_most = |counts: fn(&Node) -> bool| {
             let all = self.nodes.values().filter(|node| counts(node));
-            let up = all.clone().filter(|node| node.down_since_ms.is_none()).count();
-            2 * up > all.count()
+            let reached = all.clone().filter(|node| is_witness(node)).count();
+            2 * reached > all.count()
         };
         has_most(|_| true) || has_most(|node| node.is_manager) || Mutant::BothHalvesWrite.is_active()
     }
@@ -140,6 +147,11 @@ impl View<'_> {
     pub(super) fn sees_half(&self, service: &Service) -> bool {
         let counts_all = service.is_exclusive || service.has_data() || service.job.is_some();
         let members = self.nodes.values().filter(|node| counts_all || !node.has_failed_alone);
-        2 * members.clone().filter(|node| node.down_since_ms.is_none()).count() >= members.count()
+        2 * members.clone().filter(|node| is_witness(node)).count() >= members.count()
     }
+}
+
+/// Whether a node counts for the side of this node in a partition.
+fn is_witness(node: &Node) -> bool {
+    node.is_reached() || node.is_suspect && Mutant::CountsSuspects.is_active()
 }

@@ -3,6 +3,8 @@
 //! Each stand-in numbers the states of its own table, and writes the latest number as an endpoint. Another stand-in gets that state
 //! when its core has the number. Registers do not travel, so a story writes no spec meanwhile.
 
+use std::time::Duration;
+
 use gossip_sim::scenario::write_workload::{NETWORK, network_id};
 use gossip_sim::{HostId, Setup, World as Cores};
 use gossipd::record::Status;
@@ -23,8 +25,12 @@ struct Protocol {
 }
 
 impl Protocol {
-    fn new(seed: u64, machines: usize) -> Self {
-        let mut cores = Cores::new(Setup::new(seed));
+    fn new(seed: u64, world: &World) -> Self {
+        let machines = world.machines.len();
+        let mut setup = Setup::new(seed);
+        // The rounds of probes take the rest of that time.
+        setup.node.late_answer = world.machines[0].gossipd.down_after.saturating_sub(Duration::from_millis(500));
+        let mut cores = Cores::new(setup);
         let hosts = Vec::from_iter((0..machines).map(|_| cores.add(0)));
         for host in &hosts {
             cores.set_contacts(*host, &hosts);
@@ -84,7 +90,7 @@ impl Protocol {
 
 /// Runs the rest of a story with the real protocol.
 pub(in crate::simulation) async fn connect(world: &Shared, seed: u64, story: impl Future<Output = ()>) {
-    let mut protocol = Protocol::new(seed, world.lock().machines.len());
+    let mut protocol = Protocol::new(seed, &world.lock());
     world.lock().has_real_protocol = true;
     let ticks = async {
         loop {

@@ -185,6 +185,7 @@ impl Decisions {
             now_ms,
             nodes: &self.nodes.all,
             membership_changed_ms: self.nodes.changed_ms,
+            suspects_changed_ms: self.nodes.suspects_changed_ms,
             is_complete: self.standing == Standing::Current,
             has_never_synced: self.standing == Standing::NotSynced,
             tasks: &tasks,
