@@ -158,4 +158,5 @@ fn random_events(seed: u64) {
 fn tasks_that_share_data_never_run_twice_during_random_events() {
     // These seeds have long partitions.
     [3, 5].into_iter().for_each(random_events);
+    assert_fails_with(Mutant::StartsBesideWriter, random_events);
 }

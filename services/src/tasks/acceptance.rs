@@ -67,7 +67,7 @@ impl TaskContainer {
         let is_gone = |service: &str| tables.services.find(service).is_none();
         let is_rival = |task: &ListedTask| {
             if task.service_id == self.service.id {
-                return task.record.slot == self.record.slot;
+                return task.record.slot == self.record.slot && !Mutant::StartsBesideWriter.is_active();
             }
             // Two managers may have created one service meanwhile, with two ids.
             is_gone(&task.service_id)
