@@ -32,7 +32,7 @@ impl Trial {
     /// No task runs, and `docker service ps` on a manager has this reason.
     async fn assert_waits(&self, manager: usize, reason: &str) {
         let tasks = self.world.operator(manager).unwrap().ps(VOLUME).await;
-        assert!(self.load(0..3) == 0 && tasks.iter().any(|task| task.contains(reason)), "{tasks:?}");
+        assert!(self.load(0..3) == 0 && tasks.iter().any(|task| task.contains(reason)), "does not wait: {tasks:?}");
     }
 }
 
@@ -62,7 +62,7 @@ fn end_in_each_way(seed: u64) {
 #[ignore = "long"]
 fn task_starts_on_its_own_volume_however_the_last_one_has_ended() {
     SEEDS.for_each(end_in_each_way);
-    assert_fails_with(Mutant::NoHomes, end_in_each_way);
+    assert_fails_with(Mutant::NoHomes, "not whole", end_in_each_way);
 }
 
 /// No record of a task tells the copies apart.
@@ -74,7 +74,7 @@ fn create_again_with_fewer_slots(seed: u64) {
         wait(8).await;
         db.deploy(1, 1).await;
         wait(8).await;
-        assert_eq!(db.place(), home);
+        assert_eq!(db.world.places(VOLUME), [home], "home of the new service");
     });
 }
 
@@ -82,7 +82,7 @@ fn create_again_with_fewer_slots(seed: u64) {
 #[ignore = "long"]
 fn slot_of_a_service_that_is_created_again_finds_its_copy_among_those_of_other_slots() {
     create_again_with_fewer_slots(1);
-    assert_fails_with(Mutant::ForgetsSlots, create_again_with_fewer_slots);
+    assert_fails_with(Mutant::ForgetsSlots, "home of the new service", create_again_with_fewer_slots);
 }
 
 fn boot_home_last(seed: u64) {
@@ -102,7 +102,7 @@ fn boot_home_last(seed: u64) {
 #[ignore = "long"]
 fn task_waits_for_the_machine_that_boots_last() {
     SEEDS.for_each(boot_home_last);
-    assert_fails_with(Mutant::NeverWaits, boot_home_last);
+    assert_fails_with(Mutant::NeverWaits, "does not wait", boot_home_last);
 }
 
 #[test]
@@ -220,5 +220,5 @@ fn start_agents_late(seed: u64) {
 #[ignore = "long"]
 fn first_placement_waits_for_the_agents_of_new_members() {
     SEEDS.for_each(start_agents_late);
-    assert_fails_with(Mutant::IgnoresAwaitedAgents, start_agents_late);
+    assert_fails_with(Mutant::IgnoresAwaitedAgents, "not spread", start_agents_late);
 }

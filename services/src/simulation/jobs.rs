@@ -28,7 +28,7 @@ impl Trial {
     async fn assert_stays_done(&mut self) {
         self.reset();
         wait(30).await;
-        assert_eq!(self.starts(), 0);
+        assert_eq!(self.starts(), 0, "starts after the end");
     }
 }
 
@@ -42,7 +42,7 @@ fn lose_machines(seed: u64) {
             job.world.destroy(machine);
         }
         wait(60).await;
-        assert_eq!(job.completions(1), [1; SLOTS]);
+        assert_eq!(job.completions(1), [1; SLOTS], "completions of each slot");
     });
 }
 
@@ -50,7 +50,7 @@ fn lose_machines(seed: u64) {
 #[ignore = "long"]
 fn slots_of_a_job_are_completed_once_although_their_nodes_vanish() {
     SEEDS.for_each(lose_machines);
-    assert_fails_with(Mutant::IgnoresCompletions, lose_machines);
+    assert_fails_with(Mutant::IgnoresCompletions, "completions of each slot", lose_machines);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn random_events(seed: u64) {
         job.suffer_random_events(seed).await;
         job.world.destroy(4);
         job.assert_stays_done().await;
-        assert_eq!(job.completions(job.wanted.0), [1; SLOTS]);
+        assert_eq!(job.completions(job.wanted.0), [1; SLOTS], "completions of each slot");
     });
 }
 
@@ -111,5 +111,5 @@ fn random_events(seed: u64) {
 #[ignore = "long"]
 fn jobs_complete_no_slot_twice_during_random_events() {
     SEEDS.for_each(random_events);
-    assert_fails_with(Mutant::IgnoresCompletions, random_events);
+    assert_fails_with(Mutant::IgnoresCompletions, "starts after the end", random_events);
 }

@@ -31,8 +31,8 @@ impl Trial {
     async fn reunite(&self, machines: usize) {
         self.heal();
         wait(30).await;
+        assert_eq!(self.fewest(), 6, "fewest served slots");
         self.assert_spread(0..machines);
-        assert_eq!(self.fewest(), 6);
     }
 }
 
@@ -70,7 +70,8 @@ async fn lose_minority(web: Trial, count: usize) {
     let lost = web.load(0..count);
     web.split(0..count);
     wait(20).await;
-    assert_eq!((web.starts() as usize, web.load(0..count), web.load(count..5)), (lost, lost, 6));
+    assert_eq!(web.load(0..count), lost, "tasks in the minority");
+    assert_eq!((web.starts() as usize, web.load(count..5)), (lost, 6));
     web.reunite(5).await;
 }
 
@@ -83,7 +84,7 @@ fn cut_off(seed: u64) {
         wait(2).await;
         web.deploy(1, 12).await;
         wait(20).await;
-        assert_eq!(web.load([0]), before);
+        assert_eq!(web.load([0]), before, "tasks in the minority");
     });
 }
 
@@ -91,7 +92,7 @@ fn cut_off(seed: u64) {
 #[ignore = "long"]
 fn node_that_is_cut_off_starts_nothing() {
     SEEDS.for_each(cut_off);
-    assert_fails_with(Mutant::FillsInMinority, cut_off);
+    assert_fails_with(Mutant::FillsInMinority, "tasks in the minority", cut_off);
 }
 
 #[test]
@@ -101,7 +102,7 @@ fn smaller_side_of_a_partition_starts_nothing_with_the_real_protocol() {
         with_six_tasks(seed, async |web| protocol::connect(&web.world.clone(), seed, lose_minority(web, 2)).await);
     };
     SEEDS.for_each(story);
-    assert_fails_with(Mutant::FillsInMinority, story);
+    assert_fails_with(Mutant::FillsInMinority, "tasks in the minority", story);
 }
 
 fn split_in_half(seed: u64, machines: usize) {
@@ -118,7 +119,7 @@ fn split_in_half(seed: u64, machines: usize) {
 #[ignore = "long"]
 fn both_halves_of_a_split_cluster_run_all_tasks_and_agree_afterwards() {
     SEEDS.for_each(|seed| split_in_half(seed, 4));
-    assert_fails_with(Mutant::NeitherGivesWay, |seed| split_in_half(seed, 4));
+    assert_fails_with(Mutant::NeitherGivesWay, "not whole", |seed| split_in_half(seed, 4));
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn start_in_both_halves(seed: u64) {
 #[ignore = "long"]
 fn service_that_both_halves_have_started_keeps_one_task_for_each_slot() {
     SEEDS.for_each(start_in_both_halves);
-    assert_fails_with(Mutant::BothGiveWay, start_in_both_halves);
+    assert_fails_with(Mutant::BothGiveWay, "fewest served slots", start_in_both_halves);
 }
 
 fn drain_and_activate(seed: u64) {
@@ -159,7 +160,7 @@ fn drain_and_activate(seed: u64) {
         web.world.end(3, DRAIN);
         wait(50).await;
         web.assert_spread(0..5);
-        assert_eq!(web.fewest(), 6);
+        assert_eq!(web.fewest(), 6, "fewest served slots");
     });
 }
 
@@ -167,7 +168,7 @@ fn drain_and_activate(seed: u64) {
 #[ignore = "long"]
 fn drain_never_leaves_a_slot_unserved() {
     SEEDS.for_each(drain_and_activate);
-    assert_fails_with(Mutant::DrainsAtOnce, drain_and_activate);
+    assert_fails_with(Mutant::DrainsAtOnce, "fewest served slots", drain_and_activate);
 }
 
 fn update_and_crash(seed: u64) {
@@ -176,7 +177,7 @@ fn update_and_crash(seed: u64) {
         web.deploy(2, 6).await;
         wait(4).await;
         let new = web.served().values().flatten().filter(|(_, runs)| *runs == image(2)).count();
-        assert!(new <= 3, "{new} tasks were replaced within 4 s");
+        assert!(new <= 3, "too fast: {new} tasks were replaced within 4 s");
         wait(21).await;
         web.assert_spread(0..5);
         assert_eq!((web.fewest(), web.starts()), (6, 6));
@@ -192,7 +193,7 @@ fn update_and_crash(seed: u64) {
 #[ignore = "long"]
 fn rolling_update_never_leaves_a_slot_unserved_and_passes_a_crash() {
     SEEDS.for_each(update_and_crash);
-    assert_fails_with(Mutant::UpdatesAllAtOnce, update_and_crash);
+    assert_fails_with(Mutant::UpdatesAllAtOnce, "too fast", update_and_crash);
 }
 
 #[test]

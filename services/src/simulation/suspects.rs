@@ -59,5 +59,5 @@ fn crash_in_minority(seed: u64) {
 #[ignore = "long"]
 fn minority_starts_no_task_while_the_other_side_is_only_suspect() {
     crash_in_minority(1);
-    assert_fails_with(Mutant::CountsSuspects, crash_in_minority);
+    assert_fails_with(Mutant::CountsSuspects, "tasks in the minority", crash_in_minority);
 }

@@ -147,16 +147,38 @@ pub(super) fn trial(seed: u64, [machines, managers]: [usize; 2], name: &'static 
         world.choose_profile(seed);
         story(Trial::new(world, name)).await;
     });
-    assert_eq!(broken, None, "seed {seed}:\n{}", trace.join("\n"));
+    if let Some(rule) = broken {
+        panic!("{rule}\nseed {seed}:\n{}", trace.join("\n"));
+    }
 }
 
-/// Asserts that a story fails with a mutant.
+/// Asserts that a checker finds a mutant in a story. `checker`: the name of a rule, or the message of an assertion. Another panic
+/// would prove nothing about that checker.
 #[track_caller]
-pub(super) fn assert_fails_with(mutant: Mutant, story: fn(u64)) {
+pub(super) fn assert_fails_with(mutant: Mutant, checker: &str, story: fn(u64)) {
     MUTANT.set(Some(mutant));
-    let is_found = SEEDS.into_iter().any(|seed| std::panic::catch_unwind(|| story(seed)).is_err());
+    let mut others = Vec::new();
+    let is_found = SEEDS.into_iter().filter_map(|seed| failure_of(story, seed)).any(|failure| {
+        let is_meant = failure.starts_with(checker);
+        others.push(failure);
+        is_meant
+    });
     MUTANT.set(None);
-    assert!(is_found, "the story passes with the mutant {mutant:?}");
+    assert!(is_found, "{checker:?} does not find the mutant {mutant:?}; other failures: {others:?}");
+}
+
+/// The first line of the message with which a story fails.
+fn failure_of(story: fn(u64), seed: u64) -> Option<String> {
+    let cause = std::panic::catch_unwind(|| story(seed)).err()?;
+    let message = cause.downcast_ref::<String>().map(String::as_str).or(cause.downcast_ref::<&str>().copied());
+    let line = message.unwrap_or_default().lines().next().unwrap_or_default();
+    Some(line.trim_start_matches("assertion `left == right` failed: ").to_owned())
+}
+
+#[test]
+#[should_panic(expected = "\"two writers\" does not find the mutant")]
+fn panic_of_another_cause_is_no_detection_of_a_mutant() {
+    assert_fails_with(Mutant::StartsBesideWriter, "two writers", |_| panic!("index out of bounds"));
 }
 
 impl Trial {
@@ -246,7 +268,7 @@ impl Trial {
     #[track_caller]
     pub(super) fn place(&self) -> usize {
         let served = self.served();
-        let Some([(machine, _)]) = served.get(&1).map(Vec::as_slice) else { panic!("{served:?}") };
+        let Some([(machine, _)]) = served.get(&1).map(Vec::as_slice) else { panic!("no single task: {served:?}") };
         *machine
     }
 
@@ -255,7 +277,11 @@ impl Trial {
     pub(super) fn assert_whole(&self) {
         let (served, (version, slots)) = (self.served(), self.wanted);
         let is_right = |tasks: &Vec<(usize, String)>| tasks.len() == 1 && tasks[0].1 == image(version);
-        assert!(served.keys().copied().eq(1..=slots) && served.values().all(is_right), "{:?}: {served:?}", self.wanted);
+        assert!(
+            served.keys().copied().eq(1..=slots) && served.values().all(is_right),
+            "not whole: {:?}: {served:?}",
+            self.wanted
+        );
     }
 
     /// The same, and the tasks are spread evenly over these machines.
@@ -264,7 +290,7 @@ impl Trial {
         self.assert_whole();
         let loads = Vec::from_iter(machines.into_iter().map(|machine| self.load([machine])));
         let is_even = loads.iter().max().unwrap() - loads.iter().min().unwrap() <= 1;
-        assert!(is_even && loads.iter().sum::<usize>() == self.served().len(), "{:?}", self.served());
+        assert!(is_even && loads.iter().sum::<usize>() == self.served().len(), "not spread: {:?}", self.served());
     }
 
     /// Separates these machines from the others.

@@ -31,7 +31,7 @@ fn drain_each_node(seed: u64) {
 #[ignore = "long"]
 fn tasks_that_share_data_move_without_running_twice() {
     SEEDS.for_each(drain_each_node);
-    assert_fails_with(Mutant::StartsBesideWriter, drain_each_node);
+    assert_fails_with(Mutant::StartsBesideWriter, "two writers", drain_each_node);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn split_in_half(seed: u64) {
         db.start(4).await;
         db.split(0..2);
         wait(25).await;
-        assert_eq!([db.load(0..2), db.load(2..4)], [4, 2]);
+        assert_eq!([db.load(0..2), db.load(2..4)], [4, 2], "tasks in each half");
     });
 }
 
@@ -64,7 +64,7 @@ fn split_in_half(seed: u64) {
 #[ignore = "long"]
 fn cluster_that_is_split_in_half_starts_tasks_that_share_data_only_beside_most_managers() {
     SEEDS.for_each(split_in_half);
-    assert_fails_with(Mutant::BothHalvesWrite, split_in_half);
+    assert_fails_with(Mutant::BothHalvesWrite, "tasks in each half", split_in_half);
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn create_again(seed: u64) {
 #[ignore = "long"]
 fn new_service_waits_for_the_tasks_of_a_removed_service_on_its_data() {
     SEEDS.for_each(create_again);
-    assert_fails_with(Mutant::IgnoresRemovedWriters, create_again);
+    assert_fails_with(Mutant::IgnoresRemovedWriters, "two writers", create_again);
 }
 
 fn remove_running_node(seed: u64) {
@@ -140,7 +140,7 @@ fn remove_running_node(seed: u64) {
 #[ignore = "long"]
 fn slot_of_a_removed_node_is_held_until_its_task_has_had_time_to_end() {
     SEEDS.for_each(remove_running_node);
-    assert_fails_with(Mutant::IgnoresDepartedWriters, remove_running_node);
+    assert_fails_with(Mutant::IgnoresDepartedWriters, "two writers", remove_running_node);
 }
 
 fn random_events(seed: u64) {
@@ -158,5 +158,5 @@ fn random_events(seed: u64) {
 fn tasks_that_share_data_never_run_twice_during_random_events() {
     // These seeds have long partitions.
     [3, 5].into_iter().for_each(random_events);
-    assert_fails_with(Mutant::StartsBesideWriter, random_events);
+    assert_fails_with(Mutant::StartsBesideWriter, "two writers", random_events);
 }
