@@ -75,7 +75,8 @@ pub struct StoredTable {
 pub struct RpcId(pub(super) u64);
 
 /// An action for the caller. Effects have to be carried out in order: those after [`Effect::PersistGeneration`] must
-/// wait until the generation is on the disk.
+/// wait until the generation is on the disk. If the disk fails, they wait until the clock has passed the generation: a process starts
+/// with the time in seconds, at least.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Store this generation. No later process of this node may start with it, or with a lower one.

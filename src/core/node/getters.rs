@@ -70,6 +70,12 @@ impl Node {
         self.core.phase.is_muted()
     }
 
+    /// Whether members list this node as down, and a limit on new generations keeps it from returning. They ignore it meanwhile, so
+    /// its lists grow old.
+    pub fn is_held_down(&self, now: Now) -> bool {
+        self.members.is_held_down(now)
+    }
+
     /// Counters since the start.
     pub const fn stats(&self) -> &Stats {
         &self.core.stats

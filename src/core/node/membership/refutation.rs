@@ -75,6 +75,8 @@ pub(super) struct OwnGenerations {
     rests_until: Instant,
     /// When this node refuted a suspicion last.
     refuted: Instant,
+    /// When it last learned that it is listed as down, if it has taken no new generation since.
+    held_down: Option<Instant>,
 }
 
 impl OwnGenerations {
@@ -90,6 +92,7 @@ impl OwnGenerations {
             unreached: 0,
             rests_until: Instant::ZERO,
             refuted: Instant::ZERO,
+            held_down: None,
         }
     }
 
@@ -167,9 +170,18 @@ impl Members {
                 let suspicion = update_of(swim.identity.into(), &swim);
                 self.drive_foca(parts, now, |foca, out| foca.apply_many(std::iter::once(suspicion), true, out));
             }
-            Liveness::Down if self.generations.is_resting(now) => {}
-            Liveness::Down => self.take_new_generation(parts, now, me),
+            Liveness::Down => {
+                self.generations.held_down = Some(now.mono);
+                if !self.generations.is_resting(now) {
+                    self.take_new_generation(parts, now, me);
+                }
+            }
         }
+    }
+
+    /// Whether members list this node as down, and it may not take a new generation yet. Members that go on listing it so tell it again.
+    pub(in crate::node) fn is_held_down(&self, now: Now) -> bool {
+        self.generations.held_down.is_some_and(|at| now.mono - at <= WINDOW)
     }
 
     /// Whether another process has written metadata under this node's id that members may hold to be newer than this node's own, or
@@ -272,6 +284,7 @@ impl Members {
             return;
         }
         self.generations.told.insert(by.id, (now.mono, interval));
+        self.generations.held_down = Some(now.mono);
         let me = parts.core.me;
         self.take_new_generation(parts, now, me);
         // The other node may remember a generation above this node's: a full-state sync tells. Only with a new
@@ -315,6 +328,7 @@ impl Members {
             return;
         }
         let me = parts.core.me;
+        self.generations.held_down = None;
         let addr = self.generations.next_addr.take().unwrap_or(me.addr);
         let generation = me.generation.max(seen.generation).max(now.unix_ms / 1_000).saturating_add(1);
         let before = self.own_member(parts.core);

@@ -82,6 +82,21 @@ fn node_that_no_member_reaches_returns_ever_more_rarely_until_one_does() {
 }
 
 #[test]
+fn node_that_may_take_no_new_generation_is_held_down_until_it_takes_one() {
+    let mut harness = three_nodes();
+    let mut declare_down = |ms: u64| {
+        let generation = harness.node.identity().generation;
+        harness.receive_at(after(ms), &declared_down(generation));
+        (harness.node.identity().generation > generation, harness.node.is_held_down(after(ms)))
+    };
+    for _ in 0..8 {
+        assert_eq!(declare_down(0), (true, false));
+    }
+    assert_eq!(declare_down(0), (false, true));
+    assert_eq!(declare_down(61_000), (true, false));
+}
+
+#[test]
 fn member_without_proof_is_believed_once_in_a_while_that_this_node_is_down() {
     let mut harness = three_nodes();
     let mut new_generations_after = |ms| {
