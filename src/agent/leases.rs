@@ -61,12 +61,8 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Loads the stored leases, and starts their grace times.
-    pub(super) fn resume(core: CoreHandle, database: Arc<Database>) -> Arc<Self> {
-        let stored = database.leases().unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot read leases: endpoints that were leased stay until they are removed");
-            Vec::new()
-        });
+    /// Takes the stored leases, and starts their grace times.
+    pub(super) fn resume(core: CoreHandle, database: Arc<Database>, stored: Vec<StoredLease>) -> Arc<Self> {
         let leases = Arc::new(Self {
             state: Mutex::default(),
             update_lock: tokio::sync::Mutex::default(),

@@ -62,6 +62,7 @@ const DNS_QUERIES: &str = "gossipd_dns_queries_total";
 const PROBE_SECONDS: &str = "gossipd_probe_round_trip_seconds";
 const STEP_SECONDS: &str = "gossipd_protocol_step_seconds";
 const SYNC_SECONDS: &str = "gossipd_disk_sync_seconds";
+const LOG_LINES_DROPPED: &str = "gossipd_log_lines_dropped_total";
 
 /// The results of DNS queries, by their response codes. The last result is that of a query without an answer.
 const DNS_RESULTS: [&str; 7] = ["noerror", "formerr", "servfail", "nxdomain", "notimp", "refused", "dropped"];
@@ -157,6 +158,7 @@ pub const ALL: &[Metric] = &[
         "histogram of the steps of the protocol task; no probe is answered during a step",
     ),
     row(SYNC_SECONDS, Kind::Histogram, &[], "histogram of the times until the disk has a transaction or a state file"),
+    row(LOG_LINES_DROPPED, Kind::Counter, &[], "log lines that could not be written"),
 ];
 
 /// Installs the recorder. Must be called once in a process. All label values are constants, so the number of series is limited.
@@ -245,6 +247,11 @@ pub fn findings(all: impl Iterator<Item = (FindingCode, Severity, bool)>) {
         let value = f64::from(u8::from(is_there));
         gauge!(FINDINGS, "code" => code.word(), "severity" => severity.word()).set(value);
     }
+}
+
+/// Copies the number of log lines that were dropped.
+pub(super) fn log_lines_dropped(count: u64) {
+    counter!(LOG_LINES_DROPPED).absolute(count);
 }
 
 /// Counts an error of the UDP socket.

@@ -5,7 +5,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `mutex`, `time`, `logging` | locks; times and durations as text; log output |
+//! | `mutex`, `blocking`, `time`, `logging` | locks; calls on other threads; times and durations as text; log output |
 //! | `net` | sockets between nodes, TLS, addresses of this machine |
 //! | `config` | configuration file and command line |
 //! | `metrics` | Prometheus metrics |
@@ -31,9 +31,10 @@
 //! | `fuzzing` | bodies of the fuzz targets |
 //!
 //! All tasks run on one thread, and share the protocol core through a bounded channel ([`protocol_task::handle::CoreHandle`]).
-//! Blocking calls run on other threads. A task may be stopped at any await: state that must survive is on the disk
+//! That thread waits for no disk and no log: such calls run on other threads, and hold no lock that it takes. A task may be stopped at any await: state that must survive is on the disk
 //! before it is used.
 
+mod blocking;
 pub mod config;
 mod convert;
 mod daemon;
@@ -77,6 +78,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use self::blocking::off_thread;
 use self::config::{ConfigError, OnTerminate, Overrides, Settings};
 use self::daemon::{Daemon, ResumeError};
 use self::daemon_tasks::listeners::FirstTry;
@@ -197,9 +199,13 @@ pub fn run(overrides: &Overrides) -> Result<(), RunError> {
     raise_descriptor_limit();
     forbid_core_dumps();
     // One thread: the protocol core has one owner anyway, and the daemon should be small.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(internal)?;
-    let outcome = runtime.block_on(serve(settings, overrides.clone(), reload));
-    runtime.shutdown_timeout(Duration::from_secs(1));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let outcome = runtime.map_err(internal).and_then(|runtime| {
+        let outcome = runtime.block_on(serve(settings, overrides.clone(), reload));
+        runtime.shutdown_timeout(Duration::from_secs(1));
+        outcome
+    });
+    logging::flush();
     outcome
 }
 
@@ -280,7 +286,7 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
             _ = terminate.recv() => break "SIGTERM",
             _ = interrupt.recv() => break "SIGINT",
             _ = hangup.recv() => {
-                reload_filter(&overrides, &reload);
+                reload_filter(overrides.clone(), &reload).await;
                 reloads.send_modify(|count| *count += 1);
             }
             _ = power_off.recv() => daemon.announce_shutdown().await,
@@ -306,8 +312,9 @@ fn after_first_sync(daemon: &Arc<Daemon>, serve: impl Future<Output = ()> + Send
     })
 }
 
-fn reload_filter(overrides: &Overrides, reload: &logging::Reload) {
-    match Settings::load(overrides).map_err(|error| error.to_string()).and_then(|settings| {
+async fn reload_filter(overrides: Overrides, reload: &logging::Reload) {
+    let loaded = off_thread(move || Settings::load(&overrides).map_err(|error| error.to_string())).await;
+    match loaded.and_then(|settings| {
         reload.set(&settings.log_filter)?;
         Ok(settings.log_filter)
     }) {

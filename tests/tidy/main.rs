@@ -167,12 +167,13 @@ fn files_that_import_each_other_through_a_third_one_are_found() {
 /// ones.
 const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("mutex", &[]),
+    ("blocking", &[]),
     ("time", &[]),
-    ("logging", &[]),
+    ("logging", &["mutex"]),
     ("net", &["time"]),
     ("config", &["logging", "net"]),
     ("metrics", &[]),
-    ("storage", &["metrics", "mutex", "net"]),
+    ("storage", &["blocking", "metrics", "mutex", "net"]),
     ("convert", &["time"]),
     ("event_log", &["metrics", "mutex"]),
     ("directory", &[]),
@@ -191,6 +192,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     (
         "daemon",
         &[
+            "blocking",
             "config",
             "endpoints",
             "event_log",
@@ -236,6 +238,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
             "findings",
             "history",
             "leases",
+            "logging",
             "membership",
             "metrics",
             "mutex",
@@ -252,7 +255,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
         &["convert", "daemon", "findings", "history", "membership", "mutex", "net", "protocol_task", "time"],
     ),
     ("dns", &["convert", "daemon", "directory", "endpoints", "metrics", "mutex"]),
-    ("services_dir", &["convert", "daemon", "endpoints", "membership"]),
+    ("services_dir", &["blocking", "convert", "daemon", "endpoints", "membership"]),
     ("fuzzing", &["config", "dns", "history", "machine", "net", "security", "services_dir", "storage"]),
 ];
 

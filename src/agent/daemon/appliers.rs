@@ -4,6 +4,7 @@
 //! Their names are stored: after a restart, this node confirms nothing until each program has reported again, or its time is over.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex};
 
 use gossipd_client::api::{Problem, ProblemKind};
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::agent::mutex::lock;
 use crate::agent::protocol_task::handle::CoreHandle;
-use crate::agent::storage::state_dir::SharedState;
+use crate::agent::storage::shared::SharedState;
 
 /// Programs beside the services agent, at most.
 const NAMES_MAX: usize = 32;
@@ -65,16 +66,18 @@ impl Reports {
 pub(in crate::agent) struct Appliers {
     state: SharedState,
     reports: Mutex<Reports>,
+    /// Held while the reports change in memory and on the disk.
+    update_lock: tokio::sync::Mutex<()>,
 }
 
 impl Appliers {
     pub(super) fn new(state: SharedState) -> Self {
-        Self { state, reports: Mutex::default() }
+        Self { state, reports: Mutex::default(), update_lock: tokio::sync::Mutex::default() }
     }
 
     /// Begins a membership, of which the stored programs have applied nothing. Returns the lowest revision.
     pub(super) fn resume(&self) -> Option<u64> {
-        let (state, mut reports) = (lock(&self.state), lock(&self.reports));
+        let (state, mut reports) = (self.state.read(), lock(&self.reports));
         let agent = state.services_agent().map(|_| Program::ServicesAgent);
         *reports = Reports::default();
         for program in state.appliers().into_iter().map(Program::Named).chain(agent) {
@@ -101,12 +104,13 @@ impl Appliers {
             let what = format!("name {name:?}: expected up to {NAME_BYTES_MAX} printable ASCII characters");
             return Err(ProblemKind::BadRequest.problem(what));
         }
+        let _update = self.update_lock.lock().await;
         let mut reports = lock(&self.reports).clone();
         let number = match agent {
             Some(_) => revision.and(agent),
             // The way to take back the number of an agent that is gone.
             None if name.is_empty() && revision.is_none() && !reports.0.contains_key(&Program::ServicesAgent) => None,
-            None => lock(&self.state).services_agent(),
+            None => self.state.read().services_agent(),
         };
         reports.set(agent.map_or(Program::Named(name), |_| Program::ServicesAgent), revision, Instant::now());
         let names = reports.names();
@@ -116,10 +120,18 @@ impl Appliers {
             );
             return Err(ProblemKind::Conflict.problem(what));
         }
-        lock(&self.state).set_appliers(names, number).map_err(Problem::internal)?;
+        self.store(names, number).await.map_err(Problem::internal)?;
         *lock(&self.reports) = reports;
         core.command(Command::ServicesAgent(number)).await?;
         self.tell(core).await
+    }
+
+    /// Most reports change no name. They do not wait for other writes.
+    async fn store(&self, names: Vec<String>, number: Option<u16>) -> io::Result<()> {
+        if self.state.read().has_appliers(&names, number) {
+            return Ok(());
+        }
+        self.state.write(move |dir| dir.set_appliers(names, number)).await
     }
 
     async fn tell(&self, core: &CoreHandle) -> Result<(), Problem> {
@@ -135,12 +147,13 @@ impl Appliers {
                 _ = stop.wait_for(|stop| *stop) => return,
                 () = sleep_until(end) => {}
             }
+            let _update = self.update_lock.lock().await;
             if lock(&self.reports).expire(Instant::now()) {
-                let (names, number) = (lock(&self.reports).names(), lock(&self.state).services_agent());
-                // A name that stays on the disk ends once more after the next start.
-                let _ = lock(&self.state).set_appliers(names, number);
                 // If the protocol task has stopped, `stop` follows.
                 let _ = self.tell(&core).await;
+                let names = lock(&self.reports).names();
+                // A name that stays on the disk ends once more after the next start.
+                let _ = self.store(names, self.state.read().services_agent()).await;
             }
         }
     }

@@ -7,7 +7,6 @@ use ring::digest::{SHA256, digest};
 
 use super::Daemon;
 use super::token_source::read_token;
-use crate::agent::mutex::lock;
 use crate::agent::security::join_token::Token;
 use crate::agent::storage::files::StateError;
 use crate::agent::storage::state_dir::Mark;
@@ -37,14 +36,18 @@ impl Exclusion {
 
 impl Daemon {
     /// Stores the removal of this node from the cluster with this CA.
-    pub(super) fn store_removal(&self, ca: &[u8]) -> Result<(), StateError> {
-        let token = self.settings.join_token.as_ref().and_then(|source| read_token(source).ok());
-        lock(&self.state).set_removed(ca_tag(ca), token.map(|(token, _)| fingerprint(&token)))
+    pub(super) async fn store_removal(&self, ca: &[u8]) -> Result<(), StateError> {
+        let token = match &self.settings.join_token {
+            Some(source) => read_token(source).await.ok().map(|(token, _)| fingerprint(&token)),
+            None => None,
+        };
+        let ca = ca_tag(ca);
+        self.state.write(move |dir| dir.set_removed(ca, token)).await
     }
 
     /// Why this machine must not join with `token` by itself.
     pub(super) fn exclusion(&self, token: &Token, is_founder: bool) -> Option<Exclusion> {
-        let state = lock(&self.state);
+        let state = self.state.read();
         if state.stays_out() {
             return Some(Exclusion::Left);
         }

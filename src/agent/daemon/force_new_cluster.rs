@@ -23,7 +23,6 @@ use tokio::task::JoinSet;
 use super::join_again::replace_membership;
 use super::{Daemon, parse_cert_expiry};
 use crate::agent::membership::Membership;
-use crate::agent::mutex::lock;
 use crate::agent::net::refused::{Cause, Refused, Side, rejoin_here};
 use crate::agent::net::tcp::{Connection, StreamError, TIMEOUT_MAX};
 use crate::agent::security::Trust;
@@ -121,7 +120,7 @@ impl Daemon {
             .iter()
             .filter_map(|spec| Some(DatabaseWrite::Spec(spec.slot()?, InSlot::Entry(spec.to_bytes()))))
             .collect();
-        let database = lock(&self.state).database();
+        let database = self.state.read().database();
         tokio::task::spawn_blocking(move || database.write(&writes))
             .await
             .map_err(Problem::internal)?

@@ -126,11 +126,11 @@ impl Daemon {
             // The sockets are closed again at once: they are bound when the membership starts.
             Sockets::bind(listen).map_err(|error| kept(error.to_string()))?;
         }
-        trust.note_options(options)?;
+        trust.note_options(options).await?;
         announce(membership, Command::Maintenance(ADDRESS_CHANGE_S), RESTART_NOTICE_DEADLINE).await;
         self.stop_membership(membership).await;
         if let Err(error) = self.resume_locked(trust.unlock_key()).await {
-            trust.note_options(before)?;
+            trust.note_options(before).await?;
             self.resume_locked(trust.unlock_key()).await.map_err(Problem::internal)?;
             return Err(kept(error.to_string()));
         }
@@ -286,7 +286,7 @@ async fn heard(core: &CoreHandle, member: NodeId) -> Result<(), Stopped> {
 /// Stores another membership of the same cluster, and puts it in force. The caller holds `ca_change_lock`.
 pub(super) async fn replace_membership(membership: &Membership, new: NewMembership) -> Result<(), Problem> {
     let (trust, core) = (&membership.trust, &membership.core);
-    trust.replace(new, SystemTime::now())?;
+    trust.replace(new, SystemTime::now()).await?;
     core.command(Command::TrustAnchors(trust.anchors())).await?;
     announce_certificate(trust, core).await.map_err(Problem::internal)?;
     metrics::certificate_expiry(trust.stored().certificate_expires_at_ms);

@@ -69,8 +69,10 @@ use super::security::join_token::{Token, TokenError};
 use super::security::standing::{self, Surroundings};
 use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
+use super::storage::database::StoredLease;
 use super::storage::files::StateError;
-use super::storage::state_dir::{SharedState, StateDir, StoredCluster};
+use super::storage::shared::SharedState;
+use super::storage::state_dir::{StateDir, StoredCluster};
 use super::time::{parse_duration, rfc3339, shortened, unix_ms};
 
 /// How long a join, and a start of a member, wait for the first full-state sync. After that time they succeed without one.
@@ -100,6 +102,9 @@ struct StartState {
     specs: Vec<LoadedSpec>,
     collected: Vec<(u64, Hlc)>,
     tables: Vec<StoredTable>,
+    leases: Vec<StoredLease>,
+    /// What local programs have attached to this node.
+    metadata: BTreeMap<String, String>,
     /// The members before the restart, if they were known.
     members: Option<Vec<KnownMember>>,
     /// Tells this start from that of a copy of the disk.
@@ -108,6 +113,31 @@ struct StartState {
     is_admitted_early: bool,
     /// There was another member, so a node without contacts has lost them.
     had_contacts: bool,
+}
+
+impl StartState {
+    /// Reads the disk.
+    fn load(dir: &StateDir, clock: Clock, generation: u64) -> Result<Self, ResumeError> {
+        let database = dir.database();
+        let leases = database.leases().unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read leases: endpoints that were leased stay until they are removed");
+            Vec::new()
+        });
+        Ok(Self {
+            clock,
+            generation,
+            seed: random()?,
+            specs: database.specs()?,
+            collected: database.collected()?,
+            tables: database.tables()?,
+            leases,
+            metadata: dir.metadata(),
+            members: None,
+            process: random()?,
+            is_admitted_early: false,
+            had_contacts: false,
+        })
+    }
 }
 
 /// The stored membership cannot be started.
@@ -188,9 +218,9 @@ impl Daemon {
         recorder: Recorder,
         removed: mpsc::Sender<Arc<SpecEntry>>,
     ) -> Self {
-        let state = Arc::new(Mutex::new(state));
+        let state = SharedState::new(state);
         Self {
-            appliers: Arc::new(Appliers::new(Arc::clone(&state))),
+            appliers: Arc::new(Appliers::new(state.clone())),
             settings,
             removed,
             removal: Mutex::new(None),
@@ -275,7 +305,7 @@ impl Daemon {
 
     /// This node's id.
     pub(super) fn me(&self) -> NodeId {
-        lock(&self.state).node_id()
+        self.state.read().node_id()
     }
 
     fn set_membership(&self, membership: Option<Arc<Membership>>) {
@@ -300,7 +330,7 @@ impl Daemon {
 
     /// [`Daemon::resume`] for a caller that holds `membership_lock`.
     async fn resume_locked(&self, unlock_key: Option<UnlockKey>) -> Result<(), ResumeError> {
-        let Some(mut stored) = lock(&self.state).cluster()? else {
+        let Some(mut stored) = self.state.write(|dir| dir.cluster()).await? else {
             self.settings.warn_of_addresses(&interface_addrs());
             return Ok(());
         };
@@ -312,22 +342,24 @@ impl Daemon {
         let addresses = config.resolve_at_start(&stored.interfaces)?;
         let sockets = Sockets::bind_early(addresses.listen)?;
         let addresses = addresses.with_bound_port(sockets.addr.port());
-        let path = lock(&self.state).cluster_path();
-        let trust = Trust::load(self.me(), Arc::clone(&self.state), stored, SystemTime::now())
+        let path = self.state.read().cluster_path();
+        let trust = Trust::load(self.me(), self.state.clone(), stored, SystemTime::now())
             .map_err(|source| ResumeError::Membership { path, source: Box::new(source) })?;
-        if let Some(Err(error)) = unlock_key.map(|key| trust.unlock(key, SystemTime::now())) {
+        if let Some(key) = unlock_key
+            && let Err(error) = trust.unlock(key, SystemTime::now()).await
+        {
             tracing::warn!(%error, "this manager stays locked");
         }
         let start = self.load_start_state_of_member().await?;
-        if let Some(file) = lock(&self.state).lost_database() {
+        if let Some(file) = self.state.read().lost_database() {
             tracing::error!(
                 file = %file.display(),
                 "the database was missing or empty: this node's networks and endpoints are lost; attach it and register them again. Spec entries come back from the other nodes"
             );
         }
         // A locked manager has the certificate of a worker, and may be the only member.
-        let had_contacts = trust.role() == Role::Worker && !trust.is_locked() || lock(&self.state).had_contacts();
-        let (contacts, members) = lock(&self.state).contacts();
+        let had_contacts = trust.role() == Role::Worker && !trust.is_locked() || self.state.read().had_contacts();
+        let (contacts, members) = self.state.write(StateDir::contacts).await;
         let start = StartState { members, had_contacts, ..start };
         self.start(trust, sockets, addresses, contacts, start);
         Ok(())
@@ -379,8 +411,8 @@ impl Daemon {
         let me = new_id()?;
         let new =
             security::new_cluster(me, options, cert_expiry, now).map_err(Problem::internal)?.with_chosen_addr(chosen);
-        let start = self.load_start_state().map_err(Problem::internal)?;
-        let trust = self.commit(me, new)?;
+        let start = self.load_start_state().await.map_err(Problem::internal)?;
+        let trust = self.commit(me, new).await?;
         let cluster_id = trust.stored().cluster_id;
         let membership = self.start(trust, sockets, addresses, Vec::new(), start);
         let token = |role| match membership.trust.token_text(role) {
@@ -443,13 +475,12 @@ impl Daemon {
         contacts.retain(|addr| *addr != addresses.advertise);
         let told = standing::ask_as_joiner(token.ca_digest, by).await;
         let is_admitted_early = !told.as_ref().is_ok_and(|told| told.as_ref().is_none_or(|told| told.is_joined));
-        let start = StartState { is_admitted_early, ..self.load_start_state().map_err(Problem::internal)? };
+        let start = StartState { is_admitted_early, ..self.load_start_state().await.map_err(Problem::internal)? };
         if let Some(since_ms) = told.ok().flatten().and_then(|told| told.alone_since_ms) {
-            lock(&self.state).begin_solitude(me, since_ms).map_err(Problem::internal)?;
+            self.state.write(move |dir| dir.begin_solitude(me, since_ms)).await.map_err(Problem::internal)?;
         }
-        // Before the commit: a member needs contacts to find its cluster after a crash.
-        lock(&self.state).save_contacts(contacts.clone(), None).map_err(Problem::internal)?;
-        let trust = self.commit(me, new.with_chosen_addr(chosen))?;
+        self.save_first_contacts(contacts.clone()).await?;
+        let trust = self.commit(me, new.with_chosen_addr(chosen)).await?;
         let cluster_id = trust.stored().cluster_id;
         let membership = self.start(trust, sockets, addresses, contacts, start);
         // The node is a member already. The first sync only completes its member list.
@@ -475,56 +506,50 @@ impl Daemon {
         }
     }
 
+    /// Stores contacts before the commit: a member needs them to find its cluster after a crash.
+    async fn save_first_contacts(&self, contacts: Vec<SocketAddr>) -> Result<(), Problem> {
+        self.state.write(|dir| dir.save_contacts(contacts, None)).await.map_err(Problem::internal)
+    }
+
     /// Stores a new membership.
-    fn commit(&self, me: NodeId, new: NewMembership) -> Result<Trust, Problem> {
-        // The node id first: without a membership it has no effect.
-        let taken = lock(&self.state).take_id(me).map_err(TrustError::from);
-        let committed = taken.and_then(|()| Trust::commit(me, Arc::clone(&self.state), new, SystemTime::now()));
-        committed.map_err(|error| {
+    async fn commit(&self, me: NodeId, new: NewMembership) -> Result<Trust, Problem> {
+        let committed = Box::pin(async {
+            // The node id first: without a membership it has no effect.
+            self.state.write(move |dir| dir.take_id(me)).await?;
+            Trust::commit(me, self.state.clone(), new, SystemTime::now()).await
+        });
+        let committed = committed.await.map_err(Problem::internal);
+        if committed.is_err() {
             // Contacts may be stored already. Without a membership they have no effect.
-            let _ = lock(&self.state).remove_cluster();
-            Problem::internal(error)
-        })
+            let _ = self.state.write(StateDir::remove_cluster).await;
+        }
+        committed
     }
 
     /// The same for a member that starts again. A full disk does not keep it out of its cluster.
     async fn load_start_state_of_member(&self) -> Result<StartState, ResumeError> {
-        match self.load_start_state() {
+        match self.load_start_state().await {
             Err(ResumeError::State(error)) if error.is_disk_full() => {
                 tracing::error!("this node starts, but cannot store anything: {error}");
                 sleep(UNSTORED_START_PAUSE).await;
                 let clock = Clock::start();
-                let generation = lock(&self.state).unstored_generation(clock.now().unix_ms / 1_000);
-                self.load_start_state_with(clock, generation)
+                let load = move |dir: &mut StateDir| {
+                    StartState::load(dir, clock, dir.unstored_generation(clock.now().unix_ms / 1_000))
+                };
+                self.state.write(load).await
             }
             loaded => loaded,
         }
     }
 
     /// Loads what the protocol core needs. Called before a membership is stored, because it can fail.
-    fn load_start_state(&self) -> Result<StartState, ResumeError> {
+    async fn load_start_state(&self) -> Result<StartState, ResumeError> {
         let clock = Clock::start();
-        let generation = lock(&self.state).next_generation(clock.now().unix_ms / 1_000)?;
-        self.load_start_state_with(clock, generation)
-    }
-
-    fn load_start_state_with(&self, clock: Clock, generation: u64) -> Result<StartState, ResumeError> {
-        let database = lock(&self.state).database();
-        let (specs, collected, tables) = (database.specs()?, database.collected()?, database.tables()?);
-        let (seed, process) = (random()?, random()?);
-        let (members, is_admitted_early, had_contacts) = (None, false, false);
-        Ok(StartState {
-            clock,
-            generation,
-            seed,
-            specs,
-            collected,
-            tables,
-            members,
-            process,
-            is_admitted_early,
-            had_contacts,
-        })
+        let load = move |dir: &mut StateDir| {
+            let generation = dir.next_generation(clock.now().unix_ms / 1_000)?;
+            StartState::load(dir, clock, generation)
+        };
+        self.state.write(load).await
     }
 
     /// Resolves `HOST` and `HOST:PORT`. Returns each address once, and the remotes that could not be resolved.
@@ -534,14 +559,14 @@ impl Daemon {
 
     /// Creates the protocol core, with the changes that each start makes.
     fn node(&self, trust: &Trust, addresses: Addresses, contacts: Vec<SocketAddr>, start: StartState) -> Node {
-        let StartState { clock, generation, seed, specs, collected, tables, members, .. } = start;
+        let StartState { clock, generation, seed, specs, collected, tables, leases, metadata, members, .. } = start;
         let stored = trust.stored();
         let start = Start {
             cluster: stored.cluster_id,
             id: self.me(),
             generation,
             addr: addresses.advertise,
-            meta: self.node_meta(&stored, addresses, generation),
+            meta: self.node_meta(&stored, addresses, generation, metadata),
             anchors: trust.anchors(),
             credential: trust.credential(),
             specs,
@@ -553,7 +578,7 @@ impl Daemon {
             config: self.settings.protocol.clone(),
         };
         let mut node = Node::new(start, clock.now());
-        boot::withdraw_earlier_endpoints(&mut node, clock.now(), &lock(&self.state));
+        boot::withdraw_earlier_endpoints(&mut node, clock.now(), &leases, self.state.read().has_rebooted());
         attach_host_network(&mut node, clock.now(), addresses.data_path);
         node.handle_command(clock.now(), Command::Applied(self.appliers.resume()));
         node
@@ -561,7 +586,7 @@ impl Daemon {
 
     /// What a starting member knows of its seeds, and how long its group still counts as new.
     fn surroundings(&self, stored: &StoredCluster, start: &StartState) -> (Arc<Surroundings>, Option<Duration>) {
-        let alone_since_ms = lock(&self.state).alone_since_ms(stored.joined_at_ms);
+        let alone_since_ms = self.state.read().alone_since_ms(stored.joined_at_ms);
         let age = Duration::from_millis(unix_ms(SystemTime::now()).abs_diff(stored.joined_at_ms));
         // Without seeds, nothing would end the solitude.
         let alone_since_ms = alone_since_ms.filter(|_| self.settings.join_token.is_some());
@@ -607,6 +632,7 @@ impl Daemon {
         let is_complete = contacts.is_empty() && !start.had_contacts && forming.is_none();
         let first = CoreProgress { is_complete, is_forming: forming.is_some(), ..CoreProgress::default() };
         let (clock, generation, knows_members) = (start.clock, start.generation, start.members.is_some());
+        let leases = start.leases.clone();
         let node = self.node(&trust, addresses, contacts, start);
         let trust = Arc::new(trust);
         let Sockets { udp, tcp, addr } = sockets;
@@ -617,7 +643,7 @@ impl Daemon {
             clock,
             udp,
             tls: trust.watch_configs(),
-            state: Arc::clone(&self.state),
+            state: self.state.clone(),
             event_log: Arc::clone(&event_log),
             removed: self.removed.clone(),
         };
@@ -632,12 +658,11 @@ impl Daemon {
         });
         let (listeners, moved) = mpsc::channel(1);
         let server = tokio::spawn(rpc_server::serve(tcp, moved, Arc::clone(&service), stopped.clone()));
-        let maintenance =
-            tokio::spawn(maintain(Arc::clone(&trust), core.clone(), Arc::clone(&self.state), stopped.clone()));
-        let leases = Leases::resume(core.clone(), lock(&self.state).database());
+        let maintenance = tokio::spawn(maintain(Arc::clone(&trust), core.clone(), self.state.clone(), stopped.clone()));
+        let leases = Leases::resume(core.clone(), self.state.read().database(), leases);
         let state_lock = Arc::default();
         let checks = health_checks::run(core.clone(), Arc::clone(&event_log), Arc::clone(&state_lock), stopped.clone());
-        let restore = services_data::restore(core.clone(), Arc::clone(&self.state), stopped.clone());
+        let restore = services_data::restore(core.clone(), self.state.clone(), stopped.clone());
         let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
         tasks.push(tokio::spawn(Arc::clone(&self.appliers).expire(core.clone(), stopped.clone())));
         let system = interface_addrs();
@@ -683,10 +708,10 @@ impl Daemon {
     ) -> Result<LeaveOutcome, Problem> {
         let _held = self.membership_lock.lock().await;
         let mut outcome = LeaveOutcome::default();
-        let store_decision = || lock(&self.state).set_stays_out(stay_out).map_err(Problem::internal);
+        let store_decision = self.state.write(move |dir| dir.set_stays_out(stay_out).map_err(Problem::internal));
         // An operator learns of the option from the warning of a plain leave.
         if stay_out && self.membership().is_none() {
-            return store_decision().map(|()| outcome);
+            return store_decision.await.map(|()| outcome);
         }
         let membership = self.member()?;
         if membership.trust.is_locked() && !force {
@@ -705,7 +730,7 @@ impl Daemon {
         let otherwise = "Use --force to leave anyway, and lose that data";
         let _handover =
             if force { None } else { Some(services_data::check_handover(&membership, self.me(), otherwise).await?) };
-        store_decision()?;
+        store_decision.await?;
         tokio::select! {
             () = calls::before_leave(&membership.core) => {}
             () = self.stopping() => {}
@@ -713,7 +738,7 @@ impl Daemon {
         outcome.acknowledged = announce(&membership, Command::Leave, LEAVE_DEADLINE).await;
         membership.stop(CloseReason::Left).await;
         self.set_membership(None);
-        membership.trust.retire().map_err(|error| {
+        membership.trust.retire().await.map_err(|error| {
             Problem::internal(format!(
                 "this node has left, but a restart would bring it back into the cluster: {error}"
             ))
@@ -734,10 +759,10 @@ impl Daemon {
         membership.stop(CloseReason::Removed).await;
         self.set_membership(None);
         *lock(&self.removal) = Some(how);
-        if let Err(error) = self.store_removal(&membership.trust.stored().ca_certificate) {
+        if let Err(error) = self.store_removal(&membership.trust.stored().ca_certificate).await {
             tracing::error!(%error, "the removal is not stored: delete the token file, if this machine has such a file");
         }
-        if let Err(error) = membership.trust.retire() {
+        if let Err(error) = membership.trust.retire().await {
             tracing::error!(%error, "cannot delete the membership: remove the state directory by hand");
         }
     }

@@ -10,7 +10,6 @@ use gossipd_core::record::{Details, NodeMeta};
 use gossipd_core::wire::certificate::ca_tag;
 
 use super::Daemon;
-use crate::agent::mutex::lock;
 use crate::agent::net::addresses::Addresses;
 use crate::agent::storage::state_dir::StoredCluster;
 
@@ -26,7 +25,7 @@ impl Daemon {
     }
 
     /// The part of the metadata that the protocol itself does not use.
-    fn details(&self, stored: &StoredCluster) -> Details {
+    fn details(&self, stored: &StoredCluster, metadata: BTreeMap<String, String>) -> Details {
         let (cpus, memory_bytes) = capacity();
         Details {
             certificate_expires_at_ms: stored.certificate_expires_at_ms,
@@ -34,7 +33,7 @@ impl Daemon {
             cpus,
             memory_bytes,
             labels: self.settings.labels.clone(),
-            metadata: lock(&self.state).metadata(),
+            metadata,
             certificate_ca: ca_tag(&stored.ca_certificate),
             reserve_ca: stored.reserve.as_ref().map_or(0, |reserve| ca_tag(&reserve.ca_certificate)),
         }
@@ -48,7 +47,8 @@ impl Daemon {
         let _held = self.membership_lock.lock().await;
         let details = Details { labels: self.settings.labels.clone(), metadata, ..Details::default() };
         details.validate().map_err(|error| ProblemKind::BadRequest.problem(error.to_string()))?;
-        lock(&self.state).save_metadata(details.metadata.clone()).map_err(Problem::internal)?;
+        let stored = details.metadata.clone();
+        self.state.write(|dir| dir.save_metadata(stored)).await.map_err(Problem::internal)?;
         if let Some(membership) = self.membership() {
             membership.core.command(Command::Metadata(details.metadata)).await?;
         }
@@ -56,7 +56,13 @@ impl Daemon {
     }
 
     /// This node's metadata at the start of a generation.
-    pub(super) fn node_meta(&self, stored: &StoredCluster, addresses: Addresses, generation: u64) -> NodeMeta {
+    pub(super) fn node_meta(
+        &self,
+        stored: &StoredCluster,
+        addresses: Addresses,
+        generation: u64,
+        metadata: BTreeMap<String, String>,
+    ) -> NodeMeta {
         NodeMeta {
             hostname: self.settings.hostname.clone(),
             role: stored.role,
@@ -69,9 +75,9 @@ impl Daemon {
             started_generation: generation,
             left: false,
             maintenance_s: 0,
-            details: self.details(stored),
+            details: self.details(stored, metadata),
             protocols: Since::default(),
-            services_agent: Since(lock(&self.state).services_agent()),
+            services_agent: Since(self.state.read().services_agent()),
             shuts_down: Since::default(),
             cannot_store: Since::default(),
         }

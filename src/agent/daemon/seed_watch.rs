@@ -28,7 +28,7 @@ use crate::agent::net::seeds::{self, Answer};
 use crate::agent::security::autolock::LOCKED;
 use crate::agent::security::join_token::Token;
 use crate::agent::security::standing::{self, Seeds};
-use crate::agent::storage::state_dir::StoredCluster;
+use crate::agent::storage::state_dir::{StateDir, StoredCluster};
 use crate::agent::time::unix_ms;
 
 /// Time between two look-ups of the seeds while this member reaches no other manager, or has something to report.
@@ -145,7 +145,7 @@ impl Daemon {
         if of.trust.is_locked() {
             return refused(LOCKED);
         }
-        let (token, founder) = read_token(source)?;
+        let (token, founder) = read_token(source).await?;
         let Some(token) = founder.map_or(Some(token), |founder| founder.join_token(stored.role)) else {
             return refused("its founder's token has no join token for workers");
         };
@@ -197,7 +197,7 @@ impl Daemon {
         }
         of.surroundings.alone_since_ms.send_replace(None);
         lock(&self.seed_state).unmet.clear();
-        if let Err(error) = lock(&self.state).end_solitude() {
+        if let Err(error) = self.state.write(StateDir::end_solitude).await {
             tracing::warn!(%error, "this node may report founder-alone again after its next start");
         }
         Some(())

@@ -69,7 +69,7 @@ impl Daemon {
 
     /// Whether this node has issued its own certificate, and has not met its cluster since.
     pub(in crate::agent) fn is_lone_founder(&self) -> bool {
-        lock(&self.state).mark() == Some(Mark::LoneFounder)
+        self.state.read().mark() == Some(Mark::LoneFounder)
     }
 
     /// Runs until `stop`.
@@ -125,8 +125,8 @@ impl Daemon {
 
     async fn try_seeds(&self, source: &TokenSource, state: &mut SeedState) -> Result<(), Problem> {
         let SeedState { newer_ca, exclusion, .. } = state;
-        let (token, founder) = read_token(source)?;
-        let mark = lock(&self.state).mark();
+        let (token, founder) = read_token(source).await?;
+        let mark = self.state.read().mark();
         *exclusion = self.exclusion(&token, founder.is_some());
         if let Some(exclusion) = exclusion {
             return Err(ProblemKind::Refused.problem(exclusion.text()));
@@ -189,12 +189,12 @@ impl Daemon {
             Self::bind(self.address_config(&NodeOptions::default())?, local)?;
         let me = new_id()?;
         let new = token.membership(me, SystemTime::now())?.with_chosen_addr(chosen);
-        let start = self.load_start_state().map_err(Problem::internal)?;
-        lock(&self.state).set_mark(me, Mark::LoneFounder).map_err(Problem::internal)?;
+        let start = self.load_start_state().await.map_err(Problem::internal)?;
+        self.state.write(move |dir| dir.set_mark(me, Mark::LoneFounder)).await.map_err(Problem::internal)?;
         if !workers.is_empty() {
-            lock(&self.state).save_contacts(workers.clone(), None).map_err(Problem::internal)?;
+            self.save_first_contacts(workers.clone()).await?;
         }
-        let mut trust = self.commit(me, new)?;
+        let mut trust = self.commit(me, new).await?;
         trust.admits_from = (!workers.is_empty()).then(|| Instant::now() + FIRST_SYNC_DEADLINE);
         tracing::info!(cluster = %token.cluster, workers = workers.len(), "no manager answers: this node is a founder");
         self.start(trust, sockets, addresses, workers, start);

@@ -22,12 +22,7 @@ pub(super) struct Autolock {
 }
 
 impl Autolock {
-    pub(super) fn of(
-        trust: &Trust,
-        registers: &Registers,
-        members: &[Member],
-        token_file: impl FnOnce() -> Option<PathBuf>,
-    ) -> Self {
+    pub(super) fn of(trust: &Trust, registers: &Registers, members: &[Member], token_file: Option<PathBuf>) -> Self {
         let locked = members.iter().filter(|member| member.swim.identity.id != trust.me && registers.is_locked(member));
         let is_on = registers.key_id().is_some();
         Self {
@@ -35,7 +30,7 @@ impl Autolock {
             locked: locked.filter_map(|member| Some(member.meta.as_ref()?.hostname.clone())).collect(),
             is_open_here: is_on && trust.cert_expiry_s().is_some() && trust.unlock_key().is_none(),
             earlier: if is_on { earlier_managers(members) } else { Vec::new() },
-            token_file: is_on.then(token_file).flatten(),
+            token_file,
         }
     }
 

@@ -23,7 +23,6 @@ use crate::agent::daemon::unattended::SeedState;
 use crate::agent::daemon::{Daemon, meetings};
 use crate::agent::member_tasks::address_watch::ignored_addresses;
 use crate::agent::membership::Membership;
-use crate::agent::mutex::lock;
 use crate::agent::programs::reports::Reported;
 use crate::agent::programs::services_data;
 use crate::agent::protocol_task::errors::Stopped;
@@ -76,6 +75,8 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) program_reports: Vec<Reported>,
     /// Local health.
     pub health: Health,
+    /// Members list this node as down, and it cannot return yet.
+    pub(super) is_held_down: bool,
     /// Members whose clocks are so many milliseconds ahead of this machine's (negative: behind).
     pub(super) clocks: Vec<(String, i64)>,
     /// A full-state sync has succeeded, or there was no member to sync with.
@@ -244,15 +245,11 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         others.filter(|member| manager_status(member).is_some_and(fits)).map(name).collect()
     };
     let own = members.iter().find(|member| member.swim.identity.id == me);
-    let (write_error, lost_database) = {
-        let state = lock(&daemon.state);
-        (state.write_error(), state.lost_database())
-    };
     let others_listed: Vec<_> = others().collect();
     let (seeds, is_lone_founder) = (daemon.seed_state(), daemon.is_lone_founder());
     let refusals =
         Refusals::among(&others_listed, &trusted, trust, &membership.core.untrusted, seeds.has_newer_manager);
-    let token_file = || ca_key_on_disk(daemon.settings.join_token.as_ref()?, &trusted);
+    let token_file = open_token_file(daemon, &facts.registers, trusted).await;
     let is_down = |member: &&&Member| member.status == Status::Down && !refusals.is_explained(member);
     let down = others_listed.iter().filter(is_down);
     let down = down.map(|member| (member.swim.identity.id, name(member))).collect();
@@ -267,8 +264,8 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         advertise,
         address_problems: membership.address_problems(),
         ignored_addresses: ignored_addresses(&stored.options.known(), &daemon.settings),
-        write_error,
-        lost_database,
+        write_error: daemon.state.write_error().await,
+        lost_database: daemon.state.read().lost_database(),
         service_errors: daemon.service_errors(),
         failing_checks: facts.failing_checks,
         listen_errors: daemon.listen_errors(),
@@ -277,6 +274,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
             .chain(daemon.program_reports.current())
             .collect(),
         health,
+        is_held_down: membership.core.progress().is_held_down,
         clocks,
         is_joined: membership.is_joined(),
         is_forming: membership.core.progress().is_forming,
@@ -300,6 +298,13 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         managers_down: managers(false),
         ca_change: ca_change.map(|change| CaRotation::of(&change, &members)),
     })
+}
+
+/// With autolock, the token file that has the key of a trusted CA.
+async fn open_token_file(daemon: &Daemon, registers: &Registers, trusted: Vec<Vec<u8>>) -> Option<PathBuf> {
+    registers.key_id()?;
+    let source = daemon.settings.join_token.clone()?;
+    daemon.state.look(move || ca_key_on_disk(&source, &trusted)).await.flatten()
 }
 
 fn counts(members: &[Member]) -> NodeCounts {

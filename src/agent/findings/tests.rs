@@ -33,6 +33,7 @@ fn well() -> MemberFacts {
         listen_errors: Vec::new(),
         program_reports: Vec::new(),
         health: Health::default(),
+        is_held_down: false,
         clocks: Vec::new(),
         is_joined: true,
         is_forming: false,
@@ -94,6 +95,13 @@ fn reported(kind: Option<ReportKind>) -> Facts {
     facts(|known| {
         known.program_reports = vec![Reported { kind, what: "it fails".to_owned(), remedy: "repair it".to_owned() }]
     })
+}
+
+#[test]
+fn node_that_is_listed_as_down_and_cannot_return_is_isolated() {
+    let findings = facts(|known| known.is_held_down = true).findings();
+    assert_eq!(Vec::from_iter(findings.iter().map(|finding| finding.code)), [FindingCode::Isolated]);
+    assert!(findings[0].what.contains("cannot return"), "{findings:?}");
 }
 
 /// The findings about the services agent, each with a kind of report that causes it.

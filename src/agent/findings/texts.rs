@@ -282,7 +282,16 @@ impl MemberFacts {
                 return report(format!("{what}: it is {}", list(&differences)), remedy);
             }
         }
-        if self.health.reasons.contains(&reason) { report(what, remedy) } else { None }
+        if self.health.reasons.contains(&reason) {
+            return report(what, remedy);
+        }
+        if code == FindingCode::Isolated && self.is_held_down {
+            return report(
+                "other members list this node as down, and it cannot return yet: its lists of nodes and endpoints may be out of date",
+                "it returns by itself; if this lasts or repeats, run 'gossipctl doctor' here to test whether members reach this node, and check its disk",
+            );
+        }
+        None
     }
 
     fn check_certificate(&self, code: FindingCode) -> Option<(String, String)> {

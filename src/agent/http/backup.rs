@@ -16,7 +16,6 @@ use tokio::time::timeout;
 use super::extract::{App, MayWrite};
 use super::routes::{Routes, routes};
 use super::stream_body::Source;
-use crate::agent::mutex::lock;
 use crate::agent::programs::services_data::{self, Part};
 use crate::agent::storage::backup::{END_BYTES, around_services_data};
 use crate::agent::time::unix_ms;
@@ -43,13 +42,16 @@ async fn backup(State(daemon): App, _: MayWrite) -> Result<Response, Problem> {
     let membership = daemon.membership();
     let trust = membership.as_ref().map(|membership| &membership.trust);
     // Before the archive is made: a manager that is restored from it has the note, too.
-    let former = trust.and_then(|trust| trust.note_backup(Some(trust.ca_tags().0)));
-    let archive = lock(&daemon.state).archive();
+    let former = match trust {
+        Some(trust) => trust.note_backup(Some(trust.ca_tags().0)).await,
+        None => None,
+    };
+    let archive = daemon.state.read().archive();
     let now_s = unix_ms(SystemTime::now()) / 1_000;
     let made = spawn_blocking(move || archive(now_s)).await;
     let made = made.map_err(Problem::internal).and_then(|made| made.map_err(Problem::internal));
     if let (Err(_), Some(trust)) = (&made, trust) {
-        trust.note_backup(former);
+        trust.note_backup(former).await;
     }
     let file = made?;
     let mut length = file.metadata().map_err(Problem::internal)?.len();
@@ -76,6 +78,16 @@ async fn backup(State(daemon): App, _: MayWrite) -> Result<Response, Problem> {
 }
 
 struct Archive(Box<dyn AsyncRead + Send + Unpin>);
+
+impl Drop for Archive {
+    /// The file has no name any more, so closing it frees its blocks on the disk.
+    fn drop(&mut self) {
+        let archive = std::mem::replace(&mut self.0, Box::new(tokio::io::empty()));
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn_blocking(move || drop(archive));
+        }
+    }
+}
 
 impl Source for Archive {
     const MEDIA_TYPE: &'static str = TAR;

@@ -59,7 +59,7 @@ async fn start_rotation(membership: &Membership, request: RotateCaRequest) -> Re
     }
     {
         let _held = membership.trust.ca_change_lock.lock().await;
-        let change = new_ca(&membership.trust, reason)?;
+        let change = new_ca(&membership.trust, reason).await?;
         membership.core.change_specs(vec![change]).await?;
     }
     show(membership).await

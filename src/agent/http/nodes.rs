@@ -150,7 +150,7 @@ async fn change_and_rotate_ca(
     if rotates_ca {
         let name = node.hostname.as_ref().filter(|name| name.len() <= NAME_BYTES_MAX);
         let reason = format!("manager {} was {action}", name.unwrap_or(&node.id.to_string()));
-        changes.push(new_ca(trust, Some(reason))?);
+        changes.push(new_ca(trust, Some(reason)).await?);
     }
     Ok((change_specs(membership, changes).await?, rotates_ca))
 }

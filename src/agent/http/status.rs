@@ -12,6 +12,7 @@ use super::extract::{Answer, App, Json, Params};
 use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::findings::{self, Facts};
+use crate::agent::logging;
 use crate::agent::metrics;
 use crate::agent::mutex::lock;
 use crate::agent::programs::services_status;
@@ -85,6 +86,7 @@ pub(super) async fn metrics_text(State(daemon): App) -> Response {
     if let Ok(facts) = findings::gather(&daemon).await {
         metrics::findings(facts.table());
     }
+    metrics::log_lines_dropped(logging::dropped_lines());
     let kind = HeaderValue::from_static(METRICS_TEXT);
     ([(header::CONTENT_TYPE, kind)], daemon.recorder.render(metrics::ALL)).into_response()
 }

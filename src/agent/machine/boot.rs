@@ -14,20 +14,23 @@ use gossipd_client::api::{BOOT_LABEL, CHECK_LABEL, boot_id};
 use gossipd_core::node::{Node, Now, Write};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState};
 
-use crate::agent::storage::state_dir::StateDir;
+use crate::agent::storage::database::StoredLease;
 
 /// Takes this node's endpoints of earlier boots out of use. The daemon calls it before the node sends its first message.
-pub(in crate::agent) fn withdraw_earlier_endpoints(node: &mut Node, now: Now, dir: &StateDir) {
+pub(in crate::agent) fn withdraw_earlier_endpoints(
+    node: &mut Node,
+    now: Now,
+    leases: &[StoredLease],
+    has_rebooted: bool,
+) {
     let Some(present) = boot_id() else { return };
-    // `Leases::resume` reports a failure.
-    let leases = dir.database().leases().unwrap_or_default();
     let leased: BTreeSet<_> = leases.iter().map(|lease| (lease.network, lease.key.endpoint())).collect();
     let new_state = |name: EndpointName, Endpoint { state, labels, .. }| {
         let is_watched = labels.contains_key(CHECK_LABEL) || leased.contains(&(name.network, name.id));
         match state {
             EndpointState::Disabled => None,
             _ if labels.get(BOOT_LABEL).is_some_and(|boot| boot != present) => Some(EndpointState::Disabled),
-            EndpointState::Enabled if is_watched && dir.has_rebooted() => Some(EndpointState::Unhealthy),
+            EndpointState::Enabled if is_watched && has_rebooted => Some(EndpointState::Unhealthy),
             _ => None,
         }
     };

@@ -210,7 +210,7 @@ pub(in crate::agent) async fn move_attachments(trust: &Trust, core: &CoreHandle)
     if let Some(before) = before {
         move_host_endpoints(core, before, data_path).await?;
     }
-    trust.note_data_path(data_path).map_err(|e| e.to_string())
+    trust.note_data_path(data_path).await.map_err(|e| e.to_string())
 }
 
 /// Writes endpoints in the network `host` again that have this node's former data-path address.
@@ -262,7 +262,7 @@ impl AddressWatch {
         // An error is logged once, not at every check.
         let mut logged = String::new();
         let in_use = *lock(&self.addresses);
-        self.store(&in_use);
+        self.store(&in_use).await;
         loop {
             sleep(CHECK_INTERVAL).await;
             let now = *lock(&self.addresses);
@@ -283,11 +283,11 @@ impl AddressWatch {
     }
 
     /// Stores the addresses in use, with their interfaces, for a start at which an interface has none yet.
-    fn store(&self, in_use: &Addresses) {
+    async fn store(&self, in_use: &Addresses) {
         let in_use = [in_use.listen.ip(), in_use.advertise.ip(), in_use.data_path];
         let mut found = interface_addrs();
         found.retain(|address| in_use.contains(&address.ip));
-        if let Err(error) = self.trust.note_interfaces(found) {
+        if let Err(error) = self.trust.note_interfaces(found).await {
             tracing::warn!(%error, "the addresses of this machine's interfaces are not stored");
         }
     }
@@ -306,7 +306,7 @@ impl AddressWatch {
         }
         self.core.command(Command::DataPath(found.data_path)).await?;
         *lock(&self.addresses) = found;
-        self.store(&found);
+        self.store(&found).await;
         tracing::info!(listen = %found.listen, advertise = %found.advertise, data_path = %found.data_path, before = %now.advertise, "this node's address has changed");
         Ok(Ok(()))
     }

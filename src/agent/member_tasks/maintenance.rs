@@ -14,12 +14,11 @@ use tokio::time::{sleep, timeout};
 
 use super::address_watch;
 use crate::agent::metrics;
-use crate::agent::mutex::lock;
 use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::protocol_task::messages::CoreProgress;
 use crate::agent::security::token_rotation::finish_interrupted_rotations;
 use crate::agent::security::{Trust, ca_rotation, join, lost_managers, settings};
-use crate::agent::storage::state_dir::SharedState;
+use crate::agent::storage::shared::SharedState;
 use crate::agent::time::{rfc3339, unix_ms};
 
 /// Time between two runs.
@@ -196,21 +195,17 @@ pub(in crate::agent) async fn save_contacts(
     let is_only_member = is_complete && members.is_empty();
     let to_save = SavedContacts { contacts, members: members.iter().map(key).collect(), is_only_member };
     let members = Some(members).filter(|members| is_only_member || !members.is_empty());
-    let replaces_members = is_only_member && lock(state).had_contacts();
+    let replaces_members = is_only_member && state.read().had_contacts();
     if to_save.contacts.is_empty() && !replaces_members || to_save.is_like(saved, with_restarts) {
         return false;
     }
-    let (state, contacts) = (Arc::clone(state), to_save.contacts.clone());
-    // On another thread: the disk may be slow, and the protocol task runs on this one.
-    let written = tokio::task::spawn_blocking(move || {
-        let state = lock(&state);
-        // This thread goes on if the task is stopped. After a leave it must not write the file again.
-        if state.cluster_path().exists() { state.save_contacts(contacts, members) } else { Ok(()) }
-    })
-    .await;
-    match written {
-        Ok(Ok(())) => *saved = to_save,
-        Ok(Err(error)) => tracing::warn!(%error, "contacts not saved"),
+    let contacts = to_save.contacts.clone();
+    let written = state.write(move |dir| {
+        // This write goes on if the task is stopped. After a leave it must not make the file again.
+        if dir.cluster_path().exists() { dir.save_contacts(contacts, members) } else { Ok(()) }
+    });
+    match written.await {
+        Ok(()) => *saved = to_save,
         Err(error) => tracing::warn!(%error, "contacts not saved"),
     }
     true

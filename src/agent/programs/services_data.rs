@@ -21,10 +21,10 @@ use tokio::time::{sleep, timeout};
 use super::calls::{self, Answer};
 use super::reports::Reported;
 use crate::agent::membership::Membership;
-use crate::agent::mutex::lock;
 use crate::agent::protocol_task::errors::Stopped;
 use crate::agent::protocol_task::handle::CoreHandle;
-use crate::agent::storage::state_dir::SharedState;
+use crate::agent::storage::shared::SharedState;
+use crate::agent::storage::state_dir::StateDir;
 
 /// Time limit of an answer. An agent waits for the other managers for 10 s.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(20);
@@ -138,7 +138,7 @@ pub(in crate::agent) async fn for_backup(membership: &Membership) -> Result<Part
 pub(in crate::agent) fn waiting(state: &SharedState) -> Option<Reported> {
     let what = "the secrets and configs of the restored backup are still in services.tar in the state directory";
     let remedy = "start the services agent and its Docker Engine here; if both run, the log of gossipd says why the agent has not stored them";
-    (!matches!(lock(state).services_data(), Ok(None))).then(|| Reported {
+    state.read().has_services_data().then(|| Reported {
         kind: Some(ReportKind::DataLacking),
         what: what.to_owned(),
         remedy: remedy.to_owned(),
@@ -149,16 +149,19 @@ pub(in crate::agent) fn waiting(state: &SharedState) -> Option<Reported> {
 pub(in crate::agent) async fn restore(core: CoreHandle, state: SharedState, mut stop: watch::Receiver<bool>) {
     let mut logged = String::new();
     let restored = async {
-        loop {
-            let opened = lock(&state).services_data();
+        while state.read().has_services_data() {
+            let opened = state.write(StateDir::services_data).await;
             let sent = match opened {
                 Ok(Some(file)) => timeout(RESTORE_DEADLINE, send(&core, file)).await,
                 Ok(None) => return,
                 Err(error) => Ok(Err((error.to_string(), RESTORE_PAUSE))),
             };
             let sent = sent.unwrap_or_else(|_| Err(("the agent does not answer".to_owned(), RESTORE_PAUSE)));
-            let removed = |()| lock(&state).remove_services_data().map_err(|error| (error.to_string(), RESTORE_PAUSE));
-            let Err((error, pause)) = sent.and_then(removed) else {
+            let removed = async {
+                sent?;
+                state.write(StateDir::remove_services_data).await.map_err(|error| (error.to_string(), RESTORE_PAUSE))
+            };
+            let Err((error, pause)) = removed.await else {
                 return tracing::info!("the services agent has the secrets and configs of the backup");
             };
             if error != logged {

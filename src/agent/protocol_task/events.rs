@@ -82,6 +82,11 @@ impl Task {
     }
 
     pub(super) fn show_isolation(&mut self) {
+        let is_held_down = self.node.is_held_down(self.clock.now()) || self.gate.is_overdue();
+        if is_held_down != self.isolation.is_held_down {
+            self.isolation.is_held_down = is_held_down;
+            self.progress.send_modify(|progress| progress.is_held_down = is_held_down);
+        }
         if let Some(is_isolated) = self.isolation.change(Instant::now(), self.node.is_muted()) {
             self.event_log.change_view(|view| view.isolated = is_isolated);
         }

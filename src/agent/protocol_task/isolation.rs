@@ -9,6 +9,8 @@ const DOUBT: Duration = Duration::from_secs(30);
 pub(super) struct Isolation {
     /// No other member answers.
     pub hears_nobody: bool,
+    /// Members list this node as down, and it cannot return yet.
+    pub is_held_down: bool,
     last_muted: Option<Instant>,
     is_shown: bool,
 }
@@ -17,7 +19,7 @@ impl Isolation {
     /// The new value for the streams, if it has changed.
     pub(super) fn change(&mut self, now: Instant, is_muted: bool) -> Option<bool> {
         self.last_muted = if is_muted { Some(now) } else { self.last_muted.filter(|at| now < *at + DOUBT) };
-        let is_isolated = self.hears_nobody || self.last_muted.is_some();
+        let is_isolated = self.hears_nobody || self.is_held_down || self.last_muted.is_some();
         (std::mem::replace(&mut self.is_shown, is_isolated) != is_isolated).then_some(is_isolated)
     }
 }

@@ -76,6 +76,8 @@ pub(crate) struct CoreProgress {
     pub is_complete: bool,
     /// This node is in a new group that waits for its seeds, so a sync does not complete its lists.
     pub is_forming: bool,
+    /// Members list this node as down, and it cannot return yet.
+    pub is_held_down: bool,
     /// The node has announced that it leaves or restarts; `true` if another member acknowledged it.
     pub left: Option<bool>,
     /// How often a member's status or identity has changed.

@@ -8,6 +8,8 @@
 //! 4. fire due timers, unless more datagrams wait ([`TimerDeferral`]);
 //! 5. carry out effects.
 //!
+//! Steps 2 and 4 pause while a new generation waits for the disk ([`generation`]).
+//!
 //! Datagrams may be lost (and are counted); inputs and timers never are. The task may be dropped at any await: state
 //! that must survive is on the disk before it is used.
 
@@ -16,6 +18,7 @@ pub(super) mod callers;
 pub(super) mod clock;
 pub(super) mod errors;
 mod events;
+mod generation;
 pub(super) mod handle;
 mod isolation;
 pub(super) mod messages;
@@ -26,7 +29,7 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use gossipd_core::node::{Command, Effect, Node, Now, RpcError, RpcId, Write};
 use gossipd_core::record::ClusterId;
@@ -36,6 +39,7 @@ use tokio::time::sleep_until;
 
 use self::clock::Clock;
 use self::errors::WriteRefused;
+use self::generation::{GenerationGate, Outgoing};
 use self::handle::CoreHandle;
 use self::isolation::Isolation;
 use self::messages::{AckTarget, CoreProgress, Input, WriteReceipt};
@@ -44,11 +48,11 @@ use self::write_behind::{Finished, PendingSpecs, PendingWrite, StoreError, Write
 use super::directory::{Directory, SharedDirectory};
 use super::event_log::EventLog;
 use super::metrics;
-use super::mutex::lock;
 use super::net::tls::Configs;
 use super::net::udp::Udp;
 use super::storage::database::InSlot;
-use super::storage::state_dir::SharedState;
+use super::storage::shared::SharedState;
+use super::storage::state_dir::StateDir;
 
 /// Inputs that may wait: a few for each connection that may be open.
 const INPUTS_MAX: usize = 1_024;
@@ -62,8 +66,6 @@ const TURNS_DEFERRED_MAX: u32 = 4;
 const REFUSALS_PER_TURN: usize = 64;
 /// Inputs taken before timers get their turn.
 const INPUTS_PER_TURN: usize = 64;
-/// Time between two attempts to store a generation on a disk that refuses.
-const PERSIST_RETRY: Duration = Duration::from_secs(1);
 
 /// What the task needs beside the [`Node`].
 pub(super) struct TaskEnv {
@@ -132,9 +134,7 @@ struct Task {
     isolation: Isolation,
     write_behind: WriteBehind,
     removed: mpsc::Sender<Arc<SpecEntry>>,
-    /// A generation that is not stored yet, and when to try again. Until it is stored the node sends nothing: after a
-    /// crash it could take the same generation again.
-    unpersisted: Option<(u64, Instant)>,
+    gate: GenerationGate,
     /// RPCs that could not be started.
     unsent_rpcs: VecDeque<RpcId>,
 }
@@ -149,14 +149,14 @@ impl Task {
         untrusted: Untrusted,
     ) -> Self {
         let TaskEnv { cluster, clock, udp, tls, state, event_log, removed } = env;
-        let database = lock(&state).database();
+        let database = state.read().database();
         Self {
             rpc_client: Arc::new(RpcClient::new(cluster, node.identity().id, tls, untrusted)),
             directory: Arc::new(Mutex::new(Directory::of(&node))),
             write_behind: WriteBehind::new(database),
             timer_deferral: TimerDeferral::default(),
             isolation: Isolation::default(),
-            unpersisted: None,
+            gate: GenerationGate::new(state.clone()),
             unsent_rpcs: VecDeque::new(),
             node,
             clock,
@@ -178,9 +178,12 @@ impl Task {
             let outcome = self.write_behind.written().await;
             self.stored(outcome);
         }
-        if let Err(error) = lock(&self.state).note_boot() {
-            tracing::warn!(%error, "the next start of gossipd will check the endpoints as after a boot");
-        }
+        let state = self.state.clone();
+        tokio::spawn(async move {
+            if let Err(error) = state.write(StateDir::note_boot).await {
+                tracing::warn!(%error, "the next start of gossipd will check the endpoints as after a boot");
+            }
+        });
         self.flush();
     }
 
@@ -189,12 +192,23 @@ impl Task {
         // One byte more than the maximum: a datagram that fills the buffer was too long.
         let mut buffer = vec![0_u8; gossipd_core::node::DATAGRAM_BYTES_CEILING + 1];
         loop {
-            let due = self.node.next_timeout().map(|at| self.clock.instant(at));
+            let is_paused = self.gate.is_closed();
+            let due = if is_paused {
+                self.gate.overdue_at()
+            } else {
+                self.node.next_timeout().map(|at| self.clock.instant(at))
+            };
             let due = due.into_iter().chain(self.write_behind.due()).min();
             let first = tokio::select! {
                 biased;
                 () = stopped(&mut stop) => return self.write_behind.close().await,
-                () = self.udp.ready() => None,
+                held = self.gate.opened() => {
+                    for message in held {
+                        self.send(message);
+                    }
+                    None
+                }
+                () = self.udp.ready(), if !is_paused => None,
                 input = self.inputs.recv() => match input {
                     Some(input) => Some(input),
                     None => return self.write_behind.close().await,
@@ -206,8 +220,11 @@ impl Task {
                 () = wait_until(due) => None,
             };
             let begun = Instant::now();
-            let datagrams_wait = self.receive(&mut buffer);
-            self.read_refusals();
+            let mut datagrams_wait = false;
+            if !self.gate.is_closed() {
+                datagrams_wait = self.receive(&mut buffer);
+                self.read_refusals();
+            }
             if let Some(input) = first {
                 self.handle_input(input);
             }
@@ -219,7 +236,7 @@ impl Task {
             }
             let now = self.clock.now();
             let is_due = self.node.next_timeout().is_some_and(|due| due <= now.mono);
-            if is_due && self.timer_deferral.allows(datagrams_wait) {
+            if is_due && !self.gate.is_closed() && self.timer_deferral.allows(datagrams_wait) {
                 self.node.handle_timeout(now);
             }
             self.flush();
@@ -276,12 +293,9 @@ impl Task {
             }
             Input::Request { peer, body, reply } => {
                 let answer = self.node.handle_request(now, peer, &body);
-                // The answer may contain a generation that must be stored first. Without an answer the requester
-                // retries.
+                // The answer may contain a new generation, whose effect closes the gate.
                 self.flush();
-                if self.unpersisted.is_none() {
-                    let _ = reply.send(answer);
-                }
+                self.send(Outgoing::Answer { answer, reply });
             }
             Input::Reply { id, outcome } => {
                 let outcome = outcome.as_ref().map(|(peer, body)| (*peer, body.as_slice())).map_err(|error| *error);
@@ -356,7 +370,6 @@ impl Task {
     }
 
     fn flush(&mut self) {
-        self.retry_persist();
         if let Some(is_failing) = self.write_behind.take_news() {
             self.node.handle_command(self.clock.now(), Command::CannotStore(is_failing));
         }
@@ -375,28 +388,11 @@ impl Task {
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::PersistGeneration(generation) => {
-                self.unpersisted = Some((generation, Instant::now()));
-                self.retry_persist();
+            Effect::PersistGeneration(generation) => self.gate.close(generation, self.clock.now().unix_ms),
+            Effect::Send { to, bytes } => self.send(Outgoing::Datagram { to, bytes }),
+            Effect::Rpc { id, to, peer, request, timeout } => {
+                self.send(Outgoing::Request { id, to, peer, request, timeout });
             }
-            Effect::Send { to, bytes } => {
-                if self.unpersisted.is_none()
-                    && let Err(error) = self.udp.try_send_to(&bytes, to)
-                {
-                    metrics::udp_error("send", &error);
-                }
-            }
-            Effect::Rpc { id, to, peer, request, timeout } => match self.sender.upgrade() {
-                Some(sender) if self.unpersisted.is_none() => {
-                    let client = Arc::clone(&self.rpc_client);
-                    tokio::spawn(async move {
-                        let outcome = client.call(to, peer, &request, timeout).await;
-                        // The protocol task may have stopped meanwhile.
-                        let _ = sender.send(Input::Reply { id, outcome }).await;
-                    });
-                }
-                _ => self.unsent_rpcs.push_back(id),
-            },
             Effect::StoreSpec { slot, spec } => self.write_behind.store_spec(slot, InSlot::Entry(spec)),
             Effect::DeleteSpec { slot, deleted_at } => {
                 self.write_behind.store_spec(slot, deleted_at.map_or(InSlot::Nothing, InSlot::Deleted));
@@ -406,17 +402,31 @@ impl Task {
         }
     }
 
-    fn retry_persist(&mut self) {
-        let Some((generation, not_before)) = self.unpersisted else { return };
-        if Instant::now() < not_before {
+    fn send(&mut self, message: Outgoing) {
+        if self.gate.is_closed() {
+            // A datagram may be lost, and a requester without an answer retries.
+            if let Some(Outgoing::Request { id, .. }) = self.gate.hold(message) {
+                self.unsent_rpcs.push_back(id);
+            }
             return;
         }
-        match lock(&self.state).persist_generation(generation) {
-            Ok(()) => self.unpersisted = None,
-            Err(error) => {
-                tracing::error!(%error, generation, "this node sends nothing until its generation is stored");
-                self.unpersisted = Some((generation, Instant::now() + PERSIST_RETRY));
+        match message {
+            Outgoing::Datagram { to, bytes } => {
+                if let Err(error) = self.udp.try_send_to(&bytes, to) {
+                    metrics::udp_error("send", &error);
+                }
             }
+            Outgoing::Request { id, to, peer, request, timeout } => {
+                let Some(sender) = self.sender.upgrade() else { return self.unsent_rpcs.push_back(id) };
+                let client = Arc::clone(&self.rpc_client);
+                tokio::spawn(async move {
+                    let outcome = client.call(to, peer, &request, timeout).await;
+                    // The protocol task may have stopped meanwhile.
+                    let _ = sender.send(Input::Reply { id, outcome }).await;
+                });
+            }
+            // The requester may have gone.
+            Outgoing::Answer { answer, reply } => drop(reply.send(answer)),
         }
     }
 }

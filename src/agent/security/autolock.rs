@@ -67,10 +67,9 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; they stay as they were.
-    pub(super) fn set_unlock_key(&self, key: Option<UnlockKey>) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
-        let mut stored = inner.stored.clone();
-        let manager = stored.manager.as_mut().ok_or(TrustError::NotManager)?;
+    pub(super) async fn set_unlock_key(&self, key: Option<UnlockKey>) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
+        let manager = inner.stored.manager.as_mut().ok_or(TrustError::NotManager)?;
         // An earlier disk or backup has the earlier data key, open or sealed with the earlier unlock key.
         if key.is_some() {
             let former = manager.data_key.iter().chain(manager.former_data_keys.iter());
@@ -78,23 +77,17 @@ impl Trust {
                 Vec::from_iter(former.copied().take(FORMER_DATA_KEYS_MAX * DATA_KEY_BYTES)).into();
             manager.data_key = random::<DATA_KEY_BYTES>()?.to_vec().into();
         }
-        let former = lock(&self.state).cluster_file();
-        let before = std::mem::replace(&mut inner.unlock_key, key);
-        if let Err(error) = inner.save(&self.state, &stored) {
-            inner.unlock_key = before;
-            return Err(error);
-        }
-        inner.stored = stored;
-        former.overwrite();
-        Ok(())
+        inner.unlock_key = key;
+        inner.shreds_former = true;
+        self.save(inner).await
     }
 
     /// Opens the sealed membership, and puts it in force. Addresses and trusted CAs stay as they are now.
     ///
     /// # Errors
     /// [`TrustError::Refused`]: the key is wrong.
-    pub(crate) fn unlock(&self, key: UnlockKey, now: SystemTime) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(crate) async fn unlock(&self, key: UnlockKey, now: SystemTime) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
         let opened =
             key.open(&inner.stored.sealed).and_then(|text| serde_json::from_slice::<StoredCluster>(&text).ok());
         let opened = opened.ok_or_else(|| {
@@ -104,17 +97,19 @@ impl Trust {
         let StoredCluster { options, chosen_addr, trusted, data_path, interfaces, unknown, .. } = inner.stored.clone();
         let stored = StoredCluster { options, chosen_addr, trusted, data_path, interfaces, unknown, ..opened };
         inner.unlock_key = Some(key);
-        self.put_in_force(&mut inner, stored, now).inspect_err(|_| inner.unlock_key = None)
+        inner.rekey(stored, now)?;
+        self.save(inner).await
     }
 
     /// Deletes the sealed membership of a manager that has been demoted while it was locked.
     ///
     /// # Errors
     /// [`TrustError`]; it stays.
-    pub(super) fn drop_seal(&self, now: SystemTime) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(super) async fn drop_seal(&self, now: SystemTime) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
         let stored = StoredCluster { sealed: Vec::new(), ..inner.stored.clone() };
-        self.put_in_force(&mut inner, stored, now)
+        inner.rekey(stored, now)?;
+        self.save(inner).await
     }
 
     /// The private key of the CA with this tag, or of the newest trusted CA, with its tag.

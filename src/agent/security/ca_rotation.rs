@@ -32,8 +32,8 @@ const SETTLE_TIME: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// [`TrustError`]; no CA was created.
-pub(crate) fn new_ca(trust: &Trust, reason: Option<String>) -> Result<SpecChange, TrustError> {
-    Ok(phase_change(trust.prepare_ca(SystemTime::now())?, CaPhase::Trust, reason))
+pub(crate) async fn new_ca(trust: &Trust, reason: Option<String>) -> Result<SpecChange, TrustError> {
+    Ok(phase_change(trust.prepare_ca(SystemTime::now()).await?, CaPhase::Trust, reason))
 }
 
 fn phase_change(certificate: Vec<u8>, phase: CaPhase, reason: Option<String>) -> SpecChange {
@@ -55,7 +55,7 @@ pub(crate) async fn follow(
     let (Authorities { trusted, change }, is_change) = {
         let _held = trust.ca_change_lock.lock().await;
         let cas = core.query(|node| node.authorities()).await.map_err(|e| e.to_string())?;
-        let is_change = trust.set_trusted_cas(&cas.trusted, now).map_err(|e| e.to_string())?;
+        let is_change = trust.set_trusted_cas(&cas.trusted, now).await.map_err(|e| e.to_string())?;
         (cas, is_change)
     };
     if is_change {
@@ -78,7 +78,7 @@ pub(crate) async fn follow(
     // A manager also issues certificates with the CA in use, so it needs that CA's key first.
     let can_issue = trust.role() == Role::Worker || trust.has_ca_key(latest);
     if in_use != tag && change.phase == CaPhase::Use && can_issue {
-        trust.activate_reserve(now).map_err(|e| e.to_string())?;
+        trust.activate_reserve(now).await.map_err(|e| e.to_string())?;
         announce_certificate(trust, core).await?;
         tracing::info!("now using the certificate of the new CA");
     }

@@ -33,15 +33,16 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; nothing was created.
-    pub(crate) fn prepare_ca(&self, now: SystemTime) -> Result<Vec<u8>, TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(crate) async fn prepare_ca(&self, now: SystemTime) -> Result<Vec<u8>, TrustError> {
+        let mut inner = self.edit().await;
         let mut stored = inner.stored.clone();
         let made = time_of_new_ca(&stored, now);
         let manager = stored.manager.as_mut().ok_or_else(|| inner.no_manager())?;
         let (certificate, key, _) = Authority::create(stored.cluster_id, NodeKey::generate()?, made)?;
         manager.cas.retain(|ca| stored.trusted.iter().any(|anchor| anchor.certificate == ca.certificate));
         manager.cas.push(StoredCa { certificate: certificate.clone(), key });
-        self.put_in_force(&mut inner, stored, now)?;
+        inner.rekey(stored, now)?;
+        self.save(inner).await?;
         Ok(certificate)
     }
 
@@ -71,12 +72,12 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; the old membership stays.
-    pub(crate) fn replace(&self, new: NewMembership, now: SystemTime) -> Result<(), TrustError> {
+    pub(crate) async fn replace(&self, new: NewMembership, now: SystemTime) -> Result<(), TrustError> {
         if new.credential()?.certified().id != self.me {
             return Err(TrustError::Foreign(self.me));
         }
         let NewMembership(mut new) = new;
-        let mut inner = lock(&self.inner);
+        let mut inner = self.edit().await;
         let old = inner.stored.clone();
         if let Some((manager, former)) = new.manager.as_mut().zip(old.manager) {
             (manager.backup_ca, manager.data_key) = (former.backup_ca, former.data_key);
@@ -92,7 +93,8 @@ impl Trust {
             interfaces: old.interfaces,
             ..new
         };
-        self.put_in_force(&mut inner, stored, now)
+        inner.rekey(stored, now)?;
+        self.save(inner).await
     }
 
     /// Whether this manager has the key of that CA.
@@ -110,8 +112,8 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; nothing was merged.
-    pub(crate) fn merge_cas(&self, theirs: Vec<CaSecret>, now: SystemTime) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(crate) async fn merge_cas(&self, theirs: Vec<CaSecret>, now: SystemTime) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
         let mut stored = inner.stored.clone();
         let manager = stored.manager.as_mut().ok_or(TrustError::NotManager)?;
         for CaSecret { certificate, key } in theirs {
@@ -123,15 +125,19 @@ impl Trust {
                 manager.cas.push(StoredCa { certificate, key });
             }
         }
-        if stored.manager == inner.stored.manager { Ok(()) } else { self.put_in_force(&mut inner, stored, now) }
+        if stored.manager == inner.stored.manager {
+            return Ok(());
+        }
+        inner.rekey(stored, now)?;
+        self.save(inner).await
     }
 
     /// Trusts exactly these CAs, oldest first. Returns whether this is a change.
     ///
     /// # Errors
     /// [`TrustError`]; the old ones stay trusted.
-    pub(crate) fn set_trusted_cas(&self, cas: &[Vec<u8>], now: SystemTime) -> Result<bool, TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(crate) async fn set_trusted_cas(&self, cas: &[Vec<u8>], now: SystemTime) -> Result<bool, TrustError> {
+        let mut inner = self.edit().await;
         if inner.stored.trusted.iter().map(|anchor| &anchor.certificate).eq(cas) {
             return Ok(false);
         }
@@ -143,7 +149,8 @@ impl Trust {
             manager.cas.retain(|ca| cas.contains(&ca.certificate) || !was_trusted(&ca.certificate));
         }
         stored.reserve = stored.reserve.filter(|reserve| cas.contains(&reserve.ca_certificate));
-        self.put_in_force(&mut inner, stored, now)?;
+        inner.rekey(stored, now)?;
+        self.save(inner).await?;
         Ok(true)
     }
 
@@ -158,14 +165,14 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; nothing was stored.
-    pub(crate) fn store_reserve(
+    pub(crate) async fn store_reserve(
         &self,
         ca_certificate: Vec<u8>,
         key: &NodeKey,
         IssuedCertificate { certificate, expires_at_ms }: IssuedCertificate,
         now: SystemTime,
     ) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.edit().await;
         let private_key = key.der().clone();
         if Credential::new(&certificate, &private_key)?.certified().id != self.me {
             return Err(TrustError::Foreign(self.me));
@@ -173,15 +180,16 @@ impl Trust {
         let issued_at_ms = unix_ms(now);
         let reserve = StoredReserve { ca_certificate, certificate, private_key, issued_at_ms, expires_at_ms };
         let stored = StoredCluster { reserve: Some(reserve), ..inner.stored.clone() };
-        self.put_in_force(&mut inner, stored, now)
+        inner.rekey(stored, now)?;
+        self.save(inner).await
     }
 
     /// Puts the reserve certificate in force, if there is one.
     ///
     /// # Errors
     /// [`TrustError`]; the old certificate stays.
-    pub(crate) fn activate_reserve(&self, now: SystemTime) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(crate) async fn activate_reserve(&self, now: SystemTime) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
         let Some(reserve) = inner.stored.reserve.clone() else { return Ok(()) };
         let StoredReserve { ca_certificate, certificate, private_key, issued_at_ms, expires_at_ms } = reserve;
         let role = Credential::new(&certificate, &private_key)?.certified().role;
@@ -196,28 +204,28 @@ impl Trust {
             certificate_expires_at_ms: expires_at_ms,
             ..inner.stored.clone()
         };
-        self.put_in_force(&mut inner, stored, now)
+        inner.rekey(stored, now)?;
+        self.save(inner).await
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
-
     use gossipd_client::api::NodeOptions;
     use gossipd_core::record::NodeId;
 
     use super::super::new_cluster;
     use super::*;
+    use crate::agent::storage::shared::SharedState;
     use crate::agent::storage::state_dir::StateDir;
 
-    #[test]
-    fn ca_of_a_takeover_is_newer_than_the_old_one_also_if_a_clock_was_ahead() {
+    #[tokio::test]
+    async fn ca_of_a_takeover_is_newer_than_the_old_one_also_if_a_clock_was_ahead() {
         let (dir, me, now) = (tempfile::tempdir().unwrap(), NodeId::from_bytes([1; 16]), SystemTime::now());
-        let state = Arc::new(Mutex::new(StateDir::open(dir.path(), me).unwrap()));
+        let state = SharedState::new(StateDir::open(dir.path(), me).unwrap());
         let day = Duration::from_secs(24 * 3_600);
         let first = new_cluster(me, NodeOptions::default(), 90 * day, now + day).unwrap();
-        let trust = Trust::commit(me, state, first, now).unwrap();
+        let trust = Trust::commit(me, state, first, now).await.unwrap();
         let new = trust.under_new_ca(None, now, Hlc::default()).unwrap();
         assert!(expires_at_s(new.ca_certificate()) > expires_at_s(&trust.stored().ca_certificate));
     }

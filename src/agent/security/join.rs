@@ -79,7 +79,7 @@ pub(crate) async fn answer(
             }
         },
         Ok(Request::ManagerSync { tokens }) => match peer {
-            Some(peer) if !is_locked && is_manager(core, peer).await => match trust.merge_tokens(tokens) {
+            Some(peer) if !is_locked && is_manager(core, peer).await => match trust.merge_tokens(tokens).await {
                 Ok(tokens) => Reply::Secrets { tokens, cas: trust.ca_secrets() },
                 Err(error) => Reply::Refused(error.to_string()),
             },
@@ -187,7 +187,7 @@ async fn join(trust: &Arc<Trust>, core: &CoreHandle, request: &Joiner) -> Reply 
         Some(member) if member.liveness != Liveness::Down => answers_as(trust, member.meta.head.addr, joiner).await,
         _ => false,
     };
-    match trust.admit(request, contacts, is_running, SystemTime::now()) {
+    match trust.admit(request, contacts, is_running, SystemTime::now()).await {
         Ok(admission) => {
             if role == Role::Worker && is_managers_id {
                 // The token decides. Otherwise the node would get the CA's key with its next certificate.
@@ -466,7 +466,7 @@ type Certificate = (NodeKey, IssuedCertificate, Option<ManagerSecrets>);
 pub(crate) async fn renew(trust: &Trust, core: &CoreHandle) -> Result<(), String> {
     let ca_certificate = trust.stored().ca_certificate;
     let (key, issued, secrets) = get_certificate(trust, core, &ca_certificate).await?;
-    trust.install(&ca_certificate, &key, issued, secrets, SystemTime::now()).map_err(|e| e.to_string())?;
+    trust.install(&ca_certificate, &key, issued, secrets, SystemTime::now()).await.map_err(|e| e.to_string())?;
     announce_certificate(trust, core).await
 }
 
@@ -476,7 +476,7 @@ pub(crate) async fn renew(trust: &Trust, core: &CoreHandle) -> Result<(), String
 /// A text for the log; nothing was changed.
 pub(crate) async fn prepare_reserve(trust: &Trust, core: &CoreHandle, ca_certificate: &[u8]) -> Result<(), String> {
     let (key, issued, _) = get_certificate(trust, core, ca_certificate).await?;
-    trust.store_reserve(ca_certificate.to_vec(), &key, issued, SystemTime::now()).map_err(|e| e.to_string())?;
+    trust.store_reserve(ca_certificate.to_vec(), &key, issued, SystemTime::now()).await.map_err(|e| e.to_string())?;
     announce_certificate(trust, core).await
 }
 
@@ -540,8 +540,11 @@ pub(crate) async fn sync_managers(trust: &Arc<Trust>, core: &CoreHandle) -> Vec<
             let _permit = at_once.acquire().await;
             let confirmed = match timeout(Duration::from_secs(5), ask_member(&trust, addr, &request)).await {
                 Ok(Ok((peer, Reply::Secrets { tokens, cas }))) => {
-                    if let Err(error) = trust.merge_tokens(tokens).and_then(|_| trust.merge_cas(cas, SystemTime::now()))
-                    {
+                    let merged = async {
+                        trust.merge_tokens(tokens).await?;
+                        trust.merge_cas(cas, SystemTime::now()).await
+                    };
+                    if let Err(error) = merged.await {
                         tracing::warn!(%error, "cannot store the secrets of another manager");
                     }
                     peer.id == id

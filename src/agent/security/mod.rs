@@ -1,6 +1,7 @@
 //! Keys and certificates of this node, and on managers the cluster's CA and join tokens.
 //!
-//! [`Trust`] owns them. Every change is stored before it takes effect; a failed write leaves everything unchanged.
+//! [`Trust`] owns them. Every change is stored before it takes effect; a failed write leaves everything unchanged. Changes take
+//! turns, and work on a copy ([`Edit`]), so no reader waits for the disk.
 
 pub(super) mod autolock;
 pub(super) mod ca_rotation;
@@ -17,6 +18,7 @@ pub(super) mod unlock_key;
 
 use std::net::IpAddr;
 use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -30,7 +32,7 @@ use gossipd_core::wire::join_rpc::{
     Admission, CaSecret, FormerMember, Joiner, ManagerSecrets, TokenRecord, key_proof_text, rejoin_text,
 };
 use rustls::pki_types::CertificateDer;
-use tokio::sync::{Mutex as AsyncMutex, watch};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 
 use self::join_token::{Refusal, Token, Tokens, secret_digest, shown_secret};
 use self::restored::forget_restore;
@@ -40,8 +42,9 @@ use super::net::addresses::InterfaceAddr;
 use super::net::refused::{Cause, Own, Refused};
 use super::net::tls::{self, Configs, peer_of};
 use super::storage::files::StateError;
+use super::storage::shared::SharedState;
 use super::storage::state_dir::{
-    SharedState, StoredAnchor, StoredCa, StoredCluster, StoredManager, StoredOptions, Unknown, no_key,
+    StateDir, StoredAnchor, StoredCa, StoredCluster, StoredManager, StoredOptions, Unknown, no_key,
 };
 use super::time::unix_ms;
 
@@ -108,26 +111,60 @@ pub(super) struct RenewalRequest<'a> {
 }
 
 /// The stored membership, with its keys and certificates in usable form.
+#[derive(Clone)]
 struct Inner {
     stored: StoredCluster,
     credential: Credential,
     anchors: Anchors,
     /// The CAs whose keys this manager has, in the order of [`StoredManager::cas`].
-    authorities: Vec<Authority>,
+    authorities: Arc<[Authority]>,
     /// With autolock, on an unlocked manager.
     unlock_key: Option<UnlockKey>,
     /// The node has left. Nothing may be stored any more: the node would be a member again after a restart.
     has_left: bool,
 }
 
+/// A change in progress: a copy of the membership, and the turn to replace it. It has no effect unless it is saved.
+struct Edit {
+    copy: Box<Inner>,
+    /// The TLS configurations that come into force with it.
+    configs: Option<Arc<Configs>>,
+    /// The former file has secrets that the new one seals, so it is overwritten.
+    shreds_former: bool,
+    turn: OwnedMutexGuard<()>,
+}
+
+impl Deref for Edit {
+    type Target = Inner;
+
+    fn deref(&self) -> &Inner {
+        &self.copy
+    }
+}
+
+impl DerefMut for Edit {
+    fn deref_mut(&mut self) -> &mut Inner {
+        &mut self.copy
+    }
+}
+
+impl Edit {
+    /// Takes a membership with other keys or certificates.
+    fn rekey(&mut self, stored: StoredCluster, now: SystemTime) -> Result<(), TrustError> {
+        self.credential = Credential::new(&stored.certificate, &stored.private_key)?;
+        self.configs = Some(Arc::new(configs(&stored)?));
+        self.authorities = authorities(&stored, now)?;
+        self.anchors = anchors(&stored)?;
+        self.unlock_key = self.unlock_key.take().filter(|_| stored.manager.is_some());
+        self.stored = stored;
+        Ok(())
+    }
+}
+
 impl Inner {
-    fn save(&self, state: &SharedState, stored: &StoredCluster) -> Result<(), TrustError> {
-        if self.has_left {
-            return Err(TrustError::NotMember);
-        }
-        let key = self.unlock_key.as_ref().filter(|_| stored.manager.is_some());
-        let sealed = key.map(|key| autolock::sealed(stored, key, SystemTime::now())).transpose()?;
-        Ok(lock(state).save_cluster(sealed.as_ref().unwrap_or(stored))?)
+    fn set_tokens(&mut self, tokens: &Tokens) -> Result<(), TrustError> {
+        self.stored.manager.as_mut().ok_or(TrustError::NotManager)?.tokens = tokens.records().to_vec();
+        Ok(())
     }
 
     /// Why this node has no secrets of a manager.
@@ -150,14 +187,14 @@ impl Inner {
     /// The CA with the digest `ca`, if this manager has its key, and the managers' secrets.
     fn authority(&self, ca: &[u8; 32]) -> Result<(&Authority, &StoredManager), TrustError> {
         let manager = self.stored.manager.as_ref().ok_or(TrustError::NotManager)?;
-        let mut held = manager.cas.iter().zip(&self.authorities);
+        let mut held = manager.cas.iter().zip(self.authorities.iter());
         let found = held.find(|(stored, _)| ca_digest(&stored.certificate) == *ca);
         let (_, authority) = found.ok_or_else(|| TrustError::Refused(NO_CA_KEY.to_owned()))?;
         Ok((authority, manager))
     }
 }
 
-fn authorities(stored: &StoredCluster, now: SystemTime) -> Result<Vec<Authority>, TrustError> {
+fn authorities(stored: &StoredCluster, now: SystemTime) -> Result<Arc<[Authority]>, TrustError> {
     let cas = stored.manager.iter().flat_map(|manager| &manager.cas);
     Ok(cas.map(|ca| Authority::load(stored.cluster_id, &ca.key, now)).collect::<Result<_, _>>()?)
 }
@@ -178,7 +215,10 @@ pub(super) struct Trust {
     /// This node.
     pub me: NodeId,
     state: SharedState,
-    inner: Mutex<Inner>,
+    /// What is in force. Held for a moment only.
+    inner: Arc<Mutex<Inner>>,
+    /// Held by an [`Edit`].
+    edit_lock: Arc<AsyncMutex<()>>,
     configs: watch::Sender<Arc<Configs>>,
     /// Held while the set of trusted CAs is changed and stored.
     pub ca_change_lock: AsyncMutex<()>,
@@ -364,11 +404,12 @@ impl Trust {
         }
         let credential = Credential::new(&stored.certificate, &stored.private_key)?;
         let anchors = anchors(&stored)?;
-        let inner = Mutex::new(Inner { stored, credential, anchors, authorities, unlock_key: None, has_left: false });
+        let inner = Inner { stored, credential, anchors, authorities, unlock_key: None, has_left: false };
         Ok(Self {
             me,
             state,
-            inner,
+            inner: Arc::new(Mutex::new(inner)),
+            edit_lock: Arc::default(),
             configs: watch::Sender::new(Arc::new(configs)),
             ca_change_lock: AsyncMutex::default(),
             settings_lock: AsyncMutex::default(),
@@ -381,26 +422,57 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; nothing was stored.
-    pub(super) fn commit(
+    pub(super) async fn commit(
         me: NodeId,
         state: SharedState,
         new: NewMembership,
         now: SystemTime,
     ) -> Result<Self, TrustError> {
         let NewMembership(stored) = new;
-        let trust = Self::load(me, Arc::clone(&state), stored.clone(), now)?;
-        lock(&state).save_cluster(&stored)?;
+        let trust = Self::load(me, state, stored, now)?;
+        trust.save(trust.edit().await).await?;
         Ok(trust)
+    }
+
+    /// Begins a change, after all earlier ones.
+    async fn edit(&self) -> Edit {
+        let turn = Arc::clone(&self.edit_lock).lock_owned().await;
+        Edit { copy: Box::new(lock(&self.inner).clone()), configs: None, shreds_former: false, turn }
+    }
+
+    /// Stores a changed membership, then puts it in force. Both happen or neither, also if the caller is dropped.
+    async fn save(&self, edit: Edit) -> Result<(), TrustError> {
+        let Edit { copy, configs, shreds_former, turn } = edit;
+        if copy.has_left {
+            return Err(TrustError::NotMember);
+        }
+        let key = copy.unlock_key.as_ref().filter(|_| copy.stored.manager.is_some());
+        let sealed = key.map(|key| autolock::sealed(&copy.stored, key, SystemTime::now()).map(Box::new)).transpose()?;
+        let (in_force, tls) = (Arc::clone(&self.inner), self.configs.clone());
+        let saved = self.state.write(move |dir| {
+            let _turn = turn;
+            let former = shreds_former.then(|| dir.cluster_file());
+            dir.save_cluster(sealed.as_deref().unwrap_or(&copy.stored))?;
+            if let Some(former) = former {
+                former.overwrite();
+            }
+            *lock(&in_force) = *copy;
+            if let Some(configs) = configs {
+                tls.send_replace(configs);
+            }
+            Ok(())
+        });
+        saved.await
     }
 
     /// Deletes the stored membership, and stores nothing from then on.
     ///
     /// # Errors
     /// [`TrustError::State`]; the membership is still stored.
-    pub(super) fn retire(&self) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
-        inner.has_left = true;
-        Ok(lock(&self.state).remove_cluster()?)
+    pub(super) async fn retire(&self) -> Result<(), TrustError> {
+        let _turn = self.edit_lock.lock().await;
+        lock(&self.inner).has_left = true;
+        Ok(self.state.write(StateDir::remove_cluster).await?)
     }
 
     /// Checks a token's secret. Returns the role that it gives, and the digest of the stored secret. This check is
@@ -429,41 +501,36 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; the old address stays stored.
-    pub(super) fn note_data_path(&self, addr: IpAddr) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
-        let stored = StoredCluster { data_path: Some(addr), ..inner.stored.clone() };
-        inner.save(&self.state, &stored)?;
-        inner.stored = stored;
-        Ok(())
+    pub(super) async fn note_data_path(&self, addr: IpAddr) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
+        inner.stored.data_path = Some(addr);
+        self.save(inner).await
     }
 
     /// Stores the options with which this node starts.
     ///
     /// # Errors
     /// [`TrustError`]; the old options stay stored.
-    pub(super) fn note_options(&self, options: NodeOptions) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
-        let stored = StoredCluster { options: options.into(), ..inner.stored.clone() };
-        inner.save(&self.state, &stored)?;
-        inner.stored = stored;
-        Ok(())
+    pub(super) async fn note_options(&self, options: NodeOptions) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
+        inner.stored.options = options.into();
+        self.save(inner).await
     }
 
     /// Stores addresses of interfaces. Those of other interfaces stay stored.
     ///
     /// # Errors
     /// [`TrustError`]; the old addresses stay stored.
-    pub(super) fn note_interfaces(&self, mut interfaces: Vec<InterfaceAddr>) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(super) async fn note_interfaces(&self, mut interfaces: Vec<InterfaceAddr>) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
         let is_replaced = |old: &InterfaceAddr| {
             interfaces.iter().any(|new| new.name == old.name && new.ip.is_ipv4() == old.ip.is_ipv4())
         };
         let kept: Vec<_> = inner.stored.interfaces.iter().filter(|old| !is_replaced(old)).cloned().collect();
         interfaces.extend(kept);
         if interfaces != inner.stored.interfaces {
-            let stored = StoredCluster { interfaces, ..inner.stored.clone() };
-            inner.save(&self.state, &stored)?;
-            inner.stored = stored;
+            inner.stored.interfaces = interfaces;
+            self.save(inner).await?;
         }
         Ok(())
     }
@@ -536,7 +603,7 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError::Refused`] with a text for the joiner.
-    pub(super) fn admit(
+    pub(super) async fn admit(
         &self,
         asked: &Joiner,
         contacts: Vec<SocketAddr>,
@@ -560,7 +627,7 @@ impl Trust {
                 "the joiner does not have the private key of the certificate that it wants".to_owned(),
             ));
         }
-        let mut inner = lock(&self.inner);
+        let mut inner = self.edit().await;
         let (authority, manager) = inner.authority(&ca_digest(&inner.stored.ca_certificate))?;
         let (ca_key, mut tokens) = inner.tokens()?;
         let role = tokens.admit(ca_key, secret, self.me, unix_ms(now))?;
@@ -569,11 +636,7 @@ impl Trust {
             authority.issue(joiner, role, public_key, validity, now, Hlc::default())?;
         let secrets = (role == Role::Manager)
             .then(|| ManagerSecrets { tokens: tokens.records().to_vec(), ..secrets(&inner.stored, manager) });
-        // The number of uses matters only for a limited token. It must survive a restart.
-        if tokens.get(role).is_some_and(|record| record.max_uses.is_some()) {
-            self.store_tokens(&mut inner, &tokens)?;
-        }
-        Ok(Admission {
+        let admission = Admission {
             cluster: inner.stored.cluster_id,
             role,
             certificate,
@@ -581,7 +644,13 @@ impl Trust {
             trusted: inner.stored.trusted.iter().map(|anchor| anchor.certificate.clone()).collect(),
             contacts,
             manager: secrets,
-        })
+        };
+        // The number of uses matters only for a limited token. It must survive a restart.
+        if tokens.get(role).is_some_and(|record| record.max_uses.is_some()) {
+            inner.set_tokens(&tokens)?;
+            self.save(inner).await?;
+        }
+        Ok(admission)
     }
 
     /// Whether the joiner has the key of a certificate that this cluster issued to its node id.
@@ -621,7 +690,7 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; the old certificate stays.
-    pub(super) fn install(
+    pub(super) async fn install(
         &self,
         ca: &[u8],
         key: &NodeKey,
@@ -629,7 +698,7 @@ impl Trust {
         secrets: Option<ManagerSecrets>,
         now: SystemTime,
     ) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.edit().await;
         let certified @ Certified { id, role, .. } = Credential::new(&issued.certificate, key.der())?.certified();
         let is_standby = certified.is_standby();
         if id != self.me {
@@ -653,21 +722,8 @@ impl Trust {
             private_key: key.der().clone(),
             ..inner.stored.clone()
         };
-        self.put_in_force(&mut inner, stored, now)
-    }
-
-    /// Stores a changed membership, then puts it in force.
-    fn put_in_force(&self, inner: &mut Inner, stored: StoredCluster, now: SystemTime) -> Result<(), TrustError> {
-        let credential = Credential::new(&stored.certificate, &stored.private_key)?;
-        let (configs, authorities, anchors) = (configs(&stored)?, authorities(&stored, now)?, anchors(&stored)?);
-        inner.save(&self.state, &stored)?;
-        inner.unlock_key = inner.unlock_key.take().filter(|_| stored.manager.is_some());
-        inner.stored = stored;
-        inner.credential = credential;
-        inner.anchors = anchors;
-        inner.authorities = authorities;
-        self.configs.send_replace(Arc::new(configs));
-        Ok(())
+        inner.rekey(stored, now)?;
+        self.save(inner).await
     }
 
     /// Whether two thirds of the certificate's validity have passed.
@@ -713,22 +769,14 @@ impl Trust {
     ///
     /// # Errors
     /// [`TrustError`]; nothing was merged.
-    pub(super) fn merge_tokens(&self, theirs: Vec<TokenRecord>) -> Result<Vec<TokenRecord>, TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(super) async fn merge_tokens(&self, theirs: Vec<TokenRecord>) -> Result<Vec<TokenRecord>, TrustError> {
+        let mut inner = self.edit().await;
         let manager = inner.stored.manager.as_ref().ok_or(TrustError::NotManager)?;
         let mut tokens = Tokens::new(manager.tokens.clone());
         if tokens.merge(theirs) {
-            self.store_tokens(&mut inner, &tokens)?;
+            inner.set_tokens(&tokens)?;
+            self.save(inner).await?;
         }
         Ok(tokens.records().to_vec())
-    }
-
-    fn store_tokens(&self, inner: &mut Inner, tokens: &Tokens) -> Result<(), TrustError> {
-        let manager = inner.stored.manager.clone().ok_or(TrustError::NotManager)?;
-        let manager = StoredManager { tokens: tokens.records().to_vec(), ..manager };
-        let stored = StoredCluster { manager: Some(manager), ..inner.stored.clone() };
-        inner.save(&self.state, &stored)?;
-        inner.stored = stored;
-        Ok(())
     }
 }

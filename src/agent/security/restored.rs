@@ -20,7 +20,6 @@ use gossipd_core::wire::signed_spec::{Batch, SignedSpec};
 
 use super::join::ask_member;
 use super::{Trust, TrustError};
-use crate::agent::mutex::lock;
 use crate::agent::protocol_task::errors::Stopped;
 use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::storage::state_dir::{LostSetting, StoredCluster, StoredManager, StoredRestore};
@@ -32,9 +31,9 @@ const LOST_MAX: usize = 256;
 
 impl Trust {
     /// Notes which CA the last backup of this manager has. Returns the former note.
-    pub(crate) fn note_backup(&self, ca: Option<u32>) -> Option<u32> {
+    pub(crate) async fn note_backup(&self, ca: Option<u32>) -> Option<u32> {
         let former = self.stored().manager.and_then(|manager| manager.backup_ca);
-        match self.change_manager(|manager| manager.backup_ca = ca) {
+        match self.change_manager(|manager| manager.backup_ca = ca).await {
             Ok(()) | Err(TrustError::NotManager) => {}
             Err(error) => tracing::warn!(%error, "'gossipctl status' will not tell when this backup is out of date"),
         }
@@ -48,7 +47,7 @@ impl Trust {
     }
 
     /// Notes that this manager was restored, and the settings that were lost.
-    fn note_restore(&self, lost: Vec<LostSetting>) -> Result<(), TrustError> {
+    async fn note_restore(&self, lost: Vec<LostSetting>) -> Result<(), TrustError> {
         let ca = self.ca_tags().0;
         self.change_manager(|manager| {
             let restore = manager.restore.get_or_insert_with(|| StoredRestore { ca, lost: Vec::new() });
@@ -62,16 +61,16 @@ impl Trust {
                 }
             }
         })
+        .await
     }
 
-    pub(super) fn change_manager(&self, change: impl FnOnce(&mut StoredManager)) -> Result<(), TrustError> {
-        let mut inner = lock(&self.inner);
+    pub(super) async fn change_manager(&self, change: impl FnOnce(&mut StoredManager)) -> Result<(), TrustError> {
+        let mut inner = self.edit().await;
         let mut manager = inner.stored.manager.clone().ok_or(TrustError::NotManager)?;
         change(&mut manager);
         if inner.stored.manager.as_ref() != Some(&manager) {
-            let stored = StoredCluster { manager: Some(manager), ..inner.stored.clone() };
-            inner.save(&self.state, &stored)?;
-            inner.stored = stored;
+            inner.stored.manager = Some(manager);
+            self.save(inner).await?;
         }
         Ok(())
     }
@@ -115,7 +114,7 @@ pub(super) async fn settings(trust: &Trust, core: &CoreHandle, ca: &[u8], specs:
         return Reply::Refused("the manager is shutting down".to_owned());
     };
     // Otherwise the member was restored, and not this manager.
-    if is_newer && let Err(error) = trust.note_restore(lost) {
+    if is_newer && let Err(error) = trust.note_restore(lost).await {
         tracing::warn!(%error, "the names of lost settings are not stored");
     }
     Reply::Settings(own)

@@ -109,17 +109,17 @@ pub(crate) async fn follow(trust: &Trust, core: &CoreHandle) -> Result<(), Probl
     // With the standby certificate and without the seal, no later promotion would succeed.
     if trust.is_locked() && role == Some(Role::Worker) && !trust.credential().certified().is_standby() {
         tracing::info!("this locked manager has been demoted: its sealed secrets are deleted");
-        return Ok(trust.drop_seal(SystemTime::now())?);
+        return Ok(trust.drop_seal(SystemTime::now()).await?);
     }
     let Some(own_expiry_s) = trust.cert_expiry_s() else { return Ok(()) };
     let wanted_s =
         registers.cert_expiry.map(|CertExpiry(s)| s.clamp(CERT_EXPIRY_MIN.as_secs(), CERT_EXPIRY_MAX.as_secs()));
     if let Some(wanted_s) = wanted_s.filter(|wanted_s| *wanted_s != own_expiry_s) {
-        trust.change_manager(|manager| manager.cert_expiry_s = wanted_s)?;
+        trust.change_manager(|manager| manager.cert_expiry_s = wanted_s).await?;
     }
     let Some(id) = registers.key_id() else {
         if registers.autolock.is_some() && trust.unlock_key().is_some() {
-            trust.set_unlock_key(None)?;
+            trust.set_unlock_key(None).await?;
             tracing::info!("autolock is off: the secrets of this manager are no longer sealed");
         }
         return Ok(());
@@ -135,7 +135,7 @@ pub(crate) async fn follow(trust: &Trust, core: &CoreHandle) -> Result<(), Probl
             core.change_specs(vec![SpecChange { subject: Subject::Node(me), value, reason: None, deadline_ms: None }])
                 .await?;
         }
-        trust.set_unlock_key(Some(key))?;
+        trust.set_unlock_key(Some(key)).await?;
         tracing::info!("the secrets of this manager are sealed: it needs the unlock key after each start");
     }
     let is_outdated = |(newest, _): (u32, _)| registers.wrapped().is_none_or(|wrapped| wrapped.ca != newest);
@@ -160,7 +160,7 @@ pub(crate) async fn unlock(trust: &Trust, core: &CoreHandle, key: &str) -> Resul
             return Err(ProblemKind::Conflict.problem("this node is not locked"));
         }
         let key = key.parse().map_err(|reason: String| ProblemKind::BadRequest.problem(reason))?;
-        trust.unlock(key, SystemTime::now()).map_err(|error| match error {
+        trust.unlock(key, SystemTime::now()).await.map_err(|error| match error {
             TrustError::Refused(reason) => ProblemKind::BadRequest.problem(reason),
             error => error.into(),
         })?;

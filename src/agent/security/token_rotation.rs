@@ -46,7 +46,7 @@ pub(crate) async fn rotate_token(
     let decided = signed.iter().find_map(|signed| Some(signed.entry().ok()?.timestamp));
     let record =
         decided.map(|decided| TokenRecord { role, decided, secret, expires_at_ms, max_uses, uses: Vec::new() });
-    trust.merge_tokens(record.into_iter().collect()).map_err(|error| {
+    trust.merge_tokens(record.into_iter().collect()).await.map_err(|error| {
         ProblemKind::Internal.problem(format!(
             "the old token is revoked, but this manager could not store the new one: {error}; rotate it again"
         ))

@@ -18,6 +18,7 @@ use gossipd_core::record::dns_problem;
 use gossipd_core::record::network::{EndpointId, NetworkId};
 use tokio::sync::watch;
 
+use super::blocking::off_thread;
 use super::daemon::Daemon;
 use super::endpoints::writes;
 use super::membership::Membership;
@@ -53,7 +54,8 @@ pub(super) async fn run(daemon: Arc<Daemon>, mut reloads: watch::Receiver<u64>, 
 
 /// Registers the services of all files. Returns the mistakes, as `FILE:LINE: MESSAGE`.
 async fn load(membership: &Membership, dir: &Path) -> Vec<String> {
-    let files = match files::read(dir) {
+    let path = dir.to_owned();
+    let files = match off_thread(move || files::read(&path)).await {
         Ok(files) => files,
         Err(error) => return vec![error],
     };

@@ -16,6 +16,7 @@ use std::io;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use gossipd_core::node::{LoadedSpec, StoredTable};
 use gossipd_core::record::Version;
@@ -28,7 +29,7 @@ use redb::backends::FileBackend;
 use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _, WriteTransaction};
 use ring::hmac;
 
-use super::files::{StateError, open_no_link};
+use super::files::{Busy, StateError, open_no_link};
 use crate::agent::metrics;
 use crate::agent::mutex::lock;
 
@@ -106,6 +107,7 @@ pub(crate) struct Database {
     pub is_new: bool,
     /// The error of the last write; `None` if it succeeded.
     write_error: Mutex<Option<String>>,
+    busy: Busy,
 }
 
 impl Database {
@@ -121,7 +123,7 @@ impl Database {
         };
         let key = (!key.is_empty()).then(|| hmac::Key::new(hmac::HMAC_SHA256, key));
         let (database, write_error) = (Mutex::new(None), Mutex::default());
-        let store = Self { database, path: path.clone(), key, is_new, write_error };
+        let store = Self { database, path: path.clone(), key, is_new, write_error, busy: Busy::default() };
         let format = store.with("open", prepare)?;
         let reason = || format!("format {format}, this version reads format {FORMAT}");
         match format.cmp(&FORMAT) {
@@ -139,6 +141,11 @@ impl Database {
     /// The error of the last write; `None` if it succeeded or there was none.
     pub(crate) fn write_error(&self) -> Option<String> {
         lock(&self.write_error).clone()
+    }
+
+    /// How long the present write has waited, if the disk hangs.
+    pub(super) fn stalled_for(&self) -> Option<Duration> {
+        self.busy.stalled_for()
     }
 
     /// Reads the file as it is. All writes wait meanwhile: a copy that is made during one may not open.
@@ -241,9 +248,11 @@ impl Database {
     /// Runs `work` in one transaction, and remembers its error.
     fn commit(&self, work: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>) -> Result<(), StateError> {
         let outcome = self.with("write", |database| {
-            let transaction = database.begin_write()?;
-            work(&transaction)?;
-            Ok(metrics::disk_sync(|| transaction.commit())?)
+            self.busy.during(|| {
+                let transaction = database.begin_write()?;
+                work(&transaction)?;
+                Ok(metrics::disk_sync(|| transaction.commit())?)
+            })
         });
         *lock(&self.write_error) = outcome.as_ref().err().map(ToString::to_string);
         outcome

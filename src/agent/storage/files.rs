@@ -1,13 +1,38 @@
-//! What all files of the state directory share: how they are opened and locked, and the error.
+//! What all files of the state directory share: how they are opened and locked, how long a write has waited, and the error.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::unistd::{Uid, User};
+
+use crate::agent::mutex::lock;
+
+/// A write that takes longer shows a disk that hangs.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// Since when a write is in progress. For one writer at a time.
+#[derive(Debug, Default)]
+pub(super) struct Busy(Mutex<Option<Instant>>);
+
+impl Busy {
+    pub(super) fn during<T>(&self, write: impl FnOnce() -> T) -> T {
+        *lock(&self.0) = Some(Instant::now());
+        let result = write();
+        *lock(&self.0) = None;
+        result
+    }
+
+    /// How long the present write has waited, if the disk hangs.
+    pub(super) fn stalled_for(&self) -> Option<Duration> {
+        lock(&self.0).map(|since| since.elapsed()).filter(|waited| *waited >= STALLED_AFTER)
+    }
+}
 
 /// The state directory cannot be used. Its earlier content is unchanged.
 #[derive(Debug, thiserror::Error)]

@@ -29,7 +29,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gossipd_client::api::{NodeOptions, boot_id};
 use gossipd_core::ca::random;
@@ -367,11 +367,8 @@ impl StoredCluster {
     pub(crate) const FORMAT: u32 = FORMAT;
 }
 
-/// The state directory, shared by all tasks that write to it.
-pub(crate) type SharedState = Arc<Mutex<StateDir>>;
-
-/// The state directory, locked by this process.
-#[derive(Debug)]
+/// The state directory, locked by this process. Only methods with `&mut self` write, and those that read a file say so.
+#[derive(Debug, Clone)]
 pub(crate) struct StateDir {
     path: PathBuf,
     node: NodeFile,
@@ -380,7 +377,11 @@ pub(crate) struct StateDir {
     is_database_lost: bool,
     /// The fields of `contacts.json` that this version does not know.
     unknown_contacts: Unknown,
-    _lock: File,
+    /// The content of the file of appliers, if it exists.
+    applier: Option<String>,
+    has_contacts: bool,
+    has_services_data: bool,
+    _lock: Arc<File>,
 }
 
 impl StateDir {
@@ -423,8 +424,22 @@ impl StateDir {
         };
         let database = Arc::new(Database::open(path, &node.database_key)?);
         let is_database_lost = database.is_new && path.join(CLUSTER_FILE).exists();
-        let unknown_contacts = Unknown::new();
-        Ok(Self { path: path.to_owned(), node, database, is_database_lost, unknown_contacts, _lock: lock })
+        let applier = path.join(APPLIER_FILE);
+        Ok(Self {
+            path: path.to_owned(),
+            node,
+            database,
+            is_database_lost,
+            unknown_contacts: Unknown::new(),
+            applier: applier.exists().then(|| fs::read_to_string(&applier).unwrap_or_default()),
+            has_contacts: path.join(CONTACTS_FILE).exists(),
+            has_services_data: fs::symlink_metadata(path.join(backup::SERVICES_FILE)).is_ok(),
+            _lock: Arc::new(lock),
+        })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Path of the database, if this node was a member at the start and the database was missing or empty.
@@ -432,20 +447,16 @@ impl StateDir {
         self.is_database_lost.then(|| self.database.path().to_owned())
     }
 
-    /// Why the directory cannot be written; `None` if no reason is known. Does not write.
-    pub(crate) fn write_error(&self) -> Option<String> {
+    /// Asks the file system whether it is full or read-only.
+    pub(super) fn disk_error(&self) -> Option<String> {
         let path = self.path.display();
         // A failed `statvfs` says nothing about writes.
-        if let Ok(disk) = statvfs(&self.path) {
-            if disk.flags().contains(FsFlags::ST_RDONLY) {
-                return Some(format!("the file system of {path} is read-only"));
-            }
-            // Some file systems report no blocks at all.
-            if disk.blocks() > 0 && disk.blocks_available() == 0 {
-                return Some(format!("the disk of {path} is full"));
-            }
+        let disk = statvfs(&self.path).ok()?;
+        if disk.flags().contains(FsFlags::ST_RDONLY) {
+            return Some(format!("the file system of {path} is read-only"));
         }
-        self.database.write_error()
+        // Some file systems report no blocks at all.
+        (disk.blocks() > 0 && disk.blocks_available() == 0).then(|| format!("the disk of {path} is full"))
     }
 
     /// The database.
@@ -453,20 +464,28 @@ impl StateDir {
         Arc::clone(&self.database)
     }
 
-    /// Archives the directory. The archive is made without the lock of this value, because that takes time.
+    /// Archives the directory. That takes time, so the caller does it beside other writes.
     pub(crate) fn archive(&self) -> impl FnOnce(u64) -> Result<File, StateError> + Send + use<> {
         let (path, database) = (self.path.clone(), self.database());
         move |now_s| backup::archive(&path, &FILES, &database, now_s)
     }
 
-    /// The data for the services agent that a restored backup has brought, if it is still there.
+    /// Whether a restored backup has brought data for the services agent that is still there.
+    pub(crate) const fn has_services_data(&self) -> bool {
+        self.has_services_data
+    }
+
+    /// Opens that data, if it is still there.
     ///
     /// # Errors
     /// [`StateError`] if the file exists and cannot be opened.
-    pub(crate) fn services_data(&self) -> Result<Option<File>, StateError> {
+    pub(crate) fn services_data(&mut self) -> Result<Option<File>, StateError> {
         let path = self.path.join(backup::SERVICES_FILE);
         match open_no_link(&path, OpenOptions::new().read(true)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.has_services_data = false;
+                Ok(None)
+            }
             opened => opened.map(Some).map_err(|source| StateError::Io { action: "read", path, source }),
         }
     }
@@ -475,8 +494,10 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateError`]; the file stays.
-    pub(crate) fn remove_services_data(&self) -> Result<(), StateError> {
-        remove(&self.path.join(backup::SERVICES_FILE))
+    pub(crate) fn remove_services_data(&mut self) -> Result<(), StateError> {
+        remove(&self.path.join(backup::SERVICES_FILE))?;
+        self.has_services_data = false;
+        Ok(())
     }
 
     /// Stores the node id of a new membership.
@@ -620,12 +641,12 @@ impl StateDir {
         self.path.join(CLUSTER_FILE)
     }
 
-    /// The present file of the membership.
-    pub(crate) fn cluster_file(&self) -> Former {
+    /// Opens the present file of the membership.
+    pub(crate) fn cluster_file(&mut self) -> Former {
         Former(open_no_link(&self.cluster_path(), OpenOptions::new().write(true)))
     }
 
-    /// The membership, if this node is in a cluster.
+    /// Reads the membership, if this node is in a cluster.
     ///
     /// # Errors
     /// [`StateError`] if the file exists and cannot be used.
@@ -637,7 +658,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateError`]; the old membership, or none, stays.
-    pub(crate) fn save_cluster(&self, cluster: &StoredCluster) -> Result<(), StateError> {
+    pub(crate) fn save_cluster(&mut self, cluster: &StoredCluster) -> Result<(), StateError> {
         write(&self.path, CLUSTER_FILE, cluster)
     }
 
@@ -657,6 +678,7 @@ impl StateDir {
         self.is_database_lost = false;
         self.unknown_contacts.clear();
         remove(&self.path.join(CONTACTS_FILE))?;
+        self.has_contacts = false;
         // Leftovers do no harm: in another cluster their signatures are not valid.
         if let Err(error) = self.database.clear() {
             tracing::warn!(%error, "spec entries of the former cluster are still on the disk");
@@ -664,7 +686,7 @@ impl StateDir {
         sync_dir(&self.path)
     }
 
-    /// Metadata of this node from local programs. A damaged file is logged and counts as empty.
+    /// Reads the metadata of this node from local programs. A damaged file is logged and counts as empty.
     pub(crate) fn metadata(&self) -> BTreeMap<String, String> {
         match read::<MetadataFile>(&self.path.join(METADATA_FILE)) {
             Ok(file) => file.map(|file| file.metadata).unwrap_or_default(),
@@ -679,21 +701,16 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StateError`]; the old metadata stays.
-    pub(crate) fn save_metadata(&self, metadata: BTreeMap<String, String>) -> Result<(), StateError> {
+    pub(crate) fn save_metadata(&mut self, metadata: BTreeMap<String, String>) -> Result<(), StateError> {
         let known: Option<MetadataFile> = read(&self.path.join(METADATA_FILE)).ok().flatten();
         let unknown = known.unwrap_or_default().unknown;
         write(&self.path, METADATA_FILE, &MetadataFile { format: FORMAT, metadata, unknown })
     }
 
-    /// Whether a program on this node reports which changes it has applied.
-    fn has_applier(&self) -> bool {
-        self.path.join(APPLIER_FILE).exists()
-    }
-
-    /// The names of these programs, without the services agent. The empty name stands for programs without a name.
+    /// The names of the programs that report which changes they have applied, without the services agent. The empty name stands for programs without a name.
     pub(crate) fn appliers(&self) -> Vec<String> {
         match self.node.appliers.as_slice() {
-            _ if !self.has_applier() => Vec::new(),
+            _ if self.applier.is_none() => Vec::new(),
             // gossipd 0.5.0 stores no names.
             [] if self.services_agent().is_none() => vec![String::new()],
             names => names.to_vec(),
@@ -702,7 +719,12 @@ impl StateDir {
 
     /// The number that the services agent has reported.
     pub(crate) fn services_agent(&self) -> Option<u16> {
-        fs::read_to_string(self.path.join(APPLIER_FILE)).ok()?.parse().ok()
+        self.applier.as_ref()?.parse().ok()
+    }
+
+    /// Whether [`Self::set_appliers`] has nothing to write.
+    pub(crate) fn has_appliers(&self, appliers: &[String], services_agent: Option<u16>) -> bool {
+        self.node.appliers == appliers && self.applier == applier_text(appliers, services_agent)
     }
 
     /// Stores [`Self::appliers`] and [`Self::services_agent`].
@@ -710,18 +732,19 @@ impl StateDir {
     /// # Errors
     /// The file cannot be created or deleted.
     pub(crate) fn set_appliers(&mut self, appliers: Vec<String>, services_agent: Option<u16>) -> io::Result<()> {
-        let is_present = !appliers.is_empty() || services_agent.is_some();
+        let text = applier_text(&appliers, services_agent);
         if appliers != self.node.appliers {
             self.save_node(NodeFile { appliers, ..self.node.clone() }).map_err(io::Error::other)?;
         }
-        let path = self.path.join(APPLIER_FILE);
-        match (self.has_applier(), is_present) {
-            (true, false) => fs::remove_file(path),
-            (was_present, true) if !was_present || self.services_agent() != services_agent => {
-                fs::write(path, services_agent.map_or_else(String::new, |number| number.to_string()))
+        if text != self.applier {
+            let path = self.path.join(APPLIER_FILE);
+            match &text {
+                Some(text) => fs::write(path, text)?,
+                None => remove_file(&path)?,
             }
-            _ => Ok(()),
+            self.applier = text;
         }
+        Ok(())
     }
 
     /// Addresses of other members, and the members as they were last known. Without them, a node that is started takes itself
@@ -744,8 +767,8 @@ impl StateDir {
     }
 
     /// Whether this node has known another member: contacts are stored from then on.
-    pub(crate) fn had_contacts(&self) -> bool {
-        self.path.join(CONTACTS_FILE).exists()
+    pub(crate) const fn had_contacts(&self) -> bool {
+        self.has_contacts
     }
 
     /// Stores addresses of other members, and the members if they are known.
@@ -753,15 +776,22 @@ impl StateDir {
     /// # Errors
     /// [`StateError`]; the old ones stay.
     pub(crate) fn save_contacts(
-        &self,
+        &mut self,
         contacts: Vec<SocketAddr>,
         members: Option<Vec<KnownMember>>,
     ) -> Result<(), StateError> {
         let is_complete = members.is_some();
         let members = members.into_iter().flatten().map(StoredMember::from).collect();
         let unknown = self.unknown_contacts.clone();
-        write(&self.path, CONTACTS_FILE, &ContactsFile { format: FORMAT, contacts, members, is_complete, unknown })
+        write(&self.path, CONTACTS_FILE, &ContactsFile { format: FORMAT, contacts, members, is_complete, unknown })?;
+        self.has_contacts = true;
+        Ok(())
     }
+}
+
+/// The content of the file of appliers; `None`: no program reports, so there is no file.
+fn applier_text(appliers: &[String], services_agent: Option<u16>) -> Option<String> {
+    services_agent.map(|number| number.to_string()).or_else(|| (!appliers.is_empty()).then(String::new))
 }
 
 fn read_bytes(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, StateError> {
@@ -900,7 +930,7 @@ mod tests {
     fn directory_and_files_are_private() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
-        let state = StateDir::open(&path, id(1)).unwrap();
+        let mut state = StateDir::open(&path, id(1)).unwrap();
         state.save_contacts(vec![([127, 0, 0, 1], 1).into()], None).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path), 0o700);

@@ -8,12 +8,15 @@
 //! | DEBUG | one line for each RPC, connection or suspicion |
 //! | TRACE | one line for each packet |
 //!
-//! No level contains keys, tokens or complete metadata.
+//! No level contains keys, tokens or complete metadata. A thread of its own writes the lines ([`queue`]).
+
+mod queue;
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gossipd_core::record::is_hidden;
 use gossipd_core::telemetry::journal;
@@ -23,6 +26,13 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, fmt, reload};
+
+use self::queue::Queue;
+
+/// How long the end of the process waits for its last lines.
+const FLUSH_DEADLINE: Duration = Duration::from_secs(2);
+
+static QUEUE: Queue = Queue::new();
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +93,7 @@ impl Reload {
     }
 }
 
-/// Stderr for log lines of a level. Marks for the direction of writing are escaped as in JSON, because names and reasons come from other
+/// The queue for log lines of a level. Marks for the direction of writing are escaped as in JSON, because names and reasons come from other
 /// nodes. The formatter escapes control characters.
 struct LogOutput(Level);
 
@@ -101,12 +111,12 @@ impl MakeWriter<'_> for LogOutput {
 
 impl Write for LogOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        journal::write(self.0.as_str(), &escape_marks(&String::from_utf8_lossy(bytes)))?;
+        QUEUE.push(self.0, escape_marks(&String::from_utf8_lossy(bytes)).into_owned());
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }
 
@@ -121,7 +131,7 @@ fn escape_marks(line: &str) -> Cow<'_, str> {
     escaped.collect::<String>().into()
 }
 
-/// Starts logging. Must be called once in a process.
+/// Starts logging. Must be called once in a process. Lines are written a moment later, so call [`flush`] before the process ends.
 ///
 /// # Errors
 /// A text if the filter is not valid, or logging has started already.
@@ -142,7 +152,39 @@ pub fn start(filter: &str, format: LogFormat) -> Result<Reload, String> {
         }
     };
     started.map_err(|error| error.to_string())?;
+    let writer = std::thread::Builder::new().name("log".to_owned()).spawn(write_lines);
+    writer.map_err(|error| format!("cannot start the thread that writes the log: {error}"))?;
+
+    // The lines before a panic explain it.
+    let report_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        flush();
+        report_panic(panic);
+    }));
     Ok(Reload(Arc::new(handle)))
+}
+
+/// Waits until all log lines are written, for two seconds at most.
+pub fn flush() {
+    QUEUE.flush(FLUSH_DEADLINE);
+}
+
+/// The log lines that were dropped since the start.
+pub(super) fn dropped_lines() -> u64 {
+    QUEUE.dropped()
+}
+
+/// Writes the lines to stderr, for ever. After a gap, it logs how many are missing.
+fn write_lines() {
+    let mut reported = 0;
+    loop {
+        let has_caught_up = QUEUE.write_next(|level, line| journal::write(level.as_str(), line));
+        let dropped = QUEUE.dropped();
+        if has_caught_up && dropped > reported {
+            tracing::warn!(lines = dropped - reported, "log lines were dropped: the log was full or did not take them");
+            reported = dropped;
+        }
+    }
 }
 
 #[cfg(test)]
