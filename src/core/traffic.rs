@@ -1,6 +1,8 @@
 //! Which nodes get traffic: the one rule for the daemon's lists, DNS, `render`, Consul's API, the mesh, and the names of containers.
 //!
 //! Among the nodes of one [`Traffic`] class, [`Nearness`](crate::record::near::Nearness) chooses. It also puts nodes behind a broken link last.
+//!
+//! Lists of endpoints are stricter than the mesh, as their readers cannot try another node: see [`Offer`].
 
 use crate::record::{Availability, Status};
 
@@ -15,6 +17,24 @@ pub enum Traffic {
     None,
 }
 
+/// When DNS, `render` and Consul's API give the enabled endpoints of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Offer {
+    /// Whenever they match the question.
+    Usable,
+    /// Only if no usable endpoint matches it. The node is suspect and has given no reason, so it may just be late.
+    LastResort,
+}
+
+impl Offer {
+    /// The answer to a question, from all that match it: the usable ones, or else the last resort.
+    pub fn best<T>(mut matching: Vec<T>, offer: impl Fn(&T) -> Self) -> Vec<T> {
+        let best = matching.iter().map(&offer).min();
+        matching.retain(|item| Some(offer(item)) == best);
+        matching
+    }
+}
+
 /// What a node has announced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Announced {
@@ -26,6 +46,18 @@ pub enum Announced {
     Shutdown,
     /// Its disk refuses writes, so it cannot tell that a task has ended.
     CannotStore,
+}
+
+impl Announced {
+    /// The announcement that counts, if a node has made several.
+    pub const fn of(shuts_down: bool, restarts: bool, cannot_store: bool) -> Self {
+        match (shuts_down, restarts, cannot_store) {
+            (true, _, _) => Self::Shutdown,
+            (_, true, _) => Self::Restart,
+            (_, _, true) => Self::CannotStore,
+            _ => Self::Nothing,
+        }
+    }
 }
 
 /// What the reader knows about the machine of a node that does not answer.
@@ -77,6 +109,17 @@ impl Observed {
         }
     }
 
+    /// When lists have the enabled endpoints of the node; `None`: they do not.
+    pub fn offer(self) -> Option<Offer> {
+        let is_leaving = matches!(self.announced, Announced::Shutdown | Announced::Restart);
+        match self.status {
+            _ if self.availability == Some(Availability::Drain) => None,
+            Status::Ready => Some(Offer::Usable),
+            Status::Suspect if !is_leaving => Some(Offer::LastResort),
+            Status::Suspect | Status::Down | Status::Left => None,
+        }
+    }
+
     /// Whether open connections to the node stay. Otherwise the mesh ends them, so that their clients do not wait.
     pub fn keeps_connections(self) -> bool {
         self.traffic() != Traffic::None || self.machine != Machine::Unknown
@@ -88,6 +131,33 @@ mod tests {
     use super::*;
     use crate::record::NodeId;
     use crate::record::near::Nearness;
+
+    #[test]
+    fn suspect_node_is_the_last_resort_of_lists_unless_it_is_drained_or_has_announced_its_absence() {
+        use Announced::{CannotStore, Nothing, Restart, Shutdown};
+        use Availability::{Active, Drain, Pause};
+        let rows = [
+            (Status::Ready, Active, Restart, Some(Offer::Usable)),
+            (Status::Ready, Active, CannotStore, Some(Offer::Usable)),
+            (Status::Suspect, Active, Nothing, Some(Offer::LastResort)),
+            (Status::Suspect, Pause, Nothing, Some(Offer::LastResort)),
+            (Status::Suspect, Active, CannotStore, Some(Offer::LastResort)),
+            (Status::Suspect, Drain, Nothing, None),
+            (Status::Suspect, Active, Shutdown, None),
+            (Status::Suspect, Active, Restart, None),
+            (Status::Ready, Drain, Nothing, None),
+            (Status::Down, Active, Nothing, None),
+            (Status::Left, Active, Nothing, None),
+        ];
+        for (status, availability, announced, offer) in rows {
+            let observed = Observed { announced, ..Observed::new(status, Some(availability)) };
+            assert_eq!(observed.offer(), offer, "{observed:?}");
+            assert_eq!(offer == Some(Offer::Usable), status.takes_traffic(Some(availability)), "{observed:?}");
+        }
+        let best = |offers: &[Offer]| Offer::best(offers.to_vec(), |offer| *offer);
+        assert_eq!(best(&[Offer::LastResort, Offer::Usable, Offer::Usable]), [Offer::Usable; 2]);
+        assert_eq!(best(&[Offer::LastResort; 2]), [Offer::LastResort; 2]);
+    }
 
     #[test]
     fn state_of_a_node_decides_its_traffic_and_its_open_connections() {

@@ -8,7 +8,7 @@ use gossipd_core::record::{NodeId, Status};
 
 use super::zone::Host;
 use crate::agent::directory::{Directory, Names, Watched};
-use crate::agent::endpoints::listing::is_usable;
+use crate::agent::endpoints::listing::offer;
 
 /// What the directory is asked for one name of the zone.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ impl<'a> Needs<'a> {
     }
 }
 
-/// The nodes and the usable endpoints that the answers for one name depend on.
+/// The nodes and the endpoints, usable or a last resort, that the answers for one name depend on.
 #[derive(Debug)]
 pub(super) struct Part {
     me: NodeId,
@@ -78,7 +78,7 @@ impl Part {
         let (needs, me) = (Needs::of(relative), node.identity().id);
         let endpoints = needs.endpoints(&directory.endpoints, |name| {
             let owner = node.member(name.owner)?;
-            node.endpoints().endpoint(name).filter(|endpoint| is_usable(&owner, endpoint))
+            node.endpoints().endpoint(name).filter(|endpoint| offer(&owner, endpoint).is_some())
         });
         let mut ids: Vec<_> = endpoints.keys().map(|name| name.owner).chain([me]).collect();
         if let Some(host) = needs.host {

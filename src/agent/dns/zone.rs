@@ -8,6 +8,8 @@
 //! | `_SERVICE._tcp.service.DOMAIN` | SRV (RFC 2782): the same, with ports of this protocol only |
 //! | `HEX.addr.DOMAIN` | A, AAAA: the address that the hexadecimal digits spell. Targets of SRV records |
 //!
+//! - A name without a usable endpoint has its [last resort](Offer::LastResort). That holds for the name, not for each type of record: clients
+//!   of both address families would prefer the IPv6 address of a dead machine to the IPv4 address of its sibling.
 //! - Answers have no time to live, so a failed endpoint is not cached. Negative answers may be cached for a second.
 //! - Until the first full-state sync, a name that this node does not know may exist: the answer is a server failure.
 //! - Of a service that prefers near clients, A and AAAA have the endpoints that are near to this node. SRV has all of them, with
@@ -26,6 +28,7 @@ use gossipd_core::dns::{Answer, Code, Data, Query, Record, Transport, fail, is_t
 use gossipd_core::record::near::{self, Nearness, tags, weight};
 use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::{NodeId, Status};
+use gossipd_core::traffic::Offer;
 
 /// Seconds for which a negative answer may be cached.
 const NEGATIVE_TTL_S: u32 = 1;
@@ -52,7 +55,8 @@ struct Target {
     addr: IpAddr,
     /// `None`: the endpoint has no port.
     port: Option<(Protocol, u16)>,
-    /// 0: it takes traffic of this node.
+    offer: Offer,
+    /// Among the targets with its offer. 0: it takes traffic of this node.
     priority: u16,
     weight: u16,
 }
@@ -99,7 +103,8 @@ enum Found {
 }
 
 impl Zone {
-    /// The zone for the members, and for the endpoints that can take traffic, as this node sees them. Of several nodes with one
+    /// The zone for the members, and for the endpoints that can take traffic, as this node sees them: those of suspect nodes
+    /// are the last resort. Of several nodes with one
     /// host name, those that are up count.
     pub(super) fn new<'a>(
         domain: &str,
@@ -191,9 +196,11 @@ impl Zone {
         };
         let at = self.services.binary_search_by_key(&name, |(name, _)| name).ok();
         let Some((_, endpoints)) = at.and_then(|at| self.services.get(at)) else { return Found::Nothing };
-        let records = |target: &Target| {
-            let Target { addr, priority, weight, port } = *target;
-            let port = port.filter(|(of, _)| protocol.is_none_or(|protocol| protocol == *of));
+        let has_protocol =
+            |target: &&Target| protocol.is_none_or(|wanted| target.port.is_some_and(|(of, _)| of == wanted));
+        let endpoints = Offer::best(endpoints.iter().filter(has_protocol).collect(), |target| target.offer);
+        let records = |target: &&Target| {
+            let Target { addr, priority, weight, port, offer: _ } = **target;
             port.map(|(_, port)| Place { priority, weight, addr, port })
         };
         // An address that several endpoints have is there once.
@@ -313,7 +320,7 @@ fn services<'a>(members: &[Host<'_>], usable: impl IntoIterator<Item = (NodeId, 
     for (name, endpoints) in tagged {
         named.entry(name).or_insert(endpoints);
     }
-    let targets = |endpoints: Vec<(NodeId, &Endpoint)>| -> Box<[Target]> {
+    let targets = |offer: Offer, endpoints: Vec<(NodeId, &Endpoint)>| -> Vec<Target> {
         let priorities = near.priorities(endpoints.iter().map(|(node, endpoint)| (*node, &endpoint.labels)));
         let targets = endpoints.into_iter().zip(priorities).flat_map(|((node, endpoint), priority)| {
             let (owner, weight) = (owners.get(&node).copied(), weight(&endpoint.labels));
@@ -323,6 +330,7 @@ fn services<'a>(members: &[Host<'_>], usable: impl IntoIterator<Item = (NodeId, 
                 ports.chain(endpoint.ports.is_empty().then_some(None)).map(move |port| Target {
                     addr,
                     port,
+                    offer,
                     priority,
                     weight,
                 })
@@ -330,7 +338,13 @@ fn services<'a>(members: &[Host<'_>], usable: impl IntoIterator<Item = (NodeId, 
         });
         targets.collect()
     };
-    named.into_iter().map(|(name, endpoints)| (name, targets(endpoints))).collect()
+    let is_suspect =
+        |(node, _): &(NodeId, &Endpoint)| owners.get(node).is_some_and(|owner| owner.status == Status::Suspect);
+    let of_name = |(name, endpoints): (String, Vec<(NodeId, &Endpoint)>)| {
+        let (suspect, usable) = endpoints.into_iter().partition(is_suspect);
+        (name, [targets(Offer::Usable, usable), targets(Offer::LastResort, suspect)].concat().into())
+    };
+    named.into_iter().map(of_name).collect()
 }
 
 /// The names above those of nodes and services. To resolvers, a name that does not exist has none below it.
@@ -471,6 +485,40 @@ mod tests {
         let mut answers: Vec<_> = reply.answers.iter().map(text).collect();
         answers.sort();
         Ok(answers)
+    }
+
+    #[test]
+    fn name_has_the_endpoints_of_suspect_nodes_only_if_no_usable_one_matches() {
+        let late = NodeId::from_bytes([2; 16]);
+        let members =
+            [member("a", "10.0.0.1", Status::Ready), Host { id: late, ..member("b", "10.0.0.2", Status::Suspect) }];
+        let mut of_late = endpoint("web", "10.0.0.2/32", 80);
+        of_late.addresses.push("fd00::2/128".parse().unwrap());
+        of_late.labels.insert(TAGS_LABEL.to_owned(), "primary".to_owned());
+        of_late.ports.push(PublishedPort { protocol: Protocol::Udp, ..of_late.ports[0] });
+        let endpoints =
+            [(ME, endpoint("web", "10.0.0.1/32", 80)), (late, of_late), (late, endpoint("db", "10.0.0.2/32", 5432))];
+        let zone =
+            Zone::new("gossip.internal", 7, &members, endpoints.iter().map(|(node, endpoint)| (*node, endpoint)));
+        for (name, kind, expected) in [
+            ("web", TYPE::A, &["10.0.0.1"][..]),
+            ("web", TYPE::AAAA, &[]),
+            ("web", TYPE::SRV, &["80 0a000001.addr.gossip.internal"]),
+            ("_web._tcp", TYPE::SRV, &["80 0a000001.addr.gossip.internal"]),
+            (
+                "_web._udp",
+                TYPE::SRV,
+                &["80 0a000002.addr.gossip.internal", "80 fd000000000000000000000000000002.addr.gossip.internal"],
+            ),
+            ("primary.web", TYPE::A, &["10.0.0.2"]),
+            ("db", TYPE::A, &["10.0.0.2"]),
+        ] {
+            assert_eq!(
+                ask(&zone, &format!("{name}.service.gossip.internal"), kind).unwrap(),
+                expected,
+                "{name} {kind:?}"
+            );
+        }
     }
 
     #[test]

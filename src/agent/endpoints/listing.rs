@@ -8,6 +8,7 @@ use gossipd_client::api::{Problem, ProblemKind, nearness};
 use gossipd_core::node::{Instant, Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState, Protocol, PublishedPort};
 use gossipd_core::record::{NodeId, RecordError, Status};
+use gossipd_core::traffic::{Announced, Observed, Offer};
 
 use super::references::{find_network, not_attached};
 use crate::agent::convert::streamed_member;
@@ -32,6 +33,14 @@ pub(crate) struct Selection {
     pub usable: bool,
     /// Of these, only those that take the traffic of this node.
     pub near: bool,
+    /// Of a service without a usable endpoint that matches, the [last resort](Offer::LastResort) counts as usable.
+    pub last_resort: bool,
+}
+
+impl Selection {
+    fn accepts(&self, offer: Offer) -> bool {
+        offer == Offer::Usable || self.last_resort
+    }
 }
 
 /// A published port to filter by: `8080` or `53/udp`.
@@ -117,11 +126,40 @@ pub(crate) async fn list(membership: &Membership, selection: Selection) -> Resul
     membership.core.query(move |node| select(node, &lock(&directory), &selection, now)).await?
 }
 
-/// Whether an endpoint of this node can take traffic.
-pub(crate) fn is_usable(owner: &Member, endpoint: &Endpoint) -> bool {
-    owner.status.takes_traffic(owner.availability())
-        && endpoint.state == EndpointState::Enabled
-        && !endpoint.addresses.is_empty()
+/// Whether an endpoint of this owner is usable, or the last resort of its service.
+pub(crate) fn offer(owner: &Member, endpoint: &Endpoint) -> Option<Offer> {
+    if endpoint.state != EndpointState::Enabled || endpoint.addresses.is_empty() {
+        return None;
+    }
+    let announced = owner
+        .meta
+        .as_ref()
+        .map_or(Announced::Nothing, |meta| Announced::of(*meta.shuts_down, meta.maintenance_s > 0, *meta.cannot_store));
+    Observed { announced, ..Observed::new(owner.status, owner.availability()) }.offer()
+}
+
+/// An endpoint that may get traffic.
+struct Offered {
+    name: EndpointName,
+    endpoint: Endpoint,
+    offer: Offer,
+}
+
+/// For each service, those of these endpoints that get its traffic.
+fn offered(
+    node: &Node,
+    selection: &Selection,
+    endpoints: impl Iterator<Item = (EndpointName, Endpoint)>,
+) -> Vec<Vec<Offered>> {
+    let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (name, endpoint) in endpoints {
+        let offer = node.member(name.owner).and_then(|owner| offer(&owner, &endpoint));
+        if let Some(offer) = offer.filter(|offer| selection.accepts(*offer)) {
+            let service = endpoint.service.as_ref().map(|service| service.name.clone());
+            by_service.entry(service).or_default().push(Offered { name, endpoint, offer });
+        }
+    }
+    by_service.into_values().map(|matching| Offer::best(matching, |offered| offered.offer)).collect()
 }
 
 /// The endpoints of these services, or of all services if none is named.
@@ -144,23 +182,18 @@ fn of_services<'a>(
 }
 
 /// Those of the usable endpoints of these services that take the traffic of this node.
-fn near(node: &Node, directory: &Directory, services: &[String]) -> BTreeSet<EndpointName> {
+fn near(node: &Node, directory: &Directory, selection: &Selection, services: &[String]) -> BTreeSet<EndpointName> {
     let me = node.identity().id;
-    let mut members: BTreeMap<_, _> = node.member(me).map(|own| (me, own)).into_iter().collect();
-    let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (name, endpoint) in of_services(node, directory, services) {
-        if let Some(owner) = node.member(name.owner).filter(|owner| is_usable(owner, &endpoint)) {
-            members.insert(name.owner, owner);
-            by_service.entry(endpoint.service.map(|service| service.name)).or_default().push((name, endpoint.labels));
-        }
-    }
-    let members: Vec<_> = members.into_values().map(|member| streamed_member(member, me)).collect();
+    let by_service = offered(node, selection, of_services(node, directory, services));
+    let owners: BTreeSet<_> = by_service.iter().flatten().map(|offered| offered.name.owner).chain([me]).collect();
+    let members: Vec<_> = owners.into_iter().filter_map(|id| Some(streamed_member(node.member(id)?, me))).collect();
     let nearness = nearness(members.iter());
-    let first = |endpoints: Vec<(EndpointName, _)>| {
-        let priorities = nearness.priorities(endpoints.iter().map(|(name, labels)| (name.owner, labels)));
-        endpoints.into_iter().zip(priorities).filter(|(_, priority)| *priority == 0).map(|((name, _), _)| name)
+    let first = |endpoints: Vec<Offered>| {
+        let priorities =
+            nearness.priorities(endpoints.iter().map(|offered| (offered.name.owner, &offered.endpoint.labels)));
+        endpoints.into_iter().zip(priorities).filter(|(_, priority)| *priority == 0).map(|(offered, _)| offered.name)
     };
-    by_service.into_values().flat_map(first).collect()
+    by_service.into_iter().flat_map(first).collect()
 }
 
 /// These services, and the names of those that are given by id. Endpoints with one name compete for the traffic, whatever their ids.
@@ -171,9 +204,9 @@ fn with_names(node: &Node, directory: &Directory, services: &[String]) -> Vec<St
 }
 
 fn select(node: &Node, directory: &Directory, selection: &Selection, now: Instant) -> Result<Listing, Problem> {
-    let Selection { networks, services, nodes, states, ports, usable, near: is_near } = selection;
+    let Selection { networks, services, nodes, states, ports, usable, near: is_near, last_resort: _ } = selection;
     let read = if *is_near { with_names(node, directory, services) } else { services.clone() };
-    let near = is_near.then(|| near(node, directory, &read));
+    let near = is_near.then(|| near(node, directory, selection, &read));
     let (me, tables) = (node.identity().id, node.endpoints());
     let members = if nodes.is_empty() { Vec::new() } else { node.members() };
     let owners = nodes.iter().map(|reference| owners(me, &members, reference)).collect::<Result<Vec<_>, _>>()?;
@@ -184,24 +217,28 @@ fn select(node: &Node, directory: &Directory, selection: &Selection, now: Instan
     }
     let listed = |(name, endpoint): (EndpointName, Endpoint)| {
         let owner = node.member(name.owner);
-        let matches = (!usable || owner.as_ref().is_some_and(|owner| is_usable(owner, &endpoint)))
-            && (states.is_empty() || states.contains(&endpoint.state))
-            && (ports.is_empty() || endpoint.ports.iter().any(|has| ports.iter().any(|port| port.matches(has))));
         let owner_down_since_ms = owner.filter(|owner| owner.status == Status::Down).map(|owner| owner.since_ms);
-        matches.then_some(ListedEndpoint { name, endpoint, owner_down_since_ms })
+        ListedEndpoint { name, endpoint, owner_down_since_ms }
     };
+    let has_port = |endpoint: &Endpoint| endpoint.ports.iter().any(|has| ports.iter().any(|port| port.matches(has)));
     let found: Box<dyn Iterator<Item = _>> = if services.is_empty() && !nodes.is_empty() {
         let own = owners.iter().flat_map(|owner| tables.endpoints_of(*owner));
         Box::new(own.filter_map(|(name, body)| Some((name, body.endpoint().ok()?))))
     } else {
         Box::new(of_services(node, directory, services))
     };
-    let mut endpoints: Vec<_> = found
+    let matching = found
         .filter(|(name, _)| wanted.is_empty() || wanted.contains(&name.network))
         .filter(|(name, _)| nodes.is_empty() || owners.contains(&name.owner))
         .filter(|(name, _)| near.as_ref().is_none_or(|near| near.contains(name)))
-        .filter_map(listed)
-        .collect();
+        .filter(|(_, endpoint)| states.is_empty() || states.contains(&endpoint.state))
+        .filter(|(_, endpoint)| ports.is_empty() || has_port(endpoint));
+    let mut endpoints: Vec<_> = if *usable {
+        let offered = offered(node, selection, matching).into_iter().flatten();
+        offered.map(|offered| listed((offered.name, offered.endpoint))).collect()
+    } else {
+        matching.map(listed).collect()
+    };
     endpoints.sort_by_cached_key(|ListedEndpoint { name, endpoint, .. }| {
         let service = endpoint.service.as_ref().map(|service| service.name.clone());
         (name.network, service, endpoint.task.clone(), name.owner, name.id)

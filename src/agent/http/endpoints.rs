@@ -1,9 +1,10 @@
 //! `GET /v1/endpoints`: lists endpoints, and shows one.
 
 use axum::extract::State;
-use gossipd_client::api::{Endpoint, EndpointFilter, EndpointQuery, Endpoints, Problem};
+use gossipd_client::api::{Endpoint, EndpointQuery, Endpoints, Problem};
 use gossipd_core::node::Node;
 use gossipd_core::record::network::{EndpointId, EndpointName, NetworkId};
+use serde::Deserialize;
 
 use super::extract::{Answer, App, Json, Params, Reference, parse_list};
 use super::routes::{Routes, routes};
@@ -21,10 +22,25 @@ pub(super) fn routes() -> Routes {
         .routes(routes!("/v1/endpoints/{reference}", get(get_endpoint)))
 }
 
+/// The fields of `EndpointFilter`, which is released and gets no further ones, and the later options.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct ListQuery {
+    network: Option<String>,
+    service: Option<String>,
+    node: Option<String>,
+    state: Option<String>,
+    port: Option<String>,
+    usable: bool,
+    near: bool,
+    last_resort: bool,
+}
+
 /// The endpoints of the networks that this node is attached to, at one revision.
-#[cfg_attr(test, utoipa::path(get, path = "/v1/endpoints", params(EndpointFilter),
+#[cfg_attr(test, utoipa::path(get, path = "/v1/endpoints", params(gossipd_client::api::EndpointFilter,
+        ("last_resort" = Option<bool>, Query, description = "As `usable`, but a service without a usable endpoint has the enabled endpoints of suspect nodes, as in DNS.")),
     responses((status = 200, description = "The endpoints that match.", body = Endpoints), openapi::OfEndpoints)))]
-async fn list_endpoints(State(daemon): App, Params(filter): Params<EndpointFilter>) -> Answer<Endpoints> {
+async fn list_endpoints(State(daemon): App, Params(filter): Params<ListQuery>) -> Answer<Endpoints> {
     let membership = daemon.member()?;
     let Listing { revision, isolated_ms, endpoints, .. } = list(&membership, selection(&filter)?).await?;
     let view = |ListedEndpoint { name, endpoint, owner_down_since_ms }: &ListedEndpoint| {
@@ -33,16 +49,17 @@ async fn list_endpoints(State(daemon): App, Params(filter): Params<EndpointFilte
     Ok(Json(Endpoints { revision, isolated_ms, endpoints: endpoints.iter().map(view).collect() }))
 }
 
-fn selection(filter: &EndpointFilter) -> Result<Selection, Problem> {
-    let EndpointFilter { network, service, node, state, port, usable, near } = filter;
+fn selection(filter: &ListQuery) -> Result<Selection, Problem> {
+    let ListQuery { network, service, node, state, port, usable, near, last_resort } = filter;
     Ok(Selection {
         networks: parse_list("network", network.as_ref())?,
         services: parse_list("service", service.as_ref())?,
         states: parse_list("state", state.as_ref())?,
         ports: parse_list("port", port.as_ref())?,
         nodes: parse_list("node", node.as_ref())?,
-        usable: *usable || *near,
+        usable: *usable || *near || *last_resort,
         near: *near,
+        last_resort: *last_resort,
     })
 }
 

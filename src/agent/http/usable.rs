@@ -45,6 +45,8 @@ struct UsableQuery {
     service: Option<String>,
     /// Only the endpoints that take the traffic of this node.
     near: bool,
+    /// A service without a usable endpoint has the enabled endpoints of suspect nodes, as in DNS.
+    last_resort: bool,
     /// Heartbeat interval, "1s" to "5m". Default: "15s".
     heartbeat: Option<String>,
 }
@@ -72,7 +74,7 @@ enum UsableLine {
     responses((status = 200, description = "One of these on each line.", body = UsableLine, content_type = "application/x-ndjson"),
         openapi::OfUsable)))]
 async fn watch_usable(State(daemon): App, Params(query): Params<UsableQuery>) -> Result<Response, Problem> {
-    let UsableQuery { service, near, heartbeat } = query;
+    let UsableQuery { service, near, last_resort, heartbeat } = query;
     let services = parse_list("service", service.as_ref())?;
     let heartbeat = parse_heartbeat(heartbeat.as_deref())?;
     daemon.first_sync().await;
@@ -81,7 +83,7 @@ async fn watch_usable(State(daemon): App, Params(query): Params<UsableQuery>) ->
     changes.mark_changed();
     let reader = Reader {
         membership: Arc::downgrade(&membership),
-        selection: Selection { services, usable: true, near, ..Selection::default() },
+        selection: Selection { services, usable: true, near, last_resort, ..Selection::default() },
         changes,
         heartbeat,
         told: None,

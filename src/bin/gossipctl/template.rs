@@ -166,6 +166,33 @@ mod tests {
     }
 
     #[test]
+    fn suspect_node_stays_in_the_file_only_while_its_service_has_no_usable_server() {
+        let servers = |nodes: &[(Status, Protocol)]| {
+            let mut members = Vec::new();
+            let mut endpoints = Vec::new();
+            for (n, (status, protocol)) in (1_u8..).zip(nodes) {
+                let id = NodeId::from_bytes([n; 16]);
+                members.push(Member { id, status: *status, ..crate::fake::member() });
+                endpoints.push(Endpoint {
+                    node: id,
+                    service: Some(Service { id: None, name: "web".to_owned(), vip_v4: None, vip_v6: None }),
+                    addresses: vec![format!("10.0.0.{n}/32")],
+                    ports: vec![Port::of_machine(*protocol, 80)],
+                    ..crate::fake::endpoint()
+                });
+            }
+            let context = Context::new(members.iter(), endpoints.iter(), &[], "gossip.internal");
+            let text = Template::load("nginx").unwrap().render(&context).unwrap();
+            Vec::from_iter((1..=nodes.len()).filter(|n| text.contains(&format!("server 10.0.0.{n}:80;"))))
+        };
+        let [ready, suspect, down] =
+            [Status::Ready, Status::Suspect, Status::Down].map(|status| (status, Protocol::Tcp));
+        assert_eq!(servers(&[suspect, ready]), [2]);
+        assert_eq!(servers(&[suspect, down, suspect]), [1, 3]);
+        assert_eq!(servers(&[suspect, (Status::Ready, Protocol::Udp)]), [1]);
+    }
+
+    #[test]
     fn node_without_host_name_has_its_id_as_name() {
         let unnamed = Member { hostname: None, ..crate::fake::member() };
         let expected = format!("10.130.27.207 {}\n", unnamed.id);

@@ -70,6 +70,7 @@ pub use crate::record::near::{
 };
 pub use crate::record::publish::{PUBLISH_ADDRESS_LABEL, PUBLISH_SUBNETS_MAX, publish_subnets};
 use crate::record::{Availability, ClusterId, NodeId, Protocols, Role, Status};
+pub use gossipd_core::traffic::Offer;
 
 /// Maximum of the `wait` option of a request.
 pub const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(600);

@@ -9,6 +9,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
+use gossipd_core::traffic::{Announced, Observed, Offer};
 use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "schema")]
@@ -324,6 +325,15 @@ impl Endpoint {
     /// The addresses, parsed.
     pub fn cidrs(&self) -> impl Iterator<Item = Cidr> {
         self.addresses.iter().filter_map(|text| text.parse().ok())
+    }
+
+    /// Whether the endpoint is usable, or the last resort of its service. `None`: it is neither. `owner` is its node.
+    pub fn offer(&self, owner: &super::Member) -> Option<Offer> {
+        if self.state != EndpointState::Enabled || self.addresses.is_empty() {
+            return None;
+        }
+        let announced = Announced::of(owner.is_shutting_down(), owner.maintenance_s.is_some(), owner.cannot_store());
+        Observed { announced, ..Observed::new(owner.status, owner.availability) }.offer()
     }
 }
 

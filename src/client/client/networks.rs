@@ -19,11 +19,11 @@ use super::{Client, ClientError, Standing, milliseconds, percent_encode, query_o
 use crate::api::watch::Values;
 use crate::api::{
     AttachRequest, AttachResponse, Attachment, CallRequest, Conflict, Endpoint, EndpointAcks, EndpointAcksQuery,
-    EndpointFilter, Endpoints, EndpointsRequest, EndpointsResponse, LeaseLine, LeaseRequest, Network, Networks,
+    EndpointFilter, Endpoints, EndpointsRequest, EndpointsResponse, LeaseLine, LeaseRequest, Network, Networks, Offer,
     ReplaceRequest,
 };
 use crate::record::NodeId;
-use crate::record::network::{EndpointId, EndpointState, NetworkId};
+use crate::record::network::{EndpointId, NetworkId};
 
 /// A lease is lost after this time without a line from the daemon: three heartbeats.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -102,9 +102,22 @@ impl Client {
     /// # Errors
     /// A problem `bad-request`, `not-found` (no such network), `not-in-cluster`.
     pub async fn endpoints(&self, filter: &EndpointFilter) -> Result<Endpoints, ClientError> {
+        self.list_endpoints(filter, false).await
+    }
+
+    /// Lists the usable endpoints that match. Of a service that has none, it lists the [last resort](Offer::LastResort), as DNS does.
+    ///
+    /// # Errors
+    /// As [`Client::endpoints`]. A daemon before 0.7.0 answers `bad-request`.
+    pub async fn endpoints_with_last_resort(&self, filter: &EndpointFilter) -> Result<Endpoints, ClientError> {
+        self.list_endpoints(filter, true).await
+    }
+
+    async fn list_endpoints(&self, filter: &EndpointFilter, last_resort: bool) -> Result<Endpoints, ClientError> {
         // Destructured without `..`, so that a new filter is not forgotten here.
         let EndpointFilter { network, service, node, state, port, usable, near } = filter;
-        let [usable, near] = &[usable, near].map(|is_set| is_set.then(|| "true".to_owned()));
+        let [usable, near, last_resort] =
+            &[*usable, *near, last_resort].map(|is_set| is_set.then(|| "true".to_owned()));
         let query = query_of([
             ("network", network),
             ("service", service),
@@ -113,6 +126,7 @@ impl Client {
             ("port", port),
             ("usable", usable),
             ("near", near),
+            ("last_resort", last_resort),
         ]);
         self.get(&format!("/v1/endpoints{query}")).await
     }
@@ -410,9 +424,7 @@ impl NetworkTable {
     pub fn usable<'a>(&'a self, members: &'a MemberTable, service: &'a str) -> impl Iterator<Item = &'a Endpoint> {
         self.endpoints().filter(move |endpoint| {
             endpoint.service.as_ref().is_some_and(|of| of.name == service || of.id.as_deref() == Some(service))
-                && endpoint.state == EndpointState::Enabled
-                && !endpoint.addresses.is_empty()
-                && members.get(endpoint.node).is_some_and(|node| node.status.takes_traffic(node.availability))
+                && members.get(endpoint.node).is_some_and(|node| endpoint.offer(node) == Some(Offer::Usable))
         })
     }
 

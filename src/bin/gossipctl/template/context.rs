@@ -9,9 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 use gossipd_core::reserved::HOSTS_LABEL;
 use serde::Serialize;
 
-use crate::api::{Endpoint, Member, Port, nearness, weight};
+use crate::api::{Endpoint, Member, Offer, Port, nearness, weight};
 use crate::record::Status;
-use crate::record::network::{EndpointState, Protocol};
+use crate::record::network::Protocol;
 
 /// Names that every machine has for itself.
 const OWN_NAMES: [&str; 7] =
@@ -28,9 +28,9 @@ pub(crate) struct ServiceView {
     pub(crate) name: String,
     /// The name for nginx and HAProxy: valid, and unique whatever the case.
     pub(crate) config_name: String,
-    /// Each port of each endpoint that can take traffic.
+    /// Each port of each usable endpoint. If there is none, those of the [last resort](Offer::LastResort).
     pub(crate) endpoints: Vec<EndpointView>,
-    /// Those over TCP, each address and port once.
+    /// The same for TCP, each address and port once.
     pub(crate) servers: Vec<EndpointView>,
 }
 
@@ -75,6 +75,14 @@ fn from_zero(mut endpoints: Vec<EndpointView>) -> Vec<EndpointView> {
     let lowest = endpoints.iter().map(|endpoint| endpoint.priority).min().unwrap_or_default();
     endpoints.iter_mut().for_each(|endpoint| endpoint.priority -= lowest);
     endpoints
+}
+
+/// The usable ones of these views, or else the last resort, sorted.
+fn best<'a>(offered: impl Iterator<Item = &'a (Offer, EndpointView)>) -> Vec<EndpointView> {
+    let best = Offer::best(offered.collect(), |(offer, _)| *offer);
+    let mut views: Vec<_> = best.into_iter().map(|(_, view)| view.clone()).collect();
+    views.sort_by(|a, b| (a.address, a.port, &a.task).cmp(&(b.address, b.port, &b.task)));
+    views
 }
 
 /// One view for each port of the endpoint.
@@ -138,10 +146,7 @@ impl Context {
         domain: &str,
     ) -> Self {
         let members: Vec<_> = members.collect();
-        // The usable endpoints, as the daemon's filter defines them.
-        let takes_traffic = |member: &&&Member| member.status.takes_traffic(member.availability);
-        let serving = members.iter().filter(takes_traffic).map(|member| (member.id, *member));
-        let serving: BTreeMap<_, _> = serving.collect();
+        let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, *member)).collect();
         let mut by_service: BTreeMap<_, Vec<_>> = wanted.iter().map(|name| (name.clone(), Vec::new())).collect();
         for endpoint in endpoints {
             let Some(service) = endpoint.service.as_ref() else { continue };
@@ -149,20 +154,26 @@ impl Context {
                 continue;
             }
             let listed = by_service.entry(service.name.clone()).or_default();
-            if let Some(node) = serving.get(&endpoint.node).filter(|_| endpoint.state == EndpointState::Enabled) {
-                listed.push((endpoint, node));
+            if let Some(owner) = owners.get(&endpoint.node)
+                && let Some(offer) = endpoint.offer(owner)
+            {
+                listed.push((offer, endpoint, *owner));
             }
         }
         let near = nearness(members.iter().copied());
         let names: Vec<_> = by_service.keys().cloned().collect();
         let services = by_service.into_iter().zip(config_names(&names)).map(|((name, listed), config_name)| {
-            let priorities = near.priorities(listed.iter().map(|(endpoint, _)| (endpoint.node, &endpoint.labels)));
-            let listed = listed.into_iter().zip(priorities);
-            let mut endpoints: Vec<_> =
-                listed.flat_map(|((endpoint, node), priority)| views(endpoint, node, priority)).collect();
-            endpoints.sort_by(|a, b| (a.address, a.port, &a.task).cmp(&(b.address, b.port, &b.task)));
-            let mut servers: Vec<_> =
-                endpoints.iter().filter(|endpoint| endpoint.protocol == Protocol::Tcp).cloned().collect();
+            let mut offered = Vec::new();
+            for offer in [Offer::Usable, Offer::LastResort] {
+                let alike = listed.iter().filter(|(of, ..)| *of == offer);
+                let priorities =
+                    near.priorities(alike.clone().map(|(_, endpoint, _)| (endpoint.node, &endpoint.labels)));
+                let views =
+                    alike.zip(priorities).flat_map(|((_, endpoint, owner), priority)| views(endpoint, owner, priority));
+                offered.extend(views.map(|view| (offer, view)));
+            }
+            let endpoints = best(offered.iter());
+            let mut servers = best(offered.iter().filter(|(_, view)| view.protocol == Protocol::Tcp));
             servers.dedup_by_key(|server| (server.address, server.port));
             ServiceView { name, config_name, endpoints, servers: from_zero(servers) }
         });

@@ -120,6 +120,35 @@ mod tests {
     }
 
     #[test]
+    fn instance_of_a_suspect_node_passes_only_if_no_usable_one_matches() {
+        let on = |node: u8, number: u8, service: &str, tag: &str| Endpoint {
+            node: NodeId::from_bytes([node; 16]),
+            id: EndpointId::from_bytes([number; 16]),
+            addresses: vec![format!("10.0.0.{node}/32")],
+            labels: [("k".to_owned(), tag.to_owned())].into(),
+            ..endpoint(service, "enabled")
+        };
+        let endpoints = [on(1, 1, "web", "a"), on(2, 2, "web", "b"), on(2, 3, "db", "b")];
+        let ask = |suspect: Member, path: &str, parameters: &str| {
+            let catalog =
+                Catalog::of(Changes::of([member(1, "ready"), suspect].iter(), endpoints.iter()), "dc1", false);
+            catalog.answer(&parse(path, parameters, "dc1").unwrap().0).as_array().unwrap().clone()
+        };
+        let passing = |suspect: Member, service: &str, parameters: &str| -> Vec<Value> {
+            let listed = ask(suspect, &format!("/v1/health/service/{service}"), parameters);
+            listed.iter().map(|entry| entry["Service"]["Address"].clone()).collect()
+        };
+        let suspect = || member(2, "suspect");
+        assert_eq!(passing(suspect(), "web", "passing"), ["10.0.0.1"]);
+        assert_eq!(passing(suspect(), "web", "passing&tag=k=b"), ["10.0.0.2"]);
+        assert_eq!(passing(suspect(), "db", "passing"), ["10.0.0.2"]);
+        assert!(passing(Member { maintenance_s: Some(60), ..suspect() }, "db", "passing").is_empty());
+        // fabio reads all checks, and drops each instance of a node whose own check is critical.
+        let critical = ask(suspect(), "/v1/health/state/critical", "");
+        assert_eq!(Vec::from_iter(critical.iter().map(|check| &check["ServiceName"])), ["web"]);
+    }
+
+    #[test]
     fn udp_ports_are_instances_only_if_the_endpoint_has_no_tcp_port() {
         for (ports, expected) in [(&[(Tcp, 80), (Udp, 8125), (Tcp, 81)][..], &[80, 81][..]), (&[(Udp, 53)], &[53])] {
             let ports = ports.iter().map(|(protocol, port)| Port::of_machine(*protocol, *port)).collect();
@@ -145,7 +174,8 @@ mod tests {
                 answers.set(revision, Catalog::of(Changes::of([member(1, &status)].iter(), [endpoint(&service, &state)].iter()), "dc1", false));
                 let is_woken = waiting.map(|request| request.has_changed().unwrap());
                 let present = answers.get(&query).unwrap().borrow().clone();
-                let is_usable = [&*status, &*service, &*state] == ["ready", "web", "enabled"];
+                // The only instance passes on a suspect node, too.
+                let is_usable = status != "down" && [&*service, &*state] == ["web", "enabled"];
                 prop_assert_eq!(serde_json::from_slice::<Vec<Value>>(&present.1).unwrap().len(), usize::from(is_usable));
                 prop_assert_eq!(present.0, if present.1 == last.1 { last.0 } else { revision });
                 prop_assert!(is_woken.is_none_or(|is_woken| is_woken == (present != last)));
@@ -155,7 +185,7 @@ mod tests {
 
         #[test]
         fn waiting_requests_have_the_answers_of_a_new_catalog_after_each_change(
-            steps in prop::collection::vec((1_u8..4, 0_u8..3, "ready|down|left|", "same|other", "web|Web|db|", "enabled|unhealthy", "a|b"), 1..14),
+            steps in prop::collection::vec((1_u8..4, 0_u8..3, "ready|suspect|down|left|", "same|other", "web|Web|db|", "enabled|unhealthy", "a|b"), 1..14),
         ) {
             let paths = ["health/service/web", "health/state/any", "health/checks/db", "health/node/same", "catalog/services",
                 "catalog/service/db", "catalog/nodes", "catalog/node/other", "agent/self", "status/leader"];

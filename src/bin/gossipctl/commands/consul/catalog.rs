@@ -1,4 +1,7 @@
 //! Members and endpoints as the nodes, services and checks of Consul. Pure.
+//!
+//! The [last resort](Offer::LastResort) of a service is passing, and so is the check `serfHealth` of its node. In answers about all
+//! services, the other instances of that node are critical by their own checks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,10 +11,12 @@ use gossipd_core::reserved::LABEL_PREFIX;
 use serde_json::{Value, json};
 
 use super::query::{Query, Route};
-use crate::api::{CHECK_FAILURE_LABEL, Endpoint, Member, tags, weight};
+use crate::api::{CHECK_FAILURE_LABEL, Endpoint, Member, Offer, tags, weight};
 use crate::record::network::{EndpointId, EndpointState, Protocol};
 use crate::record::{NodeId, Status};
 
+/// The output of the check of a node that is suspect or down.
+const NOT_LIVE: &str = "Agent not live or unreachable";
 /// The value of a label with this prefix is a tag.
 const TAG_PREFIX: &str = "consul.tag.";
 
@@ -34,6 +39,38 @@ struct Instance {
     weight: u16,
     state: EndpointState,
     failure: String,
+    offer: Option<Offer>,
+}
+
+/// The instances of an answer that pass although their nodes are suspect: by node and id.
+struct LastResort<'a>(BTreeMap<NodeId, BTreeSet<&'a str>>);
+
+impl<'a> LastResort<'a> {
+    /// `matching`: all instances that match the question.
+    fn among(matching: impl Iterator<Item = (&'a Node, &'a Instance)>) -> Self {
+        let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (_, instance) in matching {
+            if let Some(offer) = instance.offer {
+                by_service.entry(instance.service.to_lowercase()).or_default().push((offer, instance));
+            }
+        }
+        let mut chosen: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (offer, instance) in by_service.into_values().flat_map(|all| Offer::best(all, |(offer, _)| *offer)) {
+            if offer == Offer::LastResort {
+                chosen.entry(instance.node).or_default().insert(instance.id.as_str());
+            }
+        }
+        Self(chosen)
+    }
+
+    fn node_checks(&self, node: &Node) -> Vec<Value> {
+        node.checks(self.0.contains_key(&node.member.id))
+    }
+
+    fn instance_checks(&self, (node, instance): (&Node, &Instance)) -> Vec<Value> {
+        let is_passed_over = self.0.get(&instance.node).is_some_and(|chosen| !chosen.contains(instance.id.as_str()));
+        instance.checks(node, is_passed_over)
+    }
 }
 
 /// Names an endpoint in its network.
@@ -119,6 +156,7 @@ fn instances<'a>(
 ) -> Option<impl Iterator<Item = Instance> + use<'a>> {
     let (service, labels) = (endpoint.service.as_ref()?, &endpoint.labels);
     let address = endpoint.cidrs().map(|cidr| cidr.addr).min_by_key(IpAddr::is_ipv6)?;
+    let offer = owner.and_then(|owner| endpoint.offer(owner));
     let public = || labels.iter().filter(|(key, _)| !key.starts_with(LABEL_PREFIX));
     let tag = |(key, value): (&String, &String)| {
         if key.starts_with(TAG_PREFIX) { value.clone() } else { format!("{key}={value}") }
@@ -138,6 +176,7 @@ fn instances<'a>(
         weight: weight(labels),
         state: endpoint.state,
         failure: labels.get(CHECK_FAILURE_LABEL).cloned().unwrap_or_default(),
+        offer,
     }))
 }
 
@@ -246,23 +285,29 @@ impl Catalog {
         let named = |name: &String| nodes().find(|node| node.name.to_lowercase() == *name || node.uuid() == *name);
         let on = |id: NodeId| all().filter(move |(_, instance)| instance.node == id);
         match &query.route {
-            Route::HealthOfService(name) => Value::from_iter(of_service(name).filter_map(|(node, instance)| {
-                let checks = [node.checks(), instance.checks(node)].concat();
-                let is_listed = !query.passing || checks.iter().all(|check| has_state(check, "passing"));
-                is_listed.then(
-                    || json!({ "Node": node.json(datacenter, "Meta"), "Service": instance.json(), "Checks": checks }),
-                )
-            })),
+            Route::HealthOfService(name) => {
+                let last_resort = LastResort::among(of_service(name));
+                Value::from_iter(of_service(name).filter_map(|(node, instance)| {
+                    let checks = [last_resort.node_checks(node), last_resort.instance_checks((node, instance))].concat();
+                    let is_listed = !query.passing || checks.iter().all(|check| has_state(check, "passing"));
+                    is_listed.then(
+                        || json!({ "Node": node.json(datacenter, "Meta"), "Service": instance.json(), "Checks": checks }),
+                    )
+                }))
+            }
             Route::Checks(state) => {
-                let checks =
-                    nodes().flat_map(Node::checks).chain(all().flat_map(|(node, instance)| instance.checks(node)));
+                let last_resort = LastResort::among(all());
+                let of_nodes = nodes().flat_map(|node| last_resort.node_checks(node));
+                let checks = of_nodes.chain(all().flat_map(|found| last_resort.instance_checks(found)));
                 checks.filter(|check| state == "any" || has_state(check, state)).collect()
             }
             Route::ChecksOfService(name) => {
-                of_service(name).flat_map(|(node, instance)| instance.checks(node)).collect()
+                of_service(name).flat_map(|(node, instance)| instance.checks(node, false)).collect()
             }
             Route::ChecksOfNode(name) => Value::from_iter(named(name).into_iter().flat_map(|node| {
-                node.checks().into_iter().chain(on(node.member.id).flat_map(|(node, instance)| instance.checks(node)))
+                let last_resort = LastResort::among(all());
+                let of_instances = on(node.member.id).flat_map(|found| last_resort.instance_checks(found));
+                Vec::from_iter(last_resort.node_checks(node).into_iter().chain(of_instances))
             })),
             Route::Services => {
                 let mut services = BTreeMap::<_, BTreeSet<_>>::new();
@@ -359,7 +404,7 @@ impl Node {
         })
     }
 
-    fn checks(&self) -> Vec<Value> {
+    fn checks(&self, has_last_resort: bool) -> Vec<Value> {
         let Member { status, availability, spec, .. } = &self.member;
         // Each check tells one cause for which the node takes no traffic.
         let drain = (!Status::Ready.takes_traffic(*availability)).then(|| {
@@ -367,7 +412,7 @@ impl Node {
                 spec.iter().find(|entry| entry.field == "availability").and_then(|entry| entry.reason.as_deref());
             check(self, None, ["_node_maintenance", "Node Maintenance Mode", "maintenance"], reason.or(Some("drained")))
         });
-        let failure = (!status.takes_traffic(None)).then_some("Agent not live or unreachable");
+        let failure = (!status.takes_traffic(None) && !has_last_resort).then_some(NOT_LIVE);
         drain.into_iter().chain([check(self, None, ["serfHealth", "Serf Health Status", ""], failure)]).collect()
     }
 }
@@ -393,14 +438,19 @@ impl Instance {
         own.map(|(key, value)| (format!("Service{}", key.replace("Service", "Name")), value)).chain(of_node).collect()
     }
 
-    /// Each instance has a check of its own: fabio drops instances without a check.
-    fn checks(&self, node: &Node) -> Vec<Value> {
+    /// Each instance has a check of its own: fabio drops instances without a check. `is_passed_over`: its node is suspect, and passes
+    /// for the sake of other instances.
+    fn checks(&self, node: &Node, is_passed_over: bool) -> Vec<Value> {
         let disabled = (!matches!(self.state, EndpointState::Enabled | EndpointState::Unhealthy)).then(|| {
             let id = format!("_service_maintenance:{}", self.id);
             check(node, Some(self), [&id, "Service Maintenance Mode", "maintenance"], Some("disabled"))
         });
         let (id, name) = (format!("service:{}", self.id), format!("Service '{}' check", self.service));
-        let failure = (self.state == EndpointState::Unhealthy).then_some(self.failure.as_str());
+        let failure = match self.state {
+            EndpointState::Unhealthy => Some(self.failure.as_str()),
+            EndpointState::Enabled if is_passed_over => Some(NOT_LIVE),
+            _ => None,
+        };
         disabled.into_iter().chain([check(node, Some(self), [&id, &name, "ttl"], failure)]).collect()
     }
 }
