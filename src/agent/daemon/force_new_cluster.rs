@@ -200,9 +200,11 @@ fn refuse_if_managed(is_manager: bool, others: &[&Member]) -> Result<(), Problem
     let answers = |member: &&&Member| member.status.is_up();
     others.iter().find(answers).map_or(Ok(()), |manager| {
         let name = shown_name(manager);
-        Err(ProblemKind::Conflict.problem(format!(
-            "manager {name} ({}) is {}: to have another manager, run 'gossipctl node promote NODE' on it. {FORCE}",
-            manager.address, manager.status
-        )))
+        let remedy = match manager.status {
+            Status::Suspect => "it may only be late; try again when it is down",
+            _ => "to have another manager, run 'gossipctl node promote NODE' on it",
+        };
+        Err(ProblemKind::Conflict
+            .problem(format!("manager {name} ({}) is {}: {remedy}. {FORCE}", manager.address, manager.status)))
     })
 }

@@ -29,7 +29,7 @@ use gossipd_core::ca::{CERT_EXPIRY_DEFAULT, CERT_EXPIRY_MAX, CERT_EXPIRY_MIN, Ca
 use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, StoredTable, Write};
 use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
-use gossipd_core::record::{ClusterId, NodeId, Role, mistyped};
+use gossipd_core::record::{ClusterId, NodeId, Role, Status, mistyped};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
 use tokio::task::JoinHandle;
@@ -719,12 +719,18 @@ impl Daemon {
             return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {otherwise}")));
         }
         if membership.trust.role() == Role::Manager {
-            let others = membership.core.query(|node| node.managers().len()).await.map_err(Problem::internal)?;
-            outcome.has_held_ca_key = others > 0;
-            if others == 0 && !force {
-                return Err(ProblemKind::Conflict.problem(
-                    "this is the last manager: without it no node can join the cluster or renew a certificate; use --force to leave anyway",
-                ));
+            let statuses = |node: &Node| {
+                let managers = node.managers().into_iter().filter_map(|(id, _)| node.member(id));
+                managers.map(|manager| manager.status).collect::<Vec<_>>()
+            };
+            let others = membership.core.query(statuses).await.map_err(Problem::internal)?;
+            outcome.has_held_ca_key = !others.is_empty();
+            if !others.contains(&Status::Ready) && !force {
+                return Err(ProblemKind::Conflict.problem(if others.is_empty() {
+                    "this is the last manager: without it no node can join the cluster or renew a certificate; use --force to leave anyway"
+                } else {
+                    "this may be the last manager, as each other one is suspect or down; try again when another manager is ready, or use --force to leave anyway"
+                }));
             }
         }
         let otherwise = "Use --force to leave anyway, and lose that data";

@@ -8,7 +8,7 @@ use gossipd_client::api::{
 };
 use gossipd_core::node::{self as core_node, SpecChange};
 use gossipd_core::record::spec::{SpecValue, Subject};
-use gossipd_core::record::{NodeId, Role};
+use gossipd_core::record::{NodeId, Role, Status};
 use gossipd_core::wire::signed_spec::{SignedSpec, SpecVersion};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, uncancelled};
@@ -165,6 +165,11 @@ async fn remove(membership: &Membership, reference: &str, request: RemoveRequest
     if *is_self {
         return Err(ProblemKind::Conflict
             .problem(format!("{name} is this node: use 'gossipctl leave' here, or remove it on another manager")));
+    }
+    if !force && member.status == Status::Suspect {
+        return Err(ProblemKind::Conflict.problem(format!(
+            "node {name} is not down and cannot be removed: it is suspect, and may only be late; try again when it is down. With --force it is expelled for ever, and can only join again as a new node, with a token"
+        )));
     }
     if !force && !is_gone(&member) {
         return Err(ProblemKind::Conflict.problem(format!(

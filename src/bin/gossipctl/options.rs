@@ -136,7 +136,7 @@ pub(crate) enum TextFormat {
 /// Option to wait for other nodes.
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// Wait until all nodes concerned have the change, at most this long. Lists the nodes that do not
+    /// Wait until all nodes concerned have the change, at most this long; for a suspect node, until it is down. Lists the nodes that do not
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "30s", value_parser = wait)]
     pub(crate) wait: Option<Duration>,
 }
