@@ -69,6 +69,21 @@ impl Stream {
         }
     }
 
+    /// The lines about the view, up to the change that gives a member this metadata.
+    pub(crate) fn views_until_metadata(&mut self, key: &str, value: &str) -> Vec<gossipd::api::watch::View> {
+        let has_it = |member: &Member| member.metadata.get(key).is_some_and(|found| found == value);
+        let mut views = Vec::new();
+        loop {
+            let mut text = String::new();
+            self.0.read_line(&mut text).unwrap();
+            match serde_json::from_str(&text).unwrap() {
+                Line::Change(change) if values(&change).1.is_some_and(has_it) => return views,
+                _ if text.contains(r#""type":"view""#) => views.push(serde_json::from_str(&text).unwrap()),
+                _ => {}
+            }
+        }
+    }
+
     /// The changes up to the first one for which `is_last` returns true.
     pub(crate) fn until(&mut self, mut is_last: impl FnMut(&Change) -> bool) -> Vec<Change> {
         let mut changes = Vec::new();
