@@ -41,6 +41,23 @@ fn unit_file_is_valid_and_sandboxed() {
 }
 
 #[test]
+fn units_are_protected_from_busy_neighbours_and_their_slice_covers_their_memory() {
+    let value = |file: &str, key: &str| -> i32 {
+        let text = fs::read_to_string(format!("{DEPLOY}/{file}")).unwrap();
+        let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        value.unwrap().trim_end_matches('M').parse().unwrap()
+    };
+    let units = ["gossipd.service", "../../services/deploy/gossipd-services.service"];
+    for unit in units {
+        // With -1000, not even a leak would end the process.
+        assert!((-999..0).contains(&value(unit, "OOMScoreAdjust")), "{unit}");
+        assert!(value(unit, "CPUWeight") > 100 && value(unit, "IOWeight") > 100, "{unit}");
+    }
+    let needed: i32 = units.iter().map(|unit| value(unit, "MemoryLow")).sum();
+    assert!(value("system.slice.d/10-gossipd.conf", "MemoryLow") >= needed);
+}
+
+#[test]
 #[ignore = "needs systemd-sysusers and systemd-tmpfiles"]
 fn sysusers_and_tmpfiles_create_user_and_directories() {
     if !has_programs(&["systemd-sysusers", "systemd-tmpfiles"]) {
