@@ -79,7 +79,7 @@ fn value(key: &'static str, value: impl ToString, reason: impl ToString) -> Conf
     ConfigError::Value { key, flag: None, value: value.to_string(), reason: reason.to_string() }
 }
 
-/// A set of protocol constants.
+/// A set of protocol constants. The default set, `patient`, has no variant: it is [`Protocol::patient`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
     /// One data centre, or several regions.
@@ -110,6 +110,37 @@ impl FromStr for Profile {
             "wan" => Ok(Self::Wan),
             "local" => Ok(Self::Local),
             _ => Err("expected lan, wan or local"),
+        }
+    }
+}
+
+/// The profile that a configuration leads to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ChosenProfile {
+    /// The default.
+    Patient,
+    /// The configuration names another profile.
+    Named(Profile),
+    /// The configuration names no profile, and sets this time-out. Its writer has fitted it to `lan`, the default up to 0.6.0.
+    LanForTimeout(&'static str),
+}
+
+impl ChosenProfile {
+    fn of(file: &File, overrides: &Overrides) -> Result<Self, ConfigError> {
+        let given = Given::new("profile", "--profile", overrides.profile.clone(), file.profile.clone());
+        let named = given.checked(|name| match name {
+            "patient" => Ok(Self::Patient),
+            _ => name.parse().map(Self::Named).map_err(|_| "expected patient, lan, wan or local"),
+        })?;
+
+        Ok(named.or_else(|| file.protocol.first_timeout().map(Self::LanForTimeout)).unwrap_or(Self::Patient))
+    }
+
+    const fn protocol(self) -> Protocol {
+        match self {
+            Self::Patient => Protocol::patient(),
+            Self::Named(profile) => profile.protocol(),
+            Self::LanForTimeout(_) => Protocol::lan(),
         }
     }
 }
@@ -258,7 +289,7 @@ macro_rules! protocol_table {
         const PROTOCOL_KEYS: &[&str] = &[$(stringify!($key)),+];
 
         impl ProtocolTable {
-            fn over(&self, profile: Profile) -> Result<Protocol, ConfigError> {
+            fn over(&self, profile: ChosenProfile) -> Result<Protocol, ConfigError> {
                 let mut protocol = profile.protocol();
                 $(
                     if let Some(given) = self.$key {
@@ -273,7 +304,7 @@ macro_rules! protocol_table {
                         protocol.$field = $(Duration::$unit)?(given);
                     }
                 )+
-                if profile == Profile::Wan {
+                if profile == ChosenProfile::Named(Profile::Wan) {
                     // Up to 0.2.0, this profile had longer times, and files that fitted them have to be valid.
                     protocol.probe_rtt = protocol.probe_rtt.min(protocol.probe_period - Duration::from_millis(1));
                     protocol.probe_rtt_min = protocol.probe_rtt_min.min(protocol.probe_rtt);
@@ -317,6 +348,24 @@ protocol_table! {
     rejoin_interval_ms: u64 = rejoin_interval in from_millis, 50, 600_000;
     left_retention_s: u64 = left_retention in from_secs, 1, 31_536_000;
     down_retention_s: u64 = down_retention in from_secs, 1, 31_536_000;
+}
+
+impl ProtocolTable {
+    /// The first key that sets a time of the failure detector.
+    fn first_timeout(&self) -> Option<&'static str> {
+        let timeouts = [
+            ("probe_period_ms", self.probe_period_ms),
+            ("probe_rtt_min_ms", self.probe_rtt_min_ms),
+            ("probe_rtt_ms", self.probe_rtt_ms),
+            ("indirect_probe_timeout_ms", self.indirect_probe_timeout_ms),
+            ("suspect_timeout_ms", self.suspect_timeout_ms),
+            ("refused_timeout_ms", self.refused_timeout_ms),
+            ("unresponsive_timeout_ms", self.unresponsive_timeout_ms),
+            ("alone_timeout_ms", self.alone_timeout_ms),
+            ("isolated_after_ms", self.isolated_after_ms),
+        ];
+        timeouts.into_iter().find(|(_, given)| given.is_some()).map(|(key, _)| key)
+    }
 }
 
 /// Values from the command line and the environment. Flags have overridden environment variables already.
@@ -519,10 +568,9 @@ impl Settings {
     }
 
     fn build(file: File, overrides: Overrides) -> Result<Self, ConfigError> {
+        let profile = ChosenProfile::of(&file, &overrides)?;
         let (join_remotes, join_token) = file.join.with(&overrides)?;
         let labels = checked_labels(file.labels, overrides.labels())?;
-        let profile = Given::new("profile", "--profile", overrides.profile, file.profile);
-        let profile = profile.parsed()?.unwrap_or(Profile::Lan);
         let filter = Given::new("log.filter", "--log", overrides.log_filter, file.log.filter);
         let filter = filter.checked(|text| super::logging::parse_filter(text).map(|_| text.to_owned()))?;
         let hostname = Given::new("hostname", "--hostname", overrides.hostname, file.hostname);
@@ -725,9 +773,32 @@ mod tests {
         // Only the DNS server is on in the package, and off by default.
         let defaults = build("[dns]\nlisten = \"127.0.0.1:8600\"").unwrap();
         assert_eq!(build(example).unwrap(), defaults);
-        assert_eq!(build(&uncommented).unwrap(), defaults);
+        // Its time-outs select `lan`.
+        assert_eq!(build(&uncommented).unwrap(), Settings { protocol: Protocol::lan(), ..defaults });
+        assert!(!example.contains("patient"), "earlier versions refuse that profile");
         for key in PROTOCOL_KEYS {
             assert!(uncommented.contains(&format!("\n{key} = ")), "{key} is missing in the example");
+        }
+    }
+
+    #[test]
+    fn profile_is_patient_unless_the_configuration_names_another_or_sets_a_timeout() {
+        let (patient, lan) = (Protocol::patient(), Protocol::lan());
+        let suspect_timeout = Duration::from_secs(1);
+        for (text, expected) in [
+            ("", patient.clone()),
+            ("profile = 'patient'", patient.clone()),
+            ("profile = 'lan'", lan.clone()),
+            ("protocol.fanout = 4", Protocol { fanout: 4, ..patient.clone() }),
+            ("protocol.suspect_timeout_ms = 1000", Protocol { suspect_timeout, ..lan }),
+            ("profile = 'patient'\nprotocol.suspect_timeout_ms = 1000", Protocol { suspect_timeout, ..patient }),
+        ] {
+            assert_eq!(build(text).unwrap().protocol, expected, "{text}");
+        }
+
+        for key in PROTOCOL_KEYS.iter().filter(|key| key.ends_with("_timeout_ms")) {
+            let file: File = toml::from_str(&format!("protocol.{key} = 1000")).unwrap();
+            assert_eq!(ChosenProfile::of(&file, &Overrides::default()).unwrap(), ChosenProfile::LanForTimeout(key));
         }
     }
 
@@ -745,7 +816,7 @@ mod tests {
         let cases = [
             ("porto = 1", "unknown field `porto`"),
             ("port = 70000", "70000"),
-            ("profile = \"fast\"", "profile = \"fast\": expected lan, wan or local"),
+            ("profile = \"fast\"", "profile = \"fast\": expected patient, lan, wan or local"),
             ("listen_addr = \"10.0.0\"", "listen_addr = \"10.0.0\": \"10.0.0\" is neither an IP address nor"),
             ("hostname = \"a b\"", "hostname = \"a b\": \"a b\" is not a host name"),
             ("[labels]\n\"a b\" = \"x\"", "label key \"a b\" is refused"),

@@ -143,6 +143,12 @@ impl Config {
         }
     }
 
+    /// The daemon's default. A silent member is suspected as soon as with [`Config::lan`], and one that refuses connections is down as
+    /// soon. But up to 3 s of silence, as in a live migration or behind a full queue, have no member declared down.
+    pub const fn patient() -> Self {
+        Self { late_answer: Duration::from_millis(3_500), ..Self::lan() }
+    }
+
     /// As [`Config::lan`], but more patient: suspects are declared down after 2.5 s, so a short failure of the network has no member
     /// declared down. Processes that stand still, and the only other member, get more time, too.
     pub const fn wan() -> Self {
