@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use rand::seq::SliceRandom as _;
+
 use super::store::EndpointStore;
 use crate::node::context::Context;
 use crate::node::members::member_list::{MemberList, draw};
-use crate::node::{Identity, SwimState};
+use crate::node::suspects::{DRAWS, comes_last};
+use crate::node::{Config, Identity, SwimState};
 use crate::record::{NodeId, Status};
 use crate::wire::endpoint_delta::{RingRange, Scope};
 
@@ -60,23 +63,32 @@ impl Audience<'_> {
         self.rings.0.get(&scope).map_or(&[], Vec::as_slice)
     }
 
-    /// So many random members of a scope.
+    /// So many random members of a scope. Others take the place of suspects, as far as some further draws find them.
     pub(super) fn choose(&mut self, core: &mut Context, scope: Scope, count: usize) -> Vec<Identity> {
         let (members, ring) = (self.members, self.ring(scope));
-        draw(&mut core.rng, ring.len(), count).into_iter().filter_map(|at| members.identity(*ring.get(at)?)).collect()
+        let mut drawn = draw(&mut core.rng, ring.len(), count);
+        let is_last = |at: &usize| ring.get(*at).is_some_and(|id| comes_last(&core.config, members, *id));
+        if drawn.iter().any(is_last) {
+            drawn = draw(&mut core.rng, ring.len(), count * DRAWS);
+            drawn.shuffle(&mut core.rng);
+            drawn.sort_by_key(is_last);
+        }
+        drawn.into_iter().take(count).filter_map(|at| members.identity(*ring.get(at)?)).collect()
     }
 
     /// Splits the members in a range behind `me`, but for `owner`, into so many parts. Returns the first member of each part, and the rest of the
-    /// part for it to cover.
+    /// part for it to cover. Suspects at the beginning of a part cover nothing: the member behind them does.
     pub(super) fn split(
         &mut self,
+        config: &Config,
         scope: Scope,
         [me, owner]: [NodeId; 2],
         range: RingRange,
         parts: usize,
     ) -> Vec<(Identity, Option<RingRange>)> {
         let members = self.members;
-        let firsts = split(self.ring(scope), [me, owner], range, parts).into_iter();
+        let relays = |id| !comes_last(config, members, id);
+        let firsts = split(self.ring(scope), [me, owner], range, parts, relays).into_iter();
         firsts.filter_map(|(first, rest)| Some((members.identity(first)?, rest))).collect()
     }
 }
@@ -87,6 +99,7 @@ fn split(
     [me, owner]: [NodeId; 2],
     range: RingRange,
     parts: usize,
+    relays: impl Fn(NodeId) -> bool,
 ) -> Vec<(NodeId, Option<RingRange>)> {
     let (before, behind) = ring.split_at(ring.partition_point(|id| RingRange::up_to(*id) <= RingRange::up_to(me)));
     let [behind, before] =
@@ -98,11 +111,20 @@ fn split(
         behind.get(at).or_else(|| before.get(at - behind.len())).copied()
     };
     let size = count.div_ceil(parts).max(1);
-    let part = |first: usize| {
+
+    let mut receivers = Vec::new();
+    for first in (0..count).step_by(size) {
+        let end = count.min(first + size);
         let until = nth(first + size).map_or(range, RingRange::up_to);
-        Some((nth(first)?, (size.min(count - first) > 1).then_some(until)))
-    };
-    (0..count).step_by(size).filter_map(part).collect()
+        for (n, id) in (first..end).filter_map(|n| Some((n, nth(n)?))) {
+            let covers_rest = n + 1 < end && relays(id);
+            receivers.push((id, covers_rest.then_some(until)));
+            if covers_rest {
+                break;
+            }
+        }
+    }
+    receivers
 }
 
 /// Since when a member is down, in milliseconds since the Unix epoch; none: it is not down.
@@ -121,13 +143,16 @@ mod tests {
         #[test]
         fn tree_reaches_each_member_in_the_range_once(
             all in prop::collection::btree_set(0_u8..60, 0..60), me in 0_u8..60, owner in 0_u8..60, end in 0_u8..60,
+            suspects in prop::collection::btree_set(0_u8..60, 0..30),
         ) {
             let id = |n: u8| NodeId::from_bytes([n; 16]);
             let (ring, range) = (Vec::from_iter(all.into_iter().map(id)), RingRange::up_to(id(end)));
             let (mut reached, mut next) = (Vec::new(), vec![(id(me), range)]);
             while let Some((sender, range)) = next.pop() {
-                let parts = split(&ring, [sender, id(owner)], range, 4);
-                prop_assert!(parts.len() <= 4 && reached.len() <= ring.len());
+                let relays = |node| !suspects.iter().any(|suspect| id(*suspect) == node);
+                let parts = split(&ring, [sender, id(owner)], range, 4, relays);
+                prop_assert!(parts.iter().filter(|(first, _)| relays(*first)).count() <= 4 && reached.len() <= ring.len());
+                prop_assert!(parts.iter().all(|(first, rest)| relays(*first) || rest.is_none()));
                 reached.extend(parts.iter().map(|(first, _)| *first));
                 next.extend(parts.into_iter().filter_map(|(first, rest)| Some((first, rest?))));
             }

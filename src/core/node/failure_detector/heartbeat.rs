@@ -36,6 +36,7 @@ use crate::node::counters::PacketKind;
 use crate::node::members::distances::NEAR;
 use crate::node::members::foca_codec::Packet;
 use crate::node::members::member_list::MemberList;
+use crate::node::suspects::{self, comes_last};
 use crate::node::time::{Instant, Now, times};
 use crate::node::timer_table::Alarm;
 use crate::record::NodeId;
@@ -102,7 +103,8 @@ impl Heartbeats {
         if missing == 0 {
             return added;
         }
-        let mut chosen = members.choose(&mut core.rng, ROTATION_MAX);
+        let mut chosen = suspects::choose(core, members, ROTATION_MAX);
+        chosen.retain(|member| !comes_last(&core.config, members, member.id));
         chosen.shuffle(&mut core.rng);
         let new = chosen.into_iter().map(|identity| identity.id).filter(|id| !self.contains(*id));
         let new: Vec<_> = new.take(missing).collect();
@@ -126,6 +128,7 @@ impl Heartbeats {
         let others = members.iter_active().filter(|member| !self.contains(member.swim.identity.id));
         let mut others: Vec<_> =
             others.map(|member| (member.swim.identity.id, self.is_far(members, member.swim.identity.id))).collect();
+        others.retain(|(id, _)| !comes_last(&core.config, members, *id));
         others.shuffle(&mut core.rng);
         for (id, is_far) in others {
             let queue = if is_far { &mut self.far } else { &mut self.near };
@@ -227,7 +230,7 @@ impl Detector {
     fn send_next(&mut self, core: &mut Context, members: &MemberList, now: Now, is_far: bool) -> Option<NodeId> {
         let heartbeats = &mut self.heartbeats;
         let queue = if is_far { &mut heartbeats.far } else { &mut heartbeats.near };
-        let next = std::iter::from_fn(|| queue.pop_front());
+        let next = std::iter::from_fn(|| queue.pop_front()).filter(|id| !comes_last(&core.config, members, *id));
         let member = next.filter_map(|id| members.get(id)).find(|member| member.swim.is_active())?;
         let to = member.swim.identity;
         let queue = if heartbeats.is_far(members, to.id) { &mut heartbeats.far } else { &mut heartbeats.near };
@@ -283,6 +286,7 @@ impl Detector {
         let is_far = |id| members.trip(id) > Duration::ZERO;
         let mut far: Vec<_> = members.iter_active().map(|member| member.swim.identity).collect();
         far.retain(|identity| is_far(identity.id) && !self.is_probing(identity.id));
+        far.retain(|identity| !comes_last(&core.config, members, identity.id));
         let (chosen, _) = far.partial_shuffle(&mut core.rng, SEARCHED_MAX);
         for to in chosen.iter().copied() {
             let nonce = core.next_nonce();

@@ -43,11 +43,11 @@ impl History {
         (record.false_alarms, record.last) = (false_alarms, now);
     }
 
-    /// A suspicion of the member was wrong. The count doubles, because a path that misleads once does so again. After a
-    /// `down` it grows by one only: the member may have been down, and come back.
-    pub(super) fn false_suspicion(&mut self, id: NodeId, now: Instant, was_down: bool) {
+    /// A suspicion of the member was wrong. The count doubles, because a path that misleads once does so again. It grows by
+    /// one only if the member was silent for long: it may have been down, and come back.
+    pub(super) fn false_suspicion(&mut self, id: NodeId, now: Instant, was_silent: bool) {
         let count = self.false_alarms(id, now);
-        self.count(id, now, if was_down { count + 1 } else { 2 * count }.clamp(1, FALSE_ALARMS_MAX));
+        self.count(id, now, if was_silent { count + 1 } else { 2 * count }.clamp(1, FALSE_ALARMS_MAX));
     }
 
     /// The member was declared down while its process was running.

@@ -24,8 +24,9 @@
 //! refuses connections, to several members, gets less. A node that was woken late does not trust itself: its probes wait
 //! until it is reliable again.
 //!
-//! The way to a member can become longer at once. So a far suspect, and with the profile `wan` any one, is down only after it was
-//! silent for [`late_answer`]. Any answer starts that time again. It begins with the first ping of a probe. A far suspect is also
+//! The way to a member can become longer at once. So a far suspect, and with the profiles `patient` and `wan` any one, is down only
+//! after it was silent for [`late_answer`]. Any answer starts that time again. It begins with the first ping of a probe. If it lasts
+//! seconds, probers have to fail again at its end, and the suspect [comes last](super::suspects) meanwhile. A far suspect is also
 //! not down while a member of another region may still reach it (`detours`).
 //!
 //! # A failed machine, step by step
@@ -40,7 +41,7 @@
 //! | 112 | Three quarters of the round are over, and two probers have reported a failure. | [`Detector::handle_result`], `decision::decide` |
 //! | 112 | The target is `Suspect`, and up to 32 members are told at once. The next stage begins. | `Members::apply_verdict`, [`Detector::start_suspected_stage`] |
 //! | 113 | Members that exchange heartbeats with the target ping it. | [`Detector::tell_suspect`] |
-//! | 232 | Two probers have failed again: the target is `Down`. | `Members::declare_down` |
+//! | 232 | Two probers have failed again: the target is `Down`. With `patient`, they fail a third time, at 3,520 ms. | `Members::declare_down` |
 //! | 232 | All parts of this node, its listeners and the other members learn of it. | `Members::member_changed` |
 //!
 //! Inputs: probe time-outs, acks, results of probers, RPC results, ICMP refusals, alarms. Outputs: datagrams, RPCs, and
@@ -92,9 +93,10 @@ use self::timeouts::{PINGS_PER_ROUND, Pace, Progress, STRETCH_MAX};
 use super::context::{Context, RpcPurpose};
 use super::counters::PacketKind;
 use super::events::{Degraded, Event, RpcError};
-use super::members::member::{Identity, SwimState};
+use super::members::member::{Identity, Member, SwimState};
 use super::members::member_list::MemberList;
 use super::mutants::Mutant;
+use super::suspects::{comes_last, witnesses};
 use super::time::{Instant, Now, micros};
 use super::timer_table::Alarm;
 use crate::record::NodeId;
@@ -351,9 +353,13 @@ impl Detector {
         self.history.remove(id);
     }
 
-    /// A member that was suspect or down is alive.
-    pub(super) fn false_suspicion(&mut self, now: Now, id: NodeId, was_down: bool) {
-        self.history.false_suspicion(id, now.mono, was_down);
+    /// A member that was suspect or down is alive. `old`: how it was listed.
+    pub(super) fn false_suspicion(&mut self, core: &Context, members: &MemberList, now: Now, old: &Member) {
+        let id = old.swim.identity.id;
+        // A suspect that needs so long was silent indeed. A few pauses must not delay its next suspicion by seconds.
+        let is_late = now.since(old.since_ms) > timeouts::refutation(&core.config, members.trip(id));
+        let was_silent = old.swim.liveness == Liveness::Down || is_late && !core.config.late_answer.is_zero();
+        self.history.false_suspicion(id, now.mono, was_silent);
     }
 
     #[cfg(test)]
@@ -389,10 +395,11 @@ impl Detector {
     /// Checks whether this node is isolated. One silent member may have failed itself, so at least two must be silent.
     pub(super) fn check_isolation(&mut self, core: &mut Context, members: &MemberList, now: Now) {
         let silent = now.mono - self.health.last_heard();
+        let is_missed = |probe: &&Probe| !probe.is_away && !comes_last(&core.config, members, probe.target.id);
         if !core.config.has(Mutant::NeverIsolated)
             && !self.health.is_isolated()
             && members.active_count() > 1
-            && self.probes.values().filter(|probe| !probe.is_away).count() > 1
+            && self.probes.values().filter(is_missed).count() > 1
             && silent > core.config.isolated_after
             // A refusal proves that the network works.
             && !self.probes.values().any(|probe| probe.was_refused && probe.icmp_refused)
@@ -440,7 +447,7 @@ impl Detector {
             }
             return;
         }
-        if self.probes.len() >= PROBES_MAX {
+        if !self.make_room(core, members, target) {
             return;
         }
         core.stats.probe_timeouts += 1;
@@ -467,6 +474,21 @@ impl Detector {
             self.connect(core, members, target);
         }
         self.set_alarm(core, members, now, target);
+    }
+
+    /// Returns whether a probe of `target` may start. A member that still gets traffic takes the place of a suspect, whose
+    /// suspicion is checked again later.
+    fn make_room(&mut self, core: &Context, members: &MemberList, target: NodeId) -> bool {
+        if self.probes.len() < PROBES_MAX {
+            return true;
+        }
+        if comes_last(&core.config, members, target) {
+            return false;
+        }
+
+        let of_suspects = self.probes.values().filter(|probe| comes_last(&core.config, members, probe.target.id));
+        let latest = of_suspects.max_by_key(|probe| probe.started).map(|probe| probe.target.id);
+        latest.is_some_and(|suspect| self.probes.remove(&suspect).is_some())
     }
 
     fn set_alarm(&self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
@@ -511,7 +533,7 @@ impl Detector {
         let (tick, stage, has_probers) = (probe.tick, probe.stage, probe.request_nonce != 0);
         let is_early =
             probe.trips > Duration::ZERO && now.mono < probe.started + probe.pace().probers_due(&core.config);
-        let is_alone = members.active_count() <= 1;
+        let is_alone = witnesses(&core.config, members, target, 1) == 0;
         self.ping(core, members, target);
         match stage {
             Stage::Unresponsive if tick.is_multiple_of(UNRESPONSIVE_PINGS_PER_CONNECTION) => {
@@ -617,15 +639,16 @@ impl Detector {
         if core.config.has(Mutant::NoIndirectProbes) {
             return 0;
         }
+        let unable = probe.count(|result| *result == ProbeResult::Inconclusive);
+        let witnesses = witnesses(&core.config, members, probe.target.id, unable + QUORUM + 1);
         // After a long time without a quorum, the members that this node hears have to be enough.
         let has_waited = now.mono >= probe.started + core.config.alone_timeout;
-        if has_waited && probe.rounds_without_quorum > 0 && members.active_count() > 1 {
+        if has_waited && probe.rounds_without_quorum > 0 && witnesses > 0 {
             return heard_lately(core, members, now, probe.target.id).len().clamp(1, QUORUM);
         }
         // A prober that cannot probe does not count. In a small cluster the others have to be enough, without one of them:
         // it may hide the failure.
-        let unable = probe.count(|result| *result == ProbeResult::Inconclusive);
-        let able = members.active_count().saturating_sub(1 + unable);
+        let able = witnesses.saturating_sub(unable);
         if able > 1 { QUORUM.min(able - 1) } else { able }
     }
 
@@ -641,6 +664,16 @@ impl Detector {
             return now.mono < probe.started + members.patience(target);
         }
         now.mono < probe.silent_since + late_answer(core, members, target)
+    }
+
+    /// Whether the suspect's time is nearly over, and the reports of the probers are from its beginning. This node may have lost
+    /// its own network since, and missed the refutation.
+    fn needs_last_round(core: &Context, members: &MemberList, now: Now, probe: &Probe) -> bool {
+        if core.config.late_answer.is_zero() || probe.stage != Stage::Suspected || probe.tcp == Tcp::Refused {
+            return false;
+        }
+        let last_period = probe.silent_since + late_answer(core, members, probe.target.id) - core.config.probe_period;
+        probe.round_started < last_period && now.mono >= last_period
     }
 
     /// Decides what follows from the results so far, and does it.
@@ -667,11 +700,13 @@ impl Detector {
         };
         let without_quorum = probe.rounds_without_quorum;
         let may_answer = Self::may_answer(core, members, now, probe);
+        let needs_last_round = Self::needs_last_round(core, members, now, probe);
         // A first suspicion does not wait for detours: if the target's region is lost, its traffic has to stop.
         let is_known_behind = probe.is_relayed || members.is_unreached(target);
         let hears_detours = probe.tcp != Tcp::Refused && (probe.stage == Stage::Suspected || is_known_behind);
         match decide(&round, &core.config) {
             Decision::Wait => {}
+            Decision::Advance if needs_last_round => self.restart_round(core, members, now, target, 0),
             Decision::Advance if may_answer || hears_detours && self.awaits_detours(core, members, now, target) => {}
             Decision::Advance => return self.advance(core, members, now, target),
             Decision::ConfirmAgain => {

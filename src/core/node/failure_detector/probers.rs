@@ -20,6 +20,7 @@ use crate::node::context::Context;
 use crate::node::members::distances::NEAR;
 use crate::node::members::member::Identity;
 use crate::node::members::member_list::MemberList;
+use crate::node::suspects;
 use crate::node::time::{Instant, Now};
 use crate::record::NodeId;
 use crate::wire::evidence::FailureReport;
@@ -97,7 +98,7 @@ impl Detector {
         let lacks_quorum = probe.rounds_without_quorum > 0;
         let mut count = core.config.indirect_checks.max(1) * if lacks_quorum { 2 } else { 1 };
         // Some more than needed: the target is left out, and members that are being probed come last.
-        let random = members.choose(&mut core.rng, count + self.probes.len().min(2 * count) + 1);
+        let random = suspects::choose(core, members, count + self.probes.len().min(2 * count) + 1);
         let searched = self.searched_lately(core, now);
         let mut chosen = Vec::new();
         if members.has_far() {
@@ -115,10 +116,11 @@ impl Detector {
         chosen.extend(random.into_iter().map(|identity| identity.id));
         let mut seen = BTreeSet::from([target]);
         chosen.retain(|id| seen.insert(*id));
-        chosen.sort_by_key(|id| !self.is_fit(members, *id));
+        chosen.sort_by_key(|id| !self.is_fit(core, members, *id));
         // First the member that reached this target before when this node could not, then the one that reached another.
-        let preferred = self.relay.get().filter(|id| self.is_fit(members, *id));
-        for relay in preferred.into_iter().chain(self.history.relay(target)).filter(|id| is_active(members, *id)) {
+        let preferred = self.relay.get().filter(|id| self.is_fit(core, members, *id));
+        let former = self.history.relay(target).filter(|id| !suspects::comes_last(&core.config, members, *id));
+        for relay in preferred.into_iter().chain(former).filter(|id| is_active(members, *id)) {
             chosen.retain(|id| *id != relay);
             chosen.insert(0, relay);
         }
@@ -138,8 +140,9 @@ impl Detector {
     }
 
     /// Whether a member is likely to answer. A suspect may be out of reach with the target, and stays one for longer if it is far.
-    fn is_fit(&self, members: &MemberList, id: NodeId) -> bool {
-        let is_lost = members.has_far() && members.swim(id).is_some_and(|known| known.liveness == Liveness::Suspect);
+    fn is_fit(&self, core: &Context, members: &MemberList, id: NodeId) -> bool {
+        let is_suspect = members.swim(id).is_some_and(|known| known.liveness == Liveness::Suspect);
+        let is_lost = is_suspect && members.has_far() || suspects::comes_last(&core.config, members, id);
         !self.is_probing(id) && !is_lost && !members.is_unreached(id) && members.maintenance_until(id) == Instant::ZERO
     }
 
@@ -158,7 +161,7 @@ impl Detector {
         let searched = self.searched_lately(core, now);
         let has_answered = |id| members.get(id).is_some_and(|member| searched.is_none_or(|at| member.heard > at));
         let mut nearest = heard_since(members, since, probe.target.id);
-        nearest.retain(|id| self.is_fit(members, *id) && (members.trip(*id).is_zero() || has_answered(*id)));
+        nearest.retain(|id| self.is_fit(core, members, *id) && (members.trip(*id).is_zero() || has_answered(*id)));
         nearest.shuffle(&mut core.rng);
         nearest.sort_by_key(|id| members.trip(*id).as_millis() / NEAR.as_millis());
         let mut far = nearest.split_off(count.min(nearest.len()));

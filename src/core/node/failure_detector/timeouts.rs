@@ -113,6 +113,11 @@ pub(super) fn late_answer(config: &Config, trip: Duration) -> Duration {
     if trip > Duration::ZERO { config.late_answer.max(LATE_FAR) + trip } else { config.late_answer }
 }
 
+/// The time in which a suspect that runs, and that any member reaches, has refuted the suspicion.
+pub(super) fn refutation(config: &Config, trip: Duration) -> Duration {
+    if trip > Duration::ZERO { config.suspect_timeout + LATE_FAR + trip } else { config.suspect_timeout }
+}
+
 /// The time for which a prober tries to reach a target. The way between both is not longer than the way through this node.
 pub(super) fn window(near_round: Duration, target_trip: Duration, prober_trip: Duration) -> Duration {
     answers_due(near_round) + target_trip + prober_trip

@@ -14,9 +14,10 @@ use crate::node::context::Context;
 use crate::node::counters::PacketKind;
 use crate::node::failure_detector::{Trigger, late_answer};
 use crate::node::members::foca_codec::{Packet, carries_updates};
-use crate::node::members::member::{Identity, SwimState};
+use crate::node::members::member::{Identity, Member, SwimState};
 use crate::node::members::member_list::MemberList;
 use crate::node::parts::Parts;
+use crate::node::suspects;
 use crate::node::time::Now;
 use crate::node::timer_table::Timer;
 use crate::wire::evidence::Evidence;
@@ -65,12 +66,12 @@ impl Members {
     // ---- changes of members --------------------------------------------------------------------------------------
 
     /// A member has changed: gossips that at once, and makes sure that no suspicion stands for ever.
-    pub(super) fn spread_update(&self, parts: &mut Parts<'_>, now: Now, old: Option<SwimState>, new: SwimState) {
-        if old.is_some_and(|old| (old.identity, old.liveness) == (new.identity, new.liveness)) {
+    pub(super) fn spread_update(&self, parts: &mut Parts<'_>, now: Now, old: Option<&Member>, new: SwimState) {
+        if old.is_some_and(|old| (old.swim.identity, old.swim.liveness) == (new.identity, new.liveness)) {
             return;
         }
-        if let Some(old) = old.filter(|old| old.liveness != Liveness::Alive && new.liveness == Liveness::Alive) {
-            parts.detector.false_suspicion(now, new.identity.id, old.liveness == Liveness::Down);
+        if let Some(old) = old.filter(|old| old.swim.liveness != Liveness::Alive && new.liveness == Liveness::Alive) {
+            parts.detector.false_suspicion(parts.core, &self.list, now, old);
         }
         self.foca.gossip_soon(parts.core, now);
         if new.liveness == Liveness::Suspect {
@@ -104,7 +105,7 @@ impl Members {
             others.retain(|other| self.list.suspicion(*other).is_none());
             others.partial_shuffle(&mut core.rng, TOLD_AT_ONCE_MAX).0.to_vec()
         } else {
-            self.list.choose(&mut core.rng, TOLD_AT_ONCE_MAX)
+            suspects::choose(core, &self.list, TOLD_AT_ONCE_MAX)
         };
         self.tell(core, swim, chosen.into_iter().filter(|to| to.id != swim.identity.id));
     }
@@ -128,6 +129,7 @@ impl Members {
     /// the failure detector takes over.
     fn send_swim_packet(&mut self, parts: &mut Parts<'_>, now: Now, to: Identity, packet: &[u8]) {
         let Ok(mut packet) = Packet::from_local(packet) else { return };
+        let to = self.receiver(parts.core, to, &mut packet);
         let Header { src_incarnation, message, .. } = &packet.header;
         if *src_incarnation > parts.core.incarnation {
             parts.core.stats.refutations += 1;
@@ -170,6 +172,15 @@ impl Members {
                 return;
             }
         }
+    }
+
+    /// foca gossips to suspects as to any member. Such a packet goes to a member that can pass it on.
+    fn receiver(&self, core: &mut Context, to: Identity, packet: &mut Packet) -> Identity {
+        if packet.header.message != Message::Gossip || !suspects::comes_last(&core.config, &self.list, to.id) {
+            return to;
+        }
+        packet.header.dst = suspects::choose(core, &self.list, 1).first().copied().unwrap_or(to);
+        packet.header.dst
     }
 
     /// Adds to foca's updates what proves them. Those that this node cannot prove are left out.

@@ -16,6 +16,7 @@ use crate::node::context::{Context, Phase, RpcPurpose};
 use crate::node::events::Event;
 use crate::node::members::member::Identity;
 use crate::node::parts::Parts;
+use crate::node::suspects;
 use crate::node::time::Now;
 use crate::node::timer_table::Alarm;
 use crate::record::{NodeId, NodeMeta, Role, Status};
@@ -54,7 +55,7 @@ impl Members {
         core.phase = Phase::Leaving;
         parts.detector.clear();
         self.update_own_meta(core, now, change);
-        let targets = self.list.choose(&mut core.rng, core.config.fanout.max(1));
+        let targets = suspects::choose(core, &self.list, core.config.fanout.max(1));
         if targets.is_empty() {
             return self.leave_ended(core, true);
         }
@@ -83,7 +84,7 @@ impl Members {
         }
         let is_under_way = core.rpcs().any(|purpose| *purpose == RpcPurpose::Leave);
         if self.leave_pushes < LEAVE_PUSHES_MAX {
-            let target = self.list.choose(&mut core.rng, 1);
+            let target = suspects::choose(core, &self.list, 1);
             self.push_own_entry(core, &target);
         } else if !is_under_way {
             self.leave_ended(core, false);

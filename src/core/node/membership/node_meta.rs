@@ -29,6 +29,7 @@ use crate::node::members::member_list::Change;
 use crate::node::members::stored_meta::StoredMeta;
 use crate::node::mutants::Mutant;
 use crate::node::parts::Parts;
+use crate::node::suspects;
 use crate::node::time::{Instant, Now};
 use crate::record::spec::Slot;
 use crate::record::{Details, NodeId, NodeMeta, Status, Version};
@@ -324,7 +325,8 @@ impl Members {
     /// Sends queued metadata and spec entries to a few random members.
     pub(in crate::node) fn broadcast_timer(&mut self, parts: &mut Parts<'_>, now: Now) {
         self.metas.begin_round(now);
-        for to in self.list.choose(&mut parts.core.rng, parts.core.config.fanout) {
+        let fanout = parts.core.config.fanout;
+        for to in suspects::choose(parts.core, &self.list, fanout) {
             let mut writer = parts.core.writer();
             let rest = self.piggyback(parts, to.id, &mut writer);
             parts.core.send(to, PacketKind::Metadata, writer);

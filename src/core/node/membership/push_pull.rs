@@ -32,6 +32,7 @@ use crate::node::members::stored_meta::digest_part;
 use crate::node::mutants::Mutant;
 use crate::node::parts::Parts;
 use crate::node::spec::Spec;
+use crate::node::suspects;
 use crate::node::time::Now;
 use crate::node::timer_table::Alarm;
 use crate::record::{NodeId, Status};
@@ -113,7 +114,7 @@ impl Members {
     pub(in crate::node) fn sync_timer(&mut self, parts: &mut Parts<'_>, now: Now) {
         let is_udp_blocked = parts.detector.health().is_udp_blocked();
         if self.sync.schedule_sync(parts.core, now, is_udp_blocked)
-            && let Some(Identity { id, addr, .. }) = self.list.choose(&mut parts.core.rng, 1).first().copied()
+            && let Some(Identity { id, addr, .. }) = suspects::choose(parts.core, &self.list, 1).first().copied()
         {
             self.start_sync(parts, now, addr, Some(id));
         }

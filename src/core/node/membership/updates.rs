@@ -66,7 +66,7 @@ impl Members {
         if old.is_none() {
             self.probe_stranger(parts, now, new.swim);
         }
-        self.spread_update(parts, now, old.as_ref().map(|old| old.swim), new.swim);
+        self.spread_update(parts, now, old.as_ref(), new.swim);
         // Listeners do not see a change of the incarnation alone.
         let visible = |member: &Member| (member.status, member.swim.identity, member.meta.clone(), member.spec.clone());
         if old.as_ref().map(visible) != Some(visible(&new)) {
