@@ -27,6 +27,9 @@ use crate::wire::signed_meta::{Head, SignedMeta};
 /// New generations allowed in [`WINDOW`].
 const NEW_GENERATIONS_MAX: usize = 8;
 const WINDOW: Duration = Duration::from_secs(60);
+/// Beyond that number, a node that is listed as down may return once in so long. Else it would stay down for most of the window
+/// after its link is good again.
+const RETURN_INTERVAL: Duration = Duration::from_millis(4_500);
 /// How long one member is not believed again without proof that it lists this node as down, at most.
 const TOLD_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// That time for each further member that is up. One of them could have proven the failure.
@@ -51,6 +54,15 @@ struct Duplicate {
     answered: u64,
     /// When the conflict was reported last.
     reported: Option<Instant>,
+}
+
+/// Why this node takes a new generation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reason {
+    /// Members list it as down.
+    Return,
+    /// Another process has its id, it has a new address, or it has no incarnation left.
+    Other,
 }
 
 /// This node's generations and address.
@@ -128,11 +140,13 @@ impl OwnGenerations {
     }
 
     /// Returns whether this node may take a new generation, and counts it as taken.
-    fn take(&mut self, now: Now, is_muted: bool) -> bool {
+    fn take(&mut self, now: Now, reason: Reason, is_muted: bool) -> bool {
         while self.taken.front().is_some_and(|at| now.mono - *at > WINDOW) {
             self.taken.pop_front();
         }
-        if is_muted || self.taken.len() >= NEW_GENERATIONS_MAX {
+        let has_paused = self.taken.back().is_none_or(|at| now.mono - *at >= RETURN_INTERVAL);
+        let may_return = reason == Reason::Return && self.is_reached && has_paused;
+        if is_muted || self.taken.len() >= NEW_GENERATIONS_MAX && !may_return {
             return false;
         }
         self.taken.push_back(now.mono);
@@ -163,7 +177,7 @@ impl Members {
             Liveness::Suspect if swim.incarnation != parts.core.incarnation => {}
             // There is no higher incarnation to refute with.
             Liveness::Suspect if parts.core.incarnation == u16::MAX => {
-                self.take_new_generation(parts, now, me);
+                self.take_new_generation(parts, now, me, Reason::Other);
             }
             // foca refutes with a higher incarnation, and sends it to a few members at once.
             Liveness::Suspect => {
@@ -173,7 +187,7 @@ impl Members {
             Liveness::Down => {
                 self.generations.held_down = Some(now.mono);
                 if !self.generations.is_resting(now) {
-                    self.take_new_generation(parts, now, me);
+                    self.take_new_generation(parts, now, me, Reason::Return);
                 }
             }
         }
@@ -214,7 +228,7 @@ impl Members {
         let is_running = known.is_some_and(|duplicate| generation > duplicate.answered);
         let yields = is_running && (other_start, addr) < (self.meta.started_generation, me.addr);
         if !yields {
-            self.take_new_generation(parts, now, Identity { generation, ..me });
+            self.take_new_generation(parts, now, Identity { generation, ..me }, Reason::Other);
         }
         let generations = &mut self.generations;
         let first = Duplicate { started: other_start, answered: parts.core.me.generation, reported: None };
@@ -286,7 +300,7 @@ impl Members {
         self.generations.told.insert(by.id, (now.mono, interval));
         self.generations.held_down = Some(now.mono);
         let me = parts.core.me;
-        self.take_new_generation(parts, now, me);
+        self.take_new_generation(parts, now, me, Reason::Return);
         // The other node may remember a generation above this node's: a full-state sync tells. Only with a new
         // generation, because the sync ends in an announcement, which the other node would reject again, as fast as
         // packets travel.
@@ -313,7 +327,7 @@ impl Members {
             return;
         }
         generations.started_here = None;
-        self.take_new_generation(parts, now, me);
+        self.take_new_generation(parts, now, me, Reason::Other);
         let generations = &self.generations;
         if generations.next_addr.is_some()
             && let Some(oldest) = generations.taken.front()
@@ -323,8 +337,8 @@ impl Members {
     }
 
     /// Takes a generation above `seen` and tells all members.
-    fn take_new_generation(&mut self, parts: &mut Parts<'_>, now: Now, seen: Identity) {
-        if !self.generations.take(now, parts.core.phase.is_muted()) {
+    fn take_new_generation(&mut self, parts: &mut Parts<'_>, now: Now, seen: Identity, reason: Reason) {
+        if !self.generations.take(now, reason, parts.core.phase.is_muted()) {
             return;
         }
         let me = parts.core.me;

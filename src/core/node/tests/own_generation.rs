@@ -82,6 +82,20 @@ fn node_that_no_member_reaches_returns_ever_more_rarely_until_one_does() {
 }
 
 #[test]
+fn after_eight_returns_in_a_minute_a_node_returns_once_in_4500_ms() {
+    let mut harness = three_nodes();
+    let mut returns_at = |ms: u64| {
+        let generation = harness.node.identity().generation;
+        harness.receive_at(after(ms), &declared_down(generation));
+        harness.node.identity().generation > generation
+    };
+    assert!((0..8).all(|_| returns_at(0)));
+
+    let later: Vec<_> = (0..20_000).step_by(500).filter(|ms| returns_at(*ms)).collect();
+    assert_eq!(later, [4_500, 9_000, 13_500, 18_000]);
+}
+
+#[test]
 fn node_that_may_take_no_new_generation_is_held_down_until_it_takes_one() {
     let mut harness = three_nodes();
     let mut declare_down = |ms: u64| {
