@@ -449,7 +449,7 @@ impl Node {
         match purpose {
             RpcPurpose::Probe(target) => members.handle_connection(parts, now, target, outcome.map(answer)),
             RpcPurpose::IndirectProbe(target, requester) => {
-                parts.detector.handle_indirect_connection(parts.core, (target, requester), outcome.map(answer));
+                parts.detector.handle_indirect_connection(parts.core, now, (target, requester), outcome.map(answer));
             }
             RpcPurpose::DirectPath(id) => parts.detector.path_connected(parts.core, now, id, &outcome),
             RpcPurpose::TestReachability(id) => {

@@ -42,6 +42,8 @@ pub(super) struct IndirectProbe {
     pause: Duration,
     tick: u64,
     pub(super) tcp: Tcp,
+    /// Its time is over, and it has no timer: it goes on with the result of its connection.
+    awaits_connection: bool,
     icmp_refused: bool,
     /// The target is in its maintenance window. The requester may not know that, so only a silent machine is reported.
     is_away: bool,
@@ -191,6 +193,7 @@ impl Detector {
             pause: window / PINGS_PER_ROUND,
             tick: 0,
             tcp: Tcp::NotTried,
+            awaits_connection: false,
             icmp_refused: false,
             is_away: members.maintenance_until(target) > now.mono,
         };
@@ -213,17 +216,17 @@ impl Detector {
             let answer = Answer { generation: identity.generation, incarnation, signature: Some(signature) };
             return self.finish_with_ack(core, key, answer);
         }
-        if now.mono >= probe.until {
-            let result = match probe.tcp {
-                Tcp::Unresponsive => ProbeResult::Unresponsive,
-                Tcp::Refused => ProbeResult::Refused,
-                Tcp::NotSent => ProbeResult::Inconclusive,
-                Tcp::NotTried | Tcp::Pending | Tcp::Timeout => ProbeResult::Timeout,
-            };
-            return self.finish_indirect(core, key, result);
+
+        // Only TCP tells a stalled target from a failed one. So it gets its whole time, however late this node is.
+        let connects = probe.tick == 1 && probe.tcp == Tcp::NotTried;
+        if connects {
+            probe.until = probe.until.max(now.mono + probe.pause * (PINGS_PER_ROUND - 1));
         }
+        if now.mono >= probe.until {
+            return self.report_failure(core, key);
+        }
+
         let IndirectProbe { target, suspicion, challenge, until, pause, tick, .. } = *probe;
-        let connects = tick == 1 && probe.tcp == Tcp::NotTried;
         probe.tick += 1;
         // Later pings of a far target would be answered too late.
         if tick == 0 || now.mono + members.trip(target.id) < until {
@@ -249,6 +252,22 @@ impl Detector {
         if let Some(probe) = self.indirect.get_mut(&key).filter(|_| is_sent) {
             probe.tcp = Tcp::Pending;
         }
+    }
+
+    /// The time is over. A connection under way has timed out, too, and its result is on its way: the report waits for it.
+    fn report_failure(&mut self, core: &mut Context, key: (NodeId, NodeId)) {
+        let Some(probe) = self.indirect.get_mut(&key) else { return };
+        let result = match probe.tcp {
+            Tcp::Pending => {
+                probe.awaits_connection = true;
+                return;
+            }
+            Tcp::Unresponsive => ProbeResult::Unresponsive,
+            Tcp::Refused => ProbeResult::Refused,
+            Tcp::NotSent => ProbeResult::Inconclusive,
+            Tcp::NotTried | Tcp::Timeout => ProbeResult::Timeout,
+        };
+        self.finish_indirect(core, key, result);
     }
 
     fn finish_indirect(&mut self, core: &mut Context, key: (NodeId, NodeId), result: ProbeResult) {
@@ -278,6 +297,7 @@ impl Detector {
     pub(in crate::node) fn handle_indirect_connection(
         &mut self,
         core: &mut Context,
+        now: Now,
         key: (NodeId, NodeId),
         outcome: Result<Option<Answer>, RpcError>,
     ) {
@@ -287,6 +307,8 @@ impl Detector {
             self.finish_with_ack(core, key, answer);
         } else if probe.tcp == Tcp::Refused && probe.icmp_refused {
             self.finish_indirect(core, key, ProbeResult::Refused);
+        } else if probe.awaits_connection {
+            core.timers.set(now.mono, Alarm::IndirectProbe(key.0, key.1));
         }
     }
 
