@@ -24,7 +24,7 @@ fn bound(at_least: Option<u64>, at_most: Option<u64>, unit: &str) -> String {
 pub(crate) fn plan(plan: &Plan) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "{}\n{}", plan.scenario, plan.about);
-    let profile = format!("{:?}", plan.profile).to_lowercase();
+    let profile = plan.profile.word();
     let _ = writeln!(text, "{} nodes, {} s, profile {profile}", plan.hosts.len(), plan.span_us / 1_000_000);
     if let Some(program) = &plan.program {
         let _ = writeln!(text, "  each host runs {:?}, and the check {:?}", program.run.command, program.run.check);

@@ -183,6 +183,15 @@ fn failed_requests(outcome: &Outcome) -> Option<String> {
     Some(format!("up to {share} of a region's requests failed, for {span}"))
 }
 
+/// The profile of a run, in words; none: gossipd has not run, or the result does not tell.
+pub(super) fn profile(outcome: &Outcome) -> Option<String> {
+    if outcome.protocol != Protocol::Gossipd || outcome.profile.is_empty() {
+        return None;
+    }
+    let why = ", as the file names none; for the daemon's default, write profile = \"patient\"";
+    Some(format!("profile {}{}", outcome.profile, if outcome.is_profile_assumed { why } else { "" }))
+}
+
 /// The command that repeats this run.
 pub(crate) fn command(outcome: &Outcome) -> String {
     let protocol = match outcome.protocol {

@@ -160,13 +160,14 @@ fn section(n: usize, pair: &Pair<'_>) -> String {
     let timeline = Timeline::new(pair);
     let mut out = format!(
         "<section id=\"run-{n}\">\n<h2>{} {}</h2>\n<p class=\"about\">{}</p>\n<p class=\"facts\">{} nodes · {} of virtual \
-         time · seed {seed} · {}</p>\n",
+         time · seed {seed} · {}{}</p>\n",
         escape(scenario),
         badges(pair),
         escape(about),
         units::thousands(*nodes as u64),
         units::round_span(*span_us),
-        escape(units::protocol(*protocol))
+        escape(units::protocol(*protocol)),
+        figures::profile(pair.ours).map(|profile| format!(" · {}", escape(&profile))).unwrap_or_default()
     );
     if pair.ours.regions.is_empty() {
         out.push_str(&expected(pair));

@@ -49,6 +49,8 @@ fn blank(scenario: &str, about: &str, protocol: Protocol, nodes: usize, span_us:
         about: about.to_owned(),
         seed: 7,
         protocol,
+        profile: "lan".to_owned(),
+        is_profile_assumed: false,
         is_real: false,
         nodes,
         span_us,

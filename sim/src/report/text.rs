@@ -48,7 +48,10 @@ fn headline(outcome: &Outcome) -> String {
         return format!("{mark} {scenario}, on real daemons: {word}\n  {nodes} nodes, {span}\n");
     }
     let about = if about.is_empty() { String::new() } else { format!("  {about}\n") };
-    format!("{mark} {scenario}: {word}\n{about}  {protocol}, {nodes} nodes, seed {seed}, {span} of virtual time\n")
+    let profile = figures::profile(outcome).map(|profile| format!("  {profile}\n")).unwrap_or_default();
+    format!(
+        "{mark} {scenario}: {word}\n{about}  {protocol}, {nodes} nodes, seed {seed}, {span} of virtual time\n{profile}"
+    )
 }
 
 fn faults(lanes: &[FaultLane]) -> String {

@@ -165,6 +165,8 @@ pub(crate) fn conclude(plan: &Plan, world: &World, measured: Measurements) -> Ou
         about: plan.about.clone(),
         seed: plan.seed,
         protocol: plan.protocol,
+        profile: plan.profile.word().to_owned(),
+        is_profile_assumed: plan.is_profile_assumed,
         is_real: false,
         nodes: plan.hosts.len(),
         span_us: plan.span_us,

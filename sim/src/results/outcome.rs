@@ -205,6 +205,12 @@ pub struct Outcome {
     pub seed: u64,
     /// The protocol that ran.
     pub protocol: Protocol,
+    /// The name of the profile. Results of earlier versions have none.
+    #[serde(default)]
+    pub profile: String,
+    /// The file of a user names no profile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_profile_assumed: bool,
     /// Real daemons ran in real time. Otherwise the run was simulated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_real: bool,

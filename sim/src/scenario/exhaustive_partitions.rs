@@ -1,5 +1,5 @@
 //! All partitions of three to five nodes into two groups: in both directions and in one, healed in every order, with
-//! and without the crash of each node.
+//! and without the crash of each node. The profiles `patient` and `lan` take turns from case to case, and from seed to seed.
 
 use super::plan::{Bound, Costs, Disk, Effect, Fault, HostPlan, Network, Path, Plan, Profile, Recovery, What};
 use super::watch_workload::WatcherPlan;
@@ -74,7 +74,8 @@ pub(super) fn names() -> Vec<String> {
 }
 
 pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Plan, String> {
-    let case = cases().into_iter().find(|case| case.name() == name).ok_or_else(|| format!("no variant {name}"))?;
+    let found = (0_u64..).zip(cases()).find(|(_, case)| case.name() == name);
+    let (number, case) = found.ok_or_else(|| format!("no variant {name}"))?;
     let Case { nodes, side, heals, crash } = case;
     let (one, other): (Vec<usize>, Vec<usize>) = (0..nodes).partition(|host| side >> host & 1 == 1);
     let cut = |id, until_us, from: &[usize], to: &[usize]| Fault {
@@ -110,7 +111,8 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         span_us: SPAN_US,
         measure_from_us: 0,
         protocol: Protocol::Gossipd,
-        profile: Profile::Lan,
+        profile: if number % 2 == seed % 2 { Profile::Patient } else { Profile::Lan },
+        is_profile_assumed: false,
         forget_after_us: None,
         idle_faults: false,
         checks: Vec::new(),

@@ -380,9 +380,8 @@ pub struct File {
     pub matrices_s: Vec<u64>,
     /// Clients use endpoints of their own `region` or `zone` first. With `[[region]]` only.
     pub prefer: Option<Prefer>,
-    /// The constants of the nodes, as in the daemon's configuration.
-    #[serde(default)]
-    pub profile: Profile,
+    /// The constants of the nodes, as in the daemon's configuration. Default: `lan`.
+    pub profile: Option<Profile>,
     /// How nodes start.
     #[serde(default)]
     pub start: Start,

@@ -25,7 +25,9 @@ pub const IDS_PER_EVENT: u64 = 100_000;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
-    /// One data centre, or several regions.
+    /// The default of the daemon: up to 3 s of silence have no node declared down.
+    Patient,
+    /// A silent node is down within a second. Files without a profile were written for it.
     #[default]
     Lan,
     /// The same, with more patience.
@@ -38,9 +40,20 @@ impl Profile {
     /// The constants.
     pub const fn config(self) -> Config {
         match self {
+            Self::Patient => Config::patient(),
             Self::Lan => Config::lan(),
             Self::Wan => Config::wan(),
             Self::Local => Config::local(),
+        }
+    }
+
+    /// Its name in files.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Patient => "patient",
+            Self::Lan => "lan",
+            Self::Wan => "wan",
+            Self::Local => "local",
         }
     }
 }
@@ -486,6 +499,9 @@ pub struct Plan {
     pub protocol: Protocol,
     /// The constants of all nodes.
     pub profile: Profile,
+    /// The file of a user names no profile.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_profile_assumed: bool,
     /// `forget_after` of all nodes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub forget_after_us: Option<u64>,

@@ -5,7 +5,7 @@ use rand::RngExt;
 use rand::rngs::ChaCha12Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::plan::{Disk, Effect, Fault, Flap, OperatorAction, Path, SpecSetting, What};
+use super::plan::{Disk, Effect, Fault, Flap, OperatorAction, Path, Profile, SpecSetting, What};
 use super::write_workload::{NETWORK, WriteKind, WriteLoad};
 use crate::world::rng::{Purpose, RngStreams};
 
@@ -31,6 +31,11 @@ const FIRST_WRITE_LOAD: u64 = 1 << 33;
 const FIRST_ID: u64 = 1 << 32;
 /// The names of the random streams for operator actions and for writes. Other names would change all runs.
 const STREAMS: [&str; 2] = ["decrees", "writings"];
+
+/// Half of the seeds have the daemon's default, and the others `lan`.
+pub(super) fn profile(rng: RngStreams) -> Profile {
+    if rng.named(Purpose::RandomFaults, "profile").random() { Profile::Patient } else { Profile::Lan }
+}
 
 /// The faults. The first `replaceable` hosts are managers that founders may replace.
 pub(super) fn faults(rng: RngStreams, nodes: usize, replaceable: usize) -> Vec<Fault> {

@@ -79,7 +79,8 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         span_us,
         measure_from_us: file.measure_from_s * SECOND_US,
         protocol: Protocol::Gossipd,
-        profile: file.profile,
+        profile: file.profile.unwrap_or_default(),
+        is_profile_assumed: file.profile.is_none() && file.number.is_empty() && !is_random,
         forget_after_us: None,
         idle_faults: file.generate.is_some() || has_names,
         checks: file.checks.clone(),
@@ -155,8 +156,11 @@ pub(super) fn program(file: &File, path: &str, faults: &[Fault]) -> Result<Optio
     Ok(Some(ProgramPlan { file: path.into(), faults, run: run.clone(), services: file.services.clone() }))
 }
 
-/// Lets a random plan replace its machines, and spread them over regions. `has_names`: the file names its regions.
+/// Lets a random plan choose its profile, replace its machines, and spread them over regions. `has_names`: the file names its regions.
 fn vary(plan: &mut Plan, file: &File, rng: RngStreams, has_names: bool) {
+    if file.profile.is_none() {
+        plan.profile = random_faults::profile(rng);
+    }
     if file.turnover {
         random_turnover::add(plan, rng, file.start.managers);
     }

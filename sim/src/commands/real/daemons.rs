@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use gossip_sim::Plan;
-use gossip_sim::scenario::plan::Profile;
 use gossipd::api::watch::Line;
 use gossipd::api::{Degraded, InitResponse, JoinResponse, Member, Members};
 use gossipd::record::{NodeId, Status};
@@ -244,11 +243,7 @@ impl Fleet {
     pub(super) fn start(plan: &Plan, program: &Path, setup: Option<&Setup>) -> anyhow::Result<Self> {
         let switch = hosts::switch().map_err(|error| anyhow!(error))?;
         let (records, slow, count) = (Records::default(), SlowReports::default(), plan.hosts.len());
-        let profile = match plan.profile {
-            Profile::Lan => "lan",
-            Profile::Wan => "wan",
-            Profile::Local => "local",
-        };
+        let profile = plan.profile.word();
         let new = |host| {
             let name = host_name(plan, host);
             let address = format!("ip addr add {}/16 dev eth1", hosts::v4(host + 1));

@@ -97,6 +97,8 @@ pub(super) fn outcome(
         about: plan.about.clone(),
         seed: plan.seed,
         protocol: Protocol::Gossipd,
+        profile: plan.profile.word().to_owned(),
+        is_profile_assumed: plan.is_profile_assumed,
         is_real: true,
         nodes: plan.hosts.len(),
         span_us: plan.span_us,
