@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gossipd::record::Status;
 
 use super::units;
-use crate::results::outcome::{CheckResult, Detection, Outcome, Second, StatusChange, Verdict};
+use crate::results::outcome::{CheckResult, Detection, Outcome, Protocol, Second, StatusChange, Verdict};
 use crate::results::percentile::percentile;
 use crate::results::requests::Summary;
 use crate::scenario::plan::PPM;
