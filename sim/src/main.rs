@@ -124,6 +124,9 @@ enum Command {
     /// Run the program of a file on one host of `--real`
     #[command(hide = true)]
     Supervise { job: String },
+    /// Fill the link of one host of `--real`
+    #[command(hide = true)]
+    Download { host: u8, kilobits_per_s: u32, queue_us: u32 },
     /// Run mutants, nodes with a mistake on purpose, and show which check detects each
     #[cfg(feature = "mutants")]
     Mutants(commands::mutants::Flags),
@@ -258,6 +261,9 @@ fn main_inner(cli: Cli, out: &mut impl Write) -> anyhow::Result<u8> {
             run(&plan.simulated().map_err(|error| anyhow!(error))?, real, &how, out)
         }
         Command::Supervise { job } => commands::real::program::supervisor::supervise(&job, out),
+        Command::Download { host, kilobits_per_s, queue_us } => {
+            commands::real::links::download(host, kilobits_per_s, queue_us)
+        }
         Command::Sweep(flags) => commands::sweep::sweep(&flags, out),
         Command::Plan { scenario, seed, baseline } => {
             let plan = plan_of(&scenario, Some(seed), baseline)?;

@@ -391,6 +391,8 @@ impl Run {
             What::Kill { .. } | What::Crash { .. } | What::Leave => self.restart_nodes(fault),
             What::Net { path, effect } if on => self.world.begin_net_fault(fault.id, path, *effect),
             What::Net { .. } => self.world.end_net_fault(fault.id),
+            What::Freeze if on => self.world.freeze(&ids(&fault.hosts), fault.id),
+            What::Freeze => self.world.thaw(&ids(&fault.hosts), fault.id),
             What::ForgedSpecs { .. } | What::Lies { .. } => {}
             What::HostilePackets { .. } => ids(&fault.hosts).into_iter().for_each(|host| self.world.tap(host)),
             _ => {
@@ -408,6 +410,8 @@ impl Run {
                 world.set_fault(host, HostFault::Paused, id);
                 if on { world.pause(host) } else { world.resume(host) }
             }
+            What::Link(link) if on => world.shape(host, fault.id, link),
+            What::Link(_) => world.unshape(host, fault.id),
             What::Slow { service_us } => {
                 world.set_fault(host, HostFault::Slow, id);
                 world.slow(host, if on { service_us } else { 0 });

@@ -260,7 +260,7 @@ struct Cause {
 impl Cause {
     /// Of the faults that concern both nodes at that time: the end of the subject, else the latest fault that silences it, else the latest.
     fn of(faults: &[FaultLane], (observer, subject): (usize, usize), at_us: u64) -> Option<Self> {
-        let halts = |fault: &FaultLane| stops(&fault.kind) || fault.kind == "pause";
+        let halts = |fault: &FaultLane| stops(&fault.kind) || matches!(fault.kind.as_str(), "pause" | "freeze");
         let silences = |fault: &FaultLane| halts(fault) || fault.kind == "cut";
         let concerns = |(_, fault): &(usize, &FaultLane)| {
             let is_on_path = fault.hosts.is_empty() || fault.hosts.contains(&observer) && !halts(fault);

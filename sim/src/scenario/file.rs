@@ -171,6 +171,14 @@ pub struct ScenarioEvent {
     /// Bytes, or bytes per second.
     #[serde(default)]
     pub bytes: u64,
+    /// The rate of a link.
+    #[serde(default)]
+    pub kilobits_per_s: u64,
+    /// The length of its queue, in milliseconds. Default: 300.
+    pub queue_ms: Option<u64>,
+    /// A download keeps that queue full.
+    #[serde(default)]
+    pub download: bool,
     /// Step of a clock, in milliseconds.
     #[serde(default)]
     pub step_ms: i64,

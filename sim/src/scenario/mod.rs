@@ -5,7 +5,7 @@
 //!
 //! * `file`: the format; `kinds`: the kinds of events; `mistake`: errors with their line and the nearest valid word;
 //! * `regions`, `select`: hosts by region and by selector; `resolve`: from a file to a plan;
-//! * `random_faults`, `random_regions`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
+//! * `random_faults`, `random_pressure`, `random_regions`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
 //! * `catalogue`: the list of all scenarios;
 //! * `plan`: the plan; `write_workload`, `watch_workload`: its writes and its local watchers; `program`: a user's program.
 
@@ -17,6 +17,7 @@ mod mistake;
 pub mod plan;
 pub mod program;
 pub mod random_faults;
+mod random_pressure;
 mod random_regions;
 mod random_turnover;
 mod regions;

@@ -243,6 +243,17 @@ pub enum Effect {
     },
 }
 
+/// The link of a host, as `tc tbf` shapes it in each direction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// Its rate.
+    pub kilobits_per_s: NonZeroU64,
+    /// The longest wait in its queue, in microseconds. Further packets are dropped.
+    pub queue_us: u64,
+    /// A download keeps the queue towards the host full.
+    pub download: bool,
+}
+
 /// The kind of a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
@@ -265,6 +276,10 @@ pub enum What {
     },
     /// The process is stopped (SIGSTOP); its kernel continues.
     Pause,
+    /// The whole machine stands still, as in a live migration. Its kernel answers no packet.
+    Freeze,
+    /// The link of the host has a rate and a queue.
+    Link(Link),
     /// The process needs a minimum time for each input.
     Slow {
         /// Microseconds.
@@ -328,6 +343,8 @@ impl What {
             Self::Kill { .. } => "kill",
             Self::Crash { .. } => "crash",
             Self::Pause => "pause",
+            Self::Freeze => "freeze",
+            Self::Link(_) => "link",
             Self::Slow { .. } => "slow",
             Self::Starve { .. } => "starve",
             Self::Throttle { .. } => "throttle",

@@ -3,6 +3,7 @@
 //! If the regions have names, their nodes get endpoints once the cluster has formed, and the plan measures requests.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 
 use rand::RngExt as _;
 
@@ -10,15 +11,15 @@ use super::file::{Extra, File, Prefer, Range, RecoveryFile, ScenarioEvent, Selec
 use super::kinds::{self, EventClass};
 use super::mistake::{Mistake, unknown};
 use super::plan::{
-    Bound, Effect, Fault, Flap, HostPlan, IDS_PER_EVENT, Mode, OperatorAction, PPM, Path, Plan, Recovery, SpecSetting,
-    What,
+    Bound, Effect, Fault, Flap, HostPlan, IDS_PER_EVENT, Link, Mode, OperatorAction, PPM, Path, Plan, Recovery,
+    SpecSetting, What,
 };
 use super::program::{ProgramPlan, Target};
 use super::regions::Regions;
 use super::select::SelectorContext;
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, WriteKind, WriteLoad};
-use super::{random_faults, random_regions, random_turnover};
+use super::{random_faults, random_pressure, random_regions, random_turnover};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
 use crate::world::rng::{Purpose, RngStreams};
@@ -65,6 +66,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
     if is_random {
         let founders = if file.founders { file.start.managers } else { 0 };
         faults.extend(random_faults::faults(rng, regions.hosts(), founders));
+        faults.extend(random_pressure::faults(rng, regions.hosts()));
         if file.start.attached.is_some() || has_names {
             write_loads.extend(random_faults::write_loads(rng, regions.hosts()));
         }
@@ -146,7 +148,9 @@ pub(super) fn program(file: &File, path: &str, faults: &[Fault]) -> Result<Optio
         return Err(Mistake::from(message).within("kind").within(n).within("event"));
     }
     // Such a fault would heal with the last event, which may be its own start.
-    let is_endless = |fault: &&Fault| fault.until_us.is_none() && matches!(fault.what, What::Net { .. } | What::Pause);
+    let is_endless = |fault: &&Fault| {
+        fault.until_us.is_none() && matches!(fault.what, What::Net { .. } | What::Pause | What::Freeze | What::Link(_))
+    };
     if let Some(fault) = faults.iter().find(is_endless).filter(|_| file.recovery.mode == Mode::Heal) {
         let n = usize::try_from(fault.id / IDS_PER_EVENT).unwrap_or_default();
         return Err(Mistake::from("with a program, this event needs an end: add `for_ms`").within(n).within("event"));
@@ -512,7 +516,28 @@ fn ring(nodes: usize, reach: usize) -> Vec<(usize, usize)> {
     (0..nodes).flat_map(|from| (from + 1..nodes).filter(move |to| apart(from, *to)).map(move |to| (from, to))).collect()
 }
 
-fn what(event: &ScenarioEvent, path: &Path) -> Result<What, String> {
+/// The queue of a link, unless its event says otherwise, and the longest one.
+const QUEUE_MS: u64 = 300;
+const QUEUE_MS_MAX: u64 = 10_000;
+const KILOBITS_PER_S_MAX: u64 = 10_000_000;
+
+fn link(event: &ScenarioEvent) -> Result<Link, Mistake> {
+    let Some(kilobits_per_s) = NonZeroU64::new(event.kilobits_per_s).filter(|rate| rate.get() <= KILOBITS_PER_S_MAX)
+    else {
+        let message =
+            format!("`kilobits_per_s` is the rate of the link, from 1 to {KILOBITS_PER_S_MAX}: 20 Mbit/s is 20_000");
+        return Err(Mistake::from(message).within("kilobits_per_s"));
+    };
+
+    let queue_ms = event.queue_ms.unwrap_or(QUEUE_MS);
+    if !(1..=QUEUE_MS_MAX).contains(&queue_ms) {
+        let message = format!("`queue_ms` is the longest wait in the queue of the link, from 1 to {QUEUE_MS_MAX}");
+        return Err(Mistake::from(message).within("queue_ms"));
+    }
+    Ok(Link { kilobits_per_s, queue_us: queue_ms * MS, download: event.download })
+}
+
+fn what(event: &ScenarioEvent, path: &Path) -> Result<What, Mistake> {
     let ScenarioEvent { ppm, enter_ppm, leave_ppm, delay_us, jitter_us, bytes, disk, new_address, .. } = *event;
     let as_size = usize::try_from(bytes).unwrap_or(usize::MAX);
     let net = |effect| What::Net { path: path.clone(), effect };
@@ -520,6 +545,8 @@ fn what(event: &ScenarioEvent, path: &Path) -> Result<What, String> {
         "kill" => What::Kill { disk, new_address, announce_s: event.announce_s },
         "crash" => What::Crash { disk, new_address },
         "pause" => What::Pause,
+        "freeze" => What::Freeze,
+        "link" => What::Link(link(event)?),
         "slow" => What::Slow { service_us: event.service_us },
         "starve" => What::Starve { buffer_bytes: as_size },
         "throttle" => What::Throttle { bytes_per_s: bytes },
@@ -539,6 +566,6 @@ fn what(event: &ScenarioEvent, path: &Path) -> Result<What, String> {
         "truncate" => net(Effect::Truncate { ppm }),
         "replay" => net(Effect::Replay { ppm }),
         "mtu" => net(Effect::Mtu { bytes: as_size }),
-        other => return Err(format!("unknown kind {other}; see `What` in plan.rs")),
+        other => return Err(format!("unknown kind {other}; see `What` in plan.rs").into()),
     })
 }

@@ -51,6 +51,8 @@ pub(super) struct Connection {
     /// The client knows that the server has accepted it.
     pub(super) is_established: bool,
     pub(super) reply: Option<(Peer, Vec<u8>)>,
+    /// What is left of the present segment, if a part of it has met a link with a limit.
+    pub(super) uncrossed_bytes: Option<u64>,
 }
 
 /// All open connections, by number.

@@ -31,9 +31,10 @@ const RPC_NS_PER_BYTE: u64 = 2;
 /// The headers of IP and TCP, and the payload of a full packet.
 const PACKET_HEADER_BYTES: u64 = 52;
 const PACKET_BYTES: u64 = 1_448;
+pub(super) const FULL_PACKET_BYTES: u64 = PACKET_HEADER_BYTES + PACKET_BYTES;
 
 /// The wire bytes of a segment with this payload, with its acknowledgements. A handshake has the certificates of both sides.
-const fn segment_bytes(segment: Segment, payload: usize) -> u64 {
+pub(super) const fn segment_bytes(segment: Segment, payload: usize) -> u64 {
     let (bytes, packets) = match segment {
         Segment::Syn | Segment::SynAck | Segment::Reset => (8, 0),
         Segment::ClientHello => (220, 1),

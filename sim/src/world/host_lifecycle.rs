@@ -263,6 +263,24 @@ impl World {
         }
     }
 
+    /// The whole machines stand still, until [`World::thaw`] names the same fault.
+    pub fn freeze(&mut self, hosts: &[HostId], fault: u64) {
+        let from = hosts.iter().map(|host| host.index()).collect();
+        let path = Path { from, to: (0..self.hosts.count()).collect(), both: true, ..Path::default() };
+        self.begin_net_fault(fault, &path, Effect::Cut);
+        for host in hosts {
+            self.pause(*host);
+        }
+    }
+
+    /// The machines go on. Their clocks have followed the time.
+    pub fn thaw(&mut self, hosts: &[HostId], fault: u64) {
+        self.end_net_fault(fault);
+        for host in hosts {
+            self.resume(*host);
+        }
+    }
+
     /// Sets the time that the node on `host` needs for each input.
     pub fn slow(&mut self, host: HostId, service_us: u64) {
         self.host_mut(host).set_service_time(service_us);

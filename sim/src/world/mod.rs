@@ -11,7 +11,7 @@
 //! | `cluster`, `test_ca` | what all nodes share: constants, keys, certificates |
 //! | `host`, `hosts`, `host_lifecycle` | one host; all hosts; starting, stopping, moving and disturbing them |
 //! | `node_driver`, `node_under_test` | feeds a node its inputs and carries out its effects; gossipd or plain foca |
-//! | `network` | delay, loss and faults of paths |
+//! | `network`, `links` | delay, loss and faults of paths; links with a rate and a queue |
 //! | `connections`, `tcp` | open connections; RPCs over them, segment by segment |
 //! | `costs` | the time that work and bytes take |
 //! | `operators`, `endpoint_writes` | spec changes; writes of endpoints |
@@ -37,6 +37,7 @@ pub mod host;
 mod host_lifecycle;
 mod hostile_packets;
 mod hosts;
+mod links;
 pub mod lying_member;
 pub mod messages;
 pub mod network;
@@ -65,6 +66,7 @@ pub use self::event_streams::WatcherCounts;
 use self::event_streams::Watchers;
 use self::host::{Host, HostFault, HostId, Totals};
 use self::hosts::Hosts;
+use self::links::Links;
 use self::network::Net;
 use self::oracle::Oracle;
 use self::oracle::endpoints::EndpointOracle;
@@ -128,6 +130,7 @@ pub struct World {
     events: EventQueue<SimEvent>,
     hosts: Hosts,
     net: Net,
+    links: Links,
     costs: Option<Costs>,
     connections: Connections,
     watchers: Watchers,
@@ -149,6 +152,7 @@ impl World {
             events: EventQueue::new(),
             hosts: Hosts::default(),
             net: Net::new(network),
+            links: Links::default(),
             costs: None,
             connections: Connections::default(),
             watchers: Watchers::default(),

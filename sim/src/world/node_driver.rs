@@ -271,6 +271,10 @@ impl World {
             self.hit(from, &[HostFault::Throttled]);
         }
         let Some(host) = self.hosts.at(to) else { return };
+        let Some(queued_us) = self.cross_links([from, host], wire_bytes) else {
+            return self.record_message(from, host, Content::Datagram { takes_us: None, is_news: false });
+        };
+        let leaves_us = leaves_us + queued_us;
         let passage = self.net.datagram(from, host, &mut bytes);
         self.record_message(from, host, Content::Datagram { takes_us: passage.delay_us, is_news: false });
         let Some(delay_us) = passage.delay_us else { return };

@@ -2,7 +2,7 @@
 //! and are retransmitted.
 //!
 //! The kernel of a host accepts and refuses connections; handshakes and replies need its process. Windows and slow start
-//! are not modelled. Long replies take longer only in a world with `costs`.
+//! are not modelled, but on `links` with a limit. Elsewhere, long replies take longer only in a world with `costs`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use super::World;
 use super::connections::{Connection, Segment};
 use super::costs::HANDSHAKE_NS;
 use super::host::{HostFault, HostId, Input};
+use super::links::Crossing;
 use super::sim_event::SimEvent;
 
 impl World {
@@ -42,6 +43,7 @@ impl World {
             server: None,
             is_established: false,
             reply: None,
+            uncrossed_bytes: None,
         };
         self.connections.opened += 1;
         let connection = self.connections.opened;
@@ -81,7 +83,15 @@ impl World {
         if !self.host(from).is_up() {
             return;
         }
-        let left_us = self.transmit_segment([from, to], segment, payload);
+        let queued_us = match self.cross_links_with(connection, [from, to], segment, payload) {
+            Crossing::Whole(delay_us) => delay_us,
+            Crossing::Part(delay_us) => {
+                let acked_us = now_us + delay_us + 2 * self.net.base_us(from, to);
+                return self.schedule(acked_us, SimEvent::Retransmit { connection, segment, attempt: 0 });
+            }
+            Crossing::Lost => return self.retransmit(connection, segment, attempt, now_us),
+        };
+        let left_us = self.transmit_segment([from, to], segment, payload) + queued_us;
         match self.net.segment_us(from, to) {
             Some(delay_us) => {
                 let event = SimEvent::Segment { connection, segment, attempt, sent_us: now_us };

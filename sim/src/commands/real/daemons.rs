@@ -230,7 +230,7 @@ pub(super) struct Fleet {
     pub(super) daemons: Vec<Daemon>,
     records: Records,
     pub(super) slow: SlowReports,
-    _switch: Namespace,
+    pub(super) switch: Namespace,
 }
 
 impl Fleet {
@@ -273,7 +273,7 @@ impl Fleet {
             Ok(daemon)
         };
         let daemons = in_parallel(0..count, new)?;
-        let mut fleet = Self { daemons, records, slow, _switch: switch };
+        let mut fleet = Self { daemons, records, slow, switch };
         fleet.form_cluster(plan)?;
         in_parallel(&fleet.daemons, Daemon::record)?;
         Ok(fleet)

@@ -1,10 +1,11 @@
 //! `--real`: carries out a plan on real daemons, in real time. Needs Linux and root.
 //!
 //! Each host of the plan is a set of namespaces on this machine (`hosts`) with a daemon (`daemons`). Faults of the network
-//! are packets that nftables drops. Delays are not reproduced. `replay` makes the outcome from the recorded event streams.
+//! are packets that nftables drops. `links` limits links. Other delays are not reproduced. `replay` makes the outcome from the recorded event streams.
 //! `program` adds a program of the user to each host.
 
 mod daemons;
+pub(crate) mod links;
 pub(crate) mod program;
 mod replay;
 
@@ -24,6 +25,7 @@ use serde_json::{Value, json};
 use testkit::hosts::Namespace;
 
 use self::daemons::{Daemon, Fleet, in_parallel, micros};
+use self::links::Links;
 use self::program::supervisor::Order;
 
 /// Their addresses are in one /24 network.
@@ -84,7 +86,7 @@ fn check(plan: &Plan) -> anyhow::Result<()> {
     let is_possible = |fault: &&Fault| match fault.what {
         What::Kill { disk, new_address, announce_s } => disk == Disk::Intact && !new_address && announce_s.is_none(),
         What::Crash { disk, new_address } => disk == Disk::Intact && !new_address,
-        What::Leave | What::Pause => true,
+        What::Leave | What::Pause | What::Freeze | What::Link(_) => true,
         What::Net { effect, .. } => matches!(effect, Effect::Cut | Effect::Loss { .. }),
         _ => false,
     };
@@ -93,10 +95,12 @@ fn check(plan: &Plan) -> anyhow::Result<()> {
     if let Some(kind) = impossible.or_else(|| plan.write_loads.iter().find(write).map(|load| load.what.word())) {
         bail!(
             "--real cannot carry out `{kind}` as this plan has it; it can: crash, kill, leave and pause (without `disk`, \
-             `new_address` and `announce_s`), cut, loss, set-spec, scale"
+             `new_address` and `announce_s`), freeze, link, cut, loss, set-spec, scale"
         );
     }
-    let missing: Vec<_> = PROGRAMS.into_iter().filter(|program| in_path(program).is_none()).collect();
+    let shapes = plan.faults.iter().any(|fault| matches!(fault.what, What::Link(_)));
+    let missing: Vec<_> =
+        PROGRAMS.into_iter().chain(shapes.then_some("tc")).filter(|program| in_path(program).is_none()).collect();
     if !missing.is_empty() {
         bail!("--real needs these programs, which are not installed: {}", missing.join(", "));
     }
@@ -145,6 +149,7 @@ fn steps(plan: &Plan) -> Vec<(u64, Step)> {
 struct Run<'a> {
     plan: &'a Plan,
     fleet: Fleet,
+    links: Links,
     /// Time 0 of the plan.
     began: Instant,
     lanes: Vec<FaultLane>,
@@ -158,7 +163,15 @@ impl<'a> Run<'a> {
     /// A run that is at the time `now_us` of its plan.
     fn new(plan: &'a Plan, fleet: Fleet, now_us: u64) -> Self {
         let began = Instant::now() - Duration::from_micros(now_us);
-        Self { plan, fleet, began, lanes: plan.lanes(), periods: Vec::new(), active: BTreeMap::new() }
+        Self {
+            plan,
+            fleet,
+            links: Links::default(),
+            began,
+            lanes: plan.lanes(),
+            periods: Vec::new(),
+            active: BTreeMap::new(),
+        }
     }
 
     /// What the daemons have listed. Faults of a program do not concern them.
@@ -241,6 +254,7 @@ impl<'a> Run<'a> {
         let faults: Vec<_> = self.active.keys().filter_map(|n| plan.faults.get(*n)).collect();
         self.on(hosts, |daemon| {
             let (mut of_daemon, mut of_program) = (Order::Run, Order::Run);
+            let mut is_frozen = false;
             for fault in &faults {
                 let state = if plan.hits_program(fault) { &mut of_program } else { &mut of_daemon };
                 match fault.what {
@@ -248,11 +262,13 @@ impl<'a> Run<'a> {
                     What::Crash { .. } => return daemon.power_off().map(|()| 1),
                     What::Kill { .. } => *state = Order::Kill,
                     What::Pause if *state == Order::Run => *state = Order::Pause,
+                    What::Freeze => is_frozen = true,
                     _ => {}
                 }
             }
-            daemon.set_state(of_daemon)?;
-            daemon.order(of_program).map(|()| 1)
+            let unless_frozen = |state| if is_frozen && state == Order::Run { Order::Pause } else { state };
+            daemon.set_state(unless_frozen(of_daemon))?;
+            daemon.order(unless_frozen(of_program)).map(|()| 1)
         })
     }
 
@@ -272,6 +288,18 @@ impl<'a> Run<'a> {
                 filter(daemon, n, "iifname eth1 counter drop", "oifname eth1 counter drop")?;
                 daemon.power_off().map(|()| 1)
             }),
+            What::Freeze => {
+                let silence =
+                    |daemon: &mut Daemon| filter(daemon, n, "iifname eth1 counter drop", "oifname eth1 counter drop");
+                self.on(&fault.hosts, |daemon| silence(daemon).map(|()| 1))?;
+                self.settle(&fault.hosts)
+            }
+            What::Link(link) => {
+                for host in &fault.hosts {
+                    self.links.shape(&self.fleet, *host, n, link)?;
+                }
+                Ok(fault.hosts.len() as u64)
+            }
             What::Leave => self.on(&fault.hosts, |daemon| {
                 daemon.request("POST", "/v1/cluster/leave", &json!({ "force": true })).map(|_: Value| 1)
             }),
@@ -299,7 +327,8 @@ impl<'a> Run<'a> {
         let Some(fault) = self.plan.faults.get(n) else { return Ok(0) };
         match &fault.what {
             What::Kill { .. } | What::Pause => self.settle(&fault.hosts).map(|_| 0),
-            What::Crash { .. } => {
+            What::Link(_) => self.links.unshape(&self.fleet, n).map(|()| 0),
+            What::Crash { .. } | What::Freeze => {
                 self.on(&fault.hosts, |daemon| remove_filter(daemon, n))?;
                 self.settle(&fault.hosts).map(|_| 0)
             }

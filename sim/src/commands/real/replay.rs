@@ -218,7 +218,9 @@ impl<'a> Replay<'a> {
     }
 
     fn answers(&self, host: usize, at_us: u64) -> bool {
-        let is_paused = |(what, lane): (&What, &FaultLane)| matches!(what, What::Pause) && lane.hosts.contains(&host);
+        let is_paused = |(what, lane): (&What, &FaultLane)| {
+            matches!(what, What::Pause | What::Freeze) && lane.hosts.contains(&host)
+        };
         !self.has_stopped(host, at_us) && !self.faults_at(at_us, 0).any(is_paused)
     }
 
