@@ -412,6 +412,8 @@ impl Run {
             }
             What::Link(link) if on => world.shape(host, fault.id, link),
             What::Link(_) => world.unshape(host, fault.id),
+            What::Disk { trouble } if on => world.trouble_disk(host, fault.id, trouble),
+            What::Disk { .. } => world.mend_disk(host, fault.id),
             What::Slow { service_us } => {
                 world.set_fault(host, HostFault::Slow, id);
                 world.slow(host, if on { service_us } else { 0 });

@@ -25,13 +25,15 @@ pub enum EventClass {
 }
 
 /// Name, class and own fields of each kind.
-pub const KINDS: [(&str, EventClass, &[&str]); 29] = [
+pub const KINDS: [(&str, EventClass, &[&str]); 31] = [
     ("crash", EventClass::HostFault, &["disk", "new_address"]),
     ("kill", EventClass::HostFault, &["disk", "new_address", "announce_s", "target"]),
     ("leave", EventClass::HostFault, &[]),
     ("pause", EventClass::HostFault, &["target"]),
     ("freeze", EventClass::HostFault, &[]),
     ("link", EventClass::HostFault, &["kilobits_per_s", "queue_ms", "download"]),
+    ("full-disk", EventClass::HostFault, &[]),
+    ("stalled-disk", EventClass::HostFault, &[]),
     ("slow", EventClass::HostFault, &["service_us"]),
     ("starve", EventClass::HostFault, &["bytes"]),
     ("throttle", EventClass::HostFault, &["bytes"]),

@@ -254,6 +254,16 @@ pub struct Link {
     pub download: bool,
 }
 
+/// Why a disk takes no writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskTrouble {
+    /// Writes fail.
+    Full,
+    /// Writes wait.
+    Stalled,
+}
+
 /// The kind of a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
@@ -280,6 +290,11 @@ pub enum What {
     Freeze,
     /// The link of the host has a rate and a queue.
     Link(Link),
+    /// The disk takes no writes.
+    Disk {
+        /// Why.
+        trouble: DiskTrouble,
+    },
     /// The process needs a minimum time for each input.
     Slow {
         /// Microseconds.
@@ -345,6 +360,8 @@ impl What {
             Self::Pause => "pause",
             Self::Freeze => "freeze",
             Self::Link(_) => "link",
+            Self::Disk { trouble: DiskTrouble::Full } => "full-disk",
+            Self::Disk { trouble: DiskTrouble::Stalled } => "stalled-disk",
             Self::Slow { .. } => "slow",
             Self::Starve { .. } => "starve",
             Self::Throttle { .. } => "throttle",

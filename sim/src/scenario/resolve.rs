@@ -11,8 +11,8 @@ use super::file::{Extra, File, Prefer, Range, RecoveryFile, ScenarioEvent, Selec
 use super::kinds::{self, EventClass};
 use super::mistake::{Mistake, unknown};
 use super::plan::{
-    Bound, Effect, Fault, Flap, HostPlan, IDS_PER_EVENT, Link, Mode, OperatorAction, PPM, Path, Plan, Recovery,
-    SpecSetting, What,
+    Bound, DiskTrouble, Effect, Fault, Flap, HostPlan, IDS_PER_EVENT, Link, Mode, OperatorAction, PPM, Path, Plan,
+    Recovery, SpecSetting, What,
 };
 use super::program::{ProgramPlan, Target};
 use super::regions::Regions;
@@ -547,6 +547,8 @@ fn what(event: &ScenarioEvent, path: &Path) -> Result<What, Mistake> {
         "pause" => What::Pause,
         "freeze" => What::Freeze,
         "link" => What::Link(link(event)?),
+        "full-disk" => What::Disk { trouble: DiskTrouble::Full },
+        "stalled-disk" => What::Disk { trouble: DiskTrouble::Stalled },
         "slow" => What::Slow { service_us: event.service_us },
         "starve" => What::Starve { buffer_bytes: as_size },
         "throttle" => What::Throttle { bytes_per_s: bytes },

@@ -188,6 +188,15 @@ struct InputQueue {
     /// When its work so far is done, and what the present step has cost, in nanoseconds.
     free_ns: u64,
     step_ns: u64,
+    /// Until then, it waits for the clock to pass a generation that is not stored.
+    held_until_us: u64,
+}
+
+impl InputQueue {
+    /// When the process can take an input or a timer.
+    fn ready_us(&self) -> u64 {
+        (self.free_ns / 1_000).max(self.held_until_us)
+    }
 }
 
 /// The connection of a host to the network.
@@ -319,6 +328,7 @@ impl Host {
                 taken: 0,
                 free_ns: 0,
                 step_ns: 0,
+                held_until_us: 0,
             },
             uplink: Uplink::default(),
             spent: Spent::default(),
@@ -588,6 +598,7 @@ impl Host {
         (inputs.is_paused, inputs.is_busy, inputs.taken) = (false, false, 0);
         inputs.waiting.clear();
         inputs.waiting_bytes = 0;
+        inputs.held_until_us = 0;
     }
 
     /// The identity of the running node; none: no node runs.
@@ -624,7 +635,7 @@ impl Host {
     /// Decides what becomes of an input that arrives now.
     pub(super) fn admit(&mut self, now_us: u64, input: Input) -> Admission {
         let inputs = &mut self.inputs;
-        if !inputs.is_paused && !inputs.is_busy && inputs.service_us == 0 && inputs.free_ns / 1_000 <= now_us {
+        if !inputs.is_paused && !inputs.is_busy && inputs.service_us == 0 && inputs.ready_us() <= now_us {
             return Admission::Handle(input);
         }
         let bytes = input.buffer_bytes();
@@ -643,7 +654,7 @@ impl Host {
     /// Makes the process busy. Returns when it takes its next input.
     pub(super) fn begin_turn(&mut self, now_us: u64) -> u64 {
         self.inputs.is_busy = true;
-        now_us.max(self.inputs.free_ns / 1_000) + self.inputs.service_us
+        now_us.max(self.inputs.ready_us()) + self.inputs.service_us
     }
 
     pub(super) const fn begin_step(&mut self) {
@@ -714,6 +725,16 @@ impl Host {
         true
     }
 
+    /// The process takes no input and no timer until then.
+    pub(super) const fn hold(&mut self, until_us: u64) {
+        self.inputs.held_until_us = until_us;
+        self.wake_us = None;
+    }
+
+    pub(super) const fn held_until_us(&self) -> u64 {
+        self.inputs.held_until_us
+    }
+
     pub(super) const fn set_service_time(&mut self, service_us: u64) {
         self.inputs.service_us = service_us;
     }
@@ -732,7 +753,7 @@ impl Host {
         if self.inputs.is_paused || self.inputs.is_busy {
             return None;
         }
-        let due_us = self.node.as_ref()?.next_timeout_us()?.max(now_us).max(self.inputs.free_ns / 1_000);
+        let due_us = self.node.as_ref()?.next_timeout_us()?.max(now_us).max(self.inputs.ready_us());
         let is_earlier = self.wake_us.is_none_or(|wake_us| due_us < wake_us);
         is_earlier.then(|| *self.wake_us.insert(due_us))
     }

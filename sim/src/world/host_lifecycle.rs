@@ -110,6 +110,7 @@ impl World {
         self.stop_tables(host);
         self.oracle.stop_view(host);
         self.hosts.stop(host);
+        self.disks.forget_waiting(host);
         self.follow_stop(host, identity);
         self.reset_connections(host, is_host_down);
     }
@@ -260,6 +261,7 @@ impl World {
             self.log(host, || "continues".to_owned());
             let process = self.host(host).process();
             self.turn(host, process);
+            self.finish_writes(host);
         }
     }
 

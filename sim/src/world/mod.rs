@@ -13,6 +13,7 @@
 //! | `node_driver`, `node_under_test` | feeds a node its inputs and carries out its effects; gossipd or plain foca |
 //! | `network`, `links` | delay, loss and faults of paths; links with a rate and a queue |
 //! | `connections`, `tcp` | open connections; RPCs over them, segment by segment |
+//! | `disks` | disks that are full or stalled |
 //! | `costs` | the time that work and bytes take |
 //! | `operators`, `endpoint_writes` | spec changes; writes of endpoints |
 //! | `event_streams`, `watchers` | event streams of nodes; local subscribers that read them |
@@ -28,6 +29,7 @@ mod cluster;
 mod connections;
 mod costs;
 mod counters;
+mod disks;
 mod endpoint_writes;
 mod event_queue;
 mod event_streams;
@@ -61,6 +63,7 @@ use gossipd::wire::KeyAgreement;
 use self::cluster::Cluster;
 use self::connections::Connections;
 pub use self::counters::{Counters, HEADER_BYTES, Sent};
+use self::disks::Disks;
 use self::event_queue::EventQueue;
 pub use self::event_streams::WatcherCounts;
 use self::event_streams::Watchers;
@@ -131,6 +134,7 @@ pub struct World {
     hosts: Hosts,
     net: Net,
     links: Links,
+    disks: Disks,
     costs: Option<Costs>,
     connections: Connections,
     watchers: Watchers,
@@ -153,6 +157,7 @@ impl World {
             hosts: Hosts::default(),
             net: Net::new(network),
             links: Links::default(),
+            disks: Disks::default(),
             costs: None,
             connections: Connections::default(),
             watchers: Watchers::default(),

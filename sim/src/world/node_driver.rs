@@ -33,6 +33,7 @@ impl World {
             }
             SimEvent::Retransmit { connection, segment, attempt } => self.send_segment(connection, segment, attempt),
             SimEvent::RpcTimeout { connection } => self.time_out(connection),
+            SimEvent::Release { host } => self.release(host),
             SimEvent::RenewCertificate { host, process } => self.renew_certificate(host, process),
             SimEvent::EndMaintenance { host, process } => {
                 if self.host(host).process() == process {
@@ -218,7 +219,7 @@ impl World {
     }
 
     /// Gives the node on `host` a command, whose effects are carried out with those of the present input.
-    fn acknowledge(&mut self, host: HostId, command: Command) {
+    pub(super) fn acknowledge(&mut self, host: HostId, command: Command) {
         let now_us = self.now_us();
         let target = self.host_mut(host);
         let now = target.now(now_us);
@@ -227,7 +228,8 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, host: HostId, effect: Effect) {
+    pub(super) fn carry_out(&mut self, host: HostId, effect: Effect) {
+        let Some(effect) = self.pass_disk(host, effect) else { return };
         match effect {
             Effect::PersistGeneration(generation) => {
                 let grows = self.host_mut(host).persist_generation(generation);

@@ -42,6 +42,9 @@ impl World {
         if self.host(host).is_paused() {
             return Err("the process is stopped".to_owned());
         }
+        if !self.disks.takes_writes(host) {
+            return Err("the disk does not take the change".to_owned());
+        }
         let change = |subject: &HostId| SpecChange {
             subject: Subject::Node(self.node_id(*subject)),
             value: setting.value(),

@@ -183,7 +183,12 @@ impl World {
         if let Some(state) = self.connections.open.get_mut(&connection) {
             state.reply = Some((server, bytes));
         }
-        self.send_segment(connection, Segment::Reply, 0);
+        match self.host(host).held_until_us() {
+            until_us if until_us > self.now_us() => {
+                self.schedule(until_us, SimEvent::Retransmit { connection, segment: Segment::Reply, attempt: 0 });
+            }
+            _ => self.send_segment(connection, Segment::Reply, 0),
+        }
     }
 
     pub(super) fn time_out(&mut self, connection: u64) {
