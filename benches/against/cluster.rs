@@ -58,6 +58,7 @@ impl System {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Event {
     Joined(String),
+    Suspected(String),
     Failed(String),
     Left(String),
     Changed(String),
@@ -65,7 +66,7 @@ pub(crate) enum Event {
 }
 
 /// Time, node and content of a report.
-type Report = (Instant, usize, Event);
+pub(crate) type Report = (Instant, usize, Event);
 
 /// A node. Dropping it kills its process.
 pub(crate) struct Node {
@@ -334,7 +335,12 @@ fn known(node: &Node) -> usize {
 }
 
 /// Sends the reports of a node to the channel, with their time.
-fn follow(lines: impl Read + Send + 'static, node: usize, sender: Sender<Report>, parse: fn(&str) -> Option<Event>) {
+pub(crate) fn follow(
+    lines: impl Read + Send + 'static,
+    node: usize,
+    sender: Sender<Report>,
+    parse: fn(&str) -> Option<Event>,
+) {
     thread::spawn(move || {
         for line in BufReader::new(lines).lines().map_while(Result::ok) {
             let at = Instant::now();

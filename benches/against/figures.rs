@@ -60,10 +60,7 @@ fn series<'a>(rows: &'a mut [Row], key: &str, system: System) -> &'a mut Series 
 
 /// Adds a duration. `None` counts as lost.
 pub(crate) fn put(rows: &mut [Row], key: &str, system: System, took: Option<Duration>) {
-    match took {
-        Some(took) => series(rows, key, system).values.push(took.as_secs_f64() * 1_000.0),
-        None => series(rows, key, system).lost += 1,
-    }
+    series(rows, key, system).put(took);
 }
 
 /// Adds to the number of lost changes.
@@ -88,6 +85,19 @@ pub(crate) fn put_usage(rows: &mut [Row], system: System, usage: &Usage) {
 }
 
 impl Series {
+    /// Adds a duration. `None` counts as lost.
+    pub(crate) fn put(&mut self, took: Option<Duration>) {
+        match took {
+            Some(took) => self.values.push(took.as_secs_f64() * 1_000.0),
+            None => self.lost += 1,
+        }
+    }
+
+    /// The cell of a series of durations.
+    pub(crate) fn times(&self) -> String {
+        self.text(Unit::Milliseconds)
+    }
+
     /// Quantile of the values (nearest rank).
     fn quantile(&self, share: f64) -> Option<f64> {
         let mut sorted = self.values.clone();

@@ -31,13 +31,24 @@ fn program(at: usize) -> Command {
     Command::new(&PROGRAMS.get().expect("programs are chosen first")[at])
 }
 
+/// The folder of the programs.
+pub(crate) fn programs() -> PathBuf {
+    Path::new(program(0).get_program()).parent().unwrap().to_owned()
+}
+
+/// The profile that a `gossipd` has without a configuration. Up to 0.6.0 that is `lan`.
+pub(crate) fn default_profile(gossipd: &Path) -> &'static str {
+    let help = Command::new(gossipd).args(["run", "--help"]).output().unwrap();
+    if String::from_utf8_lossy(&help.stdout).contains("patient") { "patient" } else { "lan" }
+}
+
 pub(crate) fn version() -> Command {
     let mut command = program(0);
     command.arg("--version");
     command
 }
 
-fn socket(place: &Place) -> PathBuf {
+pub(crate) fn socket(place: &Place) -> PathBuf {
     place.dir.join("sock")
 }
 
@@ -45,7 +56,8 @@ pub(crate) fn daemon(name: &str, place: &Place) -> Command {
     let config = place.dir.join("gossipd.toml");
     std::fs::write(&config, "").unwrap();
     let (state_dir, socket) = (&place.dir.join("state"), &socket(place));
-    Launch { hostname: name, profile: "lan", config: &config, state_dir, socket, listen_addr: &place.ip, port: PORT }
+    let profile = default_profile(program(0).get_program().as_ref());
+    Launch { hostname: name, profile, config: &config, state_dir, socket, listen_addr: &place.ip, port: PORT }
         .command(program(0))
 }
 
@@ -122,6 +134,7 @@ pub(crate) fn parse_event(line: &str) -> Option<Event> {
         "specs" if new["field"] == "label" => Some(Event::Changed(text("value")?)),
         "endpoints" if old.is_null() => Some(Event::Published(text("task")?)),
         "members" => match new["status"].as_str()? {
+            "suspect" => Some(Event::Suspected(text("hostname")?)),
             "down" => Some(Event::Failed(text("hostname")?)),
             "left" => Some(Event::Left(text("hostname")?)),
             "ready" if old.is_null() || old["hostname"].is_null() => Some(Event::Joined(text("hostname")?)),

@@ -9,11 +9,12 @@
 //! cargo bench --bench against -- --programs target/dist
 //! ```
 //!
-//! With `--restarts 20`, it measures only the traffic of gossipd's [`restarts`].
+//! With `--restarts 20`, it measures only the traffic of gossipd's [`restarts`]. With `--late 50`, it measures only
+//! dead and [`late`] machines, as root; `--released DIR` adds the programs of an earlier version to that comparison.
 //!
 //! # Setup
 //! - Real daemons, release builds, each with its own address in 127.0.0.0/8, in a separate network namespace.
-//! - Both use their profile `lan` and encryption.
+//! - Both use their default profile and encryption.
 //! - Both clusters run during the latency measurements, which alternate between them.
 //! - Idle usage is measured while the other cluster does not run.
 //!
@@ -51,6 +52,8 @@
 mod cluster;
 mod figures;
 mod gossipd;
+mod lab;
+mod late;
 mod machine;
 mod restarts;
 mod serf;
@@ -60,6 +63,7 @@ use std::time::{Duration, Instant};
 
 use self::cluster::{Cluster, Event, System};
 use self::figures::Row;
+use self::lab::Contender;
 use self::machine::{Namespace, Usage};
 
 /// Number of writes or events in a burst.
@@ -80,6 +84,8 @@ struct Options {
     systems: Vec<System>,
     programs: Option<PathBuf>,
     restarts: Option<usize>,
+    late: Option<u32>,
+    released: Option<PathBuf>,
 }
 
 impl Options {
@@ -92,6 +98,8 @@ impl Options {
             systems: vec![System::Gossipd, System::Serf],
             programs: None,
             restarts: None,
+            late: None,
+            released: None,
         };
         let mut words = std::env::args().skip(1).filter(|word| word != "--bench");
         while let Some(word) = words.next() {
@@ -107,9 +115,11 @@ impl Options {
                 }
                 "--programs" => options.programs = Some(PathBuf::from(value)),
                 "--restarts" => options.restarts = Some(number(&value)?),
+                "--late" => options.late = Some(value.parse().map_err(|error| format!("{word} {value}: {error}"))?),
+                "--released" => options.released = Some(PathBuf::from(value)),
                 _ => {
                     return Err(format!(
-                        "{word}: expected --nodes, --rounds, --idle, --only, --programs or --restarts"
+                        "{word}: expected --nodes, --rounds, --idle, --only, --programs, --restarts, --late or --released"
                     ));
                 }
             }
@@ -120,7 +130,18 @@ impl Options {
         if options.restarts.is_some_and(|count| options.nodes.iter().any(|nodes| !(1..*nodes).contains(&count))) {
             return Err("--restarts: expected at least 1, and fewer than --nodes".to_owned());
         }
+        if options.late.is_some() && options.rounds > 100 {
+            return Err("--rounds: expected up to 100 with --late".to_owned());
+        }
         Ok(options)
+    }
+
+    /// The systems that `--late` compares.
+    fn contenders(&self) -> Vec<Contender> {
+        let programs = |system: &System| (*system == System::Gossipd).then(gossipd::programs);
+        let systems = self.systems.iter().map(|system| (system.name(), programs(system)));
+        let all = systems.chain(self.released.clone().map(|programs| ("released", Some(programs))));
+        all.zip(0..).map(|((name, programs), number)| Contender::new(name, programs, number)).collect()
     }
 }
 
@@ -145,8 +166,16 @@ fn main() {
     println!("{}", machine::describe());
     if let Namespace::None(why) = &namespace {
         println!("no network namespace, traffic is not measured: {why}");
+        if options.late.is_some() {
+            eprintln!("--late needs a network namespace: run it as root");
+            std::process::exit(2);
+        }
     }
     for nodes in &options.nodes {
+        if let Some(faults) = options.late {
+            late::measure(options.contenders(), *nodes, options.rounds, faults);
+            continue;
+        }
         if let Some(count) = options.restarts {
             restarts::measure(*nodes, count, &namespace);
             continue;

@@ -26,11 +26,15 @@ fn rpc(place: &Place) -> String {
     format!("{}:{RPC_PORT}", place.ip)
 }
 
-pub(crate) fn agent(name: &str, place: &Place) -> Command {
-    // The agent is killed when this process ends.
-    let mut command = Command::new("setpriv");
+/// Adds the arguments with which `setpriv` runs an agent. The agent is killed when this process ends.
+pub(crate) fn add_arguments(command: &mut Command, name: &str) {
     command.args(["--pdeathsig", "KILL", "serf", "agent", "-event-handler=query:ping=echo pong"]);
     command.args(["-profile=lan", "-log-level=info", &format!("-node={name}"), &format!("-encrypt={KEY}")]);
+}
+
+pub(crate) fn agent(name: &str, place: &Place) -> Command {
+    let mut command = Command::new("setpriv");
+    add_arguments(&mut command, name);
     command.args([format!("-bind={}:{PORT}", place.ip), format!("-rpc-addr={}", rpc(place))]);
     command
 }
