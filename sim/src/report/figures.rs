@@ -195,8 +195,8 @@ pub(super) fn profile(outcome: &Outcome) -> Option<String> {
 /// The command that repeats this run.
 pub(crate) fn command(outcome: &Outcome) -> String {
     let protocol = match outcome.protocol {
-        crate::results::outcome::Protocol::Gossipd => "",
-        crate::results::outcome::Protocol::Foca => " --baseline foca",
+        Protocol::Gossipd => "",
+        Protocol::Foca => " --baseline foca",
     };
     let name = argument(&outcome.scenario);
     let quote = if name.contains(' ') { "'" } else { "" };
