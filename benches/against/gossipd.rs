@@ -36,12 +36,6 @@ pub(crate) fn programs() -> PathBuf {
     Path::new(program(0).get_program()).parent().unwrap().to_owned()
 }
 
-/// The profile that a `gossipd` has without a configuration. Up to 0.6.0 that is `lan`.
-pub(crate) fn default_profile(gossipd: &Path) -> &'static str {
-    let help = Command::new(gossipd).args(["run", "--help"]).output().unwrap();
-    if String::from_utf8_lossy(&help.stdout).contains("patient") { "patient" } else { "lan" }
-}
-
 pub(crate) fn version() -> Command {
     let mut command = program(0);
     command.arg("--version");
@@ -56,8 +50,7 @@ pub(crate) fn daemon(name: &str, place: &Place) -> Command {
     let config = place.dir.join("gossipd.toml");
     std::fs::write(&config, "").unwrap();
     let (state_dir, socket) = (&place.dir.join("state"), &socket(place));
-    let profile = default_profile(program(0).get_program().as_ref());
-    Launch { hostname: name, profile, config: &config, state_dir, socket, listen_addr: &place.ip, port: PORT }
+    Launch { hostname: name, profile: "", config: &config, state_dir, socket, listen_addr: &place.ip, port: PORT }
         .command(program(0))
 }
 

@@ -150,7 +150,7 @@ impl Lab {
         let program = programs.join("gossipd");
         let launch = Launch {
             hostname: &machine.name(),
-            profile: gossipd::default_profile(&program),
+            profile: "",
             config: &config,
             state_dir: &place.dir.join("state"),
             socket: &gossipd::socket(&place),

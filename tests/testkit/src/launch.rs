@@ -16,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Debug, Clone, Copy)]
 pub struct Launch<'a> {
     pub hostname: &'a str,
+    /// Empty: the configuration decides.
     pub profile: &'a str,
     pub config: &'a Path,
     pub state_dir: &'a Path,
@@ -28,7 +29,10 @@ pub struct Launch<'a> {
 impl Launch<'_> {
     /// Completes a command whose last word is the daemon. The daemon stops when this process ends, and its output is discarded.
     pub fn command(self, mut command: Command) -> Command {
-        command.args(["run", "--stop-at-end-of-stdin", "--profile", self.profile, "--hostname", self.hostname]);
+        command.args(["run", "--stop-at-end-of-stdin", "--hostname", self.hostname]);
+        if !self.profile.is_empty() {
+            command.args(["--profile", self.profile]);
+        }
         command
             .arg("--config")
             .arg(self.config)
