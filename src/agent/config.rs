@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
-use gossipd_client::api::{DEFAULT_PORT, DEFAULT_SOCKET};
+use gossipd_client::api::{DEFAULT_PORT, DEFAULT_SOCKET, ProfileStatus};
 use gossipd_core::node::{Config as Protocol, DATAGRAM_BYTES_CEILING, DATAGRAM_BYTES_FLOOR};
 use gossipd_core::record::{
     Availability, Details, MAINTENANCE_S_MAX, RecordError, decode_text, mistyped_in_line, validate_hostname,
@@ -134,6 +134,18 @@ impl ChosenProfile {
         })?;
 
         Ok(named.or_else(|| file.protocol.first_timeout().map(Self::LanForTimeout)).unwrap_or(Self::Patient))
+    }
+
+    /// What `status` says of it.
+    pub(super) fn status(self) -> ProfileStatus {
+        let (name, selected_by) = match self {
+            Self::Patient => ("patient", None),
+            Self::Named(Profile::Lan) => ("lan", None),
+            Self::Named(Profile::Wan) => ("wan", None),
+            Self::Named(Profile::Local) => ("local", None),
+            Self::LanForTimeout(key) => ("lan", Some(format!("protocol.{key}"))),
+        };
+        ProfileStatus { name: name.to_owned(), selected_by }
     }
 
     const fn protocol(self) -> Protocol {
@@ -532,6 +544,11 @@ impl Settings {
     /// # Errors
     /// The first [`ConfigError`].
     pub fn load(overrides: &Overrides) -> Result<Self, ConfigError> {
+        Self::load_with_profile(overrides).map(|(settings, _)| settings)
+    }
+
+    /// The same, and the profile that the constants come from.
+    pub(super) fn load_with_profile(overrides: &Overrides) -> Result<(Self, ChosenProfile), ConfigError> {
         let file = match &overrides.config {
             Some(path) => read(path)?,
             None => match read(Path::new(DEFAULT_CONFIG)) {
@@ -539,7 +556,8 @@ impl Settings {
                 other => other?,
             },
         };
-        Self::build(file, overrides.clone())
+        let profile = ChosenProfile::of(&file, overrides)?;
+        Ok((Self::build(file, overrides.clone())?, profile))
     }
 
     /// The configuration with this text as its file.

@@ -79,7 +79,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use self::blocking::off_thread;
-use self::config::{ConfigError, OnTerminate, Overrides, Settings};
+use self::config::{ChosenProfile, ConfigError, OnTerminate, Overrides, Settings};
 use self::daemon::{Daemon, ResumeError};
 use self::daemon_tasks::listeners::FirstTry;
 use self::daemon_tasks::systemd;
@@ -192,7 +192,7 @@ fn internal(error: impl std::fmt::Display) -> RunError {
 /// # Errors
 /// [`RunError`]; nothing is left running.
 pub fn run(overrides: &Overrides) -> Result<(), RunError> {
-    let mut settings = Settings::load(overrides)?;
+    let (mut settings, profile) = Settings::load_with_profile(overrides)?;
     let reload = logging::start(&settings.log_filter, settings.log_format).map_err(internal)?;
     overrides.doubts().for_each(|doubt| tracing::warn!("{doubt}"));
     instance_data::add_place(&settings.instance_data, &mut settings.labels);
@@ -201,7 +201,7 @@ pub fn run(overrides: &Overrides) -> Result<(), RunError> {
     // One thread: the protocol core has one owner anyway, and the daemon should be small.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.map_err(internal).and_then(|runtime| {
-        let outcome = runtime.block_on(serve(settings, overrides.clone(), reload));
+        let outcome = runtime.block_on(serve(settings, profile, overrides.clone(), reload));
         runtime.shutdown_timeout(Duration::from_secs(1));
         outcome
     });
@@ -229,7 +229,12 @@ fn warn_of_name(hostname: &str) {
     }
 }
 
-async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload) -> Result<(), RunError> {
+async fn serve(
+    settings: Settings,
+    profile: ChosenProfile,
+    overrides: Overrides,
+    reload: logging::Reload,
+) -> Result<(), RunError> {
     // Signals first, so that none is lost during the start.
     let mut terminate = signal(SignalKind::terminate()).map_err(internal)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(internal)?;
@@ -256,7 +261,7 @@ async fn serve(settings: Settings, overrides: Overrides, reload: logging::Reload
     warn_of_name(&settings.hostname);
     let on_terminate = settings.on_terminate;
     let (removed, mut removals) = mpsc::channel(1);
-    let daemon = Arc::new(Daemon::new(settings, state, recorder, removed));
+    let daemon = Arc::new(Daemon::new(settings, profile, state, recorder, removed));
     daemon.resume().await?;
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let api = after_first_sync(&daemon, http::serve(listener, Arc::clone(&daemon), stopped.clone()));

@@ -222,6 +222,7 @@ fn openapi_document_lists_all_routes() {
     let expected = [
         "/v1/self",
         "/v1/status",
+        "/v1/status/profile",
         "/v1/status/services",
         "/v1/members",
         "/v1/members/{reference}",

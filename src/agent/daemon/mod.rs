@@ -38,7 +38,7 @@ use tokio::time::{sleep, timeout};
 use self::appliers::Appliers;
 use self::completion::{Completion, FORMING};
 use self::unattended::SeedState;
-use super::config::{OnTerminate, Settings};
+use super::config::{ChosenProfile, OnTerminate, Settings};
 use super::endpoints::health_checks;
 use super::event_log::EventLog;
 use super::history;
@@ -169,6 +169,8 @@ pub enum ResumeError {
 pub(super) struct Daemon {
     /// The configuration.
     pub settings: Settings,
+    /// The profile of its protocol constants.
+    pub profile: ChosenProfile,
     /// The metrics.
     pub recorder: Recorder,
     /// The state directory.
@@ -214,6 +216,7 @@ impl Daemon {
     /// A daemon without a membership.
     pub(super) fn new(
         settings: Settings,
+        profile: ChosenProfile,
         state: StateDir,
         recorder: Recorder,
         removed: mpsc::Sender<Arc<SpecEntry>>,
@@ -222,6 +225,7 @@ impl Daemon {
         Self {
             appliers: Arc::new(Appliers::new(state.clone())),
             settings,
+            profile,
             removed,
             removal: Mutex::new(None),
             seed_state: Mutex::default(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use gossipd_client::api::{ClusterState, Health, HealthQuery, Problem, ServicesStatus, StatusReport};
+use gossipd_client::api::{ClusterState, Health, HealthQuery, Problem, ProfileStatus, ServicesStatus, StatusReport};
 
 use super::extract::{Answer, App, Json, Params};
 #[cfg(test)]
@@ -26,6 +26,7 @@ pub(super) const METRICS_TEXT: &str = "text/plain; version=0.0.4";
 pub(super) fn routes() -> Routes {
     Routes::new()
         .routes(routes!("/v1/status", get(get_status)))
+        .routes(routes!("/v1/status/profile", get(get_profile)))
         .routes(routes!("/v1/status/services", get(get_services_status)))
         .routes(routes!("/v1/health", get(health)))
         .routes(routes!("/metrics", get(metrics_text)))
@@ -36,6 +37,13 @@ pub(super) fn routes() -> Routes {
     responses((status = 200, description = "The status. Without findings all is well.", body = StatusReport), openapi::OfSelf)))]
 async fn get_status(State(daemon): App) -> Answer<StatusReport> {
     Ok(Json(findings::status(&daemon).await?))
+}
+
+/// The profile of this node's protocol constants.
+#[cfg_attr(test, utoipa::path(get, path = "/v1/status/profile",
+    responses((status = 200, description = "The profile.", body = ProfileStatus))))]
+async fn get_profile(State(daemon): App) -> Json<ProfileStatus> {
+    Json(daemon.profile.status())
 }
 
 /// The services of containers that do not run as wanted. They are no findings: a broken service does not make this node unhealthy.

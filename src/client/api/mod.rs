@@ -61,7 +61,8 @@ pub use self::spec::{
     UpdateRequest, UpdateResponse,
 };
 pub use self::status::{
-    ClusterStatus, Finding, FindingCode, ManagerCounts, NodeCounts, ProgramReport, Severity, StatusReport, Upgrade,
+    ClusterStatus, Finding, FindingCode, ManagerCounts, NodeCounts, ProfileStatus, ProgramReport, Severity,
+    StatusReport, Upgrade,
 };
 pub use self::time::parse_time;
 pub use crate::record::near::{

@@ -55,6 +55,17 @@ pub struct ClusterStatus {
     pub protocol: Option<u8>,
 }
 
+/// Response of `GET /v1/status/profile`: the set of protocol constants that this node has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct ProfileStatus {
+    /// `patient`, `lan`, `wan` or `local`.
+    #[cfg_attr(feature = "schema", schema(value_type = schema::ShortText))]
+    pub name: String,
+    /// The time-out that has selected `lan`, as the configuration names no profile. Otherwise `null`.
+    pub selected_by: Option<String>,
+}
+
 /// Upgrade in progress: some nodes run an earlier version than others. Nodes that have left do not count.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]

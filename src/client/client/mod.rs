@@ -131,6 +131,14 @@ impl Client {
         self.get("/v1/status").await
     }
 
+    /// Returns the profile of this node's protocol constants.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. A daemon before 0.7.0 does not have the route.
+    pub async fn profile(&self) -> Result<crate::api::ProfileStatus, ClientError> {
+        self.get("/v1/status/profile").await
+    }
+
     /// Returns the services of containers that do not run as wanted. Only a manager knows them.
     ///
     /// # Errors

@@ -9,7 +9,9 @@ use gossipd::cli::table::printable;
 use gossipd_core::reserved::TASK_LABEL;
 use serde::Serialize;
 
-use crate::api::{ClusterStatus, EndpointFilter, FindingCode, NodeCounts, ServicesStatus, StatusReport, Upgrade};
+use crate::api::{
+    ClusterStatus, EndpointFilter, FindingCode, NodeCounts, ProfileStatus, ServicesStatus, StatusReport, Upgrade,
+};
 use crate::client::Client;
 use crate::options::TextFormat;
 use crate::output::{Failure, Outcome, json};
@@ -47,6 +49,8 @@ struct Whole<'a> {
     report: &'a StatusReport,
     #[serde(skip_serializing_if = "Option::is_none")]
     services: Option<&'a ServicesStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    profile: Option<&'a ProfileStatus>,
 }
 
 /// Runs `status`.
@@ -54,13 +58,15 @@ pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Fai
     let client = Client::connect(socket).await?;
     let report = client.status().await?;
     let services = services::ask(&client, args.services).await;
+    // A daemon of an earlier version does not tell.
+    let profile = client.profile().await.ok();
     let out = match args.format {
-        TextFormat::Json => json(&Whole { report: &report, services: services.as_ref() })?,
+        TextFormat::Json => json(&Whole { report: &report, services: services.as_ref(), profile: profile.as_ref() })?,
         TextFormat::Text => {
             let has_locked = report.findings.iter().any(|finding| finding.code == FindingCode::ManagerLocked);
             let is_locked = has_locked && client.settings().await.is_ok_and(|settings| settings.locked);
             let section = services.as_ref().map(|status| services::section(status, !report.findings.is_empty()));
-            text(&report, is_locked, &disabled(&client).await) + &section.unwrap_or_default()
+            text(&report, is_locked, profile.as_ref(), &disabled(&client).await) + &section.unwrap_or_default()
         }
     };
     let counted = services.filter(|_| args.services).and_then(|status| status.severity());
@@ -88,7 +94,7 @@ async fn disabled(client: &Client) -> Vec<String> {
     names
 }
 
-fn text(report: &StatusReport, is_locked: bool, disabled: &[String]) -> String {
+fn text(report: &StatusReport, is_locked: bool, profile: Option<&ProfileStatus>, disabled: &[String]) -> String {
     let StatusReport { id, hostname, version, state: _, cluster, findings } = report;
     let mut out = String::new();
     let mut line = |name: &str, value: &str| out.push_str(&format!("{name:12}{}\n", printable(value)));
@@ -106,6 +112,12 @@ fn text(report: &StatusReport, is_locked: bool, disabled: &[String]) -> String {
                 line("Versions:", &format!("upgrade in progress: {nodes} of {total} nodes run {version}"));
             }
         }
+    }
+    if let Some(ProfileStatus { name, selected_by: Some(key) }) = profile {
+        line(
+            "Profile:",
+            &format!("{name}, as the configuration sets {key} and no profile (the default is \"patient\")"),
+        );
     }
     if !disabled.is_empty() {
         line("Disabled:", &format!("{} (until 'gossipctl endpoint enable NAME')", disabled.join(", ")));
@@ -145,7 +157,7 @@ mod tests {
 
     #[test]
     fn status_of_a_healthy_cluster() {
-        insta::assert_snapshot!(text(&report(), false, &[]), @"
+        insta::assert_snapshot!(text(&report(), false, None, &[]), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -160,7 +172,9 @@ mod tests {
     fn upgrade_in_progress_is_shown() {
         let mut report = report();
         report.cluster.as_mut().unwrap().upgrade = Some(Upgrade { version: "0.2.0".to_owned(), nodes: 3, total: 5 });
-        assert!(text(&report, false, &[]).contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n"));
+        assert!(
+            text(&report, false, None, &[]).contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n")
+        );
     }
 
     #[test]
@@ -172,7 +186,7 @@ mod tests {
         ]))
         .unwrap();
         report.cluster.as_mut().unwrap().nodes.down = 1;
-        insta::assert_snapshot!(text(&report, false, &[]), @"
+        insta::assert_snapshot!(text(&report, false, None, &[]), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -196,7 +210,7 @@ mod tests {
             "what": "this node is in no cluster", "remedy": "run 'gossipctl init'",
         }]);
         let report = StatusReport { cluster: None, findings: serde_json::from_value(findings).unwrap(), ..report() };
-        insta::assert_snapshot!(text(&report, false, &[]), @"
+        insta::assert_snapshot!(text(&report, false, None, &[]), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Cluster:    none
         Findings:   0 problems, 1 warning
