@@ -98,12 +98,14 @@ impl Lab {
     pub(crate) fn new(contenders: Vec<Contender>, size: usize) -> Self {
         let switch = hosts::switch().unwrap();
         let own = std::process::id();
+        // Without an address of its own, the bridge changes it when a port goes, and packets to the router are lost.
         let script = format!(
             "ip addr add {ROUTER}/16 dev br1
+             ip link set br1 address 02:00:0a:82:00:fe
              echo 1 >/proc/sys/net/ipv4/ip_forward
-             ip link add up type veth peer name lab netns {own}
-             ip addr add 10.99.0.1/24 dev up
-             ip link set dev up up
+             ip link add r0 type veth peer name lab netns {own}
+             ip addr add 10.99.0.1/24 dev r0
+             ip link set dev r0 up
              here() {{ nsenter --target {own} --net ip \"$@\"; }}
              here addr add {SERVER}/24 dev lab
              here link set lab up
@@ -184,7 +186,7 @@ impl Drop for Lab {
     fn drop(&mut self) {
         let _ = self.ip.wait();
         // The next lab needs the name, and the kernel removes the switch only later.
-        let _ = self.switch.sh("ip link del dev up");
+        let _ = self.switch.sh("ip link del dev r0");
     }
 }
 
