@@ -41,7 +41,7 @@ async fn get_status(State(daemon): App) -> Answer<StatusReport> {
 
 /// The profile of this node's protocol constants.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/status/profile",
-    responses((status = 200, description = "The profile.", body = ProfileStatus))))]
+    responses((status = 200, description = "The profile.", body = ProfileStatus), openapi::OfSelf)))]
 async fn get_profile(State(daemon): App) -> Json<ProfileStatus> {
     Json(daemon.profile.status())
 }
