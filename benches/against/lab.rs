@@ -169,7 +169,8 @@ impl Lab {
 
         let mut add = Command::new(programs.join("gossipctl"));
         add.arg("--socket").arg(gossipd::socket(&place)).args(["endpoint", "add", &machine.name(), "--port", "80"]);
-        assert!(add.output().unwrap().status.success());
+        let added = add.output().unwrap();
+        assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
         follow(gossipd::watch(&place), machine.number, contender.sender.clone(), gossipd::parse_event);
         process
     }
