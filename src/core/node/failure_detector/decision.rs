@@ -127,6 +127,10 @@ pub(super) fn decide(round: &Round, config: &Config) -> Decision {
         return if has_waited && is_mostly_over { Decision::Advance } else { Decision::Wait };
     }
     if round.failed >= round.quorum && is_mostly_over && round.tcp != Tcp::Pending {
+        // A prober has found the machine running, and this node has not looked itself.
+        if round.stage == Stage::Probing && round.is_patient && round.unresponsive > 0 && round.tcp == Tcp::NotTried {
+            return Decision::Restart;
+        }
         // A target that was suspected wrongly before gets more rounds: other members may reach it over another path.
         let is_confirmed = round.stage == Stage::Suspected || round.failed_rounds + 1 > round.false_alarms;
         return if is_confirmed { Decision::Advance } else { Decision::ConfirmAgain };
@@ -195,6 +199,11 @@ mod tests {
                 Restart,
             ),
             ("one prober reports a paused process", Round { unresponsive: 1, ..silence() }, Advance),
+            (
+                "the same, and this node has not tried TCP",
+                Round { unresponsive: 1, tcp: Tcp::NotTried, ..silence() },
+                Restart,
+            ),
             ("cluster of two: too early", alone, Wait),
             ("cluster of two: time is up", Round { probe_age: ms(3_000), ..alone }, Advance),
             ("too few answers: round is not over", few, Wait),

@@ -467,10 +467,12 @@ impl Detector {
         if !is_lost || self.announce(core, members, now, target).is_none() {
             self.ping(core, members, target);
         }
-        if icmp_refused || self.searched_lately(core, now).is_some() {
+        let is_searched = self.searched_lately(core, now).is_some();
+        if icmp_refused || is_searched {
             self.choose_probers(core, members, now, target);
         }
-        if icmp_refused || tcp_only {
+        // A lost region has too many members for a connection each. Stalls make near members look far, and start a search, too.
+        if icmp_refused || tcp_only || is_searched && !members.is_remote(target) {
             self.connect(core, members, target);
         }
         self.set_alarm(core, members, now, target);
