@@ -32,6 +32,7 @@ impl World {
                 self.receive_segment(connection, segment, attempt, sent_us);
             }
             SimEvent::Retransmit { connection, segment, attempt } => self.send_segment(connection, segment, attempt),
+            SimEvent::ConnectTimeout { connection } => self.stop_connecting(connection),
             SimEvent::RpcTimeout { connection } => self.time_out(connection),
             SimEvent::Release { host } => self.release(host),
             SimEvent::RenewCertificate { host, process } => self.renew_certificate(host, process),

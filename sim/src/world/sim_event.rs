@@ -19,6 +19,8 @@ pub(super) enum SimEvent {
     Segment { connection: u64, segment: Segment, attempt: u32, sent_us: u64 },
     /// A TCP segment is sent again.
     Retransmit { connection: u64, segment: Segment, attempt: u32 },
+    /// The time to connect is over.
+    ConnectTimeout { connection: u64 },
     /// An RPC times out.
     RpcTimeout { connection: u64 },
     /// The process of a node that announced maintenance is killed.

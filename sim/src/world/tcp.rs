@@ -17,6 +17,9 @@ use super::host::{HostFault, HostId, Input};
 use super::links::Crossing;
 use super::sim_event::SimEvent;
 
+/// The daemon gives up a connection that no kernel has accepted by then, whatever the time-out of its RPC.
+const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
+
 impl World {
     /// Starts an RPC.
     pub(super) fn connect(
@@ -49,6 +52,9 @@ impl World {
         let connection = self.connections.opened;
         self.connections.open.insert(connection, state);
         self.schedule(deadline_us, SimEvent::RpcTimeout { connection });
+        if timeout > CONNECT_DEADLINE {
+            self.schedule(self.now_us() + micros(CONNECT_DEADLINE), SimEvent::ConnectTimeout { connection });
+        }
         self.send_segment(connection, Segment::Syn, 0);
     }
 
@@ -195,6 +201,12 @@ impl World {
         let Some(state) = self.connections.open.get(&connection) else { return };
         let error = if state.is_established { RpcError::Unresponsive } else { RpcError::Unreachable };
         self.finish_rpc(connection, Err(error));
+    }
+
+    pub(super) fn stop_connecting(&mut self, connection: u64) {
+        if self.connections.open.get(&connection).is_some_and(|state| !state.is_established) {
+            self.finish_rpc(connection, Err(RpcError::Unreachable));
+        }
     }
 
     fn finish_rpc(&mut self, connection: u64, result: Result<(Peer, Vec<u8>), RpcError>) {

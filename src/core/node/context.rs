@@ -55,6 +55,8 @@ pub(super) struct SpecComparison {
 pub(super) enum RpcPurpose {
     /// Full-state sync.
     Sync,
+    /// The sync that asks for the whole member list, at the start of a node.
+    FirstSync,
     /// A page of the comparison of member lists with this number.
     CompareMembers(u32),
     /// Members that the peer lacked.

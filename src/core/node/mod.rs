@@ -466,11 +466,14 @@ impl Node {
         let Self { core, members, detector, spec, endpoints, acks, .. } = self;
         let parts = &mut Parts { core, detector, spec, endpoints };
         match (purpose, reply) {
-            (RpcPurpose::Sync, Reply::State { members: entries, specs, endpoints }) => {
+            (RpcPurpose::Sync | RpcPurpose::FirstSync, Reply::State { members: entries, specs, endpoints }) => {
                 members.list_received(parts, now, Responder { peer, specs, endpoints }, entries);
                 parts.spec.fetch_deletions_soon(parts.core, now);
             }
-            (RpcPurpose::Sync, Reply::MemberBuckets { members: entries, buckets, specs, endpoints }) => {
+            (
+                RpcPurpose::Sync | RpcPurpose::FirstSync,
+                Reply::MemberBuckets { members: entries, buckets, specs, endpoints },
+            ) => {
                 members.buckets_received(parts, now, Responder { peer, specs, endpoints }, (entries, buckets));
                 parts.spec.fetch_deletions_soon(parts.core, now);
             }
@@ -526,6 +529,10 @@ impl Node {
             RpcPurpose::CompareMembers(number) => {
                 let (members, mut parts) = self.split();
                 members.page_received(&mut parts, now, number, None);
+            }
+            RpcPurpose::FirstSync => {
+                let (members, mut parts) = self.split();
+                members.merge_lists(&mut parts, now);
             }
             RpcPurpose::FetchDeltas(peer) => self.endpoints.fetch_ended(&mut self.core, now, peer),
             _ => {}

@@ -97,6 +97,11 @@ impl LocalHealth {
         is_late
     }
 
+    /// The link of this node is full.
+    pub(in crate::node) fn congested(&mut self, now: Now) {
+        self.slow_until = now.mono + SLOW;
+    }
+
     /// An authentic message has arrived. Returns whether this node was isolated until now.
     pub(super) fn heard(&mut self, now: Now) -> bool {
         self.heard = now.mono;

@@ -205,6 +205,10 @@ impl Members {
             return;
         }
         let Some(mut sync) = self.begin_sync(parts.core, responder, &members, buckets.count as usize) else { return };
+        if self.first_sync.short_reply_received(parts.core, now) {
+            // Acks come late, and probes would fill the link.
+            parts.detector.health_mut().congested(now);
+        }
         let (revision, peer) = (parts.core.revision, sync.responder.peer.id);
         for entry in members.into_iter().take(2) {
             self.merge(parts, now, entry, parts.core.phase.is_joined());
@@ -300,8 +304,9 @@ impl Members {
             }
             self.message_merged(parts, now, message);
         }
-        let stalls = self.lists.running.as_ref().map(|running| running.asked + STALLED_AFTER);
-        let due = stalls.unwrap_or(self.lists.whole_until);
+        let patience = STALLED_AFTER.max(self.first_sync.patience(parts.core));
+        let stalls = self.lists.running.as_ref().map(|running| running.asked + patience);
+        let due = stalls.unwrap_or_else(|| self.lists.whole_until.max(self.first_sync.awaited_until(parts.core)));
         if now.mono >= due
             && let Some(next) = self.lists.offers.pop_front()
         {

@@ -15,6 +15,7 @@
 //! | `foca_adapter`, `foca_config` | foca with its timers; its constants |
 //! | `node_meta`, `meta_exchange` | what each node says about itself, and how it spreads |
 //! | `push_pull`, `sync_schedule` | join, full-state sync, search for lost members; when and where |
+//! | `first_sync` | patience with the first list, on a slow link |
 //! | `buckets`, `list_merge` | how two lists find their differences; how the requester of a sync gets and merges them |
 //! | `refutation`, `leave_reap` | this node's identity; leaving, and removing old members |
 //! | `forgotten` | members that have left the list |
@@ -25,6 +26,7 @@
 
 mod buckets;
 mod clocks;
+mod first_sync;
 mod foca_adapter;
 mod foca_config;
 mod forgotten;
@@ -50,6 +52,7 @@ use std::sync::Arc;
 use rand::rngs::ChaCha12Rng;
 
 use self::clocks::Clocks;
+use self::first_sync::FirstSync;
 use self::foca_adapter::FocaAdapter;
 use self::forgotten::Forgotten;
 use self::known_members::Question;
@@ -85,6 +88,7 @@ pub(in crate::node) struct Members {
     metas: MetaExchange,
     sync: SyncSchedule,
     lists: ListMerge,
+    first_sync: FirstSync,
     forgotten: Forgotten,
     /// Members that the last process of this node knew.
     known: Vec<KnownMember>,
@@ -116,6 +120,7 @@ impl Members {
             metas: MetaExchange::default(),
             sync: SyncSchedule::new(config, now, me.addr, contacts),
             lists: ListMerge::default(),
+            first_sync: FirstSync::default(),
             forgotten: Forgotten::default(),
             known: Vec::new(),
             question: Question::default(),

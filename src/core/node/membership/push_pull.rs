@@ -17,6 +17,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::Members;
 use super::buckets::state_of;
+use super::first_sync::FirstSync;
 use super::known_members::KNOWN_ONLY;
 use super::list_merge::{Responder, TIMEOUT};
 use super::sync_schedule::CONTACTS_MAX;
@@ -114,6 +115,7 @@ impl Members {
     pub(in crate::node) fn sync_timer(&mut self, parts: &mut Parts<'_>, now: Now) {
         let is_udp_blocked = parts.detector.health().is_udp_blocked();
         if self.sync.schedule_sync(parts.core, now, is_udp_blocked)
+            && now.mono >= self.first_sync.awaited_until(parts.core)
             && let Some(Identity { id, addr, .. }) = suspects::choose(parts.core, &self.list, 1).first().copied()
         {
             self.start_sync(parts, now, addr, Some(id));
@@ -141,7 +143,13 @@ impl Members {
             // Other members may not know this node's new identity yet.
             self.drive_foca(parts, now, |foca, out| foca.gossip(out));
         }
-        let count = if is_alone { REJOIN_FANOUT } else { 1 };
+        let count = if now.mono < self.first_sync.awaited_until(parts.core) {
+            0
+        } else if is_alone && !FirstSync::is_under_way(parts.core) {
+            REJOIN_FANOUT
+        } else {
+            1
+        };
         let (chosen, _) = candidates.partial_shuffle(&mut parts.core.rng, count);
         for addr in chosen {
             self.start_sync_within(parts, now, *addr, None, REJOIN_TIMEOUT);
@@ -250,12 +258,19 @@ impl Members {
     ) {
         let members = if parts.core.phase.is_joined() {
             Some(self.digest(parts.core).to_be_bytes())
+        } else if !FirstSync::is_under_way(parts.core) && self.lists.takes_whole_list(now) {
+            None
         } else {
             // No list has that digest. Members that are down are in no digest, and this node needs them, too.
-            (!self.lists.takes_whole_list(now)).then_some(Digest::default())
+            Some(Digest::default())
         };
         let request = self.sync_request(parts.core, parts.spec, members);
-        parts.core.rpc(to, peer, RpcPurpose::Sync, &request, timeout);
+
+        if members.is_none() && self.first_sync.begins(now) {
+            parts.core.rpc(to, peer, RpcPurpose::FirstSync, &request, TIMEOUT);
+        } else {
+            parts.core.rpc(to, peer, RpcPurpose::Sync, &request, timeout);
+        }
     }
 
     fn sync_request(&self, core: &Context, spec: &Spec, members: Option<Digest>) -> Request {
