@@ -49,5 +49,5 @@ export function newFile(count, nodes, lossPpm) {
     const others = Object.entries(rtt).filter(([other]) => names.includes(other)).map(([other, ms]) => `${other} = ${ms}`);
     return `\n[[region]]\nname = "${name}"\nnodes = ${nodes}\nmanagers = 1\n${others.length ? `rtt_ms = { ${others.join(", ")} }\n` : ""}`;
   });
-  return `about = "Your own cluster"\nseconds = 180\n\n[recovery]\nat_ms = 170_000   # all faults end\n\n[network]\nloss_ppm = ${lossPpm}\n${regions.join("")}`;
+  return `about = "Your own cluster"\nprofile = "patient"\nseconds = 180\n\n[recovery]\nat_ms = 170_000   # all faults end\n\n[network]\nloss_ppm = ${lossPpm}\n${regions.join("")}`;
 }

@@ -2,7 +2,7 @@
 import { actionWords, endWords, faultWords, kindOf, namesOf } from "./words.js";
 
 // What the other nodes should learn about the hosts of a fault.
-const STATUS = { crash: "down", kill: "down", pause: "down", cut: "down", deaf: "down", leave: "left" };
+const STATUS = { crash: "down", kill: "down", pause: "down", freeze: "down", cut: "down", deaf: "down", leave: "left" };
 const SLOW = { beforeMs: 200, afterMs: 1200, rate: 0.15 };
 // So long the end of a fault is the topic, and so long the clock waits for textbook SWIM.
 const END_MS = 4000;

@@ -22,6 +22,7 @@ export function faultWords(regions, fault) {
   if (!path || kind === "deaf") {
     return {
       crash: `${who} lost power`, kill: `The daemon on ${who} was killed`, pause: `The daemon on ${who} froze`, leave: `${who} left the cluster`,
+      freeze: `${who} stood still`, link: `The link of ${who} became ${fault.what.download ? "full" : "slow"}`,
       deaf: `${who} went deaf`, lies: `${who} began to tell a lie every ${everyUs / 1e6} s`, slow: `${who} became slow`, clock: `The clock of ${who} went wrong`,
     }[kind] ?? `${who} got the fault “${kind}”`;
   }
@@ -69,7 +70,8 @@ export const lieWords = (claim, victim) => ({
 
 // Why gossipd acts as it does, by the kind of an event.
 export const REASONS = {
-  crash: "A missed heartbeat starts probes at once. When two more nodes confirm the silence, the news goes from node to node.",
+  crash: "A missed heartbeat starts probes at once. When two more nodes confirm the silence, the node is suspect and gets no traffic. With the default profile, it is down after 3.5 s.",
+  freeze: "Traffic leaves a silent machine at once, which is easy to undo. With the default profile, 3 s of silence do not make it down.",
   kill: "The machine refuses the probes, so the daemon is surely gone, and there is no need to wait.",
   pause: "The machine still accepts connections, so gossipd waits some seconds: a short freeze should not move services.",
   cut: "gossipd needs no quorum, so each side lists the nodes that it cannot reach as down, and goes on with the rest.",

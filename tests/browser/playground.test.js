@@ -197,7 +197,7 @@ test("nodes light up as they learn of a crash, and a second fault leaves its tim
   for (let ms = 5500; ms <= 6600; ms += 50) lit.add(await showTime(page, ms).then(() => page.locator(".node.knows").count()));
   assert.ok(lit.has(0) && lit.has(23) && lit.size > 2, `${[...lit]}`);
   await showTime(page, 16_000);
-  const [, ours] = (await page.locator("#headline").innerText()).match(/^new-york-5 lost power. With gossipd, all knew in (\S+ s); with textbook SWIM, in \S+ s.$/);
+  const [, ours] = (await page.locator("#headline").innerText()).match(/^new-york-5 lost power. With gossipd, traffic had left in 0\.\d+ s, and all listed it as down in (\S+ s); with textbook SWIM, in \S+ s.$/);
   await choose(page, byClick, /^new-york-2:/, "Pause the process");
   await showTime(page, 26_000);
   assert.match(squeezed(await page.locator("#downs").innerText()), new RegExp(`^All other nodes listed new-york-5 as down. That took ${ours} after the crash.* after the pause`));
