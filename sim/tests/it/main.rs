@@ -13,6 +13,7 @@ mod files;
 mod fuzzing;
 mod goodbyes;
 mod hostile;
+mod late;
 mod links;
 mod lying_member;
 mod machines;

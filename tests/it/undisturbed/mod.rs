@@ -5,4 +5,5 @@ mod broken_link;
 mod detector;
 mod fleet_faults;
 mod mixed;
+mod patience;
 mod regions;

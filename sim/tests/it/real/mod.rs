@@ -1,5 +1,6 @@
 //! Simulated events on real daemons (`--real`).
 
+mod pressure;
 mod programs;
 
 use std::path::Path;
