@@ -21,7 +21,7 @@ use crate::watch::Stream;
 
 /// Three daemons. A stopped one is suspect for so long, and then down.
 fn cluster(suspect_ms: u32) -> [Node; 3] {
-    let config = format!("[protocol]\nunresponsive_timeout_ms = {suspect_ms}");
+    let config = format!("[protocol]\nunresponsive_timeout_ms = 300\nsuspect_timeout_ms = {suspect_ms}");
     let mut nodes = ["a", "b", "c"].map(|name| with_fixed_port(Node::new(name)).with_config(&config));
     nodes.iter_mut().for_each(Node::start);
     form_cluster(&nodes);
@@ -108,7 +108,7 @@ fn manager_does_not_leave_while_the_only_other_manager_is_suspect() {
 
 #[test]
 fn node_that_cannot_store_its_generation_says_that_it_is_cut_off_and_returns_when_the_clock_has_passed_it() {
-    let nodes = cluster(500);
+    let nodes = cluster(200);
     let before = stored_generation(&nodes[2]);
     // No file can be made under this name.
     let obstacle = nodes[2].state_dir().join("node.json.new");
@@ -132,7 +132,7 @@ fn node_that_cannot_store_its_generation_says_that_it_is_cut_off_and_returns_whe
 
 #[test]
 fn node_whose_disk_hangs_answers_and_returns_and_confirms_a_write_only_when_it_is_stored() {
-    let nodes = cluster(500);
+    let nodes = cluster(200);
     // A write to this file waits for a reader, and all later writes to the files of the state directory wait for it.
     let pipe = nodes[2].state_dir().join("applier");
     mkfifo(&pipe, Mode::S_IRWXU).unwrap();
