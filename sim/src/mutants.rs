@@ -68,6 +68,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::SilentLag => ("S44", "P3"),
         Mutant::ResumeTooOld => ("S44", "P4"),
         Mutant::KeepAllChanges => ("S44", "Q3"),
+        Mutant::ReadyBeforeTable => ("S23b", "P5"),
         Mutant::AcceptRemoved => ("S37@cut-off", "Removed"),
     };
     Detector { scenario, by }

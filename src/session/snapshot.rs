@@ -74,6 +74,13 @@ impl DownNodes {
         Self(down.map(|member| (member.swim.identity.id, member.since_ms)).collect())
     }
 
+    /// The members whose records `node` marks as those of a node that is down. After a new start, that includes a member whose new
+    /// tables are missing.
+    pub fn at(node: &Node) -> Self {
+        let ids = node.members().into_iter().map(|member| member.swim.identity.id);
+        Self(ids.filter_map(|id| Some((id, node.owner_down_since_ms(id)?))).collect())
+    }
+
     /// Since when a node is down; `None` if it is not.
     pub fn since(&self, node: NodeId) -> Option<u64> {
         self.0.get(&node).copied()
@@ -84,7 +91,7 @@ impl DownNodes {
 /// network.
 pub fn snapshot(node: &Node, filter: &Filter) -> Arc<Vec<SnapshotItem>> {
     let members = node.members();
-    let (tables, down_nodes) = (node.endpoints(), DownNodes::of(&members));
+    let (tables, down_nodes) = (node.endpoints(), DownNodes::at(node));
     let mut items: Vec<_> =
         members.into_iter().filter(|member| filter.wants_member(member)).map(SnapshotItem::Member).collect();
     if filter.wants_topic(Topic::Specs) {

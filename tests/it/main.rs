@@ -48,6 +48,7 @@ mod monitoring;
 mod networks;
 mod package;
 mod page;
+mod power_cuts;
 mod pressure;
 mod proxies;
 mod recording_proxy;

@@ -168,7 +168,7 @@ fn daemon_does_not_start_when_it_cannot_create_its_directories() {
 }
 
 /// Whether this host can mount a small file system for one daemon. If not, the test is skipped with the reason.
-fn can_mount() -> bool {
+pub(crate) fn can_mount() -> bool {
     let is_allowed =
         is_root() && Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success());
     if !is_allowed {

@@ -5,12 +5,14 @@
 //! * `specs`: specs and their signers;
 //! * `tables`: endpoint tables;
 //! * `streams`: what local watchers receive;
+//! * `revivals`: whether a dead endpoint becomes usable again;
 //! * `resources`: sizes, queues and traffic.
 //!
 //! Bounds on figures are part of a scenario (`results::metrics`).
 
 mod membership;
 mod resources;
+mod revivals;
 mod specs;
 mod streams;
 mod tables;
@@ -65,8 +67,8 @@ rules! {
     E1: "a node shows only records that their owner wrote",
     E2: "versions of a table increase without gaps, and each version has one content",
     E3: "a deleted record never returns",
-    E4: "records are marked together with the status change of their owner",
-    E5: "an owner that restarts has exactly the tables of its disk, and does not write them again",
+    E4: "records are marked together with the status change of their owner, and stay so until the tables of its new start arrive",
+    E5: "an owner that restarts has the tables of its disk, without what a boot withdraws, and does not write them again",
     E6: "records of a generation whose disk is lost disappear",
     E7: "two nodes have equal digests exactly if they have equal tables",
     E8: "after recovery all nodes have the owners' tables, and report the same address conflicts",
@@ -75,6 +77,7 @@ rules! {
     P2: "changes arrive in order, without gaps and repetitions",
     P3: "a watcher that lags is told so, and delays no other watcher",
     P4: "a watcher that resumes gets exactly what it missed, or an error",
+    P5: "an endpoint that has ended, or has died with its machine, is not usable again unless its owner says so anew",
     D1: "every crash is detected by every healthy node",
     D3: "without loss and slow nodes, no healthy node is suspected",
     D7: "an isolated node reports this, and suspects no healthy node",
@@ -133,12 +136,12 @@ impl Checks {
     const fn applies(&self, rule: Rule) -> bool {
         use Rule::{
             A1, A2, A3, A4, A5, Acks, Conflict, D3, D7, D8, E1, E2, E3, E4, E5, E6, E7, E8, E10, Foca, Joined, M3, M4,
-            M8, M9, M10, P1, P2, P3, P4, Q3, Removed, Specs, Tables,
+            M8, M9, M10, P1, P2, P3, P4, P5, Q3, Removed, Specs, Tables,
         };
         let of_swim = !matches!(rule, M3 | M4 | M8 | M9 | M10 | Foca | Conflict | D3 | D7 | D8 | Q3);
         let of_specs = matches!(rule, A1 | A2 | A3 | A4 | A5 | Specs | Joined | Acks | Removed);
         let of_tables = matches!(rule, E1 | E2 | E3 | E4 | E5 | E6 | E7 | E8 | E10 | Tables);
-        let of_streams = matches!(rule, P1 | P2 | P3 | P4);
+        let of_streams = matches!(rule, P1 | P2 | P3 | P4 | P5);
         matches!(self.protocol, Protocol::Gossipd) || of_swim && !of_specs && !of_tables && !of_streams
     }
 

@@ -74,7 +74,8 @@ impl World {
     pub(super) fn note_stored_delta(&mut self, host: HostId, delta: &Delta) {
         let owner = self.owner(host);
         let table = (owner, scope_number(delta.scope));
-        if self.oracle.endpoints.is_ambiguous(owner) {
+        let is_of_start = self.node(host).is_some_and(|node| node.unstored_deltas().any(|unstored| unstored == delta));
+        if self.oracle.endpoints.is_ambiguous(owner) || is_of_start {
             return;
         }
         let follows = self.oracle.endpoints.apply(owner, delta);
@@ -110,17 +111,6 @@ impl World {
         let versions: Vec<_> = self.oracle.view(host).endpoints().versions().collect();
         let now_us = self.now_us();
         self.oracle.endpoints.stop(host, &versions, now_us);
-    }
-
-    /// The node on `host` starts: its own tables are those on its disk.
-    pub(super) fn check_own_tables(&mut self, host: HostId, node: &NodeUnderTest) {
-        self.oracle.endpoints.note_change();
-        let Some(node) = node.gossipd() else { return };
-        for table in self.host(host).tables().tables() {
-            let (history, records) = node.endpoints().own(table.scope);
-            let is_same = history == table.history && records.eq(table.records.iter().map(|(key, body)| (*key, body)));
-            self.checks.own_tables(host, is_same, table.scope);
-        }
     }
 
     /// The tables that a node starts with. Subscribers get them as a snapshot, not as events.
@@ -195,7 +185,9 @@ impl World {
             return;
         }
         let Some(owner) = self.owner_of(new.identity.id) else { return };
-        self.oracle.view_mut(observer).endpoints_mut().expect_marks(owner);
+        if new.status == Status::Down || !self.awaits_table(observer, owner, false) {
+            self.oracle.view_mut(observer).endpoints_mut().expect_marks(owner);
+        }
     }
 
     /// Another event follows: all marks must have changed.
@@ -226,6 +218,8 @@ impl World {
         let table = (owner, scope_number(scope));
         let [old, new] = [old, new].map(|body| body.map(|body| hash_of(scope, &body)));
         let record = new.map(|hash| Record { hash, down_since_ms: marks.1 });
+        self.follow_life(observer, owner, change, marks.1.is_some());
+        let may_keep_mark = marks.1.is_some() && self.awaits_table(observer, owner, false);
         let view = self.oracle.view_mut(observer);
         let listed = view.get(owner as usize).map(|row| down_since_ms(Some(row)));
         let before = view.endpoints_mut().put(table, key, record);
@@ -234,7 +228,8 @@ impl World {
         self.oracle.endpoints.note_change();
         self.checks.record_before(observer, is_same, &table);
         if record.is_some() && self.owner(observer) != owner {
-            self.checks.marked(observer, listed == Some(marks.1) && was_pending != Some(false), &table);
+            let is_right = listed == Some(marks.1) || listed == Some(None) && may_keep_mark;
+            self.checks.marked(observer, is_right && was_pending != Some(false), &table);
         } else if was_pending == Some(false) {
             self.checks.marked(observer, false, &table);
         }

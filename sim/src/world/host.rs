@@ -276,6 +276,8 @@ pub(crate) struct Host {
     is_removed: bool,
     clock: WallClock,
     is_up: bool,
+    /// The machine has lost power, and no start since has stored what it withdraws.
+    has_booted: bool,
     /// Counts the processes so far, and so identifies the present one.
     process: u64,
     started_us: u64,
@@ -311,6 +313,7 @@ impl Host {
             is_removed: false,
             clock: WallClock::default(),
             is_up: true,
+            has_booted: false,
             process: 0,
             started_us: 0,
             node: None,
@@ -527,6 +530,11 @@ impl Host {
 
     pub(super) const fn set_up(&mut self, is_up: bool) {
         self.is_up = is_up;
+        self.has_booted |= !is_up;
+    }
+
+    pub(super) const fn has_booted(&self) -> bool {
+        self.has_booted
     }
 
     pub(super) const fn process(&self) -> u64 {
@@ -591,6 +599,7 @@ impl Host {
     pub(super) fn stop(&mut self) {
         if let Some(node) = self.node.take() {
             self.past.add(node.stats());
+            self.has_booted &= node.gossipd().is_some_and(|node| node.unstored_deltas().next().is_some());
             (self.disk.contacts, self.disk.members) = (node.contacts(), node.known_members());
         }
         (self.identity, self.wake_us, self.has_left) = (None, None, false);
@@ -869,7 +878,7 @@ pub(crate) fn node_meta(name: &str, role: Role, addr: SocketAddr, now: Now) -> N
         availability: Availability::Active,
         data_path_addr: addr.ip(),
         // The same in all versions: a release alone changes no run.
-        agent_version: "0.1.0".to_owned(),
+        agent_version: "0.7.0".to_owned(),
         os: "linux".to_owned(),
         arch: "x86_64".to_owned(),
         joined_at_ms: now.unix_ms,

@@ -175,7 +175,7 @@ impl World {
     }
 
     fn run_node(&mut self, host: HostId, node: NodeUnderTest) {
-        self.check_own_tables(host, &node);
+        self.note_start_of_tables(host, &node);
         let view = self.first_view(host, &node);
         self.hosts.run_node(host, node);
         self.open_stream(host);

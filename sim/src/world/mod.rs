@@ -15,7 +15,7 @@
 //! | `connections`, `tcp` | open connections; RPCs over them, segment by segment |
 //! | `disks` | disks that are full or stalled |
 //! | `costs` | the time that work and bytes take |
-//! | `operators`, `endpoint_writes` | spec changes; writes of endpoints |
+//! | `operators`, `endpoint_writes`, `boots` | spec changes; writes of endpoints; what a boot does to them |
 //! | `event_streams`, `watchers` | event streams of nodes; local subscribers that read them |
 //! | `hostile_packets`, `forged_specs` | input that nodes must refuse |
 //! | `lying_member` | false claims of a member about others |
@@ -25,6 +25,7 @@
 //!
 //! Which faults happen when is decided by `scenario::plan` and `run`.
 
+mod boots;
 mod cluster;
 mod connections;
 mod costs;

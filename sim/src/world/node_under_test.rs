@@ -11,6 +11,7 @@ use gossipd::record::spec::SpecEntry;
 
 use super::foca_baseline::Baseline;
 use crate::results::outcome::Protocol;
+use crate::scenario::write_workload::withdrawn;
 
 /// A node of either protocol.
 pub(crate) enum NodeUnderTest {
@@ -32,10 +33,17 @@ macro_rules! either {
 
 impl NodeUnderTest {
     /// Creates a node. Plain foca needs the size of the cluster.
-    pub(crate) fn new(protocol: Protocol, start: Start, cluster_size: usize, cache: &SharedCache, now: Now) -> Self {
+    pub(crate) fn new(
+        protocol: Protocol,
+        start: Start,
+        has_booted: bool,
+        cluster_size: usize,
+        cache: &SharedCache,
+        now: Now,
+    ) -> Self {
         match protocol {
             Protocol::Gossipd => {
-                let mut node = Node::new(start, now);
+                let mut node = Node::withdrawing(start, now, |_, endpoint| withdrawn(has_booted, endpoint));
                 node.use_cache(cache);
                 Self::Gossipd(Box::new(node))
             }

@@ -581,8 +581,8 @@ impl Daemon {
             known_members: members.unwrap_or_default(),
             config: self.settings.protocol.clone(),
         };
-        let mut node = Node::new(start, clock.now());
-        boot::withdraw_earlier_endpoints(&mut node, clock.now(), &leases, self.state.read().has_rebooted());
+        let withdrawals = boot::withdrawals(&leases, self.state.read().has_rebooted());
+        let mut node = Node::withdrawing(start, clock.now(), withdrawals);
         attach_host_network(&mut node, clock.now(), addresses.data_path);
         node.handle_command(clock.now(), Command::Applied(self.appliers.resume()));
         node

@@ -77,8 +77,7 @@ impl Part {
     pub(super) fn of(node: &Node, directory: &Directory, relative: &str) -> Self {
         let (needs, me) = (Needs::of(relative), node.identity().id);
         let endpoints = needs.endpoints(&directory.endpoints, |name| {
-            let owner = node.member(name.owner)?;
-            node.endpoints().endpoint(name).filter(|endpoint| offer(&owner, endpoint).is_some())
+            node.endpoints().endpoint(name).filter(|endpoint| offer(node, name.owner, endpoint).is_some())
         });
         let mut ids: Vec<_> = endpoints.keys().map(|name| name.owner).chain([me]).collect();
         if let Some(host) = needs.host {

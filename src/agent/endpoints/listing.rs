@@ -7,7 +7,7 @@ use std::sync::Arc;
 use gossipd_client::api::{Problem, ProblemKind, nearness};
 use gossipd_core::node::{Instant, Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState, Protocol, PublishedPort};
-use gossipd_core::record::{NodeId, RecordError, Status};
+use gossipd_core::record::{NodeId, RecordError};
 use gossipd_core::traffic::{Announced, Observed, Offer};
 
 use super::references::{find_network, not_attached};
@@ -127,10 +127,14 @@ pub(crate) async fn list(membership: &Membership, selection: Selection) -> Resul
 }
 
 /// Whether an endpoint of this owner is usable, or the last resort of its service.
-pub(crate) fn offer(owner: &Member, endpoint: &Endpoint) -> Option<Offer> {
-    if endpoint.state != EndpointState::Enabled || endpoint.addresses.is_empty() {
+pub(crate) fn offer(node: &Node, owner: NodeId, endpoint: &Endpoint) -> Option<Offer> {
+    if endpoint.state != EndpointState::Enabled
+        || endpoint.addresses.is_empty()
+        || node.owner_down_since_ms(owner).is_some()
+    {
         return None;
     }
+    let owner = node.member(owner)?;
     let announced = owner
         .meta
         .as_ref()
@@ -153,8 +157,7 @@ fn offered(
 ) -> Vec<Vec<Offered>> {
     let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (name, endpoint) in endpoints {
-        let offer = node.member(name.owner).and_then(|owner| offer(&owner, &endpoint));
-        if let Some(offer) = offer.filter(|offer| selection.accepts(*offer)) {
+        if let Some(offer) = offer(node, name.owner, &endpoint).filter(|offer| selection.accepts(*offer)) {
             let service = endpoint.service.as_ref().map(|service| service.name.clone());
             by_service.entry(service).or_default().push(Offered { name, endpoint, offer });
         }
@@ -215,10 +218,10 @@ fn select(node: &Node, directory: &Directory, selection: &Selection, now: Instan
     if let Some(other) = wanted.iter().find(|network| !tables.is_attached(**network, me)) {
         return Err(ProblemKind::Conflict.problem(not_attached(node, *other)));
     }
-    let listed = |(name, endpoint): (EndpointName, Endpoint)| {
-        let owner = node.member(name.owner);
-        let owner_down_since_ms = owner.filter(|owner| owner.status == Status::Down).map(|owner| owner.since_ms);
-        ListedEndpoint { name, endpoint, owner_down_since_ms }
+    let listed = |(name, endpoint): (EndpointName, Endpoint)| ListedEndpoint {
+        name,
+        endpoint,
+        owner_down_since_ms: node.owner_down_since_ms(name.owner),
     };
     let has_port = |endpoint: &Endpoint| endpoint.ports.iter().any(|has| ports.iter().any(|port| port.matches(has)));
     let found: Box<dyn Iterator<Item = _>> = if services.is_empty() && !nodes.is_empty() {

@@ -186,7 +186,9 @@ impl Cluster {
     }
 
     fn count(&mut self, endpoint: &Endpoint, more: isize) {
-        let counts = endpoint.state == EndpointState::Enabled && !endpoint.addresses.is_empty();
+        let counts = endpoint.state == EndpointState::Enabled
+            && !endpoint.addresses.is_empty()
+            && endpoint.owner_down_since.is_none();
         let Some(service) = endpoint.service.as_ref().filter(|_| counts) else { return };
         let (name, takes_traffic) = (service.name.as_str(), self.takes_traffic(endpoint.node));
         let own = self.endpoints.entry(endpoint.node).or_default();

@@ -11,7 +11,6 @@ use super::routes::{Routes, routes};
 use crate::agent::convert::api_endpoint;
 use crate::agent::endpoints::listing::{ListedEndpoint, Listing, Selection, list};
 use crate::agent::endpoints::references::{Prefer, find_endpoint};
-use crate::session::DownNodes;
 
 #[cfg(test)]
 use super::openapi;
@@ -73,7 +72,7 @@ async fn get_endpoint(
 ) -> Answer<Endpoint> {
     let read = move |node: &Node| {
         let (name, endpoint) = find_endpoint(node, &reference, network.as_deref(), Prefer::None)?;
-        Ok(Json(api_endpoint(name, &endpoint, DownNodes::of(node.member(name.owner).as_slice()).since(name.owner))))
+        Ok(Json(api_endpoint(name, &endpoint, node.owner_down_since_ms(name.owner))))
     };
     daemon.member()?.core.query(read).await?
 }

@@ -35,7 +35,7 @@ pub(super) fn routes() -> Routes {
     responses((status = 200, description = "The networks.", body = Networks), openapi::OfTables)))]
 async fn list_networks(State(daemon): App) -> Answer<Networks> {
     let read = |node: &Node| {
-        let downs = DownNodes::of(&node.members());
+        let downs = DownNodes::at(node);
         let mut networks: Vec<_> = network_names(node).into_keys().map(|id| api_network(node, &downs, id)).collect();
         networks.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         Networks { revision: node.revision(), networks }
@@ -86,7 +86,7 @@ async fn detach(
 async fn network(membership: &Membership, reference: String) -> Result<Network, Problem> {
     let read = move |node: &Node| {
         let id = find_network(node, &reference)?;
-        Ok(api_network(node, &DownNodes::of(&node.members()), id))
+        Ok(api_network(node, &DownNodes::at(node), id))
     };
     membership.core.query(read).await?
 }

@@ -11,36 +11,26 @@
 use std::collections::BTreeSet;
 
 use gossipd_client::api::{BOOT_LABEL, CHECK_LABEL, boot_id};
-use gossipd_core::node::{Node, Now, Write};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState};
 
 use crate::agent::storage::database::StoredLease;
 
-/// Takes this node's endpoints of earlier boots out of use. The daemon calls it before the node sends its first message.
-pub(in crate::agent) fn withdraw_earlier_endpoints(
-    node: &mut Node,
-    now: Now,
+/// The state that a stored endpoint gets at a start, if it is of an earlier boot.
+pub(in crate::agent) fn withdrawals(
     leases: &[StoredLease],
     has_rebooted: bool,
-) {
-    let Some(present) = boot_id() else { return };
+) -> impl Fn(EndpointName, &Endpoint) -> Option<EndpointState> + use<> {
     let leased: BTreeSet<_> = leases.iter().map(|lease| (lease.network, lease.key.endpoint())).collect();
-    let new_state = |name: EndpointName, Endpoint { state, labels, .. }| {
+    move |name, Endpoint { state, labels, .. }| {
+        let present = boot_id()?;
         let is_watched = labels.contains_key(CHECK_LABEL) || leased.contains(&(name.network, name.id));
-        match state {
-            EndpointState::Disabled => None,
-            _ if labels.get(BOOT_LABEL).is_some_and(|boot| boot != present) => Some(EndpointState::Disabled),
-            EndpointState::Enabled if is_watched && has_rebooted => Some(EndpointState::Unhealthy),
-            _ => None,
-        }
-    };
-    let own = node.endpoints().endpoints_of(node.identity().id);
-    let changes: Vec<_> =
-        own.filter_map(|(name, body)| Some((name, new_state(name, body.endpoint().ok()?)?))).collect();
-    for (EndpointName { network, id, .. }, state) in changes {
-        match node.handle_write(now, Write::SetState { network, id, state }) {
-            Ok(_) => tracing::info!(endpoint = %id, %state, "an endpoint of an earlier boot is out of use"),
-            Err(error) => tracing::error!(endpoint = %id, %error, "an endpoint of an earlier boot stays in use"),
-        }
+        let state = match state {
+            EndpointState::Disabled => return None,
+            _ if labels.get(BOOT_LABEL).is_some_and(|boot| boot != present) => EndpointState::Disabled,
+            EndpointState::Enabled if is_watched && has_rebooted => EndpointState::Unhealthy,
+            _ => return None,
+        };
+        tracing::info!(endpoint = %name.id, %state, "an endpoint of an earlier boot is out of use");
+        Some(state)
     }
 }

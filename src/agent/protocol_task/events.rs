@@ -119,6 +119,9 @@ impl Task {
         } else {
             tracing::info!(node = %id, hostname, %address, before, after, cause = word, "member status");
         }
+        if cause == Cause::Returned && self.node.owner_down_since_ms(id).is_some() && member.status.is_up() {
+            tracing::warn!(node = %id, hostname, "member is back before its new endpoints: its former ones stay out of use");
+        }
         let (old, new, me) = (old.map(|old| *old), new.map(|new| *new), self.node.identity().id);
         let head = ChangeHead { revision, time_ms: self.clock.now().unix_ms, cause };
         self.event_log.publish(convert::member_change(head, old, new, me));

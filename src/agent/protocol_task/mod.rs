@@ -135,6 +135,7 @@ struct Task {
     write_behind: WriteBehind,
     removed: mpsc::Sender<Arc<SpecEntry>>,
     gate: GenerationGate,
+    is_boot_noted: bool,
     /// RPCs that could not be started.
     unsent_rpcs: VecDeque<RpcId>,
 }
@@ -157,6 +158,7 @@ impl Task {
             timer_deferral: TimerDeferral::default(),
             isolation: Isolation::default(),
             gate: GenerationGate::new(state.clone()),
+            is_boot_noted: false,
             unsent_rpcs: VecDeque::new(),
             node,
             clock,
@@ -170,21 +172,28 @@ impl Task {
         }
     }
 
-    /// Puts the writes of the start in force before the first input. Otherwise a task could read the health that an endpoint had
-    /// before a boot, and write it again.
+    /// Puts the attachment to the network `host` in force before the first input, so that programs can write endpoints at once.
     async fn finish_start(&mut self) {
         self.flush();
         if self.write_behind.is_writing() {
             let outcome = self.write_behind.written().await;
             self.stored(outcome);
         }
+        self.flush();
+    }
+
+    /// Stores the boot of the machine, once the disk has what the start has withdrawn. Until then, each start withdraws it again.
+    fn note_boot(&mut self) {
+        if self.is_boot_noted || self.node.unstored_deltas().next().is_some() {
+            return;
+        }
+        self.is_boot_noted = true;
         let state = self.state.clone();
         tokio::spawn(async move {
             if let Err(error) = state.write(StateDir::note_boot).await {
                 tracing::warn!(%error, "the next start of gossipd will check the endpoints as after a boot");
             }
         });
-        self.flush();
     }
 
     async fn run(mut self, mut stop: watch::Receiver<bool>) {
@@ -370,6 +379,7 @@ impl Task {
     }
 
     fn flush(&mut self) {
+        self.note_boot();
         if let Some(is_failing) = self.write_behind.take_news() {
             self.node.handle_command(self.clock.now(), Command::CannotStore(is_failing));
         }

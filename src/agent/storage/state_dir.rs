@@ -513,12 +513,12 @@ impl StateDir {
         self.node.boot.as_deref().zip(boot_id()).is_some_and(|(stored, present)| stored != present)
     }
 
-    /// Stores that the endpoints have the health of this boot, unless the database has refused them.
+    /// Stores that the endpoints have the health of this boot.
     ///
     /// # Errors
     /// [`StateError`]; nothing was changed.
     pub(crate) fn note_boot(&mut self) -> Result<(), StateError> {
-        if self.node.boot.as_deref() == boot_id() || self.database.write_error().is_some() {
+        if self.node.boot.as_deref() == boot_id() {
             return Ok(());
         }
         self.save_node(NodeFile { boot: boot_id().map(str::to_owned), ..self.node.clone() })

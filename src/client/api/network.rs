@@ -315,8 +315,8 @@ pub struct Endpoint {
     /// Labels.
     #[cfg_attr(feature = "schema", schema(value_type = BTreeMap<schema::EndpointLabelKey, String>))]
     pub labels: BTreeMap<String, String>,
-    /// Time since which the endpoint's node is down. `null` if it is not. The endpoint stays; the load balancer decides
-    /// whether to use it.
+    /// Time since which the endpoint's node is down. `null` if it is not. The endpoint stays, and is not usable.
+    /// After a new start of the node, the time stays until the node's new table has arrived.
     #[cfg_attr(feature = "schema", schema(value_type = Option<schema::Time>))]
     pub owner_down_since: Option<String>,
 }
@@ -329,7 +329,7 @@ impl Endpoint {
 
     /// Whether the endpoint is usable, or the last resort of its service. `None`: it is neither. `owner` is its node.
     pub fn offer(&self, owner: &super::Member) -> Option<Offer> {
-        if self.state != EndpointState::Enabled || self.addresses.is_empty() {
+        if self.state != EndpointState::Enabled || self.addresses.is_empty() || self.owner_down_since.is_some() {
             return None;
         }
         let announced = Announced::of(owner.is_shutting_down(), owner.maintenance_s.is_some(), owner.cannot_store());

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt as _;
@@ -127,6 +128,17 @@ impl Phase {
     }
 }
 
+/// What listeners have of a member that is back with a new start, until its new tables are here. See `endpoints::returns`.
+#[derive(Debug)]
+pub(super) struct Return {
+    /// The member as it was; `None`: listeners have it as it is.
+    pub(super) shown: Option<Member>,
+    /// The mark of its records.
+    pub(super) down_since_ms: Option<u64>,
+    /// The generation of its start is above those of its earlier tables.
+    pub(super) is_renewed: bool,
+}
+
 /// Shared context of all machines of a node.
 pub(super) struct Context {
     pub(super) config: Config,
@@ -145,6 +157,8 @@ pub(super) struct Context {
     pub(super) lacks_members: bool,
     /// The last member that does not speak this node's protocol, and what it says.
     pub(super) refusal: Option<(NodeId, String)>,
+    /// Listed members whose changes reach listeners later.
+    pub(super) returns: BTreeMap<NodeId, Return>,
     effects: VecDeque<Effect>,
     rpcs: BTreeMap<RpcId, RpcPurpose>,
     rpc_count: u64,
@@ -175,6 +189,7 @@ impl Context {
             phase: Phase::Joining,
             lacks_members: false,
             refusal: None,
+            returns: BTreeMap::new(),
             effects: VecDeque::new(),
             rpcs: BTreeMap::new(),
             rpc_count: 0,
@@ -204,8 +219,29 @@ impl Context {
         effect
     }
 
-    /// Tells listeners about a visible change of a member.
-    pub(super) fn member_event(&mut self, cause: Cause, old: Option<Box<Member>>, new: Option<Box<Member>>) {
+    /// A listed member as listeners have it.
+    pub(super) fn shown(&self, member: Member) -> Member {
+        let held = self.returns.get(&member.swim.identity.id).and_then(|held| held.shown.clone());
+        held.unwrap_or(member)
+    }
+
+    /// The mark that listeners have on the records of a member. `down_since_ms`: the mark by its status.
+    pub(super) fn shown_down_since_ms(&self, id: NodeId, down_since_ms: Option<u64>) -> Option<u64> {
+        self.returns.get(&id).map_or(down_since_ms, |held| held.down_since_ms)
+    }
+
+    /// Tells listeners about a visible change of a member. Of a member whose return is held back, they get only a new spec.
+    pub(super) fn member_event(&mut self, cause: Cause, mut old: Option<Box<Member>>, mut new: Option<Box<Member>>) {
+        if let Some(member) = &new
+            && let Some(shown) = self.returns.get_mut(&member.swim.identity.id).and_then(|held| held.shown.as_mut())
+        {
+            if shown.spec == member.spec {
+                return;
+            }
+            old = Some(Box::new(shown.clone()));
+            shown.spec = Arc::clone(&member.spec);
+            new = Some(Box::new(shown.clone()));
+        }
         self.revision += 1;
         if self.config.has(Mutant::SkipEvent) && self.revision.is_multiple_of(16) {
             return;

@@ -118,7 +118,8 @@ pub enum Effect {
     },
     /// Store a delta of one of this node's tables, then report it with [`Command::DeltaStored`]. Until then it is not
     /// broadcast. Deltas have to be stored and reported in order. A snapshot ([`Delta::is_snapshot`]) replaces the
-    /// table. If the table of attachments loses a network, the network's table is deleted, too.
+    /// table. If the table of attachments loses a network, the network's table is deleted, too. The deltas of the start
+    /// ([`Node::unstored_deltas`](super::Node::unstored_deltas)) are in force at once, and come again after a failure.
     StoreDelta {
         /// The delta.
         delta: Arc<Delta>,
@@ -171,7 +172,8 @@ pub enum Event {
         /// The change.
         change: RecordChange,
         /// When the owner went down, before and after the change, in milliseconds since the Unix epoch. When an owner
-        /// goes down or returns, there is one event for each of its records, in which only this changes.
+        /// goes down or returns, there is one event for each of its records, in which only this changes. After a new start, the records
+        /// keep the mark until the owner's new tables are here.
         down_since_ms: (Option<u64>, Option<u64>),
     },
     /// Several endpoints claim the same address, or the conflict has changed or ended.

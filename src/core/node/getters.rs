@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::Node;
 use super::counters::Stats;
+use super::endpoints::Endpoints;
 use super::endpoints::store::EndpointStore;
 use super::events::Health;
 use super::generation::first_revision;
@@ -17,6 +18,7 @@ use super::spec::store::SPECS_MAX;
 use super::time::{Instant, Now};
 use crate::record::spec::{Hlc, NodeSpec, SpecEntry, SpecKey};
 use crate::record::{NodeId, Role, Status};
+use crate::wire::endpoint_delta::Delta;
 use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{MemberEntry, Reply, Request};
 use crate::wire::signed_spec::SignedSpec;
@@ -106,9 +108,10 @@ impl Node {
 
     // ---- members -------------------------------------------------------------------------------------------------
 
-    /// All members, this node among them, by id.
+    /// All members, this node among them, by id. A member that returns with a new start is listed as it was until its new
+    /// endpoint tables are here, for a second at most.
     pub fn members(&self) -> Vec<Member> {
-        let mut members: Vec<_> = self.members.list().iter().map(Member::from).collect();
+        let mut members: Vec<_> = self.members.list().iter().map(|member| self.core.shown(member.into())).collect();
         members.push(self.members.own_member(&self.core));
         members.sort_by_cached_key(|member| member.swim.identity.id);
         members
@@ -119,7 +122,7 @@ impl Node {
         if id == self.core.me.id {
             Some(self.members.own_member(&self.core))
         } else {
-            self.members.list().get(id).map(Member::from)
+            self.members.list().get(id).map(|member| self.core.shown(member.into()))
         }
     }
 
@@ -127,7 +130,9 @@ impl Node {
     pub fn count_by_status(&self) -> BTreeMap<Status, usize> {
         let mut counts: BTreeMap<_, _> = Status::ALL.iter().map(|status| (*status, 0)).collect();
         let own = self.members.own_member(&self.core).status;
-        for status in self.members.list().iter().map(|member| member.status).chain([own]) {
+        let held = |id| Some(self.core.returns.get(&id)?.shown.as_ref()?.status);
+        let others = self.members.list().iter().map(|member| held(member.swim.identity.id).unwrap_or(member.status));
+        for status in others.chain([own]) {
             *counts.entry(status).or_default() += 1;
         }
         counts
@@ -315,6 +320,17 @@ impl Node {
     /// The endpoint tables that this node holds.
     pub const fn endpoints(&self) -> &EndpointStore {
         self.endpoints.store()
+    }
+
+    /// Since when the records of a member count as those of a node that is down, in milliseconds since the Unix epoch. After a new
+    /// start of the member, they do until its new tables are here.
+    pub fn owner_down_since_ms(&self, id: NodeId) -> Option<u64> {
+        Endpoints::owner_down_since_ms(&self.core, self.members.list(), id)
+    }
+
+    /// The deltas of this node's start that are not on the disk yet. Unlike other deltas, they are in force already.
+    pub fn unstored_deltas(&self) -> impl Iterator<Item = &Delta> {
+        self.endpoints.unstored_deltas()
     }
 
     /// Members that have not acknowledged yet; none: there is no such question.

@@ -106,6 +106,7 @@ use self::sync_backoff::SYNC_INTERVAL_MIN;
 pub use self::time::{Instant, Now, micros};
 use self::timer_table::{Alarm, Timer};
 use crate::record::format::Since;
+use crate::record::network::{Endpoint, EndpointName, EndpointState};
 use crate::record::{NodeId, NodeMeta, Version};
 use crate::wire::certificate::Credential;
 use crate::wire::endpoint_delta::{EndpointReply, VersionRef};
@@ -155,6 +156,16 @@ fn set_first_timers(core: &mut Context, now: Now) {
 impl Node {
     /// Starts a node. It does nothing until the first `handle_*`; [`Node::next_timeout`] is due at once.
     pub fn new(start: Start, now: Now) -> Self {
+        Self::withdrawing(start, now, |_, _| None)
+    }
+
+    /// Starts a node whose machine may have booted. `new_state` is asked about each stored endpoint. Its answers are in force from
+    /// the first moment, even if they cannot be stored, so this node vouches for no endpoint that has died with the machine.
+    pub fn withdrawing(
+        start: Start,
+        now: Now,
+        new_state: impl Fn(EndpointName, &Endpoint) -> Option<EndpointState>,
+    ) -> Self {
         let Start { cluster, id, generation, addr, meta, anchors, credential, .. } = start;
         let me = Identity { id, generation, addr };
         let role = credential.certified().role;
@@ -183,7 +194,7 @@ impl Node {
         };
         node.endpoints.follow_mutant(&node.core.config);
         node.load_specs(start.specs, start.collected);
-        node.endpoints.restore(&mut node.core, start.tables);
+        node.endpoints.restore(&mut node.core, start.tables, new_state);
         node.members.load_known_members(&mut node.core, now, start.known_members);
         node
     }
@@ -560,7 +571,7 @@ impl Node {
             Command::OwnSpecsStored(specs) => self.own_specs_stored(now, specs),
             Command::SpecStored { slot, spec } => parts.spec.stored(slot, &spec),
             Command::DeltaStored(delta) => parts.endpoints.delta_stored(parts.core, members.list(), now, delta),
-            Command::DeltaStoreFailed => parts.endpoints.delta_store_failed(),
+            Command::DeltaStoreFailed => parts.endpoints.delta_store_failed(parts.core, now),
             Command::LeaderTerm(term) => {
                 members.update_details(parts.core, now, |details| details.leader_term = term);
             }
@@ -729,6 +740,8 @@ impl Node {
             Alarm::CompareNetwork(network) => {
                 _ = parts.endpoints.compare_network(parts.core, members.list(), network);
             }
+            Alarm::Return(id) => parts.endpoints.hold_ended(parts.core, members.list(), now, id),
+            Alarm::StoreStart => parts.endpoints.store_start(parts.core),
             Alarm::DigestDifference => parts.endpoints.difference_timer(parts.core, members.list(), now),
         }
     }

@@ -116,6 +116,8 @@ mutants! {
     ResumeTooOld = "resume-too-old",
     /// Old changes are never dropped.
     KeepAllChanges = "keep-all-changes",
+    /// A member that returns with a new start is listed as ready before its new tables have arrived.
+    ReadyBeforeTable = "ready-before-table",
 }
 
 impl Mutant {

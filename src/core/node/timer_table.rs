@@ -78,6 +78,10 @@ pub(super) enum Alarm {
     CompareNetwork(NetworkId),
     /// A difference of endpoint digests may have lasted too long.
     DigestDifference,
+    /// Listeners have to learn that this member is back, with or without its new tables.
+    Return(NodeId),
+    /// Try again to store the deltas of this node's start.
+    StoreStart,
 }
 
 /// What is due.

@@ -22,6 +22,8 @@ pub enum Feature {
     Settings,
     /// It has all that the version before this one has. Only such a member forms a cluster with this version.
     Neighbour,
+    /// Each start of its daemon takes its endpoint tables to new versions.
+    RenewedTables,
 }
 
 impl Feature {
@@ -31,6 +33,7 @@ impl Feature {
             Self::PublishAddress => (0, [0, 0], 3),
             Self::Settings => (0, [0, 4], 4),
             Self::Neighbour => (4, [0, 6], 5),
+            Self::RenewedTables => (0, [0, 7], 0),
         }
     }
 

@@ -85,7 +85,7 @@ impl World {
     fn check_address_conflicts(&mut self, hosts: &[HostId]) {
         let network = write_workload::NETWORK;
         let conflicts = |node: &Node| {
-            let down_nodes = DownNodes::of(&node.members());
+            let down_nodes = DownNodes::at(node);
             let is_down = |id| down_nodes.since(id).is_some();
             node.endpoints().conflicts(write_workload::network_id(network), is_down)
         };
@@ -114,7 +114,8 @@ impl World {
         let equals_events = odd.is_none() && shown.iter().count() == held.len();
         let unmarked = shown.iter().find(|(table, _, record)| {
             let row = view.get(table.0 as usize);
-            row.is_some() && record.down_since_ms != down_since_ms(row)
+            let may_keep_mark = || down_since_ms(row).is_none() && self.awaits_table(host, table.0, true);
+            row.is_some() && record.down_since_ms != down_since_ms(row) && !may_keep_mark()
         });
         let unmarked = unmarked.map(|(table, ..)| table);
         let networks: BTreeSet<_> =

@@ -75,6 +75,10 @@ pub struct EndpointOracle {
     ambiguous: BTreeSet<u32>,
     pending: BTreeMap<TableId, Vec<PendingWrite>>,
     lost: Vec<LostTables>,
+    /// The generation of each owner's last start.
+    starts: BTreeMap<u32, u64>,
+    /// The owners and generations of the starts after a boot.
+    boots: BTreeSet<(u32, u64)>,
     /// The host whose local program writes at this moment.
     writer: Option<HostId>,
     /// Counts all changes that affect agreement.
@@ -162,6 +166,12 @@ impl EndpointOracle {
         history.is_some_and(|all| all.iter().any(|(_, written)| *written == Some(hash)))
     }
 
+    /// The last version at which the record got this content.
+    pub(in crate::world) fn last_written(&self, table: TableId, key: &RecordKey, hash: u64) -> Option<Version> {
+        let history = self.tables.get(&table)?.history.get(key)?;
+        history.iter().rfind(|(_, written)| *written == Some(hash)).map(|(version, _)| *version)
+    }
+
     /// The lifetime of a record at version `held`, if it was deleted later and any node has seen that.
     pub(in crate::world) fn deleted(&self, table: TableId, key: &RecordKey, held: Version) -> Option<Lifetime> {
         let table = self.tables.get(&table)?;
@@ -187,6 +197,24 @@ impl EndpointOracle {
 
     pub(in crate::world) fn set_ambiguous(&mut self, owner: u32) {
         self.ambiguous.insert(owner);
+    }
+
+    // ---- starts --------------------------------------------------------------------------------------------------
+
+    pub(in crate::world) fn note_start(&mut self, owner: u32, generation: u64, has_booted: bool) {
+        self.starts.insert(owner, generation);
+        if has_booted {
+            self.boots.insert((owner, generation));
+        }
+    }
+
+    pub(in crate::world) fn last_start(&self, owner: u32) -> Option<u64> {
+        self.starts.get(&owner).copied()
+    }
+
+    /// The generation of the owner's last start after a boot, up to the start with the generation `started`.
+    pub(in crate::world) fn last_boot(&self, owner: u32, started: u64) -> Option<u64> {
+        self.boots.range((owner, 0)..=(owner, started)).next_back().map(|(_, generation)| *generation)
     }
 
     // ---- agreement -----------------------------------------------------------------------------------------------

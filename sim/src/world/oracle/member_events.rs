@@ -204,6 +204,7 @@ impl World {
         let before = self.oracle.replace_row(observer, member, row.clone());
         let (before, row) = (before.as_deref(), row.as_deref());
         self.expect_marks(observer, before, row);
+        self.follow_lives_of(observer, member);
         let reported = old.map(Row::from);
         self.check_transition(observer, member, reported.as_ref(), before, row);
         if let Some(row) = row {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `members`, `specs`, `endpoints` | the true state: which nodes run, which specs were set, what owners wrote |
 //! | `observed_members`, `observed_endpoints` | what one node reports: its event stream, folded into a listing |
+//! | `lives` | when each endpoint is usable at one node |
 //! | `observations` | counts and times of status changes, over all nodes |
 //! | `member_events` | compares each event with the true state |
 //! | `deletions` | which managers have to remember a deletion |
@@ -17,6 +18,7 @@ pub mod audit_members;
 mod bridges;
 mod deletions;
 pub mod endpoints;
+pub(crate) mod lives;
 pub mod member_events;
 pub mod members;
 pub mod observations;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::record::Version;
 use gossipd::wire::endpoint_delta::{Body, Scope};
 
+use super::lives::Lives;
 use crate::run_hash::RunHash;
 
 /// A table: the index of its owner in the member oracle, and the number of its scope (`write_workload::scope_number`).
@@ -48,6 +49,7 @@ pub(crate) struct ObservedEndpoints {
     changes: Changes,
     /// Deltas that the node had applied after the previous input.
     deltas_applied: u64,
+    lives: Lives,
 }
 
 impl ObservedEndpoints {
@@ -103,6 +105,15 @@ impl ObservedEndpoints {
     /// The versions of all tables.
     pub(crate) fn versions(&self) -> impl Iterator<Item = (TableId, Version)> {
         self.tables.iter().map(|(id, table)| (*id, table.version))
+    }
+
+    /// The versions of the tables of one owner.
+    pub(crate) fn versions_of(&self, owner: u32) -> impl Iterator<Item = (TableId, Version)> {
+        self.tables.range((owner, 0)..=(owner, u8::MAX)).map(|(id, table)| (*id, table.version))
+    }
+
+    pub(crate) const fn lives_mut(&mut self) -> &mut Lives {
+        &mut self.lives
     }
 
     /// The observer has this version of a table. Returns the highest that it had before.

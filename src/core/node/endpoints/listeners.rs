@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::audience::down_since_ms;
+use super::audience;
 use super::store::{Conflict, EndpointStore, RecordChange};
 use crate::node::context::Context;
 use crate::node::members::member_list::MemberList;
@@ -37,7 +37,7 @@ impl Listeners {
                 let places = new.addresses.iter().map(|cidr| (name.network, cidr.addr));
                 contested.extend(places.filter(|place| self.conflicts.contains_key(place)));
             }
-            let since = down_since_ms(members, change.owner());
+            let since = down_since_ms(core, members, change.owner());
             publish(core, cause, change, (since, since));
         }
         self.update_conflicts(core, store, members, contested);
@@ -65,7 +65,7 @@ impl Listeners {
         contested: BTreeSet<(NetworkId, IpAddr)>,
     ) {
         for (network, addr) in contested {
-            let is_down = |owner| down_since_ms(members, owner).is_some();
+            let is_down = |owner| down_since_ms(core, members, owner).is_some();
             let new = store.conflict(network, addr, is_down);
             let old = match &new {
                 Some(conflict) => self.conflicts.insert((network, addr), conflict.clone()),
@@ -77,6 +77,11 @@ impl Listeners {
             }
         }
     }
+}
+
+/// The mark of an owner's records: since when it is down, in milliseconds since the Unix epoch.
+pub(super) fn down_since_ms(core: &Context, members: &MemberList, owner: NodeId) -> Option<u64> {
+    core.shown_down_since_ms(owner, audience::down_since_ms(members, owner))
 }
 
 /// Reports the records of an owner that went down or came back again, with that mark changed.

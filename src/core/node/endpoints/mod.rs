@@ -12,9 +12,11 @@
 //! | `anti_entropy` | compares tables by digests and fetches the differences |
 //! | `received` | deltas of large messages, which are applied some at a time |
 //! | `listeners` | tells listeners of changes and of address conflicts |
+//! | `returns` | keeps the return of a member from listeners until its new tables are here |
 //! | `applied` | what a program on this node has applied |
 //!
-//! The modules do not know each other, except that all read `store` and `audience`. This file passes inputs to them.
+//! The modules do not know each other, except that all read `store` and `audience`, and `returns` uses `listeners`.
+//! This file passes inputs to them.
 //!
 //! Inputs: local writes, deltas, announcements, RPCs, alarms, changes of members. Outputs: datagrams, RPCs,
 //! [`Event::Endpoints`], [`Event::AddressConflict`], [`Effect::StoreDelta`].
@@ -43,6 +45,7 @@ mod listeners;
 mod mutants;
 pub(in crate::node) mod persisted;
 mod received;
+mod returns;
 pub mod store;
 mod tree_broadcast;
 
@@ -57,16 +60,17 @@ use self::draft::Draft;
 use self::lazy_repair::LazyRepair;
 use self::listeners::Listeners;
 use self::received::{Fetched, Message, RECORDS_AT_ONCE, RECORDS_PER_SIGNATURE, Received};
-use self::store::{DeltaRefused, EndpointStore, Outcome, TableId, WriteError};
+use self::store::{DeltaRefused, EndpointStore, Outcome, RecordChange, TableId, WriteError};
 use self::tree_broadcast::SendQueue;
 use super::context::Context;
 use super::events::{StoredTable, Write};
 use super::generation::is_credible;
-use super::members::member::StatusChange;
+use super::members::member::{Member, StatusChange};
 use super::members::member_list::MemberList;
 use super::mutants::Mutant;
+use super::timer_table::Alarm;
 use super::{Cause, Now, Peer};
-use crate::record::network::NetworkId;
+use crate::record::network::{Endpoint, EndpointName, EndpointState, NetworkId};
 use crate::record::{NodeId, Status, Version};
 use crate::wire::endpoint_delta::{
     Broadcast, Delta, EndpointReply, EndpointRequest, IHave, IWant, RingRange, Scope, VersionRef,
@@ -75,6 +79,8 @@ use crate::wire::rpc::Digest;
 
 /// How long the tables of a node that is down are compared. Its last deltas have arrived by then.
 const COMPARED_DOWN: Duration = Duration::from_secs(60);
+/// Time between two attempts to store the deltas of the start.
+const STORE_RETRY: Duration = Duration::from_secs(1);
 
 /// Endpoint replication machine.
 #[derive(Debug)]
@@ -148,6 +154,9 @@ impl Endpoints {
 
     /// An own delta is on the disk.
     pub(super) fn delta_stored(&mut self, core: &mut Context, members: &MemberList, now: Now, delta: Arc<Delta>) {
+        if self.draft.stored(&delta) {
+            return;
+        }
         let before: BTreeSet<_> = self.store.networks().collect();
         let (table, since) = (TableId::of(&delta), delta.since);
         let outcome = self.store.commit(delta);
@@ -164,8 +173,20 @@ impl Endpoints {
     }
 
     /// Own deltas could not be stored.
-    pub(super) fn delta_store_failed(&mut self) {
+    pub(super) fn delta_store_failed(&mut self, core: &mut Context, now: Now) {
         self.draft.reset(&self.store);
+        if self.unstored_deltas().next().is_some() {
+            core.timers.set_by(now.mono + STORE_RETRY, Alarm::StoreStart);
+        }
+    }
+
+    /// Tries again to store the deltas of the start.
+    pub(super) fn store_start(&mut self, core: &mut Context) {
+        self.draft.store_start(core);
+    }
+
+    pub(super) fn unstored_deltas(&self) -> impl Iterator<Item = &Delta> {
+        self.draft.unstored()
     }
 
     /// Another node holds a version of an own table that this node never wrote (an older disk was restored). This node
@@ -176,16 +197,21 @@ impl Endpoints {
         }
     }
 
-    /// Loads the own tables from the disk.
-    pub(super) fn restore(&mut self, core: &mut Context, stored: Vec<StoredTable>) {
+    /// Loads the own tables from the disk, and takes them to their first versions of this start.
+    pub(super) fn restore(
+        &mut self,
+        core: &mut Context,
+        stored: Vec<StoredTable>,
+        new_state: impl Fn(EndpointName, &Endpoint) -> Option<EndpointState>,
+    ) {
         let is_lost = core.config.has(Mutant::LoseOwnEndpoints);
         for StoredTable { scope, history, records } in stored.into_iter().filter(|_| !is_lost) {
             if let Err(refused) = self.store.restore(scope, history, records) {
                 core.stats.count_delta_refused(refused);
             }
         }
+        self.draft.start(core, &mut self.store, new_state);
         self.sign_own(core);
-        self.delta_store_failed();
     }
 
     /// This node has a new certificate: signs the own tables with it. Other members keep their copies with the former
@@ -206,17 +232,45 @@ impl Endpoints {
 
     // ---- members -------------------------------------------------------------------------------------------------
 
+    /// See [`Node::owner_down_since_ms`](super::Node::owner_down_since_ms).
+    pub(super) fn owner_down_since_ms(core: &Context, members: &MemberList, owner: NodeId) -> Option<u64> {
+        listeners::down_since_ms(core, members, owner)
+    }
+
+    /// A listed member has changed, and listeners are told next. Returns what they have as its old value. If the member has started
+    /// again, this node asks it for its new tables.
+    pub(super) fn follow_return(&mut self, core: &mut Context, now: Now, old: Member, new: &Member) -> Member {
+        let is_new_start = returns::is_new_start(&old, new);
+        let shown = returns::member_changed(core, &self.store, now, old, new);
+        if is_new_start || core.returns.contains_key(&new.swim.identity.id) {
+            self.want_tables(core, now, new);
+        }
+        shown
+    }
+
+    fn want_tables(&mut self, core: &mut Context, now: Now, member: &Member) {
+        for version in returns::missing_versions(&self.store, member) {
+            self.want(core, now, version.owner, version, false);
+        }
+    }
+
+    /// Listeners have to learn that a member is back, with or without its new tables.
+    pub(super) fn hold_ended(&mut self, core: &mut Context, members: &MemberList, now: Now, id: NodeId) {
+        returns::hold_ended(core, &self.store, members, id);
+        self.listeners.update_conflicts_of(core, &self.store, members, id);
+        if let Some(member) = members.get(id).filter(|_| core.returns.contains_key(&id)) {
+            self.want_tables(core, now, &member.into());
+        }
+    }
+
     /// A member appeared, changed or was removed.
     pub(super) fn member_changed(&mut self, core: &mut Context, members: &MemberList, now: Now, change: &StatusChange) {
-        let StatusChange { id: owner, cause, old, new } = *change;
-        let since_ms = |state: Option<(Status, u64)>| {
-            state.filter(|(status, _)| *status == Status::Down).map(|(_, since_ms)| since_ms)
-        };
-        let (was_down, is_down) = (since_ms(old), since_ms(new));
+        let StatusChange { id: owner, cause, old, new, was_marked: was_down } = *change;
+        let is_down = listeners::down_since_ms(core, members, owner);
         let status = |state: Option<(Status, u64)>| state.map(|(status, _)| status);
         let (old, new) = (status(old), status(new));
         // A member is back, perhaps after a partition: its tables may differ.
-        if was_down.is_some() && new == Some(Status::Ready) {
+        if old == Some(Status::Down) && new == Some(Status::Ready) {
             self.anti_entropy.repaired();
         }
         match new {
@@ -374,7 +428,14 @@ impl Endpoints {
     /// Reports what has changed: to listeners first, then to other nodes that may lack it.
     fn settle(&mut self, core: &mut Context, members: &MemberList, now: Now, cause: Cause, outcome: Outcome) {
         let Outcome { changes, deltas, is_behind: _, contested } = outcome;
+        let owners = changes.iter().map(RecordChange::owner).chain(deltas.iter().map(|delta| delta.owner));
+        let returning: BTreeSet<_> = owners.filter(|owner| core.returns.contains_key(owner)).collect();
         self.listeners.records_changed(core, &self.store, members, cause, changes, contested);
+        for owner in returning {
+            if returns::tables_changed(core, &self.store, members, owner) {
+                self.listeners.update_conflicts_of(core, &self.store, members, owner);
+            }
+        }
         for delta in deltas {
             let table = TableId::of(&delta);
             if table.scope == Scope::Attachments {

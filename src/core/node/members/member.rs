@@ -130,6 +130,11 @@ impl Member {
         (self.status, self.since_ms)
     }
 
+    /// Since when the member is down; `None`: it is not.
+    pub(in crate::node) fn down_since_ms(&self) -> Option<u64> {
+        (self.status == Status::Down).then_some(self.since_ms)
+    }
+
     /// The role in the spec, else the one in the metadata; `None` if neither is known.
     pub fn role(&self) -> Option<Role> {
         self.spec.role().or(self.meta.as_ref().map(|meta| meta.role))
@@ -173,6 +178,8 @@ pub(in crate::node) struct StatusChange {
     pub(in crate::node) cause: Cause,
     pub(in crate::node) old: Option<(Status, u64)>,
     pub(in crate::node) new: Option<(Status, u64)>,
+    /// The mark that listeners had on its records.
+    pub(in crate::node) was_marked: Option<u64>,
 }
 
 impl Cause {

@@ -56,7 +56,9 @@ impl Members {
         let Change { old, new } = change;
         let id = new.swim.identity.id;
         let has_gone_down = new.status == Status::Down && old.as_ref().is_none_or(|old| old.status != Status::Down);
-        let status_change = StatusChange { id, cause, old: old.as_ref().map(Member::state), new: Some(new.state()) };
+        let was_marked = parts.core.shown_down_since_ms(id, old.as_ref().and_then(Member::down_since_ms));
+        let status_change =
+            StatusChange { id, cause, old: old.as_ref().map(Member::state), new: Some(new.state()), was_marked };
         if old.as_ref().is_none_or(|old| old.swim.identity != new.swim.identity) {
             // The member's maintenance window ends with its former identity.
             self.list.set_maintenance(id, Instant::ZERO);
@@ -67,6 +69,7 @@ impl Members {
             self.probe_stranger(parts, now, new.swim);
         }
         self.spread_update(parts, now, old.as_ref(), new.swim);
+        let old = old.map(|old| parts.endpoints.follow_return(parts.core, now, old, &new));
         // Listeners do not see a change of the incarnation alone.
         let visible = |member: &Member| (member.status, member.swim.identity, member.meta.clone(), member.spec.clone());
         if old.as_ref().map(visible) != Some(visible(&new)) {
@@ -104,7 +107,10 @@ impl Members {
         let forget = foca::Timer::RemoveDown(old.swim.identity.into());
         self.drive_foca(parts, now, |foca, out| foca.handle_timer(forget, out));
         self.metas.stop_broadcast(id);
-        let change = StatusChange { id, cause, old: Some(old.state()), new: None };
+        let was_marked = parts.core.shown_down_since_ms(id, old.down_since_ms());
+        let change = StatusChange { id, cause, old: Some(old.state()), new: None, was_marked };
+        let old = parts.core.shown(old);
+        parts.core.returns.remove(&id);
         parts.core.member_event(cause, Some(Box::new(old)), None);
         parts.endpoints.member_changed(parts.core, &self.list, now, &change);
     }

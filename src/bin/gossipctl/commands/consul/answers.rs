@@ -149,6 +149,14 @@ mod tests {
     }
 
     #[test]
+    fn instance_of_a_ready_node_is_critical_until_the_new_table_of_that_node_has_arrived() {
+        let outdated =
+            Endpoint { owner_down_since: Some("2027-01-01T00:00:00.000Z".to_owned()), ..endpoint("web", "enabled") };
+        let catalog = Catalog::of(Changes::of([member(1, "ready")].iter(), [outdated].iter()), "dc1", false);
+        assert_eq!(catalog.answer(&parse("/v1/health/service/web", "passing", "dc1").unwrap().0), json!([]));
+    }
+
+    #[test]
     fn udp_ports_are_instances_only_if_the_endpoint_has_no_tcp_port() {
         for (ports, expected) in [(&[(Tcp, 80), (Udp, 8125), (Tcp, 81)][..], &[80, 81][..]), (&[(Udp, 53)], &[53])] {
             let ports = ports.iter().map(|(protocol, port)| Port::of_machine(*protocol, *port)).collect();

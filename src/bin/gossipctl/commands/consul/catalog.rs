@@ -40,6 +40,8 @@ struct Instance {
     state: EndpointState,
     failure: String,
     offer: Option<Offer>,
+    /// Its node is back with a new start, and has not told yet whether the endpoint still exists.
+    is_outdated: bool,
 }
 
 /// The instances of an answer that pass although their nodes are suspect: by node and id.
@@ -157,6 +159,7 @@ fn instances<'a>(
     let (service, labels) = (endpoint.service.as_ref()?, &endpoint.labels);
     let address = endpoint.cidrs().map(|cidr| cidr.addr).min_by_key(IpAddr::is_ipv6)?;
     let offer = owner.and_then(|owner| endpoint.offer(owner));
+    let is_outdated = endpoint.owner_down_since.is_some() && owner.is_some_and(|owner| owner.status.is_up());
     let public = || labels.iter().filter(|(key, _)| !key.starts_with(LABEL_PREFIX));
     let tag = |(key, value): (&String, &String)| {
         if key.starts_with(TAG_PREFIX) { value.clone() } else { format!("{key}={value}") }
@@ -177,6 +180,7 @@ fn instances<'a>(
         state: endpoint.state,
         failure: labels.get(CHECK_FAILURE_LABEL).cloned().unwrap_or_default(),
         offer,
+        is_outdated,
     }))
 }
 
@@ -448,7 +452,7 @@ impl Instance {
         let (id, name) = (format!("service:{}", self.id), format!("Service '{}' check", self.service));
         let failure = match self.state {
             EndpointState::Unhealthy => Some(self.failure.as_str()),
-            EndpointState::Enabled if is_passed_over => Some(NOT_LIVE),
+            EndpointState::Enabled if is_passed_over || self.is_outdated => Some(NOT_LIVE),
             _ => None,
         };
         disabled.into_iter().chain([check(node, Some(self), [&id, &name, "ttl"], failure)]).collect()

@@ -176,6 +176,38 @@ impl EndpointStore {
         Ok(outcome)
     }
 
+    // ---- a new start -----------------------------------------------------------------------------------------
+
+    /// Takes each own table that has endpoints to its next version, with the new states of its endpoints in that one delta. So a
+    /// version of this generation has all of them.
+    pub(in crate::node) fn start(
+        &mut self,
+        generation: u64,
+        new_state: impl Fn(EndpointName, &Endpoint) -> Option<EndpointState>,
+    ) -> Outcome {
+        let mut by_network: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (name, body) in self.endpoints_of(self.me) {
+            let changes = by_network.entry(name.network).or_default();
+            let changed = body.endpoint().ok().and_then(|old| Some(Endpoint { state: new_state(name, &old)?, ..old }));
+            if let Some(new) = changed {
+                // A record that cannot be written in its new state must not stay in the old one.
+                changes.push(Change { key: name.id.into(), body: Body::of_endpoint(&new).ok() });
+            }
+        }
+
+        let mut outcome = Outcome::default();
+        for (network, changes) in by_network {
+            let table = self.own_table(Scope::Network(network));
+            let Some(own) = self.owner_table(table.scope, self.me) else { continue };
+            if let Some(delta) =
+                own.write(table, generation, Version::NONE, changes).or_else(|| own.renew(table, generation))
+            {
+                self.install(Arc::new(delta), &mut outcome);
+            }
+        }
+        outcome
+    }
+
     // ---- restored disks --------------------------------------------------------------------------------------
 
     /// Another node claims to have a version of an own table that this node did not write. Either an older disk was

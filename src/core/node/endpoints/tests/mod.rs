@@ -3,6 +3,7 @@
 mod anti_entropy;
 mod broadcast_latency;
 mod churn;
+mod returns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -81,6 +82,11 @@ pub(super) struct World {
     /// Nodes that datagrams do not reach.
     pub(super) deaf: BTreeSet<usize>,
     pub(super) events: Vec<(u64, usize, Event)>,
+    /// A start makes this endpoint unhealthy.
+    withdrawn: Option<EndpointId>,
+    /// The version of the nodes that start.
+    version: &'static str,
+    is_disk_full: bool,
     /// Saves the time for signatures and key agreements.
     cache: SharedCache,
 }
@@ -99,6 +105,9 @@ impl World {
             loss_percent: 0,
             deaf: BTreeSet::new(),
             events: Vec::new(),
+            withdrawn: None,
+            version: "1",
+            is_disk_full: false,
             cache: SharedCache::new(KeyAgreement::Simulated),
         }
     }
@@ -135,7 +144,7 @@ impl World {
             id: id(n),
             generation,
             addr: addr(n),
-            meta: meta(n, generation),
+            meta: NodeMeta { agent_version: self.version.to_owned(), ..meta(n, generation) },
             anchors: fixture::anchor(cluster(), EPOCH_MS).into(),
             credential: fixture::credential(cluster(), id(n), Role::Worker, EPOCH_MS),
             specs: Vec::new(),
@@ -146,7 +155,9 @@ impl World {
             known_members: Vec::new(),
             config: Config::lan(),
         };
-        let mut node = Node::new(start, self.now());
+        let new_state =
+            |name: EndpointName, _: &Endpoint| (Some(name.id) == self.withdrawn).then_some(EndpointState::Unhealthy);
+        let mut node = Node::withdrawing(start, self.now(), new_state);
         node.use_cache(&self.cache);
         self.nodes[n] = Some(node);
         self.wakes[n] = u64::MAX;
@@ -220,6 +231,10 @@ impl World {
                     let to = (0..self.nodes.len()).find(|n| addr(*n) == to).unwrap();
                     self.submit(1_000, Item::Request { from: n, to, id, request });
                 }
+                Effect::StoreDelta { .. } if self.is_disk_full => {
+                    let now = self.now();
+                    self.node_mut(n).handle_command(now, Command::DeltaStoreFailed);
+                }
                 Effect::StoreDelta { delta, history } => {
                     self.disks[n].store(&delta, &history);
                     let now = self.now();
@@ -248,7 +263,7 @@ impl World {
     /// Handles the next item.
     fn step(&mut self) {
         let ((at_us, _), item) = self.queue.pop_first().unwrap();
-        self.now_us = at_us;
+        self.now_us = self.now_us.max(at_us);
         self.handle(item);
     }
 
@@ -281,7 +296,7 @@ impl World {
                 self.flush(to);
             }
             Item::Wake(n) => {
-                if self.wakes[n] == self.now_us {
+                if self.wakes[n] <= self.now_us {
                     self.wakes[n] = u64::MAX;
                 }
                 let Some(node) = &mut self.nodes[n] else { return };

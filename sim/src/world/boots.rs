@@ -1,0 +1,100 @@
+//! Starts and boots of owners: what they withdraw, and whether other nodes show a dead endpoint as usable (`checks::revivals`).
+
+use gossipd::node::endpoints::store::RecordChange;
+use gossipd::record::network::{Endpoint, EndpointState};
+use gossipd::record::{Status, Version};
+use gossipd::wire::endpoint_delta::{Body, Scope};
+
+use super::World;
+use super::host::HostId;
+use super::node_under_test::NodeUnderTest;
+use super::oracle::lives::{Owner, Revival, Sighting};
+use super::oracle::observed_endpoints::{RecordKey, TableId, hash_of};
+use crate::scenario::write_workload::{ATTACHMENTS, is_watched, scope_number, withdrawn};
+
+impl World {
+    /// The node on `host` starts: its own tables are those on its disk, without what a boot withdraws. The deltas of the start are in
+    /// force before they are stored.
+    pub(super) fn note_start_of_tables(&mut self, host: HostId, node: &NodeUnderTest) {
+        self.oracle.endpoints.note_change();
+        let Some(node) = node.gossipd() else { return };
+        let (owner, has_booted) = (self.owner(host), self.host(host).has_booted());
+        for table in self.host(host).tables().tables() {
+            let expected = table.records.iter().map(|(key, body)| {
+                let endpoint = body.endpoint().ok().filter(|_| table.scope != Scope::Attachments);
+                let changed = endpoint.and_then(|old| Some(Endpoint { state: withdrawn(has_booted, &old)?, ..old }));
+                (*key, changed.and_then(|new| Body::of_endpoint(&new).ok()).unwrap_or_else(|| body.clone()))
+            });
+            let (history, records) = node.endpoints().own(table.scope);
+            let renewal = node.unstored_deltas().find(|delta| delta.scope == table.scope);
+            let continues =
+                renewal.map_or(history == table.history, |delta| Some(&delta.since) == table.history.last());
+            let is_same = continues && records.map(|(key, body)| (key, body.clone())).eq(expected);
+            self.checks.own_tables(host, is_same, table.scope);
+        }
+
+        self.oracle.endpoints.note_start(owner, node.identity().generation, has_booted);
+        if !self.oracle.endpoints.is_ambiguous(owner) {
+            for delta in node.unstored_deltas() {
+                self.oracle.endpoints.apply(owner, delta);
+            }
+        }
+    }
+
+    /// Whether `observer` had a table of `owner` from before its last start, before the present input. Then it may keep the owner's
+    /// records marked. Between inputs, only tables with endpoints count.
+    pub(super) fn awaits_table(&self, observer: HostId, owner: u32, is_between_inputs: bool) -> bool {
+        let Some(started) = self.oracle.endpoints.last_start(owner) else { return false };
+        let shown = self.oracle.view(observer).endpoints();
+        let counts = |table: TableId| table.1 != ATTACHMENTS && (!is_between_inputs || shown.content(table).1 > 0);
+        shown.versions_of(owner).any(|(table, version)| counts(table) && version.generation < started)
+    }
+
+    fn owner_at(&self, observer: HostId, owner: u32) -> Option<Owner> {
+        let row = self.oracle.view(observer).get(owner as usize).filter(|row| row.status != Status::Left)?;
+        let booted = row.meta.as_ref().and_then(|meta| self.oracle.endpoints.last_boot(owner, meta.started_generation));
+        Some(Owner { status: row.status, booted })
+    }
+
+    /// `observer` has reported a change of the member with this index.
+    pub(super) fn follow_lives_of(&mut self, observer: HostId, member: usize) {
+        let Ok(index) = u32::try_from(member) else { return };
+        let owner = self.owner_at(observer, index);
+        for revival in self.oracle.view_mut(observer).endpoints_mut().lives_mut().member(index, owner) {
+            self.check_revival(observer, &revival);
+        }
+    }
+
+    /// `observer` has reported a change of a record of the member with this index.
+    pub(super) fn follow_life(&mut self, observer: HostId, index: u32, change: &RecordChange, is_marked: bool) {
+        let RecordChange::Endpoint { name, old, new } = change else { return };
+        let scope = Scope::Network(name.network);
+        let (table, key): (TableId, RecordKey) = ((index, scope_number(scope)), *name.id.as_bytes());
+        let after = self.oracle.view(observer).endpoints().version(table);
+        let held = self.node(observer).map_or(Version::NONE, |node| node.endpoints().version(scope, name.owner));
+        if new.is_none() && held <= after {
+            return self.oracle.view_mut(observer).endpoints_mut().lives_mut().forget(table, key);
+        }
+
+        let enabled = new.as_deref().filter(|new| new.state == EndpointState::Enabled);
+        let seen = Sighting {
+            enabled: enabled.and_then(|new| Body::of_endpoint(new).ok()).map(|body| hash_of(scope, &body)),
+            is_marked,
+            is_watched: new.as_deref().or(old.as_deref()).is_some_and(is_watched),
+            after,
+        };
+        let owner = self.owner_at(observer, index);
+        if let Some(revival) =
+            self.oracle.view_mut(observer).endpoints_mut().lives_mut().endpoint(table, key, seen, owner)
+        {
+            self.check_revival(observer, &revival);
+        }
+    }
+
+    fn check_revival(&mut self, observer: HostId, revival: &Revival) {
+        if !self.oracle.endpoints.is_ambiguous(revival.table.0) {
+            let written = self.oracle.endpoints.last_written(revival.table, &revival.key, revival.hash);
+            self.checks.revived(observer, revival, written);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! A member returns with a new start. Its machine may have booted, so its endpoints may be dead although its last table has them.
+//!
+//! Each start takes the owner's tables to new versions, with all that it withdraws (`Draft::start`). So a table is *outdated* while its version is
+//! of a generation before that start. Subscribers go by the status of a member, so they must get its tables first:
+//!
+//! | this node has | listeners have |
+//! |---|---|
+//! | a member that was suspect or down, with an outdated table | the member as it was, for [`HOLD`] at most |
+//! | the same after that time | the member as it is, and its records marked as those of a node that is down |
+//! | the new tables | these tables, then the member as it is, then its records without the mark |
+//!
+//! The protocol itself treats the member as what it is. An owner of a version before 0.7.0 does not renew its tables, and an owner whose
+//! generations have gone back cannot show that it has. They get the time of the hold, and no mark.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::audience;
+use super::listeners::mark_down;
+use super::store::EndpointStore;
+use crate::node::context::{Context, Return};
+use crate::node::members::member_list::MemberList;
+use crate::node::mutants::Mutant;
+use crate::node::timer_table::Alarm;
+use crate::node::{Cause, Member, Now};
+use crate::record::{NodeId, Status, Version};
+use crate::reserved::{Feature, Programs};
+use crate::wire::endpoint_delta::{Scope, VersionRef};
+
+/// How long listeners do not learn of a return. The tables usually take one round trip.
+const HOLD: Duration = Duration::from_secs(1);
+
+fn started(member: &Member) -> Option<u64> {
+    member.meta.as_ref().map(|meta| meta.started_generation)
+}
+
+fn renews_tables(member: &Member) -> bool {
+    member.meta.as_ref().is_some_and(|meta| !Programs::of(meta).lack(Feature::RenewedTables))
+}
+
+/// Whether a change of a member shows that it has started again.
+pub(super) fn is_new_start(old: &Member, new: &Member) -> bool {
+    started(old).zip(started(new)).is_some_and(|(old, new)| old != new)
+}
+
+/// For each outdated table of a member, the first version of its present start. A table without endpoints needs none.
+pub(super) fn missing_versions(store: &EndpointStore, member: &Member) -> Vec<VersionRef> {
+    let Some(generation) = started(member) else { return Vec::new() };
+    let (owner, version) = (member.swim.identity.id, Version { generation, seq: 1 });
+    let scopes: BTreeSet<_> = store.endpoints_of(owner).map(|(name, _)| Scope::Network(name.network)).collect();
+    let outdated = scopes.into_iter().filter(|scope| store.version(*scope, owner) < version);
+    outdated.map(|scope| VersionRef { scope, owner, version }).collect()
+}
+
+/// Whether a return still waits: for the tables, or for the end of the hold if the tables cannot tell.
+fn waits(held: &Return, store: &EndpointStore, member: &Member) -> bool {
+    if held.is_renewed && renews_tables(member) {
+        !missing_versions(store, member).is_empty()
+    } else {
+        held.shown.is_some()
+    }
+}
+
+/// The return that begins with this change of a member, if any.
+fn begin(store: &EndpointStore, old: &Member, new: &Member) -> Option<Return> {
+    let is_new_start = is_new_start(old, new);
+    // A table may still be outdated from a start that this node has learned of before.
+    let comes_up = new.status.is_up() && new.status != old.status && renews_tables(new);
+    let was_away = matches!(old.status, Status::Suspect | Status::Down);
+    if !was_away || new.status == Status::Left || !(is_new_start || comes_up) {
+        return None;
+    }
+
+    let has_gone_back = is_new_start && started(new).is_some_and(|started| started <= old.swim.identity.generation);
+    let held = Return { shown: Some(old.clone()), down_since_ms: old.down_since_ms(), is_renewed: !has_gone_back };
+    let has_endpoints = store.endpoints_of(new.swim.identity.id).next().is_some();
+    (has_endpoints && waits(&held, store, new)).then_some(held)
+}
+
+/// A member has changed in the list, and listeners are told next. Returns what they have as its old value.
+pub(super) fn member_changed(core: &mut Context, store: &EndpointStore, now: Now, old: Member, new: &Member) -> Member {
+    let id = new.swim.identity.id;
+    if core.config.has(Mutant::ReadyBeforeTable) {
+        return old;
+    }
+    let Some(held) = core.returns.remove(&id) else {
+        if let Some(held) = begin(store, &old, new) {
+            core.returns.insert(id, held);
+            core.timers.set(now.mono + HOLD, Alarm::Return(id));
+        }
+        return old;
+    };
+
+    // The metadata of a new start comes before the news that the member is alive.
+    let is_gone_again = !new.status.is_up() && (new.status, new.swim) != (old.status, old.swim);
+    if is_gone_again || !waits(&held, store, new) {
+        return held.shown.unwrap_or(old);
+    }
+    core.returns.insert(id, held);
+    old
+}
+
+/// Tables of a member have changed, and listeners know that. Returns whether its return has ended.
+pub(super) fn tables_changed(core: &mut Context, store: &EndpointStore, members: &MemberList, id: NodeId) -> bool {
+    let Some((held, member)) = core.returns.get(&id).zip(members.get(id)) else { return false };
+    let member = Member::from(member);
+    let has_ended = !waits(held, store, &member);
+    if has_ended {
+        end(core, store, members, member);
+    }
+    has_ended
+}
+
+/// The time of a hold is over.
+pub(super) fn hold_ended(core: &mut Context, store: &EndpointStore, members: &MemberList, id: NodeId) {
+    let Some((held, member)) = core.returns.get_mut(&id).zip(members.get(id)) else { return };
+    let member = Member::from(member);
+    if !(held.is_renewed && renews_tables(&member) && member.status.is_up()) {
+        return end(core, store, members, member);
+    }
+    let Some(shown) = held.shown.take() else { return };
+
+    // The marks first: the records of a suspect have none yet.
+    let was_down = held.down_since_ms;
+    let is_down = Some(was_down.unwrap_or(shown.since_ms));
+    held.down_since_ms = is_down;
+    mark_down(core, store, Cause::Returned, id, (was_down, is_down));
+    show(core, shown, member);
+}
+
+fn end(core: &mut Context, store: &EndpointStore, members: &MemberList, member: Member) {
+    let id = member.swim.identity.id;
+    let Some(Return { shown, down_since_ms: was_down, .. }) = core.returns.remove(&id) else { return };
+    core.timers.stop(Alarm::Return(id));
+    if let Some(shown) = shown {
+        show(core, shown, member);
+    }
+    mark_down(core, store, Cause::Returned, id, (was_down, audience::down_since_ms(members, id)));
+}
+
+/// Tells listeners of all that has happened to a member during the hold.
+fn show(core: &mut Context, shown: Member, member: Member) {
+    let cause = Cause::Metadata.of_change(Some(&shown), &member);
+    core.member_event(cause, Some(Box::new(shown)), Some(Box::new(member)));
+}
