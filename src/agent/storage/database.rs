@@ -489,7 +489,7 @@ mod tests {
         let timestamp = Timestamp { at: Hlc::from_ms(1_700_000_000_000), signer: id };
         let value = SpecValue::Role(Role::Manager);
         let spec = SpecEntry { subject: Subject::Node(id), value, reason: None, deadline_ms: None, timestamp };
-        let now = std::time::SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(1_700_000_000_000);
+        let now = std::time::SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_000);
         let (_, _, authority) = Authority::create(cluster, NodeKey::from_seed(&[1; 32]).unwrap(), now).unwrap();
         let key = NodeKey::from_seed(&[2; 32]).unwrap();
         let public = key.public();

@@ -82,7 +82,7 @@ mod tests {
 
     fn context(wanted: &[&str]) -> Context {
         let node: Member = crate::fake::member();
-        let left = Member { status: Status::Left, ..crate::fake::member() };
+        let left = Member { id: NodeId::from_bytes([9; 16]), status: Status::Left, ..crate::fake::member() };
         let endpoint = |service: &str, address: &str| Endpoint {
             network: NetworkId::HOST,
             service: Some(Service { id: None, name: service.to_owned(), vip_v4: None, vip_v6: None }),
