@@ -194,16 +194,6 @@ pub fn endpoint(rng: &mut ChaCha12Rng, host: HostId, slot: u32, bytes: u32) -> E
     }
 }
 
-/// Endpoints of a service count as having a health check.
-pub(crate) const fn is_watched(endpoint: &Endpoint) -> bool {
-    endpoint.service.is_some()
-}
-
-/// The new state of a stored endpoint at the start of its node, as the daemon decides it.
-pub(crate) fn withdrawn(has_booted: bool, endpoint: &Endpoint) -> Option<EndpointState> {
-    (has_booted && is_watched(endpoint) && endpoint.state == EndpointState::Enabled).then_some(EndpointState::Unhealthy)
-}
-
 /// The delta that attached a node before the run.
 pub(crate) fn attachment_before_start(id: NodeId, vtep: std::net::IpAddr) -> Option<Delta> {
     let name = format!("net{NETWORK}");

@@ -7,10 +7,10 @@ use gossipd::wire::endpoint_delta::{Body, Scope};
 
 use super::World;
 use super::host::HostId;
-use super::node_under_test::NodeUnderTest;
+use super::node_under_test::{NodeUnderTest, is_watched, withdrawn};
 use super::oracle::lives::{Owner, Revival, Sighting};
 use super::oracle::observed_endpoints::{RecordKey, TableId, hash_of};
-use crate::scenario::write_workload::{ATTACHMENTS, is_watched, scope_number, withdrawn};
+use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
 
 impl World {
     /// The node on `host` starts: its own tables are those on its disk, without what a boot withdraws. The deltas of the start are in

@@ -7,11 +7,21 @@ use gossipd::node::{
     Command, Effect, Identity, Instant, KnownMember, Member, Node, Now, Peer, RpcError, RpcId, SharedCache, Start,
     Stats,
 };
+use gossipd::record::network::{Endpoint, EndpointState};
 use gossipd::record::spec::SpecEntry;
 
 use super::foca_baseline::Baseline;
 use crate::results::outcome::Protocol;
-use crate::scenario::write_workload::withdrawn;
+
+/// Endpoints of a service count as having a health check.
+pub(super) const fn is_watched(endpoint: &Endpoint) -> bool {
+    endpoint.service.is_some()
+}
+
+/// The new state of a stored endpoint at the start of its node, as the daemon decides it.
+pub(super) fn withdrawn(has_booted: bool, endpoint: &Endpoint) -> Option<EndpointState> {
+    (has_booted && is_watched(endpoint) && endpoint.state == EndpointState::Enabled).then_some(EndpointState::Unhealthy)
+}
 
 /// A node of either protocol.
 pub(crate) enum NodeUnderTest {
