@@ -194,7 +194,7 @@ fn member_is_believed_as_soon_as_a_new_generation_is_allowed_that_this_node_is_d
         harness.receive_at(after(ms), &turn_undead);
         harness.node.stats().new_generations
     };
-    assert_eq!([59_000, 60_100].map(&mut new_generations_after), [8, 9]);
+    assert_eq!([4_400, 4_600].map(&mut new_generations_after), [8, 9]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ fn told(world: &mut World) -> Vec<String> {
         Event::Member { old: Some(old), new: Some(new), .. } if new.swim.identity.id == id(2) => {
             (old.status != new.status).then(|| new.status.word().to_owned())
         }
-        Event::Endpoints { change: store::RecordChange::Endpoint { name, new, .. }, down_since_ms, .. } => {
+        Event::Endpoints { change: RecordChange::Endpoint { name, new, .. }, down_since_ms, .. } => {
             let state = new.map_or("gone", |new| new.state.word());
             let mark = if down_since_ms.1.is_some() { ", owner down" } else { "" };
             Some(format!("{} {state}{mark}", name.id.as_bytes()[0]))
