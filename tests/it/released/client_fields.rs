@@ -29,6 +29,7 @@ structs! {
     api::PrometheusTargets { targets, labels }
     api::ServicesStatus { unknown, as_wanted, exempt, not_judged, rows }
     api::ServiceRow { name, state, serving, wanted, for_s, what, remedy, finding }
+    api::ProfileStatus { name, selected_by }
     api::DoctorRequest { nodes, timeout }
     api::Diagnosis { node, peers, hosts, findings }
     api::TestingNode { id, hostname, version, advertise_addr, listen_addr, interface, datagram_bytes }
