@@ -162,7 +162,8 @@ fn daemon_does_not_start_when_it_cannot_create_its_directories() {
     }
     let mut node = Node::new("no-socket").with_socket(file.path().join("sock"));
     node.run_to_exit().fails(CANNOT_CREATE, &["cannot create the directory of", "sock"]);
-    let long = std::env::temp_dir().join("s".repeat(120));
+    let dir = tempfile::tempdir().unwrap();
+    let long = dir.path().join("s".repeat(120));
     let mut node = Node::new("long").with_socket(&long);
     node.run_to_exit().fails(CANNOT_CREATE, &["cannot bind", long.to_str().unwrap()]);
 }
