@@ -142,6 +142,8 @@ pub(crate) struct NetworkConfig {
     pub(crate) keeps_former_names_address: bool,
     /// Tasks on nodes that are down.
     pub(crate) lost: BTreeSet<SocketAddr>,
+    /// Tasks on silent machines that are not down yet.
+    pub(crate) silent: BTreeSet<SocketAddr>,
     /// Published ports that do not lead to their tasks on this node.
     pub(crate) unpublished: BTreeMap<PublishedPort, Unpublished>,
     /// Addresses of this node whose published ports stay with other processes.

@@ -1,8 +1,8 @@
 //! Connections to the tasks of a machine that has gone silent.
 //!
-//! The verdict comes after half a second, and the machine may be back a moment later. A connection that the task has not accepted yet is
-//! deleted at once: the client sends its packet again, and reaches another task. An open connection stays for [`PATIENCE`], as its deletion
-//! cannot be undone, and a client that only receives would never learn of it.
+//! It is suspect after half a second, and may be back a moment later. A connection that the task has not accepted yet is deleted at once:
+//! the client sends its packet again, and reaches another task. An open connection stays until the machine has been down for
+//! [`PATIENCE`], as its deletion cannot be undone, and a client that only receives would never learn of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -40,7 +40,7 @@ impl LostTasks {
         self.0.values().any(|due| *due <= Instant::now())
     }
 
-    /// Returns the lost tasks that got new connections until now.
+    /// Returns the silent or lost tasks that got new connections until now.
     fn note(&mut self, before: Option<&NetworkConfig>, after: &NetworkConfig, now: Instant) -> BTreeSet<IpAddr> {
         let lost: BTreeSet<_> = after.lost.iter().map(SocketAddr::ip).collect();
         let has_node = |address: &IpAddr| {
@@ -49,14 +49,13 @@ impl LostTasks {
         };
         // A task that is no longer lost is back, unless its node was removed.
         self.0.retain(|address, _| lost.contains(address) || !has_node(address));
-        let used = before.map_or(lost, |before| {
-            let tasks = before.published.values().chain(before.services.values()).flat_map(|backends| &backends.all);
-            tasks.filter(|task| after.lost.contains(*task)).map(SocketAddr::ip).collect()
-        });
-        for address in &used {
-            self.0.entry(*address).or_insert(now + PATIENCE);
+
+        let in_use = before.map_or_else(|| &after.lost | &after.silent, backends);
+        let was_silent = |task: &SocketAddr| before.is_some_and(|before| before.silent.contains(task));
+        for task in after.lost.iter().filter(|task| in_use.contains(*task) || was_silent(task)) {
+            self.0.entry(task.ip()).or_insert(now + PATIENCE);
         }
-        used
+        after.lost.union(&after.silent).filter(|task| in_use.contains(*task)).map(SocketAddr::ip).collect()
     }
 
     fn take_due(&mut self, now: Instant) -> Vec<IpAddr> {
@@ -64,6 +63,11 @@ impl LostTasks {
         self.0.retain(|_, due| *due > now);
         due
     }
+}
+
+/// The tasks that get new connections.
+fn backends(config: &NetworkConfig) -> BTreeSet<SocketAddr> {
+    config.published.values().chain(config.services.values()).flat_map(|backends| &backends.all).copied().collect()
 }
 
 /// Deletes the connections that the mesh has led to an address.
@@ -100,5 +104,21 @@ mod tests {
                 assert!(lost.0.is_empty());
             }
         }
+    }
+
+    #[test]
+    fn new_connections_leave_a_suspect_at_once_and_open_ones_wait_until_it_is_down() {
+        let task: SocketAddr = "10.130.0.2:80".parse().unwrap();
+        let backends = Backends { all: [task].into(), ..Backends::default() };
+        let without_task = NetworkConfig { nodes: [task.ip()].into(), ..NetworkConfig::default() };
+        let up = NetworkConfig { published: [((Protocol::Tcp, 8080), backends)].into(), ..without_task.clone() };
+        let suspect = NetworkConfig { silent: [task].into(), ..without_task.clone() };
+        let down = NetworkConfig { lost: [task].into(), ..without_task };
+        let (mut lost, begin) = (LostTasks::default(), Instant::now());
+
+        assert_eq!(lost.note(Some(&up), &suspect, begin), [task.ip()].into());
+        assert!(lost.take_due(begin + PATIENCE).is_empty());
+        lost.note(Some(&suspect), &down, begin + PATIENCE);
+        assert_eq!(lost.take_due(begin + 2 * PATIENCE), [task.ip()]);
     }
 }

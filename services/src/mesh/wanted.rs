@@ -27,7 +27,7 @@ use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{
     ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL, TASK_LABEL,
 };
-use gossipd_core::traffic::{Machine, Observed, Traffic};
+use gossipd_core::traffic::{Announced, Machine, Observed, Traffic};
 
 use super::config::{Backends, NetworkConfig, Place, Remote, Separation, Unpublished};
 use super::wireguard;
@@ -186,6 +186,21 @@ impl Inputs<'_> {
         !self.observed(node).keeps_connections()
     }
 
+    /// Whether a machine may have vanished. A machine that shuts down is suspect, too, but answers.
+    fn is_silent(&self, node: NodeId) -> bool {
+        let Observed { status, announced, machine, .. } = self.observed(node);
+        status == Status::Suspect && machine == Machine::Unknown && announced != Announced::Shutdown
+    }
+
+    /// Notes the addresses of a task whose machine does not answer.
+    fn note_silence(&self, config: &mut NetworkConfig, node: NodeId, sockets: &[SocketAddr]) {
+        if self.is_lost(node) {
+            config.lost.extend(sockets);
+        } else if self.is_silent(node) {
+            config.silent.extend(sockets);
+        }
+    }
+
     /// The tasks that get the connections.
     fn choose(&self, tiers: Tiers<'_>, nearness: &Nearness) -> Backends {
         let tier = tiers.into_values().next().unwrap_or_default();
@@ -202,7 +217,7 @@ impl Inputs<'_> {
             let addresses = self.reachable(endpoint, subnets);
             if !addresses.is_empty() {
                 let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, 0)).collect();
-                config.lost.extend(sockets.iter().filter(|_| self.is_lost(endpoint.node)));
+                self.note_silence(config, endpoint.node, &sockets);
                 tasks
                     .entry(id)
                     .or_default()
@@ -233,7 +248,7 @@ impl Inputs<'_> {
             let host =
                 self.table.attachment(endpoint.network, endpoint.node).map(|attachment| attachment.data_path_addr);
             let addresses = self.reachable(endpoint, subnets);
-            let (tier, is_lost) = (self.traffic(endpoint), self.is_lost(endpoint.node));
+            let tier = self.traffic(endpoint);
             for port in endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress || is_local) {
                 let key = (port.protocol, port.published);
                 // A process with the address of its node listens on the published port itself.
@@ -249,7 +264,7 @@ impl Inputs<'_> {
                 }
                 let tier = published.entry(key).or_default().entry(tier).or_default();
                 let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, port.target)).collect();
-                config.lost.extend(sockets.iter().filter(|_| is_lost));
+                self.note_silence(config, endpoint.node, &sockets);
                 tier.push(Candidate { endpoint, sockets });
             }
         }
@@ -568,6 +583,9 @@ mod tests {
         let mut cluster = Cluster::new();
         cluster.endpoints.extend([web(1, "10.210.1.2/24"), web(2, "10.130.0.2/24"), web(3, "10.210.3.2/24")]);
         assert_eq!(cluster.tasks(), ["10.130.0.2:80", "10.210.1.2:80", "10.210.3.2:80"]);
+        cluster.statuses = ["ready", "ready", "suspect"];
+        assert_eq!(cluster.tasks(), ["10.130.0.2:80", "10.210.1.2:80"]);
+        assert_eq!(cluster.config().silent, ["10.210.3.2:80".parse().unwrap()].into());
         cluster.statuses = ["ready", "ready", "down"];
         assert_eq!(cluster.tasks(), ["10.130.0.2:80", "10.210.1.2:80"]);
         assert_eq!(cluster.config().lost, ["10.210.3.2:80".parse().unwrap()].into());
