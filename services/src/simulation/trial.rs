@@ -158,7 +158,7 @@ pub(super) fn trial(seed: u64, [machines, managers]: [usize; 2], name: &'static 
 pub(super) fn assert_fails_with(mutant: Mutant, checker: &str, story: fn(u64)) {
     MUTANT.set(Some(mutant));
     let mut others = Vec::new();
-    let is_found = SEEDS.into_iter().filter_map(|seed| failure_of(story, seed)).any(|failure| {
+    let is_found = SEEDS.filter_map(|seed| failure_of(story, seed)).any(|failure| {
         let is_meant = failure.starts_with(checker);
         others.push(failure);
         is_meant

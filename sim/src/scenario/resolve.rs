@@ -40,10 +40,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
     let regions = Regions::new(&file.region, file.nodes, &file.network)?;
     let context = SelectorContext { rng, regions: &regions, groups: &file.groups };
     let (has_names, is_random) = (!regions.names().is_empty(), file.generate.as_deref() == Some("random-faults"));
-    let mut hosts = if has_names { named_hosts(file, &regions) } else { starts(&file.start, &context)? };
-    for (n, extra) in file.extra.iter().enumerate() {
-        hosts.push(extra_host(extra, &context, n)?);
-    }
+    let hosts = all_hosts(file, &context, has_names)?;
     let (mut faults, mut operator_actions, mut write_loads) = (Vec::new(), Vec::new(), Vec::new());
     if has_names && file.program.is_none() {
         write_loads.extend(first_endpoints(file, &regions));
@@ -107,6 +104,15 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
         vary(&mut plan, file, rng, has_names);
     }
     Ok(plan)
+}
+
+/// The hosts of the cluster, and then the extra hosts.
+fn all_hosts(file: &File, context: &SelectorContext<'_>, has_names: bool) -> Result<Vec<HostPlan>, Mistake> {
+    let mut hosts = if has_names { named_hosts(file, context.regions) } else { starts(&file.start, context)? };
+    for (n, extra) in file.extra.iter().enumerate() {
+        hosts.push(extra_host(extra, context, n)?);
+    }
+    Ok(hosts)
 }
 
 /// The time of the last start, operator action or write.
