@@ -97,8 +97,7 @@ impl Trust {
         let StoredCluster { options, chosen_addr, trusted, data_path, interfaces, unknown, .. } = inner.stored.clone();
         let stored = StoredCluster { options, chosen_addr, trusted, data_path, interfaces, unknown, ..opened };
         inner.unlock_key = Some(key);
-        inner.rekey(stored, now)?;
-        self.save(inner).await
+        self.put_in_force(inner, stored, now).await
     }
 
     /// Deletes the sealed membership of a manager that has been demoted while it was locked.
@@ -106,10 +105,9 @@ impl Trust {
     /// # Errors
     /// [`TrustError`]; it stays.
     pub(super) async fn drop_seal(&self, now: SystemTime) -> Result<(), TrustError> {
-        let mut inner = self.edit().await;
+        let inner = self.edit().await;
         let stored = StoredCluster { sealed: Vec::new(), ..inner.stored.clone() };
-        inner.rekey(stored, now)?;
-        self.save(inner).await
+        self.put_in_force(inner, stored, now).await
     }
 
     /// The private key of the CA with this tag, or of the newest trusted CA, with its tag.

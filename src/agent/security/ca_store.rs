@@ -34,15 +34,14 @@ impl Trust {
     /// # Errors
     /// [`TrustError`]; nothing was created.
     pub(crate) async fn prepare_ca(&self, now: SystemTime) -> Result<Vec<u8>, TrustError> {
-        let mut inner = self.edit().await;
+        let inner = self.edit().await;
         let mut stored = inner.stored.clone();
         let made = time_of_new_ca(&stored, now);
         let manager = stored.manager.as_mut().ok_or_else(|| inner.no_manager())?;
         let (certificate, key, _) = Authority::create(stored.cluster_id, NodeKey::generate()?, made)?;
         manager.cas.retain(|ca| stored.trusted.iter().any(|anchor| anchor.certificate == ca.certificate));
         manager.cas.push(StoredCa { certificate: certificate.clone(), key });
-        inner.rekey(stored, now)?;
-        self.save(inner).await?;
+        self.put_in_force(inner, stored, now).await?;
         Ok(certificate)
     }
 
@@ -77,7 +76,7 @@ impl Trust {
             return Err(TrustError::Foreign(self.me));
         }
         let NewMembership(mut new) = new;
-        let mut inner = self.edit().await;
+        let inner = self.edit().await;
         let old = inner.stored.clone();
         if let Some((manager, former)) = new.manager.as_mut().zip(old.manager) {
             (manager.backup_ca, manager.data_key) = (former.backup_ca, former.data_key);
@@ -93,8 +92,7 @@ impl Trust {
             interfaces: old.interfaces,
             ..new
         };
-        inner.rekey(stored, now)?;
-        self.save(inner).await
+        self.put_in_force(inner, stored, now).await
     }
 
     /// Whether this manager has the key of that CA.
@@ -113,7 +111,7 @@ impl Trust {
     /// # Errors
     /// [`TrustError`]; nothing was merged.
     pub(crate) async fn merge_cas(&self, theirs: Vec<CaSecret>, now: SystemTime) -> Result<(), TrustError> {
-        let mut inner = self.edit().await;
+        let inner = self.edit().await;
         let mut stored = inner.stored.clone();
         let manager = stored.manager.as_mut().ok_or(TrustError::NotManager)?;
         for CaSecret { certificate, key } in theirs {
@@ -128,8 +126,7 @@ impl Trust {
         if stored.manager == inner.stored.manager {
             return Ok(());
         }
-        inner.rekey(stored, now)?;
-        self.save(inner).await
+        self.put_in_force(inner, stored, now).await
     }
 
     /// Trusts exactly these CAs, oldest first. Returns whether this is a change.
@@ -137,7 +134,7 @@ impl Trust {
     /// # Errors
     /// [`TrustError`]; the old ones stay trusted.
     pub(crate) async fn set_trusted_cas(&self, cas: &[Vec<u8>], now: SystemTime) -> Result<bool, TrustError> {
-        let mut inner = self.edit().await;
+        let inner = self.edit().await;
         if inner.stored.trusted.iter().map(|anchor| &anchor.certificate).eq(cas) {
             return Ok(false);
         }
@@ -149,8 +146,7 @@ impl Trust {
             manager.cas.retain(|ca| cas.contains(&ca.certificate) || !was_trusted(&ca.certificate));
         }
         stored.reserve = stored.reserve.filter(|reserve| cas.contains(&reserve.ca_certificate));
-        inner.rekey(stored, now)?;
-        self.save(inner).await?;
+        self.put_in_force(inner, stored, now).await?;
         Ok(true)
     }
 
@@ -172,7 +168,7 @@ impl Trust {
         IssuedCertificate { certificate, expires_at_ms }: IssuedCertificate,
         now: SystemTime,
     ) -> Result<(), TrustError> {
-        let mut inner = self.edit().await;
+        let inner = self.edit().await;
         let private_key = key.der().clone();
         if Credential::new(&certificate, &private_key)?.certified().id != self.me {
             return Err(TrustError::Foreign(self.me));
@@ -180,8 +176,7 @@ impl Trust {
         let issued_at_ms = unix_ms(now);
         let reserve = StoredReserve { ca_certificate, certificate, private_key, issued_at_ms, expires_at_ms };
         let stored = StoredCluster { reserve: Some(reserve), ..inner.stored.clone() };
-        inner.rekey(stored, now)?;
-        self.save(inner).await
+        self.put_in_force(inner, stored, now).await
     }
 
     /// Puts the reserve certificate in force, if there is one.
@@ -189,7 +184,7 @@ impl Trust {
     /// # Errors
     /// [`TrustError`]; the old certificate stays.
     pub(crate) async fn activate_reserve(&self, now: SystemTime) -> Result<(), TrustError> {
-        let mut inner = self.edit().await;
+        let inner = self.edit().await;
         let Some(reserve) = inner.stored.reserve.clone() else { return Ok(()) };
         let StoredReserve { ca_certificate, certificate, private_key, issued_at_ms, expires_at_ms } = reserve;
         let role = Credential::new(&certificate, &private_key)?.certified().role;
@@ -204,8 +199,7 @@ impl Trust {
             certificate_expires_at_ms: expires_at_ms,
             ..inner.stored.clone()
         };
-        inner.rekey(stored, now)?;
-        self.save(inner).await
+        self.put_in_force(inner, stored, now).await
     }
 }
 

@@ -148,19 +148,6 @@ impl DerefMut for Edit {
     }
 }
 
-impl Edit {
-    /// Takes a membership with other keys or certificates.
-    fn rekey(&mut self, stored: StoredCluster, now: SystemTime) -> Result<(), TrustError> {
-        self.credential = Credential::new(&stored.certificate, &stored.private_key)?;
-        self.configs = Some(Arc::new(configs(&stored)?));
-        self.authorities = authorities(&stored, now)?;
-        self.anchors = anchors(&stored)?;
-        self.unlock_key = self.unlock_key.take().filter(|_| stored.manager.is_some());
-        self.stored = stored;
-        Ok(())
-    }
-}
-
 impl Inner {
     fn set_tokens(&mut self, tokens: &Tokens) -> Result<(), TrustError> {
         self.stored.manager.as_mut().ok_or(TrustError::NotManager)?.tokens = tokens.records().to_vec();
@@ -465,6 +452,17 @@ impl Trust {
         saved.await
     }
 
+    /// [`Self::save`] for a membership with other keys or certificates.
+    async fn put_in_force(&self, mut edit: Edit, stored: StoredCluster, now: SystemTime) -> Result<(), TrustError> {
+        edit.credential = Credential::new(&stored.certificate, &stored.private_key)?;
+        edit.configs = Some(Arc::new(configs(&stored)?));
+        edit.authorities = authorities(&stored, now)?;
+        edit.anchors = anchors(&stored)?;
+        edit.unlock_key = edit.unlock_key.take().filter(|_| stored.manager.is_some());
+        edit.stored = stored;
+        self.save(edit).await
+    }
+
     /// Deletes the stored membership, and stores nothing from then on.
     ///
     /// # Errors
@@ -698,7 +696,7 @@ impl Trust {
         secrets: Option<ManagerSecrets>,
         now: SystemTime,
     ) -> Result<(), TrustError> {
-        let mut inner = self.edit().await;
+        let inner = self.edit().await;
         let certified @ Certified { id, role, .. } = Credential::new(&issued.certificate, key.der())?.certified();
         let is_standby = certified.is_standby();
         if id != self.me {
@@ -722,8 +720,7 @@ impl Trust {
             private_key: key.der().clone(),
             ..inner.stored.clone()
         };
-        inner.rekey(stored, now)?;
-        self.save(inner).await
+        self.put_in_force(inner, stored, now).await
     }
 
     /// Whether two thirds of the certificate's validity have passed.
