@@ -77,7 +77,11 @@ impl DownNodes {
     /// The members whose records `node` marks as those of a node that is down. After a new start, that includes a member whose new
     /// tables are missing.
     pub fn at(node: &Node) -> Self {
-        let ids = node.members().into_iter().map(|member| member.swim.identity.id);
+        Self::among(node, &node.members())
+    }
+
+    fn among(node: &Node, members: &[Member]) -> Self {
+        let ids = members.iter().map(|member| member.swim.identity.id);
         Self(ids.filter_map(|id| Some((id, node.owner_down_since_ms(id)?))).collect())
     }
 
@@ -91,7 +95,7 @@ impl DownNodes {
 /// network.
 pub fn snapshot(node: &Node, filter: &Filter) -> Arc<Vec<SnapshotItem>> {
     let members = node.members();
-    let (tables, down_nodes) = (node.endpoints(), DownNodes::at(node));
+    let (tables, down_nodes) = (node.endpoints(), DownNodes::among(node, &members));
     let mut items: Vec<_> =
         members.into_iter().filter(|member| filter.wants_member(member)).map(SnapshotItem::Member).collect();
     if filter.wants_topic(Topic::Specs) {
