@@ -32,7 +32,6 @@ use std::time::{Duration, Instant};
 
 use gossipd::api::InitRequest;
 use gossipd::client::Client;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use simple_dns::{CLASS, Name, Packet, Question, TYPE};
 use testkit::http::http;
 use testkit::launch::{Launch, wait_for_api};
@@ -244,6 +243,6 @@ async fn measure() {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     // Each member has a socket.
-    getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard)).unwrap();
+    testkit::daemons::raise_limit_of_open_files();
     LocalSet::new().run_until(Box::pin(measure())).await;
 }

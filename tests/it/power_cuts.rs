@@ -35,7 +35,7 @@ fn after_a_power_cut() -> [Node; 3] {
     owner.ctl(&["endpoint", "add", "labelled", "--port", "80", "--label", "gossipd.boot=earlier"]).ok();
     owner.ctl(&["endpoint", "add", "plain", "--port", "80"]).ok();
     let mut lease = owner.ctl_command(&["endpoint", "add", "leased", "--port", "80", "--check-command", "true"]);
-    let lease = Running(lease.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    let lease = Running::start(lease.stdout(Stdio::null()));
     wait_for_usable(&observer, &["checked", "labelled", "leased", "plain"]);
 
     let id = owner.id();

@@ -75,7 +75,7 @@ fn wait<T>(what: &str, pause_max: Duration, mut poll: impl FnMut() -> Result<T, 
 }
 
 /// The tests of a program share its limit, and some hold hundreds of connections. A login shell allows 1,024 files, until a program asks for more.
-fn raise_limit_of_open_files() {
+pub fn raise_limit_of_open_files() {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
 }
