@@ -1,4 +1,4 @@
-//! Machines under pressure that have not failed: a pause, a disk that is full or hangs, a log that nobody reads.
+//! A daemon stays a member, or returns by itself, after its process is paused, its disk is full or hangs, or the reader of its log stops.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -1,6 +1,6 @@
 //! Connections to the tasks of a machine that has gone silent.
 //!
-//! It is suspect after half a second, and may be back a moment later. A connection that the task has not accepted yet is deleted at once:
+//! The machine is suspect after half a second, and may be back a moment later. A connection that the task has not accepted yet is deleted at once:
 //! the client sends its packet again, and reaches another task. An open connection stays until the machine has been down for
 //! [`PATIENCE`], as its deletion cannot be undone, and a client that only receives would never learn of it.
 

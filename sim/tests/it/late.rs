@@ -1,4 +1,4 @@
-//! Machines that are late, and have not failed; and what the patience with them costs when a machine has failed.
+//! With the profile `patient`, members do not list a late machine as down, and they avoid a dead machine as soon as with `lan`.
 
 use std::num::NonZeroU64;
 
