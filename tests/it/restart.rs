@@ -85,6 +85,7 @@ fn killed_node_restarts_with_the_same_id() {
         let again = after.cluster.expect("it is in a cluster right after the start");
         assert_eq!((after.id, again.id, again.role), (before.id, cluster.id, cluster.role));
         assert!(again.generation > cluster.generation);
+        assert!(again.revision > cluster.revision, "no revision is used again");
         wait_all_ready(&nodes.iter().collect::<Vec<_>>());
         for observer in &nodes {
             assert_eq!(observer.member(&id).unwrap().generation, again.generation);
