@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::thread;
 use std::time::SystemTime;
 
-use gossipd::api::FindingCode;
+use gossipd::api::{FindingCode, ManagerStatus};
 use gossipd::record::Status;
 use nix::fcntl::OFlag;
 use nix::sys::signal::Signal;
@@ -14,7 +14,8 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
 use crate::harness::{
-    Node, form_cluster, wait_all_ready, wait_contacts_stored, wait_for, wait_for_status, with_fixed_port,
+    Node, form_cluster, wait_all_ready, wait_contacts_stored, wait_for, wait_for_status, wait_for_token,
+    with_fixed_port,
 };
 use crate::returns::{finding, wait_ended};
 use crate::watch::Stream;
@@ -90,20 +91,41 @@ fn suspicion_takes_away_an_endpoint_with_a_usable_sibling_and_leaves_the_last_on
     expect([&["web"], &["web"], &["web"]], false);
 }
 
-#[test]
-fn manager_does_not_leave_while_the_only_other_manager_is_suspect() {
-    let nodes = cluster(600_000);
+/// Makes the last daemon the second manager, and stops it until the first manager has noticed.
+fn silence_second_manager(nodes: &[Node; 3]) {
     nodes[0].ctl(&["node", "promote", "c"]).ok();
+    wait_for_token(&nodes[2]);
     let id = nodes[2].id();
+    wait_for("a second manager", || match nodes[0].member(&id)?.manager_status {
+        Some(ManagerStatus::Reachable) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
     nodes[2].signal(Signal::SIGSTOP);
-    wait_for_status(&nodes[0], &id, Status::Suspect);
-    nodes[0].ctl(&["leave"]).fails(1, &["suspect", "try again"]);
-    nodes[0].ctl(&["node", "rm", "c"]).fails(1, &["is suspect", "try again"]);
+    wait_for(
+        "a suspicion",
+        || if nodes[0].member(&id)?.status == Status::Ready { Err("ready".into()) } else { Ok(()) },
+    );
+}
+
+#[test]
+fn manager_waits_for_the_only_other_manager_while_it_is_suspect_and_stays_if_it_goes_down() {
+    let nodes = cluster(2_000);
+    silence_second_manager(&nodes);
+    nodes[0].ctl(&["leave"]).fails(1, &["this is the last manager"]);
     nodes[2].signal(Signal::SIGCONT);
     wait_for("the leave", || match nodes[0].ctl(&["leave"]) {
         output if output.code == 0 => Ok(()),
         output => Err(output.stderr),
     });
+}
+
+#[test]
+fn manager_that_stays_suspect_is_not_removed_and_lets_the_other_manager_leave() {
+    let nodes = cluster(600_000);
+    silence_second_manager(&nodes);
+    nodes[0].ctl(&["node", "rm", "c"]).fails(1, &["is suspect", "try again"]);
+    let left = nodes[0].ctl(&["leave"]);
+    assert_eq!(left.code, 0, "{left:#?}");
 }
 
 #[test]

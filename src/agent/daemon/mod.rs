@@ -60,6 +60,7 @@ use super::programs::calls;
 use super::programs::reports::ProgramReports;
 use super::programs::services_data;
 use super::protocol_task::clock::Clock;
+use super::protocol_task::handle::CoreHandle;
 use super::protocol_task::messages::CoreProgress;
 use super::protocol_task::{self, TaskEnv};
 use super::security::autolock::LOCKED;
@@ -81,6 +82,8 @@ const FIRST_SYNC_DEADLINE: Duration = Duration::from_secs(5);
 const JOIN_DEADLINE: Duration = Duration::from_secs(50);
 /// Time limit of a leave. The protocol core gives up earlier.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a leave waits for suspect managers. A manager that stays suspect for longer, as during its reboot, counts as a manager.
+const SUSPECT_MANAGERS_DEADLINE: Duration = Duration::from_secs(10);
 /// Time limit to announce a restart. It is short, because it delays the end of the process.
 const RESTART_NOTICE_DEADLINE: Duration = Duration::from_secs(1);
 /// Pause before a start whose generation is not stored. The next start then has a later one, because it is in a later second.
@@ -702,6 +705,27 @@ impl Daemon {
 
     // ---- leave ------------------------------------------------------------------------------------------------------
 
+    /// Waits while all other managers are suspect. A late manager answers meanwhile, and a vanished manager is down.
+    async fn await_suspect_managers(&self, core: &CoreHandle) {
+        let are_suspect = |node: &Node| {
+            let managers = node.managers();
+            let is_suspect = |id| node.member(id).is_some_and(|manager| manager.status == Status::Suspect);
+            !managers.is_empty() && managers.into_iter().all(|(id, _)| is_suspect(id))
+        };
+        let decided = async {
+            let mut seen = core.progress().changes;
+            while core.query(are_suspect).await.is_ok_and(|are_suspect| are_suspect)
+                && let Ok(progress) = core.wait(|progress| progress.changes != seen).await
+            {
+                seen = progress.changes;
+            }
+        };
+        tokio::select! {
+            _ = timeout(SUSPECT_MANAGERS_DEADLINE, decided) => {}
+            () = self.stopping() => {}
+        }
+    }
+
     /// Leaves the cluster: announces it, then deletes the membership.
     ///
     /// # Errors
@@ -723,18 +747,15 @@ impl Daemon {
             return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {otherwise}")));
         }
         if membership.trust.role() == Role::Manager {
-            let statuses = |node: &Node| {
-                let managers = node.managers().into_iter().filter_map(|(id, _)| node.member(id));
-                managers.map(|manager| manager.status).collect::<Vec<_>>()
-            };
-            let others = membership.core.query(statuses).await.map_err(Problem::internal)?;
-            outcome.has_held_ca_key = !others.is_empty();
-            if !others.contains(&Status::Ready) && !force {
-                return Err(ProblemKind::Conflict.problem(if others.is_empty() {
-                    "this is the last manager: without it no node can join the cluster or renew a certificate; use --force to leave anyway"
-                } else {
-                    "this may be the last manager, as each other one is suspect or down; try again when another manager is ready, or use --force to leave anyway"
-                }));
+            if !force {
+                self.await_suspect_managers(&membership.core).await;
+            }
+            let others = membership.core.query(|node| node.managers().len()).await.map_err(Problem::internal)?;
+            outcome.has_held_ca_key = others > 0;
+            if others == 0 && !force {
+                return Err(ProblemKind::Conflict.problem(
+                    "this is the last manager: without it no node can join the cluster or renew a certificate; use --force to leave anyway",
+                ));
             }
         }
         let otherwise = "Use --force to leave anyway, and lose that data";
