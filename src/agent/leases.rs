@@ -12,6 +12,7 @@ use std::time::Duration;
 use gossipd_client::api::Problem;
 use gossipd_core::node::Write;
 use gossipd_core::record::network::{Endpoint, EndpointId, NetworkId};
+use gossipd_core::wire::endpoint_delta::VersionRef;
 use tokio::sync::watch;
 
 use super::mutex::lock;
@@ -131,17 +132,21 @@ impl Leases {
         self.changes.subscribe()
     }
 
-    /// Ends the leases of these endpoints. The endpoints stay.
+    /// Sets or removes endpoints without a lease, and ends the leases that they had.
     ///
     /// # Errors
-    /// A problem if the disk refuses.
-    pub(super) async fn release(
+    /// A problem if the write is refused, or the disk refuses.
+    pub(super) async fn write_without_lease(
         &self,
         network: NetworkId,
-        ids: impl Iterator<Item = EndpointId>,
-    ) -> Result<(), Problem> {
-        let ids: BTreeSet<_> = ids.collect();
-        self.end(|(of, id), _| *of == network && ids.contains(id)).await
+        endpoints: Vec<(EndpointId, Option<Endpoint>)>,
+    ) -> Result<Option<VersionRef>, Problem> {
+        let ids: BTreeSet<_> = endpoints.iter().map(|(id, _)| *id).collect();
+        // A later lease may write its endpoint after this write. Without that lease, the endpoint would stay for ever.
+        let latest = lock(&self.state).last_lease;
+        let version = self.core.write(Write::Set { network, endpoints }).await?;
+        self.end(|(of, id), lease| *of == network && ids.contains(id) && lease <= latest).await?;
+        Ok(version)
     }
 
     /// Ends all leases in a network. The endpoints stay.

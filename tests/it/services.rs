@@ -1,6 +1,8 @@
 //! Services of a machine: `gossipctl endpoint add`, health checks, leased commands, and the services directory.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use gossipd::api::{CHECK_FAILURE_LABEL, Endpoint, Endpoints};
@@ -185,6 +187,27 @@ fn command_check_decides_the_health_and_survives_a_restart_of_the_daemon() {
     wait_for_state(&node, EndpointState::Enabled);
     terminate(&running);
     running.0.wait().unwrap();
+    wait_for_none(&node);
+}
+
+#[test]
+fn endpoint_that_is_removed_while_its_lease_is_taken_again_ends_with_that_lease() {
+    let node = Node::started("one");
+    node.init();
+    let ask_for_lease = |task: &str| {
+        let body = format!(r#"{{"network":"host","endpoints":[{{"task":"{task}"}}],"grace":"0s"}}"#);
+        let mut stream = UnixStream::connect(node.socket()).unwrap();
+        write!(stream, "POST /v1/lease HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        BufReader::new(stream).lines().map(Result::unwrap)
+    };
+    for task in (0..20).map(|round| format!("db{round}")) {
+        let mut first = ask_for_lease(&task);
+        assert!(first.any(|line| line.contains("leased")));
+        let mut second = ask_for_lease(&task);
+        let removed = node.post(&format!("/v1/endpoints/{task}/remove"), "");
+        assert_eq!(removed.status, 200, "{removed:?}");
+        assert!(second.any(|line| line.contains("leased")));
+    }
     wait_for_none(&node);
 }
 

@@ -148,11 +148,9 @@ pub(crate) async fn set(
     let removed = remove.clone();
     membership.core.query(move |node| check_own(node, network, &removed)).await??;
     let ids: Vec<_> = set.keys().copied().collect();
-    let changed: Vec<_> = ids.iter().chain(&remove).copied().collect();
     let endpoints = set.into_iter().map(|(id, endpoint)| (id, Some(endpoint)));
     let endpoints = endpoints.chain(remove.into_iter().map(|id| (id, None))).collect();
-    let version = membership.core.write(Write::Set { network, endpoints }).await?;
-    membership.leases.release(network, changed.into_iter()).await?;
+    let version = membership.leases.write_without_lease(network, endpoints).await?;
     Ok(Written { network, ids, version })
 }
 
@@ -245,11 +243,7 @@ pub(crate) async fn change(
             let failure = failure.map(|reason| known.cloned().unwrap_or(reason));
             membership.core.write(Write::SetHealth { network, id, failure }).await?
         }
-        EndpointChange::Remove => {
-            let version = membership.core.write(Write::Set { network, endpoints: vec![(id, None)] }).await?;
-            membership.leases.release(network, std::iter::once(id)).await?;
-            version
-        }
+        EndpointChange::Remove => membership.leases.write_without_lease(network, vec![(id, None)]).await?,
     };
     Ok(Written { network, ids: vec![id], version })
 }
