@@ -42,7 +42,7 @@ close_run() {
   end_step
   echo
   awk -F '\t' -v total="$SECONDS" '
-    BEGIN { format = "%-82s %7s %7s\n"; printf format, "step", "seconds", "CPU" }
+    BEGIN { format = "%-86s %7s %7s\n"; printf format, "step", "seconds", "CPU" }
     { printf format, $1, $2, $3; cpu += $3 }
     END { printf format, "all", total, cpu }' "$work/steps"
   if [ "$status" != 0 ]; then echo "FAILED: $failed"; fi
