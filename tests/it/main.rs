@@ -44,6 +44,7 @@ mod hostile;
 mod install;
 mod later_version;
 mod lying_member;
+mod maintenance;
 mod monitoring;
 mod networks;
 mod package;

@@ -55,7 +55,8 @@ fn follows_the_cluster(template: &str) {
     let once = ["render", "--template", template, "--service", "web", "--output", output];
     nodes[0].ctl(&[&once[..], &["--once"]].concat()).ok();
     let _proxy = Program::start(&start);
-    let mut render = nodes[0].ctl_command(&[&once[..], &["--exec", &reload]].concat());
+    let pid_file = format!("{}/{template}.pid", dir.path().display());
+    let mut render = nodes[0].ctl_command(&[&once[..], &["--exec", &reload, "--pid-file", &pid_file]].concat());
     let _render = Running(render.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     expect(proxy, &["one", "three", "two"]);
     nodes[1].ctl(&["endpoint", "disable", "web"]).ok();

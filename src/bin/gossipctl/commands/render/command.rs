@@ -4,13 +4,16 @@
 //! each kill.
 
 use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::process::Command;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+
+use super::proxy;
 
 /// The first default limit. A command that runs for longer is a warning.
 pub(super) const USUAL: Duration = Duration::from_secs(60);
@@ -35,6 +38,11 @@ impl Limit {
         }
     }
 
+    const fn time(self) -> Duration {
+        let (Self::Fixed(time) | Self::Doubling(time)) = self;
+        if time.is_zero() { Duration::MAX } else { time }
+    }
+
     fn after_kill(self) -> Self {
         match self {
             Self::Fixed(_) => self,
@@ -43,11 +51,41 @@ impl Limit {
     }
 }
 
+/// The shell command of `--exec`.
+pub(super) struct Exec {
+    pub(super) command: String,
+    /// The pid file of the proxy that the command reloads.
+    pub(super) pid_file: Option<PathBuf>,
+    pub(super) limit: Limit,
+}
+
+impl Exec {
+    /// Runs the command, and waits for the proxy before and after it. Each wait has the command's time limit.
+    ///
+    /// # Errors
+    /// Why it has failed.
+    pub(super) async fn run(&mut self) -> Result<(), String> {
+        let Self { command, pid_file, limit } = self;
+        let Some(pid_file) = pid_file else { return execute(command, limit).await };
+
+        let began = Instant::now();
+        if let Ok(before) = timeout(limit.time(), proxy::idle(pid_file)).await {
+            execute(command, limit).await?;
+            if let Ok(reloaded) = timeout(limit.time(), proxy::reloaded(pid_file, before.as_ref())).await {
+                return reloaded;
+            }
+        }
+        *limit = limit.after_kill();
+        Err(format!(
+            "after {} s, the process in {} still reloads, or is no master process of nginx or HAProxy",
+            began.elapsed().as_secs(),
+            pid_file.display()
+        ))
+    }
+}
+
 /// Runs a shell command, and kills it with its children after `limit`.
-///
-/// # Errors
-/// Why it has failed.
-pub(super) async fn execute(command: &str, limit: &mut Limit) -> Result<(), String> {
+async fn execute(command: &str, limit: &mut Limit) -> Result<(), String> {
     let mut process = Command::new("sh");
     process.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true);
     // At a terminal, the command stays in the foreground: it may ask for a password, and Ctrl-C reaches it.
@@ -56,8 +94,8 @@ pub(super) async fn execute(command: &str, limit: &mut Limit) -> Result<(), Stri
         process.process_group(0);
     }
     let mut child = process.spawn().map_err(|error| error.to_string())?;
-    let (Limit::Fixed(time) | Limit::Doubling(time)) = *limit;
-    match timeout(if time.is_zero() { Duration::MAX } else { time }, child.wait()).await {
+    let time = limit.time();
+    match timeout(time, child.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(status.to_string()),
         Ok(Err(error)) => Err(error.to_string()),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use gossipd::cli::table::printable;
 use tokio::time::{Instant, sleep};
 
-use super::command::{Limit, USUAL, execute};
+use super::command::{Exec, USUAL};
 use crate::api::ProgramReport;
 use crate::client::Client;
 use crate::files::{NewFile, beside, is_special};
@@ -33,8 +33,7 @@ const REPORT_BYTES_MAX: usize = 500;
 /// The file and its command.
 pub(super) struct Job {
     output: PathBuf,
-    exec: Option<String>,
-    limit: Limit,
+    exec: Option<Exec>,
     /// The last text for a device or pipe, which cannot be read again.
     sent: Option<String>,
     /// When the failed command runs again.
@@ -51,12 +50,11 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn new(output: PathBuf, exec: Option<String>, limit: Limit) -> Self {
+    pub(super) fn new(output: PathBuf, exec: Option<Exec>) -> Self {
         let (failed, reason) = (String::new(), String::new());
         Self {
             output,
             exec,
-            limit,
             sent: None,
             retry: None,
             pause: RETRY_MIN,
@@ -123,13 +121,13 @@ impl Job {
         }
         let is_unfinished = !is_stream && unfinished.exists();
         let done = |job: &mut Self| job.sent = is_stream.then(|| text.to_owned());
-        let Some(command) = self.exec.as_ref().filter(|_| has_changed || is_unfinished) else {
+        let Some(exec) = self.exec.as_mut().filter(|_| has_changed || is_unfinished) else {
             done(self);
             return Ok(());
         };
         let ended = tokio::select! {
             biased;
-            ended = execute(command, &mut self.limit) => ended,
+            ended = exec.run() => ended,
             never = report_slowness(client, &path, &mut self.is_reported) => match never {},
         };
         let Err(reason) = ended else {

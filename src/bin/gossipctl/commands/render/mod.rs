@@ -12,6 +12,7 @@
 mod command;
 mod confirmation;
 mod job;
+mod proxy;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use self::command::Limit;
+use self::command::{Exec, Limit};
 use self::confirmation::Confirmation;
 use self::job::Job;
 use crate::api::watch::Topic;
@@ -43,8 +44,10 @@ const DNS_DOMAIN_DEFAULT: &str = "gossip.internal";
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  gossipctl render --template nginx --output /etc/nginx/conf.d/gossipd.conf --exec 'nginx -t -q && nginx -s reload'
-  gossipctl render --template haproxy --service web --output /etc/haproxy/web.cfg --exec 'systemctl reload haproxy'
+  gossipctl render --template nginx --output /etc/nginx/conf.d/gossipd.conf \\
+    --exec 'nginx -t -q && nginx -s reload' --pid-file /run/nginx.pid
+  gossipctl render --template haproxy --service web --output /etc/haproxy/web.cfg \\
+    --exec 'systemctl reload haproxy' --pid-file /run/haproxy.pid
   gossipctl render --template my.conf.j2 --output - --once
 
 Variables of a template:
@@ -67,6 +70,10 @@ pub(crate) struct RenderArgs {
     /// Shell command to run after the file has changed
     #[arg(long, value_name = "COMMAND")]
     exec: Option<String>,
+    /// Pid file of the nginx or HAProxy that the command reloads. The command waits for a reload in progress, and has succeeded
+    /// when new workers have replaced the former ones
+    #[arg(long, value_name = "FILE", requires = "exec")]
+    pid_file: Option<PathBuf>,
     /// Shortest time between two runs of the command because of new endpoints or nodes. One that can no longer take
     /// traffic leaves the file at once
     #[arg(long, value_name = "DURATION", default_value = EXEC_INTERVAL, value_parser = pause)]
@@ -158,8 +165,9 @@ impl Cluster {
 
 /// Runs `render`.
 pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
-    let RenderArgs { template, output, exec, exec_interval, exec_timeout, service, confirm, once } = args;
-    let exec = exec.filter(|command| !command.is_empty());
+    let RenderArgs { template, output, exec, pid_file, exec_interval, exec_timeout, service, confirm, once } = args;
+    let limit = Limit::new(exec_timeout, once);
+    let exec = exec.filter(|command| !command.is_empty()).map(|command| Exec { command, pid_file, limit });
     let template = Template::load(&template)?;
     let client = Client::connect(socket).await?;
     let mut cluster = Cluster::read(&client, confirm).await?;
@@ -175,7 +183,7 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
         return Err(Failure::new(Exit::Usage, "--output - needs --once"));
     }
     let confirmation = if confirm { Some(Confirmation::begin(&client, &output).await?) } else { None };
-    let mut job = Job::new(output, exec, Limit::new(exec_timeout, once));
+    let mut job = Job::new(output, exec);
     let written = cluster.writable(context, &job, None, &service);
     match written {
         Some(_) => job.apply(&text, &client).await?,

@@ -1,0 +1,100 @@
+//! Work on a machine without containers, behind a proxy whose file `gossipctl render` keeps up to date.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::process::Stdio;
+
+use crate::harness::{Node, Running, free_port, start_cluster, wait_for};
+use crate::sandbox::has_programs;
+use crate::web::{Program, WebServer, get, proxy_commands};
+
+/// A proxy for the service `web`, and its `render --confirm`.
+struct Proxy {
+    addr: SocketAddr,
+    _render: Running,
+    _program: Program,
+}
+
+impl Proxy {
+    /// `more` is added to the proxy's configuration.
+    fn start(node: &Node, template: &str, more: &str) -> Self {
+        let addr = SocketAddr::from((node.ip, free_port(node.ip)));
+        let rendered = node.dir().join("rendered.cfg");
+        let (start, reload) = proxy_commands(template, node.dir(), &rendered, addr);
+        let config = node.dir().join(template);
+        fs::write(&config, fs::read_to_string(&config).unwrap() + more).unwrap();
+
+        let render = ["render", "--template", template, "--service", "web", "--output", rendered.to_str().unwrap()];
+        assert_eq!(node.ctl(&[&render[..], &["--once"]].concat()).code, 0);
+        let program = Program::start(&start);
+        wait_for("the proxy", || get(addr, "/").map_err(|error| error.to_string()));
+
+        let pid_file = format!("{}/{template}.pid", node.dir().display());
+        let options = ["--exec", &reload, "--pid-file", &pid_file, "--confirm", "--exec-interval", "0s"];
+        let render = Running(node.ctl_command(&[&render[..], &options].concat()).stdin(Stdio::null()).spawn().unwrap());
+        wait_until_render_confirms(node);
+        Self { addr, _render: render, _program: program }
+    }
+
+    /// The servers that answer twelve requests.
+    fn servers(&self) -> Vec<String> {
+        let mut names: Vec<_> = (0..12).map(|_| get(self.addr, "/").unwrap().body).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+}
+
+fn wait_until_render_confirms(node: &Node) {
+    wait_for("the first report of render", || {
+        let names = fs::read_to_string(node.state_dir().join("node.json")).unwrap_or_default();
+        if names.contains("render-") { Ok(()) } else { Err(names) }
+    });
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn haproxy_gets_a_change_that_comes_during_its_reload() {
+    if !has_programs(&["haproxy"]) {
+        return;
+    }
+    let nodes = start_cluster(&["one", "two", "three"]);
+    let _servers = [(0, "one"), (1, "two"), (2, "three")].map(|(at, name)| {
+        let server = WebServer::start((nodes[at].ip, 0), 200, name);
+        nodes[at].ctl(&["endpoint", "add", "web", "--port", &server.addr.port().to_string(), "--wait"]).ok();
+        server
+    });
+    // HAProxy needs a moment to read this list, after the backends.
+    let list = nodes[0].dir().join("list");
+    fs::write(&list, (0..200_000).map(|page| format!("/page{page}\n")).collect::<String>()).unwrap();
+    let proxy =
+        Proxy::start(&nodes[0], "haproxy", &format!("  http-request deny if {{ path -f {} }}\n", list.display()));
+    assert_eq!(proxy.servers(), ["one", "three", "two"]);
+
+    nodes[2].ctl(&["endpoint", "disable", "web"]).ok();
+    wait_for("the file without the third node", || {
+        let text = fs::read_to_string(nodes[0].dir().join("rendered.cfg")).unwrap();
+        if text.contains("three") { Err(text) } else { Ok(()) }
+    });
+    nodes[1].ctl(&["endpoint", "disable", "--wait=60s", "web"]).ok();
+    assert_eq!(proxy.servers(), ["one"]);
+}
+
+#[test]
+#[ignore = "needs nginx"]
+fn command_fails_if_the_proxy_of_the_pid_file_does_not_reload() {
+    if !has_programs(&["nginx"]) {
+        return;
+    }
+    let node = Node::started("one");
+    node.init();
+    let _proxy = Proxy::start(&node, "nginx", "");
+    let other = node.dir().join("other");
+    let render = |pid_file: &str| {
+        let pid_file = node.dir().join(pid_file);
+        let render = ["render", "--template", "hosts", "--once", "--exec", "true", "--output", other.to_str().unwrap()];
+        node.ctl(&[&render[..], &["--pid-file", pid_file.to_str().unwrap()]].concat())
+    };
+    render("nginx.pid").fails(1, &["has not replaced its workers"]);
+    render("ngnix.pid").fails(1, &["--pid-file", "ngnix.pid: No such file"]);
+}
