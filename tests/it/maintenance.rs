@@ -4,7 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::process::Stdio;
 
-use crate::harness::{Node, Running, free_port, start_cluster, wait_for};
+use crate::harness::{GOSSIPCTL, Node, Output, Running, command, free_port, start_cluster, wait_for};
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer, get, proxy_commands};
 
@@ -97,4 +97,23 @@ fn command_fails_if_the_proxy_of_the_pid_file_does_not_reload() {
     };
     render("nginx.pid").fails(1, &["has not replaced its workers"]);
     render("ngnix.pid").fails(1, &["--pid-file", "ngnix.pid: No such file"]);
+}
+
+#[test]
+fn unit_passes_its_options_to_render() {
+    let node = Node::started("one");
+    node.init();
+    for service in ["web", "db"] {
+        node.ctl(&["endpoint", "add", service, "--port", "80"]).ok();
+    }
+    let unit = include_str!("../../deploy/systemd/gossipd-render@.service");
+    let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/gossipctl")).unwrap();
+    // For systemd, a variable in braces is one word.
+    let line = format!("{GOSSIPCTL} {}", line.replace("${", "\"$").replace('}', "\""));
+
+    let mut shell = command("sh");
+    shell.args(["-c", &line]).env("GOSSIPD_SOCKET", node.socket());
+    shell.envs([("TEMPLATE", "nginx"), ("OUTPUT", "-"), ("OPTIONS", "--service web --once")]);
+    let text = Output::of(&mut shell).ok();
+    assert!(text.contains("upstream web") && !text.contains("upstream db"), "{text}");
 }
