@@ -117,3 +117,25 @@ fn unit_passes_its_options_to_render() {
     let text = Output::of(&mut shell).ok();
     assert!(text.contains("upstream web") && !text.contains("upstream db"), "{text}");
 }
+
+#[test]
+fn change_of_one_port_names_the_other_port_and_the_command_for_both() {
+    let nodes = start_cluster(&["one", "two"]);
+    for (node, task, port) in [(0, "web", "80"), (1, "web", "80"), (1, "web-443", "443")] {
+        nodes[node].ctl(&["endpoint", "add", "web", "--task", task, "--port", port, "--wait"]).ok();
+    }
+    let count = |option: &[&str]| nodes[0].ctl(&[&["endpoint", "ls", "-q"], option].concat()).ok().lines().count();
+
+    for (verb, usable) in [("disable", 1), ("enable", 3), ("rm", 1)] {
+        let output = nodes[1].ctl(&["endpoint", verb, "--wait", "web"]);
+        assert!(output.code == 0 && output.stdout == "web\n" && output.stderr.contains("as web-443;"), "{output:?}");
+        assert_eq!(count(&["--usable"]), 2);
+
+        let advice = output.stderr.split('\'').nth(1).unwrap();
+        let words: Vec<_> = advice.split(' ').skip(1).chain(["--wait"]).collect();
+        assert!(nodes[1].ctl(&words).ok().ends_with("web-443\n"));
+        assert_eq!(count(&["--usable"]), usable, "{advice}");
+    }
+    assert_eq!(count(&[]), 1);
+    nodes[1].ctl(&["endpoint", "disable", "--service", "web"]).fails(4, &["no endpoint of the service \"web\""]);
+}

@@ -1,6 +1,7 @@
 //! `gossipctl endpoint`: lists endpoints, and changes those of this node.
 
 mod add;
+mod change;
 mod ls;
 mod set;
 
@@ -12,8 +13,6 @@ use clap_complete::engine::ArgValueCandidates;
 use crate::api::{EndpointSpec, MemberFilter, PUBLISH_ADDRESS_LABEL, check_publish_agents};
 use crate::client::{Client, EndpointAction};
 use crate::complete;
-use crate::names::unconfirmed;
-use crate::options::{WaitArgs, reject_duration_as_name};
 use crate::output::{Exit, Failure, Outcome, json};
 
 /// Commands of `gossipctl endpoint`.
@@ -27,12 +26,12 @@ pub(crate) enum EndpointCommand {
     /// Create or update endpoints of this node, with all details
     Set(set::SetArgs),
     /// Disable one or more endpoints of this node: they take no traffic
-    Disable(ChangeArgs),
+    Disable(change::ChangeArgs),
     /// Enable one or more endpoints of this node: they take traffic
-    Enable(ChangeArgs),
+    Enable(change::ChangeArgs),
     /// Remove one or more endpoints of this node
     #[command(visible_alias = "remove")]
-    Rm(ChangeArgs),
+    Rm(change::ChangeArgs),
     /// Display detailed information on one or more endpoints
     Inspect(EndpointReferencesArgs),
 }
@@ -48,28 +47,15 @@ pub(crate) struct EndpointReferencesArgs {
     references: Vec<String>,
 }
 
-/// Arguments of `endpoint disable`, `enable` and `rm`.
-#[derive(Debug, Args)]
-pub(crate) struct ChangeArgs {
-    /// Network of the endpoints, by name or id. Needed if a task is in several networks
-    #[arg(long, value_name = "NETWORK", add = ArgValueCandidates::new(complete::networks))]
-    network: Option<String>,
-    #[command(flatten)]
-    waiting: WaitArgs,
-    /// Endpoints, by id, unique prefix of an id, or task
-    #[arg(required = true, value_name = "ENDPOINT", add = ArgValueCandidates::new(complete::endpoints))]
-    endpoints: Vec<String>,
-}
-
 /// Runs an `endpoint` command.
 pub(crate) async fn run(socket: &Path, command: EndpointCommand) -> Result<Outcome, Failure> {
     match command {
         EndpointCommand::Ls(args) => ls::run(socket, args).await,
         EndpointCommand::Add(args) => add::run(socket, args).await,
         EndpointCommand::Set(args) => set::run(socket, args).await,
-        EndpointCommand::Disable(args) => change(socket, EndpointAction::Disable, args).await,
-        EndpointCommand::Enable(args) => change(socket, EndpointAction::Enable, args).await,
-        EndpointCommand::Rm(args) => change(socket, EndpointAction::Remove, args).await,
+        EndpointCommand::Disable(args) => change::run(socket, EndpointAction::Disable, args).await,
+        EndpointCommand::Enable(args) => change::run(socket, EndpointAction::Enable, args).await,
+        EndpointCommand::Rm(args) => change::run(socket, EndpointAction::Remove, args).await,
         EndpointCommand::Inspect(EndpointReferencesArgs { network, references }) => {
             let client = Client::connect(socket).await?;
             let (mut found, mut outcome) = (Vec::new(), Outcome::default());
@@ -92,21 +78,4 @@ async fn check_agents(client: &Client, endpoints: &[EndpointSpec]) -> Result<(),
     }
     let listed = client.members(&MemberFilter::default()).await?;
     check_publish_agents(listed.members.iter()).map_err(|message| Failure::new(Exit::Failed, message))
-}
-
-async fn change(socket: &Path, action: EndpointAction, args: ChangeArgs) -> Result<Outcome, Failure> {
-    let ChangeArgs { network, waiting, endpoints } = args;
-    reject_duration_as_name(&endpoints, waiting.wait)?;
-    let client = Client::connect(socket).await?;
-    let mut outcome = Outcome::default();
-    for reference in &endpoints {
-        match client.change_endpoint(reference, network.as_deref(), action, waiting.wait).await {
-            Ok(answer) => {
-                outcome.out.push_str(&format!("{reference}\n"));
-                outcome.failures.extend(unconfirmed(&client, reference, &answer.seen.unconfirmed).await);
-            }
-            Err(error) => outcome.record(error)?,
-        }
-    }
-    Ok(outcome)
 }
