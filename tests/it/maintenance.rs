@@ -3,8 +3,10 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
 
-use crate::harness::{GOSSIPCTL, Node, Output, Running, command, free_port, start_cluster, wait_for};
+use crate::harness::{GOSSIPCTL, Node, Output, Running, command, form_cluster, free_port, start_cluster, wait_for};
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer, get, proxy_commands};
 
@@ -138,4 +140,125 @@ fn change_of_one_port_names_the_other_port_and_the_command_for_both() {
     }
     assert_eq!(count(&[]), 1);
     nodes[1].ctl(&["endpoint", "disable", "--service", "web"]).fails(4, &["no endpoint of the service \"web\""]);
+}
+
+/// Drains the first node beside a proxy on each of the others, whose reloads wait for a file.
+fn drain_waits_for_each_proxy(nodes: &[Node]) {
+    nodes[0].ctl(&["endpoint", "add", "web", "--port", "80", "--wait"]).ok();
+    let allow = |node: &Node| fs::write(node.dir().join("allowed"), "").unwrap();
+    let start = |node: &Node| {
+        allow(node);
+        let reload = "until test -e allowed; do sleep 0.05; done; cp rendered loaded";
+        let mut render = node.ctl_command(&["render", "--template", "nginx", "--output", "rendered", "--confirm"]);
+        let render = Running(render.args(["--exec", reload]).current_dir(node.dir()).spawn().unwrap());
+        wait_until_render_confirms(node);
+        render
+    };
+    let _renders: Vec<_> = nodes.iter().map(start).collect();
+    let is_used = |node: &Node| fs::read_to_string(node.dir().join("loaded")).unwrap().contains(":80;");
+    let drained = nodes[0].name.as_str();
+    let fails = |option: &str, texts: [&str; 2]| {
+        let output = nodes[0].ctl(&["node", "drain", option, drained]);
+        assert!(output.code == 1 && texts.iter().all(|text| output.stderr.contains(text)), "{output:?}");
+    };
+
+    for slow in nodes {
+        nodes[0].ctl(&["node", "activate", "--wait-applied", drained]).ok();
+        assert!(nodes.iter().all(is_used));
+
+        fs::remove_file(slow.dir().join("allowed")).unwrap();
+        nodes[0].ctl(&["node", "drain", "--wait", drained]).ok();
+        fails("--wait-applied=1s", ["have not applied it", &slow.id()]);
+        allow(slow);
+        nodes[0].ctl(&["node", "drain", "--wait-applied", drained]).ok();
+        assert!(!nodes.iter().any(is_used));
+    }
+    fails("--wait-empty=0s", ["still enabled there: web", "--wait-applied"]);
+}
+
+#[test]
+fn drain_with_wait_applied_returns_when_each_proxy_has_dropped_the_node() {
+    drain_waits_for_each_proxy(&start_cluster(&["one", "two"]));
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn drain_waits_for_the_proxy_on_a_node_of_the_last_release() {
+    let Some(folder) = crate::released_programs::released_programs() else { return };
+    let mut nodes = [Node::new("new"), Node::new("old").with_programs(&folder)];
+    for node in &mut nodes {
+        node.start();
+    }
+    form_cluster(&nodes);
+    drain_waits_for_each_proxy(&nodes);
+}
+
+/// Sets a flag when it is dropped, also by a failed assertion.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+#[ignore = "needs nginx"]
+fn no_request_through_nginx_fails_during_the_maintenance_of_the_manual() {
+    if !has_programs(&["nginx"]) {
+        return;
+    }
+    let nodes = start_cluster(&["swarm1", "swarm2"]);
+    let servers = [(0, "web", "swarm1"), (1, "web", "swarm2"), (1, "web-443", "swarm2")].map(|(at, task, name)| {
+        let server = WebServer::start((nodes[at].ip, 0), 200, name);
+        let port = server.addr.port().to_string();
+        nodes[at].ctl(&["endpoint", "add", "web", "--task", task, "--port", &port, "--wait"]).ok();
+        server
+    });
+    let proxy = Proxy::start(&nodes[0], "nginx", "");
+    let story =
+        include_str!("../../docs/discovery.md").split("```").find(|part| part.contains("--wait-applied")).unwrap();
+    let (answered, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let wait_for_requests = |more: usize| {
+        let wanted = answered.load(Ordering::Relaxed) + more;
+        wait_for("requests", || if answered.load(Ordering::Relaxed) >= wanted { Ok(()) } else { Err(String::new()) });
+    };
+    // nginx would hide a refused connection by trying the next server. It passes this status on.
+    let set_status = |status| servers[1..].iter().for_each(|server| server.set_status(status));
+
+    let mut interruptions = 0;
+    let failed = thread::scope(|scope| {
+        let client = scope.spawn(|| {
+            let mut failed = Vec::new();
+            while !is_over.load(Ordering::Relaxed) {
+                let answer = get(proxy.addr, "/").map(|response| response.status);
+                if !matches!(answer, Ok(200)) {
+                    failed.push(answer);
+                }
+                answered.fetch_add(1, Ordering::Relaxed);
+            }
+            failed
+        });
+        let end = SetOnDrop(&is_over);
+        for (host, line) in story.lines().filter_map(|line| line.strip_prefix("root@")?.split_once(":~# ")) {
+            let node = nodes.iter().find(|node| node.name == host).unwrap();
+            if let Some(words) = line.strip_prefix("gossipctl ") {
+                node.ctl(&words.split(' ').collect::<Vec<_>>()).ok();
+                continue;
+            }
+            // The servers finish the request in progress, and are away for a while.
+            wait_for_requests(1);
+            set_status(503);
+            wait_for_requests(12);
+            set_status(200);
+            interruptions += 1;
+        }
+        drop(end);
+        client.join().unwrap()
+    });
+    assert!(failed.is_empty() && interruptions == 2, "{failed:?}");
+    wait_for(
+        "both nodes to answer",
+        || if proxy.servers() == ["swarm1", "swarm2"] { Ok(()) } else { Err(String::new()) },
+    );
 }

@@ -4,6 +4,7 @@
 //! Each file has the handlers of one part of the API, and gives their [`Routes`]. No module outside this
 //! folder uses it, except the one that starts the daemon.
 
+mod applied;
 mod backup;
 mod ca;
 mod calls;
@@ -69,6 +70,7 @@ fn api() -> Routes {
         .merge(endpoints::routes())
         .merge(endpoint_writes::routes())
         .merge(seen::routes())
+        .merge(applied::routes())
         .merge(calls::routes())
         .merge(lease::routes())
         .merge(leader::routes())

@@ -20,8 +20,8 @@ use crate::agent::protocol_task::messages::AckTarget;
 #[cfg(test)]
 use super::openapi;
 
-/// Default time to wait for acknowledgements in `GET .../seen`.
-const ACKS_WAIT: Duration = Duration::from_secs(2);
+/// Default time that a `GET` waits for acknowledgements.
+pub(super) const ACKS_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!("/v1/networks/{reference}/seen", get(get_endpoint_acks)))

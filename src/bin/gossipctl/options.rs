@@ -146,7 +146,7 @@ pub(crate) fn reject_duration_as_name(references: &[String], wait: Option<Durati
     // A later reference such as `5d` may be the prefix of an id, so its place on the command line decides.
     let words: Vec<_> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let pairs = words.iter().map(String::as_str).zip(words.iter().skip(1));
-    let after_option = pairs.filter(|(option, _)| ["--wait", "--wait-empty"].contains(option));
+    let after_option = pairs.filter(|(option, _)| ["--wait", "--wait-empty", "--wait-applied"].contains(option));
     let first = references.first().filter(|_| wait.is_some()).map(|first| ("--wait", first));
     match after_option.chain(first).find(|(_, word)| humantime::parse_duration(word).is_ok()) {
         Some((option, word)) => {

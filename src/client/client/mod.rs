@@ -179,6 +179,16 @@ impl Client {
         self.post(&format!("/v1/members/{}/update", percent_encode(reference)), &request, deadline).await
     }
 
+    /// Waits until the programs that confirm changes have applied all that their nodes know now, at most `wait`. After
+    /// [`Client::update_member`] with `wait`, that includes the update. The response lists the nodes whose programs have not.
+    ///
+    /// # Errors
+    /// A problem `busy`, `bad-request`, `not-in-cluster`; `not-found` from a daemon before 0.7.0.
+    pub async fn wait_applied(&self, wait: Duration) -> Result<crate::api::EndpointAcks, ClientError> {
+        let target = format!("/v1/applied?wait={}", milliseconds(wait));
+        self.send(Method::GET, &target, None, self.limits.request + wait).await?.json(&target)
+    }
+
     /// Removes a node from the cluster permanently. `wait` is as in [`Client::update_member`].
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use crate::api::{Endpoint, EndpointFilter, ManagerStatus, Member, STAYS_LABEL, U
 use crate::client::{Client, ClientError};
 use crate::commands::ca;
 use crate::complete;
-use crate::names::unconfirmed;
+use crate::names::{node_names, unconfirmed};
 use crate::options::{availability, reject_duration_as_name, role, wait};
 use crate::output::{Exit, Failure, Outcome};
 use crate::record::{Availability, Role, Status};
@@ -46,6 +46,9 @@ Examples:
   Drain a node for a kernel update, and wait until all nodes know it:
     gossipctl node drain --reason 'kernel update' --deadline 10m --wait swarm2
 
+  Wait until no proxy with 'render --confirm' sends it requests:
+    gossipctl node drain --wait-applied swarm2
+
   Let it take tasks again:
     gossipctl node activate swarm2";
 
@@ -63,6 +66,10 @@ struct SpecOptions {
     /// Wait until all live nodes have the change, at most this long
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "30s", value_parser = wait)]
     wait: Option<Duration>,
+
+    /// Like --wait, and also wait until the programs that confirm changes have applied it, such as the proxy of 'render --confirm'
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "30s", value_parser = wait, conflicts_with = "wait")]
+    wait_applied: Option<Duration>,
 }
 
 /// Arguments of `node update`.
@@ -167,7 +174,12 @@ pub(crate) async fn drain(socket: &Path, args: DrainArgs) -> Result<Outcome, Fai
                 endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string()) + &reason
             };
             let names = left.iter().take(ENDPOINTS_NAMED_MAX).map(name).collect::<Vec<_>>().join(", ");
-            let message = format!("drained, but {} endpoints are still enabled there: {names}", left.len());
+            let mut message = format!("drained, but {} endpoints are still enabled there: {names}", left.len());
+            if left.iter().any(|endpoint| !endpoint.labels.contains_key(STAYS_LABEL)) {
+                message.push_str(
+                    "; if no scheduler moves them, wait for the end of their traffic with --wait-applied instead",
+                );
+            }
             outcome.failures.push(Failure::new(Exit::Failed, message));
             return Ok(outcome);
         }
@@ -190,17 +202,19 @@ pub(crate) async fn demote(socket: &Path, args: NodesArgs) -> Result<Outcome, Fa
 /// Sends `request` for each node, prints `done` for it, and waits for promotions.
 async fn update_nodes(
     socket: &Path,
-    NodesArgs { spec: SpecOptions { reason, deadline, wait }, nodes }: &NodesArgs,
+    NodesArgs { spec: SpecOptions { reason, deadline, wait, wait_applied }, nodes }: &NodesArgs,
     request: &UpdateRequest,
     done: impl Fn(&str) -> String,
 ) -> Result<Outcome, Failure> {
-    reject_duration_as_name(nodes, *wait)?;
+    let wait = wait.or(*wait_applied);
+    reject_duration_as_name(nodes, wait)?;
     let request = UpdateRequest { reason: reason.clone(), deadline: deadline.clone(), ..request.clone() };
     let client = Client::connect(socket).await?;
     let mut outcome = Outcome::default();
     let mut promoted = Vec::new();
+    let mut is_known_everywhere = true;
     for node in nodes {
-        match client.update_member(node, &request, *wait).await {
+        match client.update_member(node, &request, wait).await {
             Ok(answer) => {
                 outcome.out.push_str(&done(node));
                 if answer.changes_ca {
@@ -209,10 +223,17 @@ async fn update_nodes(
                     outcome.warnings.push(ca::key_copy_warning("this machine"));
                 }
                 outcome.failures.extend(unconfirmed(&client, node, &answer.unconfirmed).await);
+                is_known_everywhere &= answer.unconfirmed.is_empty();
                 promoted.extend((request.role == Some(Role::Manager)).then_some((node, answer.member)));
             }
             Err(error) => outcome.record(error)?,
         }
+    }
+    if let Some(limit) = *wait_applied
+        && is_known_everywhere
+        && !outcome.out.is_empty()
+    {
+        outcome.failures.extend(unapplied(&client, limit).await);
     }
     let end = Instant::now() + PROMOTION_DEADLINE;
     for (node, member) in promoted {
@@ -232,6 +253,19 @@ async fn update_nodes(
         }
     }
     Ok(outcome)
+}
+
+/// Waits for the programs that confirm changes. Returns the error if some of them are late.
+async fn unapplied(client: &Client, limit: Duration) -> Option<Failure> {
+    let reason = match client.wait_applied(limit).await {
+        Ok(acks) if acks.unconfirmed.is_empty() => return None,
+        Ok(acks) => format!(
+            "programs on these nodes have not applied it yet: {}; 'gossipctl status' there shows a failed command of render",
+            node_names(client, &acks.unconfirmed).await
+        ),
+        Err(error) => format!("it is unknown which programs have applied it: {error}"),
+    };
+    Some(Failure::new(Exit::Failed, format!("the change is in force, but {reason}")))
 }
 
 /// Result of waiting for a promotion.

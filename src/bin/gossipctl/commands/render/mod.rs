@@ -85,8 +85,8 @@ pub(crate) struct RenderArgs {
     /// Only these services, also while they have no endpoint; can be repeated [default: all services]
     #[arg(long, value_name = "SERVICE")]
     service: Vec<String>,
-    /// Let 'endpoint disable --wait' on any node wait until the file has the change and the command has succeeded. Needs the
-    /// right to write
+    /// Let 'endpoint disable --wait' and 'node drain --wait-applied' on any node wait until the file has the change and the
+    /// command has succeeded. Needs the right to write
     #[arg(long, conflicts_with = "once")]
     confirm: bool,
     /// Write the file once, and exit
