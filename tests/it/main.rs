@@ -61,6 +61,7 @@ mod returns;
 mod sandbox;
 mod seeds_timer;
 mod services;
+mod slips;
 mod specs;
 mod standing;
 mod status;

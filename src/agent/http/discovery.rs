@@ -80,7 +80,7 @@ fn of_endpoint(endpoint: &Endpoint, owner: &Member, port: Option<u16>) -> Promet
 }
 
 fn node_labels(member: &Member) -> BTreeMap<String, String> {
-    let Member { id, hostname, status, role, availability, labels, .. } = member;
+    let Member { id, hostname, status, role, availability, labels, daemon_labels, .. } = member;
     let fixed = [
         ("node_id", Some(id.to_string())),
         ("node", hostname.clone()),
@@ -89,7 +89,9 @@ fn node_labels(member: &Member) -> BTreeMap<String, String> {
         ("node_availability", availability.map(|availability| availability.word().to_owned())),
     ];
     let fixed = fixed.into_iter().filter_map(|(name, value)| Some((meta(name), value?)));
-    fixed.chain(labels.iter().map(|(key, value)| (meta_label("node_label", key), value.clone()))).collect()
+    let of_spec = labels.iter().map(|(key, value)| (meta_label("node_label", key), value.clone()));
+    let of_daemon = daemon_labels.iter().map(|(key, value)| (meta_label("node_daemon_label", key), value.clone()));
+    fixed.chain(of_spec).chain(of_daemon).collect()
 }
 
 fn meta(name: &str) -> String {

@@ -12,15 +12,17 @@ enum Key {
     Name,
     Id,
     Label,
+    DaemonLabel,
 }
 
-const KEYS: [(&str, Key); 6] = [
+const KEYS: [(&str, Key); 7] = [
     ("status", Key::Status),
     ("role", Key::Role),
     ("availability", Key::Availability),
     ("name", Key::Name),
     ("id", Key::Id),
     ("label", Key::Label),
+    ("daemon-label", Key::DaemonLabel),
 ];
 
 /// One `--filter` argument.
@@ -45,7 +47,7 @@ pub(crate) fn condition(text: &str) -> Result<Condition, String> {
             Key::Status => value.parse::<Status>().map(drop),
             Key::Role => value.parse::<Role>().map(drop),
             Key::Availability => value.parse::<Availability>().map(drop),
-            Key::Name | Key::Id | Key::Label => Ok(()),
+            Key::Name | Key::Id | Key::Label | Key::DaemonLabel => Ok(()),
         };
         word.map_err(|error| error.to_string())?;
         if value.is_empty() {
@@ -64,7 +66,22 @@ pub(crate) fn watch_condition(text: &str) -> Result<Vec<Status>, String> {
     value.split(',').map(|word| word.parse().map_err(|error: RecordError| error.to_string())).collect()
 }
 
-/// Combines all conditions to the filter of the API.
+/// The labels of the spec that the conditions ask for.
+pub(crate) fn labels(conditions: &[Condition]) -> Vec<String> {
+    values(conditions, Key::Label)
+}
+
+/// The daemon labels that the conditions ask for.
+pub(crate) fn daemon_labels(conditions: &[Condition]) -> Vec<String> {
+    values(conditions, Key::DaemonLabel)
+}
+
+fn values(conditions: &[Condition], key: Key) -> Vec<String> {
+    let of_key = conditions.iter().filter(|condition| condition.key == key);
+    of_key.flat_map(|condition| condition.value.split(',')).map(str::to_owned).collect()
+}
+
+/// Combines the conditions to the filter of the API, which lacks [`daemon_labels`].
 pub(crate) fn combine(conditions: &[Condition]) -> MemberFilter {
     let mut filter = MemberFilter::default();
     for Condition { key, value } in conditions {
@@ -75,6 +92,7 @@ pub(crate) fn combine(conditions: &[Condition]) -> MemberFilter {
             Key::Name => &mut filter.name,
             Key::Id => &mut filter.id,
             Key::Label => &mut filter.label,
+            Key::DaemonLabel => continue,
         };
         match field {
             Some(alternatives) => {
@@ -94,7 +112,7 @@ mod tests {
     #[test]
     fn condition_is_parsed_or_refused_with_the_allowed_words() {
         type Read = Result<(Key, &'static str), String>;
-        let keys = "status, role, availability, name, id, label";
+        let keys = "status, role, availability, name, id, label, daemon-label";
         let cases: &[(&str, Read)] = &[
             ("status=ready", Ok((Key::Status, "ready"))),
             ("STATUS=Ready", Ok((Key::Status, "Ready"))),

@@ -7,8 +7,8 @@ use std::path::Path;
 use clap::Args;
 use gossipd::cli::table::{TableStyle, members_table, terminal_width};
 
-use crate::api::Member;
-use crate::api::watch::Topic;
+use crate::api::watch::{Topic, matches_labels};
+use crate::api::{Member, MemberFilter};
 use crate::client::{Client, WatchOptions};
 use crate::filter::{self, Condition};
 use crate::follow::next_notice;
@@ -33,7 +33,8 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct MembersArgs {
-    /// Filter by status, role, availability, label, or prefix of name or id. Nodes must match one value of each given
+    /// Filter by status, role, availability, label (of a manager), daemon-label (of the configuration or
+    /// cloud-init), or prefix of name or id. Nodes must match one value of each given
     /// key, and have all given labels
     #[arg(short, long = "filter", value_name = "KEY=VALUE", value_parser = filter::condition)]
     filters: Vec<Condition>,
@@ -88,14 +89,46 @@ pub(crate) async fn run(socket: &Path, args: &MembersArgs) -> Result<Outcome, Fa
 
 async fn list_members(socket: &Path, args: &MembersArgs) -> Result<Outcome, Failure> {
     let MembersArgs { filters, list, no_trunc, wide, watch: _ } = args;
-    let answer = Client::connect(socket).await?.members(&filter::combine(filters)).await?;
+    let client = Client::connect(socket).await?;
+    let mut answer = client.members(&filter::combine(filters)).await?;
+    let daemon_labels = filter::daemon_labels(filters);
+    answer.members.retain(|member| matches_labels(&daemon_labels, &member.daemon_labels));
+
     let table = || {
         let style = TableStyle { colour: use_colour(), full: *no_trunc, wide: *wide, width: terminal_width() };
         members_table(&answer.members, style)
     };
     let out = list.text(&answer.members, ids)?.unwrap_or_else(table);
     let warnings = answer.isolated_ms.map(isolation_warning).into_iter().collect();
-    Ok(Outcome { out, warnings, ..Outcome::default() })
+    let mut outcome = Outcome { out, warnings, ..Outcome::default() };
+
+    let hint = daemon_label_hint(&client, filters).await;
+    // A script that gets nodes needs no hint.
+    if answer.members.is_empty() {
+        outcome.warnings.extend(hint);
+    } else {
+        outcome.hints.extend(hint);
+    }
+    Ok(outcome)
+}
+
+/// Says so if a filter by label leaves out nodes that have the label as a daemon label.
+async fn daemon_label_hint(client: &Client, filters: &[Condition]) -> Option<String> {
+    let labels = filter::labels(filters);
+    if labels.is_empty() {
+        return None;
+    }
+    let others = MemberFilter { label: None, ..filter::combine(filters) };
+    let members = client.members(&others).await.ok()?.members;
+
+    let is_left_out = |wanted: &[String], member: &Member| {
+        matches_labels(wanted, &member.daemon_labels) && !matches_labels(wanted, &member.labels)
+    };
+    let label =
+        labels.iter().find(|label| members.iter().any(|member| is_left_out(std::slice::from_ref(label), member)))?;
+    Some(format!(
+        "label={label} leaves out nodes that have this label from their configuration or cloud-init; '--filter daemon-label={label}' lists them"
+    ))
 }
 
 /// Ids, one per line.
