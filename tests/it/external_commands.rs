@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
-use crate::harness::{Output, command};
+use crate::harness::{Output, command, is_root};
 
 const GOSSIPCTL: &str = env!("CARGO_BIN_EXE_gossipctl");
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -70,4 +71,22 @@ fn help_lists_installed_programs_and_shows_their_help() {
     }
     assert_eq!(run("help top nodes").ok(), "mine: nodes --help\n");
     run("help missing").fails(2, &["missing"]);
+}
+
+#[test]
+fn mistyped_command_gets_its_tip_although_path_has_a_closed_folder() {
+    let dir = tempfile::tempdir().unwrap();
+    // The folder of the build may be closed to other users.
+    let script = "chmod 755 .; mkdir -m 600 closed; : >gossipctl-text; install \"$0\" .";
+    Output::of(command("sh").args(["-ec", script, GOSSIPCTL]).current_dir(dir.path())).ok();
+    let run = |name: &str| {
+        let mut gossipctl = command(dir.path().join("gossipctl"));
+        gossipctl.arg(name).env("PATH", format!("{0}/closed:{0}", dir.path().display()));
+        if is_root() {
+            gossipctl.uid(65534);
+        }
+        Output::of(&mut gossipctl)
+    };
+    run("memebrs").fails(2, &["'members'"]);
+    run("text").fails(1, &["cannot run gossipctl-text: Permission denied"]);
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::env;
 use std::ffi::OsString;
+use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -45,12 +46,15 @@ impl Call {
     }
 }
 
+/// The files with this name in the folders of `PATH`.
+fn in_path(name: &str) -> impl Iterator<Item = Metadata> {
+    let folders: Vec<_> = env::var_os("PATH").iter().flat_map(env::split_paths).collect();
+    folders.into_iter().filter_map(move |folder| folder.join(name).metadata().ok())
+}
+
 /// Whether a folder of `PATH` has an executable file with this name.
 fn is_installed(program: &str) -> bool {
-    let is_program = |folder: PathBuf| {
-        folder.join(program).metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
-    };
-    env::var_os("PATH").is_some_and(|path| env::split_paths(&path).any(is_program))
+    in_path(program).any(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
 /// The section of the help that lists the installed programs; empty if there is no such program.
@@ -83,8 +87,9 @@ pub(crate) fn run(cli: &Command) -> Option<Failure> {
         process.env(BUILT_IN, if built_in.is_empty() { name } else { format!("{built_in},{name}") });
     }
     let error = process.args(arguments).env("GOSSIPD_SOCKET", socket).exec();
-    (error.kind() != io::ErrorKind::NotFound)
-        .then(|| Failure::new(Exit::Failed, format!("cannot run {program}: {error}")))
+    // The search also fails with "permission denied" if `PATH` has a folder that this user may not enter.
+    let is_there = error.kind() != io::ErrorKind::NotFound && in_path(&program).next().is_some();
+    is_there.then(|| Failure::new(Exit::Failed, format!("cannot run {program}: {error}")))
 }
 
 #[cfg(test)]
