@@ -1,5 +1,7 @@
 //! Ordinary slips in commands and files: each works, or gets a message that leads to the remedy.
 
+use std::fs;
+
 use crate::harness::Node;
 
 #[test]
@@ -18,4 +20,18 @@ fn filter_by_a_label_of_the_configuration_names_the_filter_that_finds_it() {
     let targets = node.get("/v1/discovery/prometheus").json();
     assert_eq!(targets[0]["labels"]["__meta_gossipd_node_daemon_label_zone"], "fra1");
     assert!(targets[0]["labels"]["__meta_gossipd_node_label_zone"].is_null());
+}
+
+#[test]
+fn missing_label_is_false_in_a_condition_and_named_elsewhere() {
+    let node = Node::started("one");
+    node.init();
+    let render = |body: &str| {
+        let template = node.dir().join("nodes.j2");
+        fs::write(&template, format!("{{% for n in nodes %}}{body}{{% endfor %}}")).unwrap();
+        node.ctl(&["render", "--template", template.to_str().unwrap(), "--output", "-", "--once"])
+    };
+    assert_eq!(render("{% if n.labels.canary %}canary{% else %}usual{% endif %}").ok(), "usual");
+    render("{{ n.labels.canary }}").fails(2, &["`n.labels.canary` is undefined", "nodes.j2:1"]);
+    render("{{ n.lables.canary }}").fails(2, &["`n.lables` is undefined"]);
 }

@@ -48,11 +48,13 @@ impl Template {
             failure
         };
         let mut environment = Environment::new();
-        // Lines with a tag only leave no empty line. A variable that does not exist is a mistake.
+        // Lines with a tag only leave no empty line. A variable that does not exist is a mistake, except as a condition.
         let mut syntax = SyntaxConfig::builder();
         let syntax = syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build();
         environment.set_syntax(syntax.map_err(|error| invalid(&error))?);
-        environment.set_undefined_behavior(UndefinedBehavior::Strict);
+        environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+        // Then an error names the value that is undefined.
+        environment.set_debug(true);
         environment.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
         environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
         environment.add_template_owned(name.to_owned(), text.clone()).map_err(parsed)?;
