@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use gossipd_client::api::{DEFAULT_PORT, InitRequest, JoinRequest, MemberFilter, Members, NodeOptions};
-use gossipd_client::client::Client;
+use gossipd_client::client::{Client, ClientError};
 use gossipd_core::record::Status;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
@@ -227,12 +227,20 @@ async fn start(args: &DevArgs, scratch: &Path, nodes: &mut Vec<DevNode>) -> anyh
         match &token_and_remote {
             None => {
                 let request = InitRequest { node: options, cert_expiry: None };
-                let answer = client.init(&request).await.with_context(|| format!("init on {}", node.name))?;
+                let answer = client
+                    .init(&request)
+                    .await
+                    .map_err(with_own_option)
+                    .with_context(|| format!("init on {}", node.name))?;
                 token_and_remote = Some((answer.worker_token, answer.advertise_addr.to_string()));
             }
             Some((token, remote)) => {
                 let request = JoinRequest { token: token.clone(), remotes: vec![remote.clone()], node: options };
-                client.join(&request).await.with_context(|| format!("join of {}", node.name))?;
+                client
+                    .join(&request)
+                    .await
+                    .map_err(with_own_option)
+                    .with_context(|| format!("join of {}", node.name))?;
             }
         }
     }
@@ -244,6 +252,16 @@ async fn start(args: &DevArgs, scratch: &Path, nodes: &mut Vec<DevNode>) -> anyh
     ));
     print(&usage_hints(nodes));
     Ok(true)
+}
+
+/// A daemon whose port is taken advises an option that this command does not have.
+fn with_own_option(error: ClientError) -> anyhow::Error {
+    match error.to_string().split_once("; ") {
+        Some((what, advice)) if advice.contains("--listen-addr") => {
+            anyhow::anyhow!("{what}; 'gossipd dev --port 0' takes free ports")
+        }
+        _ => error.into(),
+    }
 }
 
 /// A port that is free for TCP and UDP at the addresses of all nodes. The machine's own gossipd may have the usual port.
@@ -352,6 +370,7 @@ fn usage_hints(nodes: &[DevNode]) -> String {
         .map_or_else(|| format!("cargo run --quiet{profile} --bin gossipctl --"), |ctl| ctl.display().to_string());
     let mut lines = vec!["\nTry, in another terminal:\n".to_owned()];
     if let Some(node) = nodes.first() {
+        lines.push(format!("  export GOSSIPD_SOCKET={}", node.socket.display()));
         let on = format!("{ctl} --socket {}", node.socket.display());
         lines.push(format!("  {on} members"));
         lines.push(format!("  {on} endpoint add web --port 80"));

@@ -118,6 +118,7 @@ fn dev_starts_three_nodes_and_ctrl_c_removes_all_files() {
     assert!(Path::new(socket).starts_with(tmp.path()), "{hint}");
     let listed = Output::of(command(GOSSIPCTL).args(["--socket", socket, "members", "-q", "--filter", "status=ready"]));
     assert_eq!(listed.ok().lines().count(), 3);
+    assert!(output.contains(&format!("\n  export GOSSIPD_SOCKET={socket}\n")), "{output}");
 
     let children = dev.children();
     assert_eq!(children.len(), 3);
@@ -194,8 +195,10 @@ fn dev_with_a_taken_port_fails_and_leaves_no_files() {
     let port = taken.local_addr().unwrap().port().to_string();
     let output = Output::of(command(GOSSIPD).args(["dev", "--nodes", "1", "--port", &port]).env("TMPDIR", tmp.path()));
     assert_eq!(output.code, 1, "{output:#?}");
-    let texts = ["init on node1", "cannot listen on 127.0.0.1:", "(UDP): the address is in use", "dockerd"];
+    let texts =
+        ["init on node1", "cannot listen on 127.0.0.1:", "(UDP): the address is in use", "dockerd", "dev --port 0'"];
     assert!(texts.iter().all(|text| output.stderr.contains(text)), "{output:#?}");
+    assert!(!output.stderr.contains("--listen-addr"), "{output:#?}");
     assert_eq!(entries(tmp.path()), Vec::<PathBuf>::new());
 
     Output::of(command(GOSSIPD).args(["dev", "--nodes", "0"])).fails(2, &["0 is not in 1..=50"]);
