@@ -260,7 +260,7 @@ fn web_page_starts_nodes_while_no_daemon_answers() {
         "[...$('nodes').querySelectorAll('button')].filter(one => one.offsetHeight).map(one => one.ariaLabel).join()";
     let click = |name: &str| format!("$('nodes').querySelector('[aria-label=\"{name}\"]').click()");
     browser.wait_until(&format!(
-        "{buttons} === 'Drain node1,Kill node1,Freeze node1,Drain node2,Kill node2,Freeze node2'"
+        "{buttons} === 'Drain node1,Pause node1,Kill node1,Freeze node1,Drain node2,Pause node2,Kill node2,Freeze node2'"
     ));
     browser.eval(&click("Kill node1"));
     // Then the other daemon tells what happens.

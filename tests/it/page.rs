@@ -160,6 +160,24 @@ fn page_drains_with_a_reason_and_undoes_it() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
+fn page_pauses_a_node_and_makes_it_active_again() {
+    if !has_programs(&["chromium"]) {
+        return;
+    }
+    let nodes = start_cluster(&["node1", "node2"]);
+    let mut page = Page::of(&nodes[0]);
+    page.wait_until_live(2);
+    for (click, next, expected) in
+        [("Pause node2", "Activate node2", "pause"), ("Activate node2", "Pause node2", "active")]
+    {
+        page.click(click);
+        page.browser.wait_until(&format!("{}?.offsetHeight", button(next)));
+        assert_eq!(availability(&nodes[0], &nodes[1]).0, expected);
+    }
+}
+
+#[test]
 #[ignore = "needs chromium"]
 fn page_shows_its_last_state_without_a_daemon_and_all_events_after_an_interruption() {
     if !has_programs(&["chromium"]) {

@@ -109,6 +109,7 @@ function nodeRow() {
     const rtt = roundTrips.get(node.id);
     setText(row.cells[3], node.self ? "this node" : rtt && status === "ready" ? `${(rtt / 1000).toFixed(2)} ms` : "");
     label(drain, availability === "drain" ? "Activate" : "Drain", availability && status !== "left");
+    label(hold, availability === "pause" ? "Activate" : "Pause", availability && availability !== "drain" && status !== "left");
     label(run, process === "ended" ? "Start" : "Kill", process);
     label(pause, process === "paused" ? "Resume" : "Freeze", process && process !== "ended");
   });
@@ -128,6 +129,7 @@ function nodeRow() {
     setHidden(button, !isShown);
   };
   const drain = button(() => node.availability === "drain" ? setAvailability(node, "active") : askToDrain(node));
+  const hold = button(() => setAvailability(node, node.availability === "pause" ? "active" : "pause"));
   const run = button(() => control(node.hostname, processes.get(node.hostname) === "ended" ? "start" : "kill"));
   const pause = button(() => control(node.hostname, processes.get(node.hostname) === "paused" ? "resume" : "pause"));
   row.cells[4].append(buttons);
@@ -283,14 +285,14 @@ async function post(path, body) {
   await request(path, { method: "POST", body: body && JSON.stringify(body) });
 }
 
-// A worker may drain itself, and only a manager makes it active again.
+// A worker may pause or drain itself, and only a manager makes it active again.
 const isOfManager = () => cluster.members.get(cluster.node)?.role === "manager";
 
 async function setAvailability(node, availability, reason) {
   const name = node.hostname ?? node.id, former = node.availability;
   try {
     await post(`/v1/members/${node.id}/update`, { availability, ...reason && { reason } });
-    say(`${name} is now set to ${availability}.`, availability === "drain" && isOfManager() ? () => setAvailability({ ...node, availability }, former) : null);
+    say(`${name} is now set to ${availability}.`, availability !== "active" && isOfManager() ? () => setAvailability({ ...node, availability }, former) : null);
   } catch (error) {
     say(`${name} is still set to ${former}: ${error.message}`);
   }
