@@ -3,6 +3,8 @@
 //! A flag overrides an environment variable, which overrides the file, which overrides the default. Unknown keys and
 //! values out of range are errors. The daemon starts nothing before the whole configuration is valid.
 
+pub(super) mod slips;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -651,7 +653,8 @@ fn parse(path: &Path, text: &str) -> Result<File, ConfigError> {
         path: path.to_owned(),
         message: {
             let line = error.span().map_or(0, |span| text.get(..span.start).unwrap_or_default().matches('\n').count());
-            format!("{}{}", error.to_string().trim_end(), mistyped_in_line(text, line + 1))
+            let hint = slips::dotted_label(&error, text, line + 1);
+            format!("{}{hint}{}", error.to_string().trim_end(), mistyped_in_line(text, line + 1))
         },
     })
 }

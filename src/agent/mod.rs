@@ -194,7 +194,9 @@ fn internal(error: impl std::fmt::Display) -> RunError {
 pub fn run(overrides: &Overrides) -> Result<(), RunError> {
     let (mut settings, profile) = Settings::load_with_profile(overrides)?;
     let reload = logging::start(&settings.log_filter, settings.log_format).map_err(internal)?;
-    overrides.doubts().for_each(|doubt| tracing::warn!("{doubt}"));
+    for doubt in settings.doubts(overrides) {
+        tracing::warn!("{doubt}");
+    }
     instance_data::add_place(&settings.instance_data, &mut settings.labels);
     raise_descriptor_limit();
     forbid_core_dumps();
@@ -207,6 +209,25 @@ pub fn run(overrides: &Overrides) -> Result<(), RunError> {
     });
     logging::flush();
     outcome
+}
+
+/// What is wrong with the configuration and the services directory.
+#[derive(Debug, Default)]
+pub(crate) struct Validation {
+    /// The daemon would not start, or not register a service.
+    pub(crate) errors: Vec<String>,
+    /// Valid, but probably not what the writer has meant.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Reads the configuration and the services directory as [`run`] does. It starts and changes nothing.
+pub(crate) fn validate(overrides: &Overrides) -> Validation {
+    let settings = match Settings::load(overrides) {
+        Ok(settings) => settings,
+        Err(error) => return Validation { errors: vec![error.to_string()], warnings: Vec::new() },
+    };
+    let services_dir::Review { errors, warnings } = services_dir::review(&settings.services_dir);
+    Validation { errors, warnings: [settings.doubts(overrides), warnings].concat() }
 }
 
 /// Makes the founder's token and the worker's token of a new cluster, without a daemon.

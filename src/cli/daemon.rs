@@ -1,6 +1,6 @@
 //! Command line of `gossipd`: arguments, `--help` texts and exit codes.
 
-use std::io::stdin;
+use std::io::{Write as _, stderr, stdin, stdout};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -14,7 +14,9 @@ use super::dev::{self, DevArgs};
 use super::generate::GenerateArgs;
 use super::variables::without_empty_variables;
 use crate::agent::config::{Overrides, Secret};
-use crate::agent::{self, RunError};
+use crate::agent::{self, RunError, Validation};
+
+const INVALID_CONFIGURATION: u8 = 78;
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -47,6 +49,11 @@ enum Command {
     /// `gossipctl join`. A member rejoins its cluster automatically.
     #[command(after_help = EXIT_CODES)]
     Run(Box<RunArgs>),
+    /// Check the configuration and the services directory
+    ///
+    /// Takes the options and variables of `gossipd run`, and starts nothing. Ends with 78 after an error, and with 0 if there are
+    /// only warnings.
+    Validate(Box<RunArgs>),
     /// Run a test cluster on loopback addresses
     ///
     /// Starts N daemons on 127.0.0.1 to 127.0.0.N, which join by token. All data is in a temporary directory. Ctrl-C
@@ -126,6 +133,7 @@ pub fn gossipd() -> ExitCode {
     let matches = without_empty_variables(Cli::command()).get_matches();
     match Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
         Command::Run(args) => run(*args),
+        Command::Validate(args) => validate(*args),
         Command::Dev(args) => dev::dev(&args),
         Command::Generate(args) => generate(&args),
     }
@@ -139,6 +147,35 @@ fn generate(args: &GenerateArgs) -> ExitCode {
 }
 
 fn run(args: RunArgs) -> ExitCode {
+    if args.stop_at_end_of_stdin {
+        std::thread::spawn(|| {
+            // Only the end of stdin matters, not its data.
+            let _ = std::io::copy(&mut stdin().lock(), &mut std::io::sink());
+            let _ = kill(Pid::this(), Signal::SIGTERM);
+        });
+    }
+    match agent::run(&overrides(args)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => failed(&error),
+    }
+}
+
+fn validate(args: RunArgs) -> ExitCode {
+    let Validation { errors, warnings } = agent::validate(&overrides(args));
+    // The exit code tells the result, also if the output is closed.
+    for (label, messages) in [("Warning", &warnings), ("Error", &errors)] {
+        for message in messages {
+            let _ = writeln!(stderr(), "{label}: {}", shorten(message.clone()));
+        }
+    }
+    if !errors.is_empty() {
+        return ExitCode::from(INVALID_CONFIGURATION);
+    }
+    let _ = writeln!(stdout(), "The configuration is valid.");
+    ExitCode::SUCCESS
+}
+
+fn overrides(args: RunArgs) -> Overrides {
     let RunArgs {
         config,
         state_dir,
@@ -158,16 +195,9 @@ fn run(args: RunArgs) -> ExitCode {
         seed,
         token_file,
         label,
-        stop_at_end_of_stdin,
+        stop_at_end_of_stdin: _,
     } = args;
-    if stop_at_end_of_stdin {
-        std::thread::spawn(|| {
-            // Only the end of stdin matters, not its data.
-            let _ = std::io::copy(&mut stdin().lock(), &mut std::io::sink());
-            let _ = kill(Pid::this(), Signal::SIGTERM);
-        });
-    }
-    let overrides = Overrides {
+    Overrides {
         config,
         state_dir,
         socket,
@@ -188,10 +218,6 @@ fn run(args: RunArgs) -> ExitCode {
         // No flag: all users see the arguments of a process.
         token: std::env::var("GOSSIPD_JOIN_TOKEN").ok().filter(|token| !token.is_empty()).map(Secret),
         labels: label,
-    };
-    match agent::run(&overrides) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => failed(&error),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Ordinary slips in commands and files: each works, or gets a message that leads to the remedy.
 
 use std::fs;
+use std::path::Path;
 
-use crate::harness::Node;
+use crate::harness::{GOSSIPD, Node, Output, command};
 
 #[test]
 fn filter_by_a_label_of_the_configuration_names_the_filter_that_finds_it() {
@@ -34,4 +35,85 @@ fn missing_label_is_false_in_a_condition_and_named_elsewhere() {
     assert_eq!(render("{% if n.labels.canary %}canary{% else %}usual{% endif %}").ok(), "usual");
     render("{{ n.labels.canary }}").fails(2, &["`n.labels.canary` is undefined", "nodes.j2:1"]);
     render("{{ n.lables.canary }}").fails(2, &["`n.lables` is undefined"]);
+}
+
+const WEB: &str = "[[service]]\nname = 'web'\nport = 80\n";
+
+fn write(dir: &Path, file: &str, text: &str) {
+    fs::create_dir_all(dir.join("services.d")).unwrap();
+    fs::write(dir.join(file), text).unwrap();
+}
+
+/// Runs `gossipd validate` with an empty configuration and one further file.
+fn validate(file: &str, text: &str) -> Output {
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), "gossipd.toml", "");
+    write(dir.path(), file, text);
+    Output::of(command(GOSSIPD).args(["validate", "--config"]).arg(dir.path().join("gossipd.toml")))
+}
+
+#[test]
+fn validate_names_each_slip_and_accepts_its_remedy() {
+    let (config, service) = ("gossipd.toml", "services.d/web.toml");
+    let web = |more: &str| format!("{WEB}{more}");
+    let check = "check = 'tcp://127.0.0.1:80'\n";
+    let cases: [(&str, String, i32, &str, String); 10] = [
+        (
+            config,
+            "[labels]\nforget_after = '10m'".into(),
+            0,
+            "forget_after stands below",
+            "forget_after = '10m'\n[labels]".into(),
+        ),
+        (config, "[labels]\na.b = 'c'".into(), 78, "needs quotes: \"a.b\"", "[labels]\n\"a.b\" = 'c'".into()),
+        (config, "prot = 1".into(), 78, "unknown field `prot`", "port = 1".into()),
+        (
+            service,
+            web(&format!("[service.labels]\n{check}")),
+            0,
+            "web.toml:1: check stands below",
+            web(&format!("{check}[service.labels]")),
+        ),
+        (service, WEB.replace("[[service]]", "[service]"), 78, "write [[service]]", web("")),
+        (
+            service,
+            web("labels = { x = 'y', a.b = 'c' }"),
+            78,
+            "needs quotes: \"a.b\"",
+            web("labels = { \"a.b\" = 'c' }"),
+        ),
+        (service, web("labels.a.b = 'c'"), 78, "needs quotes: \"a.b\"", web("labels.\"a.b\" = 'c'")),
+        (service, web("check = 'ftp://x'"), 78, "web.toml:1: ", web(check)),
+        (service, web("prefer = 'rack'"), 78, "web.toml:1: ", web("prefer = 'zone'\nlabels = { weight = 'heavy' }")),
+        (service, WEB.replace("web", "w b"), 78, "\"w b\"", web("")),
+    ];
+    for (file, slip, code, words, remedy) in cases {
+        let output = validate(file, &slip);
+        assert!(output.code == code && output.stderr.contains(words), "{slip}: {output:?}");
+        assert_eq!(validate(file, &remedy).ok(), "The configuration is valid.\n");
+    }
+}
+
+#[test]
+fn file_that_is_not_read_is_a_warning_unless_it_is_a_copy_or_a_note() {
+    for name in ["web.json", "web.conf", "web"] {
+        let output = validate(&format!("services.d/{name}"), WEB);
+        assert!(output.code == 0 && output.stderr.contains(&format!("{name}: not read")), "{output:?}");
+    }
+    for name in ["web.toml.disabled", "web.toml~", ".web.swp", "README.md"] {
+        validate(&format!("services.d/{name}"), WEB).ok();
+    }
+}
+
+#[test]
+fn daemon_logs_slips_and_registers_the_services() {
+    let mut node = Node::new("one").with_config("labels = { forget_after = '10m' }");
+    write(node.dir(), "services.d/db.conf", WEB);
+    write(node.dir(), "services.d/web.toml", &format!("{WEB}[service.labels]\ncheck = 'tcp://127.0.0.1:80'"));
+    node.start();
+    node.init();
+    for words in ["forget_after stands below [labels]", "db.conf: not read", "check stands below [service.labels]"] {
+        node.wait_for_log(&["WARN", words]);
+    }
+    node.ctl(&["endpoint", "inspect", "web"]).ok();
 }

@@ -255,7 +255,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
         &["convert", "daemon", "findings", "history", "membership", "mutex", "net", "protocol_task", "time"],
     ),
     ("dns", &["convert", "daemon", "directory", "endpoints", "metrics", "mutex"]),
-    ("services_dir", &["blocking", "convert", "daemon", "endpoints", "membership"]),
+    ("services_dir", &["blocking", "config", "convert", "daemon", "endpoints", "membership"]),
     ("fuzzing", &["config", "dns", "history", "machine", "net", "security", "services_dir", "storage"]),
 ];
 

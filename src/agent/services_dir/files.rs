@@ -11,6 +11,8 @@ use gossipd_core::record::{self, mistyped_in_line};
 use serde::Deserialize;
 use toml::Spanned;
 
+use crate::agent::config::slips::{dotted_label, is_key_of};
+
 /// Largest file, in bytes. This node has no room for the services of a larger one.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
@@ -83,13 +85,24 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Registration>, String>
     let line_at = |at: usize| line_ends.partition_point(|end| *end < at) + 1;
     let parsed: Contents = toml::from_str(text).map_err(|error| {
         let line = error.span().map_or(1, |span| line_at(span.start));
-        format!("{line}: {}{}", error.message(), mistyped_in_line(text, line))
+        let is_single = text.lines().nth(line - 1).is_some_and(|line| line.trim_start().starts_with("[service]"));
+        let hint = if is_single {
+            "; write [[service]], with two brackets, as a file can have several services".to_owned()
+        } else {
+            dotted_label(&error, text, line)
+        };
+        format!("{line}: {}{hint}{}", error.message(), mistyped_in_line(text, line))
     })?;
     let register = |entry: Spanned<Entry>| {
         let line = line_at(entry.span().start);
         entry.into_inner().registration(file, line).map_err(|error| format!("{line}: {error}"))
     };
     parsed.service.into_iter().map(register).collect()
+}
+
+/// Whether a `[[service]]` can have this key.
+pub(super) fn is_key(key: &str) -> bool {
+    is_key_of::<Entry>(key)
 }
 
 impl Entry {
@@ -156,6 +169,16 @@ pub(super) fn read(dir: &Path) -> Result<BTreeMap<String, Result<String, String>
         }
     }
     Ok(files)
+}
+
+/// The names in the directory that [`read`] leaves out, except hidden files, notes, and copies such as `web.toml.disabled`.
+pub(super) fn unread(dir: &Path) -> BTreeSet<String> {
+    let is_meant = |name: &String| {
+        let folded = name.to_lowercase();
+        !folded.starts_with('.') && !folded.starts_with("readme") && !folded.contains(".toml")
+    };
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).filter(is_meant).collect()
 }
 
 /// Gives each service a task of its own. The first one of several with the same name keeps it, and `web` with port 443 gets

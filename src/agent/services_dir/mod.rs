@@ -6,6 +6,7 @@
 //! `services-invalid` names the line.
 
 mod files;
+mod review;
 mod unchanged;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +15,10 @@ use std::sync::Arc;
 
 use gossipd_client::api::{FILE_LABEL, ProblemKind};
 use gossipd_core::node::Node;
-use gossipd_core::record::dns_problem;
 use gossipd_core::record::network::{EndpointId, NetworkId};
 use tokio::sync::watch;
 
+pub(super) use self::review::{Review, review};
 use super::blocking::off_thread;
 use super::daemon::Daemon;
 use super::endpoints::writes;
@@ -41,6 +42,7 @@ pub(super) async fn run(daemon: Arc<Daemon>, mut reloads: watch::Receiver<u64>, 
                 tracing::error!("{error}");
             }
             daemon.note_service_errors(errors);
+            review::log_warnings(daemon.settings.services_dir.clone()).await;
         }
         tokio::select! {
             biased;
@@ -74,14 +76,6 @@ async fn load(membership: &Membership, dir: &Path) -> Vec<String> {
     refused.iter().for_each(|(service, error)| fail(&service.file, &format!("{}: {error}", service.line)));
     let mut by_network: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for service in services {
-        let name = service.spec.service.as_ref().map(|service| service.name.as_str()).unwrap_or_default();
-        if let Some(why) = dns_problem(name) {
-            tracing::warn!(
-                file = service.file,
-                line = service.line,
-                "DNS cannot have the service {name:?}, because {why}"
-            );
-        }
         by_network.entry(service.network.clone()).or_default().push(service);
     }
     let (mut present, mut unregistered) = (BTreeSet::new(), BTreeSet::new());
