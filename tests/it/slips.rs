@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{GOSSIPD, Node, Output, command};
+use crate::harness::{GOSSIPD, Node, Output, command, wait_for_output};
 
 #[test]
 fn filter_by_a_label_of_the_configuration_names_the_filter_that_finds_it() {
@@ -116,4 +116,20 @@ fn daemon_logs_slips_and_registers_the_services() {
         node.wait_for_log(&["WARN", words]);
     }
     node.ctl(&["endpoint", "inspect", "web"]).ok();
+}
+
+#[test]
+fn entries_of_the_history_have_the_fields_that_openapi_requires() {
+    let node = Node::started("one");
+    node.init();
+    node.ctl(&["node", "drain", "one"]).ok();
+    wait_for_output(&node, &["history"], "drain");
+
+    let document = node.get("/openapi.json").json();
+    let required = document["components"]["schemas"]["HistoryEntry"]["required"].as_array().unwrap();
+    assert!(required.contains(&"state".into()), "{required:?}");
+    for line in node.ctl(&["history", "--format", "ndjson"]).ok().lines() {
+        let entry: serde_json::Value = serde_json::from_str(line).unwrap();
+        assert!(required.iter().all(|field| entry.get(field.as_str().unwrap()).is_some()), "{line}");
+    }
 }

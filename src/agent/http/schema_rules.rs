@@ -10,6 +10,8 @@ use utoipa::openapi::{Components, Content, KnownFormat, OpenApi, Ref, RefOr, Req
 
 /// Fields of replies that may be missing. All other fields are always present, perhaps as null.
 const LEFT_OUT: [&str; 1] = ["candidates"];
+/// Replies that leave out each field without a value. Their types say which fields are required.
+const SPARSE: [&str; 1] = ["HistoryEntry"];
 /// The enum value that clients use for unknown words. The daemon never sends it.
 const UNKNOWN_WORD: &str = "other";
 
@@ -21,8 +23,13 @@ impl Modify for Precise {
         let Some(components) = &mut document.components else { return };
         components.schemas.get_mut("Line").into_iter().for_each(add_view);
         add_version_strings(components);
-        for schema in components.schemas.values_mut() {
-            complete(schema);
+        for (name, schema) in &mut components.schemas {
+            match schema {
+                RefOr::T(Schema::Object(object)) if SPARSE.contains(&name.as_str()) => {
+                    object.properties.values_mut().for_each(complete);
+                }
+                _ => complete(schema),
+            }
         }
         let optional: Vec<String> = components
             .schemas
