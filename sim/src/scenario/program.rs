@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::plan::Profile;
+
 /// The section `[program]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,14 +33,20 @@ pub struct Program {
 pub struct ServiceBounds {
     /// The right number of tasks.
     pub replicas: usize,
-    /// Longest time with fewer tasks, in milliseconds.
-    #[serde(default = "milliseconds::<5_000>")]
-    pub missing_ms: u32,
+    /// Longest time with fewer tasks, in milliseconds. [`Self::missing_ms`] has the default.
+    pub missing_ms: Option<u32>,
     /// Longest time with more tasks while no cut, loss or pause lasts, in milliseconds.
     #[serde(default = "milliseconds::<5_000>")]
     pub surplus_after_heal_ms: u32,
     /// Most tasks above `replicas` at any time.
     pub surplus_max: Option<usize>,
+}
+
+impl ServiceBounds {
+    /// Longest time with fewer tasks, in milliseconds. With the patient profile, a node is down some 3 s later.
+    pub fn missing_ms(&self, profile: Profile) -> u32 {
+        self.missing_ms.unwrap_or(if profile == Profile::Patient { 8_000 } else { 5_000 })
+    }
 }
 
 const fn milliseconds<const DEFAULT: u32>() -> u32 {

@@ -346,7 +346,8 @@ fn recovery(file: &File, context: &SelectorContext<'_>, faults: &[Fault], last_u
         }
     };
     // A run has to outlast the bounds of services, or it could not break them.
-    let bounds_ms = file.services.values().map(|bounds| bounds.missing_ms.max(bounds.surplus_after_heal_ms));
+    let profile = file.profile.unwrap_or_default();
+    let bounds_ms = file.services.values().map(|bounds| bounds.missing_ms(profile).max(bounds.surplus_after_heal_ms));
     let within_ms = bounds_ms.map(|ms| u64::from(ms) + BEYOND_BOUND_MS).fold(limit_ms.unwrap_or(WITHIN_MS), u64::max);
     Ok(Recovery { at_us, within_us: within_ms * MS, mode: *mode, core })
 }

@@ -52,7 +52,7 @@ fn example(scenario: &str) -> Option<(Value, String)> {
         fs::write(file.dir().join(entry.file_name()), text).unwrap();
     }
     let text = fs::read_to_string(file.dir().join(scenario)).unwrap();
-    let text = text.replace("missing_ms = 5_", "missing_ms = 15_").replace("heal_ms = 5_", "heal_ms = 15_");
+    let text = text.replace("missing_ms = 8_", "missing_ms = 15_").replace("heal_ms = 5_", "heal_ms = 15_");
     // With a task on each host, any cut hides tasks.
     let text = text.replace("shop=3", "shop=5").replace("replicas = 3", "replicas = 5");
     fs::write(file.dir().join("mine.toml"), text.replace("[program]", "[program]\nstart_ms = 120_000")).unwrap();
@@ -249,4 +249,15 @@ fn seeds_vary_the_times_of_the_example_and_its_plan_keeps_the_program() {
     assert!(times.len() > 5 && times.iter().all(|at_us| (5_000_000..=8_000_000).contains(at_us)), "{times:?}");
     let plan = scenario.plan("", 1).unwrap();
     assert_eq!(Plan::from_toml(&plan.to_toml().unwrap()).unwrap(), plan);
+}
+
+#[test]
+fn tasks_may_be_missing_for_longer_with_the_patient_profile() {
+    let within_s = |first: &str, bound: &str| {
+        let text = format!("{first}\n{TWO}program.command = ['x']\n[expect.service.shop]\nreplicas = 1\n{bound}");
+        Scenario::of_user("mine.toml", &text).unwrap().plan("", 1).unwrap().recovery.within_us / 1_000_000
+    };
+    let patient = "profile = 'patient'";
+    // A run outlasts its longest bound by 3 s.
+    assert_eq!([within_s("", ""), within_s(patient, ""), within_s(patient, "missing_ms = 6_000")], [8, 11, 9]);
 }

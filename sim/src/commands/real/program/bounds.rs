@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use gossip_sim::report::round_span;
 use gossip_sim::results::outcome::FaultLane;
+use gossip_sim::scenario::plan::Profile;
 use gossip_sim::scenario::program::ServiceBounds;
 use serde::Serialize;
 
@@ -43,6 +44,7 @@ pub(super) const LATE_US: u64 = 2_000_000;
 pub(super) struct Course<'a> {
     /// The time that is judged.
     pub(super) time: Range<u64>,
+    pub(super) profile: Profile,
     /// A lane for each time that a fault was on.
     pub(super) faults: &'a [FaultLane],
     /// When a daemon reported itself as slow, in order.
@@ -88,12 +90,16 @@ impl Course<'_> {
 
     /// Whether a fault hides running tasks from other nodes, so that no scheduler can avoid a surplus.
     fn hides_tasks(&self, at_us: u64) -> bool {
-        let mut hiding = self.faults.iter().filter(|fault| matches!(fault.kind.as_str(), "cut" | "loss" | "pause"));
+        let mut hiding = self
+            .faults
+            .iter()
+            .filter(|fault| matches!(fault.kind.as_str(), "cut" | "loss" | "pause" | "freeze" | "link"));
         hiding.any(|fault| (fault.from_us..fault.to_us.unwrap_or(u64::MAX)).contains(&at_us))
     }
 
     pub(super) fn judge(&self, name: &str, bounds: &ServiceBounds, counts: &[Count]) -> (Worst, Vec<Failure>) {
-        let ServiceBounds { replicas, missing_ms, surplus_after_heal_ms, surplus_max } = *bounds;
+        let ServiceBounds { replicas, surplus_after_heal_ms, surplus_max, .. } = *bounds;
+        let missing_ms = bounds.missing_ms(self.profile);
         let surplus = |count: &Count| count.all.saturating_sub(replicas);
         let missing = self.episodes(counts, |count, _| replicas.saturating_sub(count.usable));
         let healed = self.episodes(counts, |count, at_us| if self.hides_tasks(at_us) { 0 } else { surplus(count) });
@@ -138,8 +144,8 @@ mod tests {
         let count = |&(s, all, usable): &(u64, usize, usize)| Count { at_us: s * S, all, usable, ..Count::default() };
         let late_us: Vec<_> = late_s.iter().map(|s| s * S).collect();
         let bounds =
-            ServiceBounds { replicas: 3, missing_ms: 3_000, surplus_after_heal_ms: 5_000, surplus_max: Some(2) };
-        let course = Course { time: 3 * S..60 * S, faults: &faults, late_us: &late_us };
+            ServiceBounds { replicas: 3, missing_ms: Some(3_000), surplus_after_heal_ms: 5_000, surplus_max: Some(2) };
+        let course = Course { time: 3 * S..60 * S, profile: Profile::Lan, faults: &faults, late_us: &late_us };
         let (_, failures) = course.judge("shop", &bounds, &counts.iter().map(count).collect::<Vec<_>>());
         failures
             .into_iter()

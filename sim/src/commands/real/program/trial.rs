@@ -35,7 +35,12 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
     let mut failures = judge.start()?;
     let is_complete = failures.is_empty() && judge.play()?;
     let (end_us, late_us) = (judge.run.now_us(), judge.late_us());
-    let course = Course { time: FORMED_US.min(end_us)..end_us, faults: &judge.run.periods, late_us: &late_us };
+    let course = Course {
+        time: FORMED_US.min(end_us)..end_us,
+        profile: plan.profile,
+        faults: &judge.run.periods,
+        late_us: &late_us,
+    };
     let mut services = BTreeMap::new();
     for (name, bounds) in &program.services {
         let counts = counts(&judge.run.fleet.records(), name, judge.run.began);
@@ -103,7 +108,7 @@ impl Judge<'_> {
     fn late_us(&self) -> Vec<u64> {
         let was_paused = |at_us: u64, host: &usize| {
             let time = |lane: &FaultLane| lane.from_us..lane.to_us.map_or(u64::MAX, |to_us| to_us + 2 * LATE_US);
-            let mut pauses = self.run.periods.iter().filter(|lane| lane.kind == "pause");
+            let mut pauses = self.run.periods.iter().filter(|lane| matches!(lane.kind.as_str(), "pause" | "freeze"));
             pauses.any(|lane| lane.hosts.contains(host) && time(lane).contains(&at_us))
         };
         let slow = self.run.fleet.slow.lock().unwrap_or_else(PoisonError::into_inner);
@@ -114,7 +119,8 @@ impl Judge<'_> {
     /// A failure that is certain if the daemons were on time for most of the time since `from_us`.
     fn failure(&self, what: String, from_us: u64) -> Failure {
         let (time, late_us) = (from_us..self.run.now_us(), self.late_us());
-        let late = Course { time: time.clone(), faults: &[], late_us: &late_us }.late_within(&time);
+        let late = Course { time: time.clone(), profile: self.run.plan.profile, faults: &[], late_us: &late_us }
+            .late_within(&time);
         Failure { what, is_certain: 2 * late <= time.end.saturating_sub(time.start) }
     }
 
