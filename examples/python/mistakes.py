@@ -34,7 +34,7 @@ def is_found(name: str) -> bool:
             verdict = run.stdout.splitlines()[0]
             print(f"{name}, seed {seed}: {verdict}", flush=True)
             if run.returncode == 1:
-                return "(bound: " in verdict
+                return "(bound: " in verdict or "(`allow_" in verdict
     return False
 
 

@@ -40,6 +40,15 @@ pub struct ServiceBounds {
     pub surplus_after_heal_ms: u32,
     /// Most tasks above `replicas` at any time.
     pub surplus_max: Option<usize>,
+    /// Tasks may go missing at any time, not only within `missing_ms` after a fault or a drain.
+    #[serde(default)]
+    pub allow_missing_without_fault: bool,
+    /// Tasks may start on paused and drained nodes.
+    #[serde(default)]
+    pub allow_start_on_paused: bool,
+    /// A run in which no task starts or ends is a plain pass.
+    #[serde(default)]
+    pub allow_idle: bool,
 }
 
 impl ServiceBounds {

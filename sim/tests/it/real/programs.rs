@@ -261,3 +261,63 @@ fn tasks_may_be_missing_for_longer_with_the_patient_profile() {
     // A run outlasts its longest bound by 3 s.
     assert_eq!([within_s("", ""), within_s(patient, ""), within_s(patient, "missing_ms = 6_000")], [8, 11, 9]);
 }
+
+/// Runs a shell script on two hosts, for one task of `shop`. In the script, `api PATH BODY` sends a `POST`, and `add` and `remove`
+/// write the task. `bounds` are further keys of the service.
+fn script(name: &str, events: &str, bounds: &str, script: &str) -> Option<(i32, String, File)> {
+    needs("curl")?;
+    let text = format!(
+        "{TWO}event = [{events}]\nprogram = {{ command = ['sh', 'program.sh'], start_ms = 120_000 }}\n\
+         [expect.service.shop]\nreplicas = 1\nsurplus_after_heal_ms = 4_000\n{bounds}"
+    );
+    let functions = r#"api() { curl -sS --unix-socket "$GOSSIPD_SOCKET" "http://gossipd$1" ${2:+-d "$2"}; }
+        add() { api /v1/networks/host/endpoints '{"set": [{"task": "shop.1", "service": {"name": "shop"}}]}' >/dev/null; }
+        remove() { api /v1/endpoints/shop.1/remove '{}' >/dev/null; }
+        await() { until api "$1" | grep -q "$2"; do sleep 0.2; done; }"#;
+    let file = File::new(name, &text);
+    fs::write(file.dir().join("program.sh"), format!("{functions}\n{script}\nexec sleep 600")).unwrap();
+    let (code, text) = run(&mut command(&file, "run"))?;
+    Some((code, text, file))
+}
+
+#[test]
+#[ignore = "needs root"]
+fn program_that_ends_its_task_without_a_fault_fails_unless_the_file_allows_it() {
+    let event = "{ kind = 'set-spec', hosts = 'a-2', label = 'rack=7', at_ms = 5_000 }";
+    let flaps = "if [ $(hostname) = a-1 ]; then add; await /v1/specs rack; remove; add; fi";
+    let Some((code, text, _)) = script("flaps", event, "", flaps) else { return };
+    assert!([1, 5].contains(&code) && text.contains("shop fell to 0 of 1 tasks at"), "{text}");
+
+    let key = text.split('`').nth(1).unwrap();
+    let (code, text, _) = script("flaps", event, &format!("{key} = true"), flaps).unwrap();
+    assert!(code == 0 && text.starts_with('✓'), "{text}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn task_that_starts_on_a_paused_node_fails_unless_the_file_allows_it() {
+    let event = "{ kind = 'set-spec', hosts = 'a-2', availability = 'pause', at_ms = 5_000 }";
+    let moves = "case $(hostname) in
+        a-1) add; await '/v1/endpoints?node=a-2' shop; remove;;
+        a-2) await /v1/specs '\"pause\"'; sleep 1.5; add;;
+    esac";
+    let Some((code, text, _)) = script("paused", event, "", moves) else { return };
+    assert!([1, 5].contains(&code) && text.contains("on a-2, which had been paused for"), "{text}");
+
+    let key = text.split('`').nth(1).unwrap();
+    let (code, text, _) = script("paused", event, &format!("{key} = true"), moves).unwrap();
+    assert!(code == 0 && text.starts_with('✓'), "{text}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn task_that_only_returns_with_its_daemon_is_not_new_and_no_reaction() {
+    let events = "{ kind = 'set-spec', hosts = 'a-1', availability = 'pause', at_ms = 5_000 },
+        { kind = 'kill', hosts = 'a-1', at_ms = 6_500, for_ms = 200 }";
+    let asleep = "if [ $(hostname) = a-1 ]; then add; fi";
+    let Some((code, text, _)) = script("asleep", events, "", asleep) else { return };
+    assert!(code == 0 && text.starts_with("! mine.toml: passed, but") && text.contains("`allow_idle`"), "{text}");
+
+    let (code, text, _) = script("asleep", events, "allow_idle = true", asleep).unwrap();
+    assert!(code == 0 && text.starts_with('✓'), "{text}");
+}

@@ -6,6 +6,7 @@ use gossip_sim::report::round_span;
 use gossip_sim::results::outcome::FaultLane;
 use gossip_sim::scenario::plan::Profile;
 use gossip_sim::scenario::program::ServiceBounds;
+use gossipd::record::Availability;
 use serde::Serialize;
 
 /// The tasks of a service from a time on.
@@ -20,6 +21,19 @@ pub(super) struct Count {
     /// and its tasks.
     pub(super) tasks: Vec<String>,
 }
+
+/// The first appearance of an endpoint on a node that is not active.
+pub(super) struct Start {
+    pub(super) at_us: u64,
+    pub(super) host: usize,
+    pub(super) task: String,
+    pub(super) availability: Availability,
+    /// Since when the daemon of that node has told so.
+    pub(super) since_us: u64,
+}
+
+/// The time in which a program learns that its node is paused or drained.
+const LEARN_US: u64 = 1_000_000;
 
 /// A reason why a run has not passed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -47,6 +61,9 @@ pub(super) struct Course<'a> {
     pub(super) profile: Profile,
     /// A lane for each time that a fault was on.
     pub(super) faults: &'a [FaultLane],
+    /// The changes of specs.
+    pub(super) actions: &'a [FaultLane],
+    pub(super) hosts: &'a [String],
     /// When a daemon reported itself as slow, in order.
     pub(super) late_us: &'a [u64],
 }
@@ -97,6 +114,69 @@ impl Course<'_> {
         hiding.any(|fault| (fault.from_us..fault.to_us.unwrap_or(u64::MAX)).contains(&at_us))
     }
 
+    fn host(&self, host: usize) -> &str {
+        self.hosts.get(host).map_or("", String::as_str)
+    }
+
+    /// Whether the daemons were on time shortly before a moment.
+    fn was_on_time(&self, at_us: u64) -> bool {
+        self.late_within(&(at_us.saturating_sub(LATE_US)..at_us)) == 0
+    }
+
+    /// Whether a fault, a drain or a removal has begun within `bound_us` before a moment. The end of a fault excuses nothing.
+    fn is_excused(&self, at_us: u64, bound_us: u64) -> bool {
+        let actions = self.actions.iter().filter(|action| matches!(action.kind.as_str(), "drain" | "remove"));
+        self.faults.iter().chain(actions).any(|event| {
+            // These faults can hit another packet at any time.
+            let strikes_on = matches!(event.kind.as_str(), "loss" | "link");
+            let last_us = if strikes_on { event.to_us.unwrap_or(u64::MAX) } else { event.from_us };
+            (event.from_us..=last_us.saturating_add(bound_us)).contains(&at_us)
+        })
+    }
+
+    /// The moments at which a task has gone missing without a reason.
+    pub(super) fn needless_losses(&self, name: &str, bounds: &ServiceBounds, counts: &[Count]) -> Vec<Failure> {
+        if bounds.allow_missing_without_fault {
+            return Vec::new();
+        }
+        let bound_us = u64::from(bounds.missing_ms(self.profile)) * 1_000;
+        let mut failures = Vec::new();
+        for (before, &Count { at_us, usable, host, .. }) in counts.iter().zip(counts.iter().skip(1)) {
+            let is_loss = usable < before.usable.min(bounds.replicas);
+            if is_loss && self.time.contains(&at_us) && !self.is_excused(at_us, bound_us) {
+                let what = format!(
+                    "{name} fell to {usable} of {} tasks at {}: a task on {} ended, although no fault or drain had begun in the {} before (`allow_missing_without_fault` permits that)",
+                    bounds.replicas,
+                    round_span(at_us),
+                    self.host(host),
+                    round_span(bound_us)
+                );
+                failures.push(Failure { what, is_certain: self.was_on_time(at_us) });
+            }
+        }
+        failures
+    }
+
+    /// The tasks that have started although their program could know that its node takes none.
+    pub(super) fn wrong_starts(&self, bounds: &ServiceBounds, starts: &[Start]) -> Vec<Failure> {
+        if bounds.allow_start_on_paused {
+            return Vec::new();
+        }
+        let failure = |Start { at_us, host, task, availability, since_us }: &Start| {
+            let known = *since_us..*at_us;
+            let state = if *availability == Availability::Drain { "drained" } else { "paused" };
+            let what = format!(
+                "{task} started at {} on {}, which had been {state} for {} (`allow_start_on_paused` permits that)",
+                round_span(*at_us),
+                self.host(*host),
+                round_span(length(&known))
+            );
+            let is_certain = length(&known) - self.late_within(&known) > LEARN_US;
+            (length(&known) > LEARN_US).then_some(Failure { what, is_certain })
+        };
+        starts.iter().filter_map(failure).collect()
+    }
+
     pub(super) fn judge(&self, name: &str, bounds: &ServiceBounds, counts: &[Count]) -> (Worst, Vec<Failure>) {
         let ServiceBounds { replicas, surplus_after_heal_ms, surplus_max, .. } = *bounds;
         let missing_ms = bounds.missing_ms(self.profile);
@@ -122,7 +202,7 @@ impl Course<'_> {
         failures.extend(healed.iter().filter_map(|(time, by)| too_long(replicas + by, time, surplus_after_heal_ms)));
         let most = replicas.saturating_add(surplus_max.unwrap_or(usize::MAX));
         for (time, by) in self.episodes(counts, |count, _| count.all.saturating_sub(most)) {
-            let is_certain = self.late_within(&(time.start.saturating_sub(LATE_US)..time.start)) == 0;
+            let is_certain = self.was_on_time(time.start);
             failures.push(Failure { what: format!("{} (bound: {most} tasks)", had(most + by, &time)), is_certain });
         }
         let longest = |episodes: &[Episode]| episodes.iter().map(|(time, _)| length(time)).max().unwrap_or(0);
@@ -137,20 +217,82 @@ mod tests {
 
     const S: u64 = 1_000_000;
 
-    /// The failures of a minute with a fault from 10 s to 19 s. A count has its second, all tasks, and the usable tasks.
-    fn failures(kind: &str, counts: &[(u64, usize, usize)], late_s: &[u64]) -> Vec<String> {
-        let (kind, target) = (kind.to_owned(), String::new());
-        let faults = [FaultLane { kind, hosts: vec![0], target, from_us: 10 * S, to_us: Some(19 * S), hits: 1 }];
-        let count = |&(s, all, usable): &(u64, usize, usize)| Count { at_us: s * S, all, usable, ..Count::default() };
+    const BOUNDS: ServiceBounds = ServiceBounds {
+        replicas: 3,
+        missing_ms: Some(3_000),
+        surplus_after_heal_ms: 5_000,
+        surplus_max: Some(2),
+        allow_missing_without_fault: false,
+        allow_start_on_paused: false,
+        allow_idle: false,
+    };
+
+    /// What `judge` finds in a minute with a fault from 10 s to 19 s, a drain at 30 s and a paused node at 40 s.
+    fn found(kind: &str, late_s: &[u64], judge: impl Fn(&Course<'_>) -> Vec<Failure>) -> Vec<String> {
+        let lane = |kind: &str, from_s: u64, to_s: u64| FaultLane {
+            kind: kind.to_owned(),
+            hosts: vec![0],
+            target: String::new(),
+            from_us: from_s * S,
+            to_us: Some(to_s * S),
+            hits: 1,
+        };
         let late_us: Vec<_> = late_s.iter().map(|s| s * S).collect();
-        let bounds =
-            ServiceBounds { replicas: 3, missing_ms: Some(3_000), surplus_after_heal_ms: 5_000, surplus_max: Some(2) };
-        let course = Course { time: 3 * S..60 * S, profile: Profile::Lan, faults: &faults, late_us: &late_us };
-        let (_, failures) = course.judge("shop", &bounds, &counts.iter().map(count).collect::<Vec<_>>());
+        let failures = judge(&Course {
+            time: 3 * S..60 * S,
+            profile: Profile::Lan,
+            faults: &[lane(kind, 10, 19)],
+            actions: &[lane("drain", 30, 30), lane("pause", 40, 40)],
+            hosts: &["a-1".to_owned()],
+            late_us: &late_us,
+        });
         failures
             .into_iter()
             .map(|failure| if failure.is_certain { failure.what } else { "not judged".to_owned() })
             .collect()
+    }
+
+    /// A count has its second, all tasks, and the usable tasks.
+    fn counted(counts: &[(u64, usize, usize)]) -> Vec<Count> {
+        counts.iter().map(|&(s, all, usable)| Count { at_us: s * S, all, usable, ..Count::default() }).collect()
+    }
+
+    fn failures(kind: &str, counts: &[(u64, usize, usize)], late_s: &[u64]) -> Vec<String> {
+        found(kind, late_s, |course| course.judge("shop", &BOUNDS, &counted(counts)).1)
+    }
+
+    #[test]
+    fn task_may_go_missing_only_within_the_bound_after_a_fault_or_a_drain() {
+        let losses = |kind: &str, s: u64, before: usize, bounds: ServiceBounds| {
+            let counts = counted(&[(0, before, before), (s, before - 1, before - 1)]);
+            found(kind, &[50], |course| course.needless_losses("shop", &bounds, &counts))
+        };
+        let excused = |kind: &str| (3..60).filter(|s| losses(kind, *s, 3, BOUNDS).is_empty()).collect::<Vec<_>>();
+        for kind in ["crash", "kill", "cut", "pause", "leave"] {
+            assert_eq!(excused(kind), [10, 11, 12, 13, 30, 31, 32, 33], "{kind}");
+        }
+        assert_eq!(excused("loss"), (10..=22).chain(30..=33).collect::<Vec<_>>());
+
+        let at_return = &losses("crash", 19, 3, BOUNDS)[0];
+        assert!(at_return.starts_with("shop fell to 2 of 3 tasks at 19 s: a task on a-1 ended"), "{at_return}");
+        assert_eq!(losses("crash", 50, 3, BOUNDS), ["not judged"]);
+        assert!(losses("crash", 19, 4, BOUNDS).is_empty(), "a surplus may end");
+        assert!(losses("crash", 19, 3, ServiceBounds { allow_missing_without_fault: true, ..BOUNDS }).is_empty());
+    }
+
+    #[test]
+    fn program_has_a_second_to_learn_that_its_node_takes_no_tasks() {
+        let starts = |after_us: u64, late_s: &[u64], bounds: ServiceBounds| {
+            let (task, availability) = ("shop.1".to_owned(), Availability::Drain);
+            let starts = [Start { at_us: 30 * S + after_us, host: 0, task, availability, since_us: 30 * S }];
+            found("cut", late_s, |course| course.wrong_starts(&bounds, &starts))
+        };
+        assert!(starts(S, &[], BOUNDS).is_empty());
+        assert!(
+            starts(2 * S, &[], BOUNDS)[0].starts_with("shop.1 started at 32 s on a-1, which had been drained for 2 s")
+        );
+        assert_eq!(starts(2 * S, &[32], BOUNDS), ["not judged"]);
+        assert!(starts(2 * S, &[], ServiceBounds { allow_start_on_paused: true, ..BOUNDS }).is_empty());
     }
 
     #[test]

@@ -105,6 +105,10 @@ pub(crate) fn sweep(
     let [passed, failed, open] =
         [Verdict::Passed, Verdict::Failed, Verdict::NotJudged].map(|verdict| with(verdict).count());
     print(out, &format!("\n{passed} passed, {failed} failed, {open} not judged"))?;
+    let idle = trials.iter().filter(|trial| trial.is_idle()).count();
+    if idle > 0 {
+        print(out, &format!("! in {idle} of the passed runs, no task started or ended"))?;
+    }
     write_json(json, &trials)?;
     Ok(worst.exit_code())
 }

@@ -14,7 +14,7 @@ use gossip_sim::scenario::write_workload::FORMED_US;
 use super::bounds::{Course, Failure, LATE_US};
 use super::host::Setup;
 use super::supervisor::{Order, Report};
-use super::tasks::counts;
+use super::tasks::Tasks;
 use super::verdict::{Service, Trial, Verdict};
 use crate::commands::real::daemons::{Fleet, micros};
 use crate::commands::real::{Run, gossipd, steps};
@@ -34,22 +34,32 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
     let mut judge = Judge { run: Run::new(plan, fleet, 0), program, setup };
     let mut failures = judge.start()?;
     let is_complete = failures.is_empty() && judge.play()?;
+
     let (end_us, late_us) = (judge.run.now_us(), judge.late_us());
+    let hosts: Vec<_> = plan.hosts.iter().map(|host| host.name.clone()).collect();
+    let actions = judge.run.lanes.iter().skip(plan.faults.len()).filter(|lane| lane.from_us > 0);
+    let actions: Vec<_> = actions.cloned().collect();
     let course = Course {
         time: FORMED_US.min(end_us)..end_us,
         profile: plan.profile,
         faults: &judge.run.periods,
+        actions: &actions,
+        hosts: &hosts,
         late_us: &late_us,
     };
     let mut services = BTreeMap::new();
     for (name, bounds) in &program.services {
-        let counts = counts(&judge.run.fleet.records(), name, judge.run.began);
-        let (worst, found) = course.judge(name, bounds, &counts);
-        failures.extend(found.into_iter().filter(|_| is_complete));
-        services.insert(name.clone(), Service { worst, counts });
+        let Tasks { counts, starts, last_change_us } = judge.tasks(name);
+        let (worst, broken) = course.judge(name, bounds, &counts);
+        if is_complete {
+            failures.extend(broken);
+            failures.extend(course.needless_losses(name, bounds, &counts));
+            failures.extend(course.wrong_starts(bounds, &starts));
+        }
+        let is_idle = !bounds.allow_idle && last_change_us.is_none_or(|at_us| at_us < FORMED_US);
+        services.insert(name.clone(), Service { worst, is_idle, counts });
     }
-    let actions = judge.run.lanes.iter().skip(plan.faults.len()).filter(|lane| lane.from_us > 0);
-    let actions: Vec<_> = actions.cloned().collect();
+
     for FaultLane { kind, target, from_us, .. } in actions.iter().filter(|lane| lane.hits == 0) {
         failures.push(
             judge.failure(format!("no manager took the event {kind} ({target}): add `managers` to a region"), *from_us),
@@ -67,7 +77,7 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
         seed: plan.seed,
         verdict: Verdict::of(&failures),
         failures,
-        hosts: plan.hosts.iter().map(|host| host.name.clone()).collect(),
+        hosts,
         faults: judge.run.periods.iter().cloned().chain(actions).collect(),
         services,
         late_us,
@@ -78,6 +88,10 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
 impl Judge<'_> {
     fn name(&self, host: usize) -> &str {
         self.run.plan.hosts.get(host).map_or("", |host| &host.name)
+    }
+
+    fn tasks(&self, service: &str) -> Tasks {
+        Tasks::of(&self.run.fleet.records(), service, self.run.began)
     }
 
     /// What `pick` finds in the reports of the supervisors, by host.
@@ -119,8 +133,15 @@ impl Judge<'_> {
     /// A failure that is certain if the daemons were on time for most of the time since `from_us`.
     fn failure(&self, what: String, from_us: u64) -> Failure {
         let (time, late_us) = (from_us..self.run.now_us(), self.late_us());
-        let late = Course { time: time.clone(), profile: self.run.plan.profile, faults: &[], late_us: &late_us }
-            .late_within(&time);
+        let late = Course {
+            time: time.clone(),
+            profile: self.run.plan.profile,
+            faults: &[],
+            actions: &[],
+            hosts: &[],
+            late_us: &late_us,
+        }
+        .late_within(&time);
         Failure { what, is_certain: 2 * late <= time.end.saturating_sub(time.start) }
     }
 
@@ -132,7 +153,7 @@ impl Judge<'_> {
             let started = self.reports(|report| (*report == Report::Started).then_some(()));
             let idle = hosts.iter().filter(|host| !started.contains_key(host));
             let wrong = self.program.services.iter().filter_map(|(name, bounds)| {
-                let tasks = counts(&self.run.fleet.records(), name, self.run.began).last().map_or(0, |count| count.all);
+                let tasks = self.tasks(name).counts.last().map_or(0, |count| count.all);
                 (tasks != bounds.replicas).then(|| format!("{name} had {tasks} of {} tasks", bounds.replicas))
             });
             idle.map(|host| format!("the program on {} did not run", self.name(*host))).chain(wrong).collect()

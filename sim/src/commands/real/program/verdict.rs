@@ -39,6 +39,8 @@ impl Verdict {
 #[derive(Serialize)]
 pub(super) struct Service {
     pub(super) worst: Worst,
+    /// No task has started or ended after the start, and the file does not allow that.
+    pub(super) is_idle: bool,
     pub(super) counts: Vec<Count>,
 }
 
@@ -59,9 +61,17 @@ pub(super) struct Trial {
 }
 
 impl Trial {
+    /// Whether the run has passed without showing that the program reacts to anything.
+    pub(super) fn is_idle(&self) -> bool {
+        self.failures.is_empty() && !self.services.is_empty() && self.services.values().all(|service| service.is_idle)
+    }
+
     /// The first line, which calls the run `name`.
     pub(super) fn headline(&self, name: &str) -> String {
         match self.failures.first() {
+            None if self.is_idle() => {
+                format!("! {name}: passed, but no task started or ended; let an event hit a task, or set `allow_idle`")
+            }
             None => format!("✓ {name}: passed"),
             Some(Failure { what, is_certain: true }) => format!("✗ {name}: {what}"),
             Some(Failure { what, .. }) => {
