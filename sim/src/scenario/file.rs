@@ -60,6 +60,9 @@ pub enum Rule {
     Label(String),
     /// All other hosts.
     Not(Box<Selector>),
+    /// One host that has a task of this service of the program when the event begins.
+    #[serde(rename = "with_task")]
+    WithTask(String),
 }
 
 /// How nodes start.

@@ -7,7 +7,7 @@
 //! * `regions`, `select`: hosts by region and by selector; `resolve`: from a file to a plan;
 //! * `random_faults`, `random_pressure`, `random_regions`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
 //! * `catalogue`: the list of all scenarios;
-//! * `plan`: the plan; `write_workload`, `watch_workload`: its writes and its local watchers; `program`: a user's program.
+//! * `plan`: the plan; `write_workload`, `watch_workload`: its writes and its local watchers; `program`, `task_hosts`: a user's program.
 
 pub mod catalogue;
 pub mod exhaustive_partitions;
@@ -23,6 +23,7 @@ mod random_turnover;
 mod regions;
 mod resolve;
 mod select;
+pub mod task_hosts;
 pub mod watch_workload;
 pub mod write_workload;
 
@@ -165,8 +166,10 @@ impl Scenario {
                 .map_err(|error| wrong(error.into()));
         }
         let file = self.file(variant).map_err(wrong)?;
-        let plan = resolve::resolve(&file, &label, seed).map_err(wrong)?;
-        let program = resolve::program(&file, self.path.as_deref().unwrap_or_default(), &plan.faults).map_err(wrong)?;
+        let (plan, steps) = resolve::resolve(&file, &label, seed).map_err(wrong)?;
+        let task_hosts = task_hosts::of(&file, &plan, &steps).map_err(wrong)?;
+        let path = self.path.as_deref().unwrap_or_default();
+        let program = resolve::program(&file, path, &plan.faults, task_hosts).map_err(wrong)?;
         let plan = Plan { program, ..plan };
         plan.check().map_err(|error| wrong(error.into()))?;
         Ok(plan)

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::plan::Profile;
+use super::task_hosts::TaskHost;
 
 /// The section `[program]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +81,9 @@ pub struct ProgramPlan {
     pub file: PathBuf,
     /// The ids of the faults that hit the program instead of the daemon.
     pub faults: Vec<u64>,
+    /// The events whose host the run chooses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub task_hosts: Vec<TaskHost>,
     /// What runs.
     pub run: Program,
     /// What it has to achieve, by the name of the service.

@@ -17,6 +17,7 @@ use super::plan::{
 use super::program::{ProgramPlan, Target};
 use super::regions::Regions;
 use super::select::SelectorContext;
+use super::task_hosts::{Steps, TaskHost};
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, WriteKind, WriteLoad};
 use super::{random_faults, random_pressure, random_regions, random_turnover};
@@ -35,31 +36,14 @@ const FIRST_EVENT_MS: u64 = 5_000;
 const SAMPLES: u64 = 900;
 const SAMPLE_US_MIN: u64 = 50_000;
 
-pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mistake> {
+/// The plan, and what each event of the file has become in it.
+pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<Steps>), Mistake> {
     let rng = RngStreams::new(seed);
     let regions = Regions::new(&file.region, file.nodes, &file.network)?;
     let context = SelectorContext { rng, regions: &regions, groups: &file.groups };
     let (has_names, is_random) = (!regions.names().is_empty(), file.generate.as_deref() == Some("random-faults"));
     let hosts = all_hosts(file, &context, has_names)?;
-    let (mut faults, mut operator_actions, mut write_loads) = (Vec::new(), Vec::new(), Vec::new());
-    if has_names && file.program.is_none() {
-        write_loads.extend(first_endpoints(file, &regions));
-    }
-    for (n, event) in file.event.iter().enumerate() {
-        let wrong = |error: Mistake| error.within(n).within("event");
-        if has_names && event.at_ms < FIRST_EVENT_MS {
-            let message = "events begin at 5_000 milliseconds, because the cluster forms first; 8 s is 8_000";
-            return Err(wrong(Mistake::from(message).within("at_ms")));
-        }
-        let event = &delayed(event, rng, n);
-        match kinds::class(&event.kind) {
-            Some(EventClass::Write) => write_loads.extend(event_writes(event, &context, n as u64).map_err(wrong)?),
-            Some(EventClass::Operator) => {
-                operator_actions.extend(event_operator_actions(event, &context, n as u64).map_err(wrong)?);
-            }
-            _ => faults.extend(event_faults(event, &context, n as u64).map_err(wrong)?),
-        }
-    }
+    let Events { mut faults, mut operator_actions, mut write_loads, steps } = events(file, &context)?;
     if is_random {
         let founders = if file.founders { file.start.managers } else { 0 };
         faults.extend(random_faults::faults(rng, regions.hosts(), founders));
@@ -103,7 +87,44 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<Plan, Mista
     if is_random {
         vary(&mut plan, file, rng, has_names);
     }
-    Ok(plan)
+    Ok((plan, steps))
+}
+
+#[derive(Default)]
+struct Events {
+    faults: Vec<Fault>,
+    operator_actions: Vec<OperatorAction>,
+    write_loads: Vec<WriteLoad>,
+    steps: Vec<Steps>,
+}
+
+/// The first endpoints of the nodes, and the events of the file.
+fn events(file: &File, context: &SelectorContext<'_>) -> Result<Events, Mistake> {
+    let has_names = !context.regions.names().is_empty();
+    let mut events = Events::default();
+    let Events { faults, operator_actions, write_loads, steps } = &mut events;
+    if has_names && file.program.is_none() {
+        write_loads.extend(first_endpoints(file, context.regions));
+    }
+
+    for (n, event) in file.event.iter().enumerate() {
+        let wrong = |error: Mistake| error.within(n).within("event");
+        if has_names && event.at_ms < FIRST_EVENT_MS {
+            let message = "events begin at 5_000 milliseconds, because the cluster forms first; 8 s is 8_000";
+            return Err(wrong(Mistake::from(message).within("at_ms")));
+        }
+        let event = &delayed(event, context.rng, n);
+        let (first_fault, first_action) = (faults.len(), operator_actions.len());
+        match kinds::class(&event.kind) {
+            Some(EventClass::Write) => write_loads.extend(event_writes(event, context, n as u64).map_err(wrong)?),
+            Some(EventClass::Operator) => {
+                operator_actions.extend(event_operator_actions(event, context, n as u64).map_err(wrong)?);
+            }
+            _ => faults.extend(event_faults(event, context, n as u64).map_err(wrong)?),
+        }
+        steps.push(Steps { faults: first_fault..faults.len(), actions: first_action..operator_actions.len() });
+    }
+    Ok(events)
 }
 
 /// The hosts of the cluster, and then the extra hosts.
@@ -129,7 +150,12 @@ fn delayed(event: &ScenarioEvent, rng: RngStreams, n: usize) -> ScenarioEvent {
 }
 
 /// The program of the file at `path`, if it has one.
-pub(super) fn program(file: &File, path: &str, faults: &[Fault]) -> Result<Option<ProgramPlan>, Mistake> {
+pub(super) fn program(
+    file: &File,
+    path: &str,
+    faults: &[Fault],
+    task_hosts: Vec<TaskHost>,
+) -> Result<Option<ProgramPlan>, Mistake> {
     let hits_program = |event: &ScenarioEvent| event.target == Target::Program;
     let Some(run) = &file.program else {
         let missing = Mistake::from("this needs a section [program] with a `command`");
@@ -163,7 +189,7 @@ pub(super) fn program(file: &File, path: &str, faults: &[Fault]) -> Result<Optio
     }
     let event = |id: u64| file.event.get(usize::try_from(id / IDS_PER_EVENT).ok()?);
     let faults = faults.iter().map(|fault| fault.id).filter(|id| event(*id).is_some_and(hits_program)).collect();
-    Ok(Some(ProgramPlan { file: path.into(), faults, run: run.clone(), services: file.services.clone() }))
+    Ok(Some(ProgramPlan { file: path.into(), faults, task_hosts, run: run.clone(), services: file.services.clone() }))
 }
 
 /// Lets a random plan choose its profile, replace its machines, and spread them over regions. `has_names`: the file names its regions.

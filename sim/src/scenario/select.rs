@@ -7,6 +7,7 @@ use rand::seq::SliceRandom;
 use super::file::{Rule, Selector};
 use super::mistake::unknown_among;
 use super::regions::Regions;
+use super::task_hosts::MISPLACED;
 use crate::world::rng::{Purpose, RngStreams};
 
 /// What a selector can refer to.
@@ -49,6 +50,9 @@ impl SelectorContext<'_> {
                 Rule::Third(third) => all.filter(|host| host * 3 / nodes.max(1) == *third).collect(),
                 Rule::Region(region) => all.filter(|host| self.regions.of(*host) == *region).collect(),
                 Rule::Label(_) => Vec::new(),
+                // It stands in for the host that the run chooses.
+                Rule::WithTask(_) if depth == 0 => self.sample(1, seed),
+                Rule::WithTask(_) => return Err(MISPLACED.to_owned()),
                 Rule::Not(inner) => {
                     let out = self.nested(inner, seed, depth + 1)?;
                     all.filter(|host| !out.contains(host)).collect()

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use gossip_sim::Plan;
 use gossip_sim::scenario::Scenario;
+use gossip_sim::scenario::plan::What;
 use serde_json::Value;
 use testkit::turn::Turn;
 
@@ -215,6 +216,12 @@ fn mistakes_in_the_sections_of_a_program_name_their_line() {
         ("[program]\ncommand = ['x']", ":3: any program would pass"),
         ("[expect.service.shop]\nreplicas = 1", ":3: this needs a section [program]"),
         ("[expect.service.shop]\nreplica = 1", ":4: unknown field `replica`; did you mean `replicas`?"),
+        ("[[event]]\nkind = 'kill'\nhosts = { with_task = 'shop' }\nat_ms = 5_000", ":5: this needs a [program], and"),
+        ("[[event]]\nkind = 'kill'\nhosts = [{ with_task = 'shop' }]\nat_ms = 5_000", ":5: `with_task` can only be"),
+        (
+            "[[event]]\nkind = 'cut'\nfrom = { with_task = 'shop' }\nto = 'a'\nat_ms = 5_000",
+            ":5: `with_task` can only be",
+        ),
         ("[[event]]\nkind = 'kill'\ntarget = 'program'\nhosts = 'a'\nat_ms = 5_000", ":5: this needs a section"),
     ] {
         let error = Scenario::of_user("mine.toml", &format!("{TWO}{text}")).unwrap().plan("", 1).unwrap_err();
@@ -320,4 +327,47 @@ fn task_that_only_returns_with_its_daemon_is_not_new_and_no_reaction() {
 
     let (code, text, _) = script("asleep", events, "allow_idle = true", asleep).unwrap();
     assert!(code == 0 && text.starts_with('✓'), "{text}");
+}
+
+#[test]
+fn events_with_a_task_hit_only_hosts_that_have_one() {
+    let text = "region = [{ name = 'a', nodes = 5 }]\nprogram.command = ['x']\nexpect.service.shop.replicas = 2
+        event = [
+          { kind = 'set-spec', label = 'a=b', hosts = 'a', each_ms = 10, at_ms = 5_000 },
+          { kind = 'set-spec', availability = 'drain', hosts = { with_task = 'shop' }, at_ms = 6_000 },
+          { kind = 'cut', hosts = { with_task = 'shop' }, at_ms = 7_000, for_ms = 1_000 },
+        ]";
+    let mut hit = BTreeSet::new();
+    for seed in 0..20 {
+        let mut plan = Scenario::of_user("mine.toml", text).unwrap().plan("", seed).unwrap();
+        assert_eq!(Plan::from_toml(&plan.to_toml().unwrap()).unwrap(), plan);
+        for task_host in plan.program.clone().unwrap().task_hosts {
+            plan = task_host.choose(&plan, &[1, 3]);
+        }
+        let (cut, drain) = (&plan.faults[0], &plan.operator_actions[5]);
+        let What::Net { path, .. } = &cut.what else { panic!("{cut:?}") };
+        assert!((0..5).all(|other| path.affects(cut.hosts[0], other) == (other != cut.hosts[0])), "{cut:?}");
+        hit.extend([cut.hosts.clone(), drain.subjects.clone()]);
+    }
+    assert_eq!(hit, [vec![1], vec![3]].into());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn file_of_the_manual_fails_a_program_that_never_reads_the_stream() {
+    let manual = include_str!("../../../../docs/own-program.md");
+    assert!(manual.contains(&fs::read_to_string(format!("{EXAMPLES}/crash.toml")).unwrap()));
+    let event = "{ kind = 'crash', hosts = { with_task = 'shop' }, at_ms = 5_000 }";
+    for host in ["a-1", "a-2"] {
+        let asleep = format!("if [ $(hostname) = {host} ]; then add; fi");
+        let Some((code, text, _)) = script("with-task", event, "missing_ms = 500", &asleep) else { return };
+        assert!([1, 5].contains(&code) && text.contains(&format!("crash: {host}")), "{text}");
+    }
+}
+
+#[test]
+#[ignore = "needs root and Python"]
+fn example_scheduler_keeps_its_replacement_when_a_crashed_host_returns() {
+    let Some((result, text)) = example("crash.toml") else { return };
+    assert!(result["verdict"] != "failed" && result["services"]["shop"]["is_idle"] == false, "{text}");
 }

@@ -138,4 +138,10 @@ impl Tasks {
         }
         found
     }
+
+    /// The hosts that have a task at the end, in order.
+    pub(super) fn hosts(&self) -> Vec<usize> {
+        let last: BTreeMap<_, _> = self.counts.iter().map(|count| (count.host, count)).collect();
+        last.into_values().filter(|count| !count.tasks.is_empty()).map(|count| count.host).collect()
+    }
 }

@@ -1,5 +1,6 @@
 //! One run with a program: its start, the events, the check, and the failures.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::thread;
@@ -17,7 +18,7 @@ use super::supervisor::{Order, Report};
 use super::tasks::Tasks;
 use super::verdict::{Service, Trial, Verdict};
 use crate::commands::real::daemons::{Fleet, micros};
-use crate::commands::real::{Run, gossipd, steps};
+use crate::commands::real::{Run, Step, gossipd, steps};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,12 +27,15 @@ struct Judge<'a> {
     run: Run<'a>,
     program: &'a ProgramPlan,
     setup: &'a Setup,
+    /// For each of the program's `task_hosts`: the plan after its choice.
+    chosen: &'a [OnceCell<Plan>],
 }
 
 /// Runs a plan. All its processes have ended when this returns.
 pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow::Result<Trial> {
     let fleet = Fleet::start(plan, &gossipd()?, Some(setup))?;
-    let mut judge = Judge { run: Run::new(plan, fleet, 0), program, setup };
+    let chosen = vec![OnceCell::new(); program.task_hosts.len()];
+    let mut judge = Judge { run: Run::new(plan, fleet, 0), program, setup, chosen: &chosen };
     let mut failures = judge.start()?;
     let is_complete = failures.is_empty() && judge.play()?;
 
@@ -175,10 +179,31 @@ impl Judge<'_> {
             if !self.wait(self.run.began + Duration::from_micros(at_us), || false) {
                 return Ok(false);
             }
+            self.choose_host(step);
             self.run.step(step)?;
             behind_us = self.run.now_us().saturating_sub(at_us);
         }
         Ok(self.wait(self.run.began + Duration::from_micros(self.run.plan.span_us + behind_us), || false))
+    }
+
+    /// Lets a step hit a host with a task, if its event asks for that.
+    fn choose_host(&mut self, step: Step) {
+        let lane = match step {
+            Step::FaultOn(n) => n,
+            Step::Operator(n) => self.run.plan.faults.len() + n,
+            Step::FaultOff(_) | Step::Write(_) => return,
+        };
+        for (task_host, chosen) in self.program.task_hosts.iter().zip(self.chosen) {
+            // A fault that flaps keeps its host.
+            if task_host.lane != lane || chosen.get().is_some() {
+                continue;
+            }
+            let plan = chosen.get_or_init(|| task_host.choose(self.run.plan, &self.tasks(&task_host.service).hosts()));
+            self.run.plan = plan;
+            if let Some(new) = plan.lanes().into_iter().nth(lane) {
+                self.run.note(lane, |old| *old = new);
+            }
+        }
     }
 
     /// The bounds of `[expect]` that the daemons have broken.

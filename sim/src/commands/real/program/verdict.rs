@@ -70,7 +70,9 @@ impl Trial {
     pub(super) fn headline(&self, name: &str) -> String {
         match self.failures.first() {
             None if self.is_idle() => {
-                format!("! {name}: passed, but no task started or ended; let an event hit a task, or set `allow_idle`")
+                format!(
+                    "! {name}: passed, but no task started or ended; let an event hit `hosts = {{ with_task = \"NAME\" }}`, or set `allow_idle`"
+                )
             }
             None => format!("✓ {name}: passed"),
             Some(Failure { what, is_certain: true }) => format!("✗ {name}: {what}"),
