@@ -371,3 +371,28 @@ fn example_scheduler_keeps_its_replacement_when_a_crashed_host_returns() {
     let Some((result, text)) = example("crash.toml") else { return };
     assert!(result["verdict"] != "failed" && result["services"]["shop"]["is_idle"] == false, "{text}");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn result_has_causes_before_effects_and_the_last_lines_of_a_program_that_ends() {
+    let events = "{ kind = 'crash', hosts = 'a-2', at_ms = 5_000, for_ms = 500 }";
+    let ends = r#"if [ $(hostname) = a-2 ]; then
+        if [ -e /run/booted ]; then echo "lost $(api /v1/self | grep -oE '[0-9a-z]{25}' | head -n 1)" >/dev/stderr; exit 3; fi
+        touch /run/booted; add
+    fi"#;
+    let Some((code, text, file)) = script("output", events, "", ends) else { return };
+    assert!(code == 1 && text.contains("the last lines of a-2.log:\n    lost "), "{text}");
+
+    let timeline = fs::read_to_string(file.dir().join("mine.out/timeline.txt")).unwrap();
+    let mut rest = timeline.as_str();
+    for row in [
+        "a-1 lists shop.1 on a-2 as enabled",
+        "crash: a-2",
+        "a-2 has no task",
+        "end of the crash",
+        "a-2 begins a new stream",
+    ] {
+        rest = rest.split_once(row).unwrap_or_else(|| panic!("{row} in:\n{timeline}")).1;
+    }
+    assert!(rest.contains("a-2 prints: lost a-2\n"), "{timeline}");
+}

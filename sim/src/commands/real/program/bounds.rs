@@ -1,5 +1,6 @@
 //! Compares the number of tasks over time with the bounds of a service. Pure.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use gossip_sim::report::round_span;
@@ -68,8 +69,12 @@ pub(super) struct Course<'a> {
     pub(super) late_us: &'a [u64],
 }
 
-/// A time with a wrong number of tasks, and the largest difference in it.
-type Episode = (Range<u64>, usize);
+/// A time with a wrong number of tasks.
+struct Episode {
+    time: Range<u64>,
+    /// How long each difference has lasted.
+    differences: BTreeMap<usize, u64>,
+}
 
 const fn length(time: &Range<u64>) -> u64 {
     time.end.saturating_sub(time.start)
@@ -98,8 +103,11 @@ impl Course<'_> {
             let count = counts.iter().rfind(|count| count.at_us <= from_us).unwrap_or(&none);
             match (difference(count, from_us), episodes.last_mut()) {
                 (0, _) => {}
-                (by, Some((time, most))) if time.end == from_us => (time.end, *most) = (to_us, by.max(*most)),
-                (by, _) => episodes.push((from_us..to_us, by)),
+                (by, Some(Episode { time, differences })) if time.end == from_us => {
+                    time.end = to_us;
+                    *differences.entry(by).or_default() += to_us - from_us;
+                }
+                (by, _) => episodes.push(Episode { time: from_us..to_us, differences: [(by, to_us - from_us)].into() }),
             }
         }
         episodes
@@ -177,36 +185,61 @@ impl Course<'_> {
         starts.iter().filter_map(failure).collect()
     }
 
+    /// An episode in words. `tasks` gives the number of tasks for a difference.
+    fn describe(&self, name: &str, replicas: usize, episode: &Episode, tasks: &dyn Fn(usize) -> usize) -> String {
+        let Episode { time, differences } = episode;
+        let when = match self.faults.iter().find(|fault| fault.to_us == Some(time.start)) {
+            Some(fault) => format!(" after the {} had ended", fault.kind),
+            None => format!(", from {}", round_span(time.start)),
+        };
+        let whole = format!("of {replicas} tasks for {}{when}", round_span(length(time)));
+
+        let least = tasks(differences.keys().next().copied().unwrap_or_default());
+        match differences.last_key_value() {
+            Some((by, for_us)) if differences.len() > 1 => {
+                let worst = tasks(*by);
+                let (low, high) = (least.min(worst), least.max(worst));
+                format!("{name} had {low} to {high} {whole}, and {worst} for {} of that", round_span(*for_us))
+            }
+            _ => format!("{name} had {least} {whole}"),
+        }
+    }
+
     pub(super) fn judge(&self, name: &str, bounds: &ServiceBounds, counts: &[Count]) -> (Worst, Vec<Failure>) {
         let ServiceBounds { replicas, surplus_after_heal_ms, surplus_max, .. } = *bounds;
         let missing_ms = bounds.missing_ms(self.profile);
         let surplus = |count: &Count| count.all.saturating_sub(replicas);
         let missing = self.episodes(counts, |count, _| replicas.saturating_sub(count.usable));
         let healed = self.episodes(counts, |count, at_us| if self.hides_tasks(at_us) { 0 } else { surplus(count) });
-        let had = |tasks: usize, time: &Range<u64>| {
-            let when = match self.faults.iter().find(|fault| fault.to_us == Some(time.start)) {
-                Some(fault) => format!(" after the {} had ended", fault.kind),
-                None => format!(", from {}", round_span(time.start)),
-            };
-            format!("{name} had {tasks} of {replicas} tasks for {}{when}", round_span(length(time)))
-        };
-        let too_long = |tasks: usize, time: &Range<u64>, bound_ms: u32| {
+        let had = |episode: &Episode, tasks: &dyn Fn(usize) -> usize| self.describe(name, replicas, episode, tasks);
+        let too_long = |what: String, time: &Range<u64>, bound_ms: u32| {
             let bound_us = u64::from(bound_ms) * 1_000;
             (length(time) > bound_us).then(|| Failure {
-                what: format!("{} (bound: {})", had(tasks, time), round_span(bound_us)),
+                what: format!("{what} (bound: {})", round_span(bound_us)),
                 is_certain: length(time) - self.late_within(time) > bound_us,
             })
         };
-        let mut failures: Vec<_> =
-            missing.iter().filter_map(|(time, by)| too_long(replicas - by, time, missing_ms)).collect();
-        failures.extend(healed.iter().filter_map(|(time, by)| too_long(replicas + by, time, surplus_after_heal_ms)));
-        let most = replicas.saturating_add(surplus_max.unwrap_or(usize::MAX));
-        for (time, by) in self.episodes(counts, |count, _| count.all.saturating_sub(most)) {
-            let is_certain = self.was_on_time(time.start);
-            failures.push(Failure { what: format!("{} (bound: {most} tasks)", had(most + by, &time)), is_certain });
+
+        let mut failures = Vec::new();
+        for episode in &missing {
+            failures.extend(too_long(had(episode, &|by| replicas - by), &episode.time, missing_ms));
         }
-        let longest = |episodes: &[Episode]| episodes.iter().map(|(time, _)| length(time)).max().unwrap_or(0);
-        let surplus = self.episodes(counts, |count, _| surplus(count)).iter().map(|(_, by)| *by).max().unwrap_or(0);
+        for episode in &healed {
+            failures.extend(too_long(had(episode, &|by| replicas + by), &episode.time, surplus_after_heal_ms));
+        }
+        let most = replicas.saturating_add(surplus_max.unwrap_or(usize::MAX));
+        for episode in self.episodes(counts, |count, _| count.all.saturating_sub(most)) {
+            let what = format!("{} (bound: {most} tasks)", had(&episode, &|by| most + by));
+            failures.push(Failure { what, is_certain: self.was_on_time(episode.time.start) });
+        }
+
+        let longest = |episodes: &[Episode]| episodes.iter().map(|episode| length(&episode.time)).max().unwrap_or(0);
+        let surplus = self
+            .episodes(counts, |count, _| surplus(count))
+            .into_iter()
+            .flat_map(|episode| episode.differences.into_keys())
+            .max()
+            .unwrap_or(0);
         (Worst { missing_us: longest(&missing), surplus_after_heal_us: longest(&healed), surplus }, failures)
     }
 }
@@ -315,7 +348,10 @@ mod tests {
     #[test]
     fn tasks_are_missing_on_drained_nodes_and_without_any_count() {
         let counts = [(0, 3, 3), (9, 3, 2), (11, 3, 1), (13, 3, 3)];
-        assert_eq!(failures("cut", &counts, &[]), ["shop had 1 of 3 tasks for 4 s, from 9 s (bound: 3 s)"]);
+        assert_eq!(
+            failures("cut", &counts, &[]),
+            ["shop had 1 to 2 of 3 tasks for 4 s, from 9 s, and 1 for 2 s of that (bound: 3 s)"]
+        );
         assert_eq!(failures("cut", &[], &[]), ["shop had 0 of 3 tasks for 57 s, from 3 s (bound: 3 s)"]);
     }
 

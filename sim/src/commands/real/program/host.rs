@@ -9,6 +9,7 @@ use anyhow::anyhow;
 use testkit::hosts::Namespace;
 
 use super::supervisor::{Job, MOUNT_BOOT_ID, Order, Report, Supervisor};
+use super::timeline::Output;
 use super::user::make_file;
 
 /// The configuration of the daemon.
@@ -23,6 +24,7 @@ pub(crate) struct Setup {
     pub(crate) out: PathBuf,
     /// The reports of all supervisors, each with its host.
     pub(crate) reports: Arc<Mutex<Vec<(usize, Report)>>>,
+    pub(super) output: Output,
 }
 
 pub(crate) struct ProgramHost {
@@ -64,7 +66,13 @@ impl ProgramHost {
         }
         let (reports, host) = (Arc::clone(&self.setup.reports), self.host);
         let tell = move |report| reports.lock().unwrap_or_else(PoisonError::into_inner).push((host, report));
-        self.supervisor.insert(Supervisor::start(namespace, &self.setup.job, self.log.try_clone()?, tell)?).order(order)
+        let (mut file, output) = (self.log.try_clone()?, self.setup.output.clone());
+        let log = move |line: &[u8]| {
+            output.push(host, line);
+            // The verdict does not depend on the log.
+            let _ = file.write_all(line);
+        };
+        self.supervisor.insert(Supervisor::start(namespace, &self.setup.job, log, tell)?).order(order)
     }
 
     /// Ends the program and its children.

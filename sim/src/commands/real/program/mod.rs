@@ -1,12 +1,13 @@
 //! `run` and `sweep` of a file with `[program]`: the user's program runs on each host, beside its real daemon.
 //!
 //! * `host`, `supervisor`, `user`: where the program runs, and as which user;
-//! * `trial`: one run; `tasks`, `bounds`: the checker, which reads no output of the program; `verdict`: the result.
+//! * `trial`: one run; `tasks`, `bounds`: the checker, which reads no output of the program; `verdict`, `timeline`: the result.
 
 mod bounds;
 pub(super) mod host;
 pub(crate) mod supervisor;
 mod tasks;
+mod timeline;
 mod trial;
 mod user;
 mod verdict;
@@ -22,6 +23,7 @@ use rayon::prelude::*;
 
 use self::host::Setup;
 use self::supervisor::Job;
+use self::timeline::Output;
 use self::user::{User, make_folder};
 use self::verdict::{Trial, Verdict};
 use super::{note, prepare};
@@ -64,7 +66,7 @@ fn trial(plan: &Plan, out: PathBuf) -> anyhow::Result<Trial> {
     // The program of an earlier seed may have put a link there.
     make_folder(&output_folder(plan))?;
     make_folder(&out)?;
-    trial::trial(plan, program, &Setup { job: job(program)?, out, reports: Arc::default() })
+    trial::trial(plan, program, &Setup { job: job(program)?, out, reports: Arc::default(), output: Output::default() })
 }
 
 /// A reader that hangs up, such as `head`, must not turn a failed run into the exit code 0.
@@ -100,7 +102,8 @@ pub(crate) fn sweep(
     let worst = trials.iter().map(|trial| trial.verdict).max().unwrap_or(Verdict::Passed);
     let with = |verdict| trials.iter().filter(move |trial| trial.verdict == verdict);
     if let Some(first) = with(worst).next().filter(|_| worst != Verdict::Passed) {
-        print(out, &format!("\n{}\n  to repeat: gossip-sim run {} --real --allow-program", first.text(), name(first)))?;
+        let again = format!("gossip-sim run {} --real --allow-program", name(first));
+        print(out, &format!("\n{}\n  the same faults again, which may pass: {again}", first.text()))?;
     }
     let [passed, failed, open] =
         [Verdict::Passed, Verdict::Failed, Verdict::NotJudged].map(|verdict| with(verdict).count());

@@ -3,13 +3,13 @@
 //! Orders come on standard input, and reports go to standard output. When the input ends, the kernel ends all processes of the
 //! namespace. So no child of the program outlives a crash of its host, or a `kill -9` of the simulator.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Write};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write};
+use std::os::unix::fs::fchown;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -25,6 +25,9 @@ pub(crate) const SOCKET: &str = "/run/gossipd.sock";
 pub(crate) const MOUNT_BOOT_ID: &str = "mount --bind /run/boot_id /proc/sys/kernel/random/boot_id";
 /// Also the longest wait before a restart.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A longer line of a program is passed on in parts.
+const LINE_BYTES_MAX: u64 = 2_048;
 
 /// What runs on each host, where, and as which user.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,13 +57,17 @@ pub(crate) enum Report {
 }
 
 /// The simulator's handle. Dropping it ends the program and all its children.
-pub(crate) struct Supervisor(Child);
+pub(crate) struct Supervisor {
+    process: Child,
+    /// Passes on the output of the program.
+    reader: Option<JoinHandle<()>>,
+}
 
 impl Supervisor {
     pub(crate) fn start(
         host: &Namespace,
         job: &Job,
-        log: File,
+        mut log: impl FnMut(&[u8]) + Send + 'static,
         tell: impl Fn(Report) + Send + 'static,
     ) -> anyhow::Result<Self> {
         let [nsenter, arguments @ ..] = host.entry();
@@ -69,17 +76,35 @@ impl Supervisor {
         let mut command = Command::new(nsenter);
         command.args(arguments).args(["unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-c", &init, "init"]);
         command.arg(std::env::current_exe()?).arg("supervise").arg(serde_json::to_string(job)?);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn().context("cannot run nsenter")?;
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .context("cannot run nsenter")?;
         let lines = BufReader::new(child.stdout.take().context("the supervisor has no output")?).lines();
         thread::spawn(move || {
             lines.map_while(Result::ok).filter_map(|line| serde_json::from_str(&line).ok()).for_each(tell)
         });
-        Ok(Self(child))
+
+        let output = child.stderr.take().context("the supervisor has no log")?;
+        if let Some(user) = &job.user {
+            // Otherwise the program could not open /dev/stderr.
+            fchown(&output, Some(user.uid), Some(user.gid)).context("cannot give the log to the calling user")?;
+        }
+        let reader = thread::spawn(move || {
+            let mut output = BufReader::new(output);
+            let mut line = Vec::new();
+            while output.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
+                log(&line);
+                line.clear();
+            }
+        });
+        Ok(Self { process: child, reader: Some(reader) })
     }
 
     pub(crate) fn order(&mut self, order: Order) -> anyhow::Result<()> {
-        let input = self.0.stdin.as_mut().context("the supervisor has no input")?;
+        let input = self.process.stdin.as_mut().context("the supervisor has no input")?;
         // As the cause of an error, a broken pipe would end the simulator with success.
         send(input, &order).ok().context("the supervisor of a program has ended; the log of its host says why")
     }
@@ -88,7 +113,8 @@ impl Supervisor {
 impl Drop for Supervisor {
     fn drop(&mut self) {
         // `wait` closes the standard input first.
-        let _ = self.0.wait();
+        let _ = self.process.wait();
+        let _ = self.reader.take().map(JoinHandle::join);
     }
 }
 
@@ -102,6 +128,8 @@ impl Job {
         let mut command = Command::new(name);
         // In its own group, a script's `kill 0` does not reach the simulator.
         command.args(arguments).current_dir(&self.folder).env("GOSSIPD_SOCKET", SOCKET).process_group(0);
+        // A crash of the host would lose the lines in Python's buffer.
+        command.env("PYTHONUNBUFFERED", "1");
         if let Some(user) = &self.user {
             user.run_as(&mut command);
         }

@@ -16,7 +16,8 @@ use super::bounds::{Course, Failure, LATE_US};
 use super::host::Setup;
 use super::supervisor::{Order, Report};
 use super::tasks::Tasks;
-use super::verdict::{Service, Trial, Verdict};
+use super::timeline::Timeline;
+use super::verdict::{LastOutput, Service, Trial, Verdict};
 use crate::commands::real::daemons::{Fleet, micros};
 use crate::commands::real::{Run, Step, gossipd, steps};
 
@@ -29,13 +30,15 @@ struct Judge<'a> {
     setup: &'a Setup,
     /// For each of the program's `task_hosts`: the plan after its choice.
     chosen: &'a [OnceCell<Plan>],
+    /// When the run began to end each period of a fault. That takes a while, and the first effects come meanwhile.
+    ends_us: BTreeMap<usize, u64>,
 }
 
 /// Runs a plan. All its processes have ended when this returns.
 pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow::Result<Trial> {
     let fleet = Fleet::start(plan, &gossipd()?, Some(setup))?;
     let chosen = vec![OnceCell::new(); program.task_hosts.len()];
-    let mut judge = Judge { run: Run::new(plan, fleet, 0), program, setup, chosen: &chosen };
+    let mut judge = Judge { run: Run::new(plan, fleet, 0), program, setup, chosen: &chosen, ends_us: BTreeMap::new() };
     let mut failures = judge.start()?;
     let is_complete = failures.is_empty() && judge.play()?;
 
@@ -76,17 +79,23 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
     let mut failures = [judge.ended(), failures].concat();
     failures.sort_by_key(|failure| !failure.is_certain);
 
-    Ok(Trial {
+    let timeline = Timeline::new(&judge.run.fleet, &hosts, judge.run.began);
+    // The output of a program is complete when its host has ended.
+    judge.run.fleet.daemons.clear();
+    let trial = Trial {
         scenario: plan.scenario.clone(),
         seed: plan.seed,
         verdict: Verdict::of(&failures),
         failures,
-        hosts,
-        faults: judge.run.periods.iter().cloned().chain(actions).collect(),
+        hosts: hosts.clone(),
+        faults: [judge.shown_periods(), actions].concat(),
         services,
         late_us,
+        last_output: judge.last_output(),
         out: setup.out.clone(),
-    })
+    };
+    timeline.write(&setup.out, &setup.output, trial.rows())?;
+    Ok(trial)
 }
 
 impl Judge<'_> {
@@ -109,6 +118,18 @@ impl Judge<'_> {
         let failure =
             |(host, how)| Failure { what: format!("the program on {} {how}", self.name(host)), is_certain: true };
         ended.into_iter().map(failure).collect()
+    }
+
+    fn last_output(&self) -> Option<LastOutput> {
+        let failed = self.reports(|report| matches!(report, Report::Failed(_) | Report::Checked(Err(_))).then_some(()));
+        let output = |host| LastOutput { host: self.name(host).to_owned(), lines: self.setup.output.last_lines(host) };
+        failed.into_keys().map(output).find(|output| !output.lines.is_empty())
+    }
+
+    /// The periods of the faults, each with an end that comes before its effects.
+    fn shown_periods(&self) -> Vec<FaultLane> {
+        let periods = self.run.periods.iter().enumerate();
+        periods.map(|(n, period)| FaultLane { to_us: self.ends_us.get(&n).copied(), ..period.clone() }).collect()
     }
 
     /// Waits until `is_done`, or until `end`. False: a program has ended, so the run has failed.
@@ -180,6 +201,11 @@ impl Judge<'_> {
                 return Ok(false);
             }
             self.choose_host(step);
+            if let Step::FaultOff(n) = step
+                && let Some(period) = self.run.active.get(&n)
+            {
+                self.ends_us.insert(*period, self.run.now_us());
+            }
             self.run.step(step)?;
             behind_us = self.run.now_us().saturating_sub(at_us);
         }

@@ -8,6 +8,7 @@ use gossip_sim::results::outcome::FaultLane;
 use serde::Serialize;
 
 use super::bounds::{Count, Failure, Worst};
+use super::timeline::{FILE, Row};
 
 const FAILURES_MAX: usize = 5;
 const ROWS_MAX: usize = 60;
@@ -44,6 +45,12 @@ pub(super) struct Service {
     pub(super) counts: Vec<Count>,
 }
 
+#[derive(Serialize)]
+pub(super) struct LastOutput {
+    pub(super) host: String,
+    pub(super) lines: Vec<String>,
+}
+
 /// What `--json` writes.
 #[derive(Serialize)]
 pub(super) struct Trial {
@@ -57,6 +64,8 @@ pub(super) struct Trial {
     pub(super) services: BTreeMap<String, Service>,
     /// When a daemon reported itself as slow.
     pub(super) late_us: Vec<u64>,
+    /// Of the first host whose program or check has failed.
+    pub(super) last_output: Option<LastOutput>,
     pub(super) out: PathBuf,
 }
 
@@ -83,7 +92,7 @@ impl Trial {
     }
 
     /// Events and changes of tasks, by time.
-    fn rows(&self) -> Vec<(u64, String)> {
+    pub(super) fn rows(&self) -> Vec<Row> {
         let mut rows = Vec::new();
         for FaultLane { kind, target, from_us, to_us, .. } in &self.faults {
             let is_action = *to_us == Some(*from_us);
@@ -118,8 +127,15 @@ impl Trial {
                 worst.surplus
             ));
         }
-        lines.push(format!("output and event stream of each host: {}/HOST.log, HOST.ndjson", self.out.display()));
-        lines.push(format!("seed {} fixes the faults only: a real run does not repeat bit for bit", self.seed));
+        if let Some(LastOutput { host, lines: output }) = &self.last_output {
+            lines.push(format!("the last lines of {host}.log:"));
+            lines.extend(output.iter().map(|line| format!("  {line}")));
+        }
+        let out = self.out.display();
+        lines.push(format!(
+            "what each host listed and printed, on this clock: {out}/{FILE}; whole: HOST.log, HOST.ndjson"
+        ));
+        lines.push(format!("seed {} fixes the faults only: node ids and timing differ in each run", self.seed));
         lines.join("\n  ")
     }
 }
