@@ -36,6 +36,9 @@ pub(super) struct Start {
 /// The time in which a program learns that its node is paused or drained.
 const LEARN_US: u64 = 1_000_000;
 
+/// The clock starts when the number of tasks is right for the first time. Some of them may be copies, which end within this time.
+const SETTLE_US: u64 = 2_000_000;
+
 /// A reason why a run has not passed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Failure {
@@ -148,10 +151,11 @@ impl Course<'_> {
             return Vec::new();
         }
         let bound_us = u64::from(bounds.missing_ms(self.profile)) * 1_000;
+        let judged = self.time.start + SETTLE_US..self.time.end;
         let mut failures = Vec::new();
         for (before, &Count { at_us, usable, host, .. }) in counts.iter().zip(counts.iter().skip(1)) {
             let is_loss = usable < before.usable.min(bounds.replicas);
-            if is_loss && self.time.contains(&at_us) && !self.is_excused(at_us, bound_us) {
+            if is_loss && judged.contains(&at_us) && !self.is_excused(at_us, bound_us) {
                 let what = format!(
                     "{name} fell to {usable} of {} tasks at {}: a task on {} ended, although no fault or drain had begun in the {} before (`allow_missing_without_fault` permits that)",
                     bounds.replicas,
@@ -302,9 +306,9 @@ mod tests {
         };
         let excused = |kind: &str| (3..60).filter(|s| losses(kind, *s, 3, BOUNDS).is_empty()).collect::<Vec<_>>();
         for kind in ["crash", "kill", "cut", "pause", "leave"] {
-            assert_eq!(excused(kind), [10, 11, 12, 13, 30, 31, 32, 33], "{kind}");
+            assert_eq!(excused(kind), [3, 4, 10, 11, 12, 13, 30, 31, 32, 33], "{kind}");
         }
-        assert_eq!(excused("loss"), (10..=22).chain(30..=33).collect::<Vec<_>>());
+        assert_eq!(excused("loss"), (3..=4).chain(10..=22).chain(30..=33).collect::<Vec<_>>());
 
         let at_return = &losses("crash", 19, 3, BOUNDS)[0];
         assert!(at_return.starts_with("shop fell to 2 of 3 tasks at 19 s: a task on a-1 ended"), "{at_return}");
