@@ -119,6 +119,9 @@ pub(crate) struct TaskRecord {
     /// That of its program, once it has ended. See [`TaskRecord::exit_code`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) exit_code: Option<i64>,
+    /// How long it had served when it ended by itself, in milliseconds. gossipd 0.6.0 does not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) served_ms: Option<u64>,
     /// This version has not understood all of it, and leaves the task as it is.
     #[serde(skip)]
     pub(crate) is_unreadable: bool,
@@ -131,10 +134,21 @@ impl TaskRecord {
 
     /// This task in another state, at this time. `stable_run_ms`: how long it has to run until its earlier failures are forgotten.
     pub(crate) fn with_state(self, state: State, error: Option<String>, at_ms: u64, stable_run_ms: u64) -> Self {
-        let has_run = self.state == State::Running && at_ms.saturating_sub(self.at_ms) > stable_run_ms;
+        let running_ms = if self.state == State::Running { at_ms.saturating_sub(self.at_ms) } else { 0 };
+        let has_run = running_ms > stable_run_ms;
+        let served_ms = self.served_ms.or(matches!(state, State::Complete | State::Failed).then_some(running_ms));
         let failures = if has_run { 0 } else { self.failures } + u32::from(state == State::Failed);
         let is_held = self.is_held && state == State::Starting;
-        Self { state, error, at_ms, failures, is_held, is_move: self.is_move && state != State::Running, ..self }
+        Self {
+            state,
+            error,
+            at_ms,
+            failures,
+            served_ms,
+            is_held,
+            is_move: self.is_move && state != State::Running,
+            ..self
+        }
     }
 
     /// The exit code of its program, 0 while it runs; none: it is unknown. gossipd 0.2.0 writes it into the error only.

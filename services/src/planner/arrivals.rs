@@ -115,6 +115,7 @@ impl Arrivals {
                 created_ms: record.created_ms,
                 rank: record.rank,
                 failures: record.failures,
+                served_ms: record.served_ms,
                 is_move: record.is_move,
                 is_ready: record.is_ready,
                 cut: record.cut,

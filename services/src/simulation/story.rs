@@ -97,6 +97,11 @@ impl Shared {
 }
 
 impl Operator {
+    /// `docker service inspect`
+    pub(super) async fn inspect(&self, service: &str) -> Value {
+        self.api.service(service, &Request::with_parameters(&[])).await.ok().unwrap()
+    }
+
     /// The state and the reason of each task of a service, as `docker service ps` has them.
     pub(super) async fn ps(&self, service: &str) -> Vec<String> {
         let filters = json!({ "service": [service] }).to_string();

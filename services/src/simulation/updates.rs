@@ -1,16 +1,23 @@
-//! Stories about the end of an update. It ends once.
+//! Stories about updates that fail, the commands that follow, and the end of an update.
+
+use serde_json::{Value, json};
 
 use super::Shared;
 use super::engine::BROKEN_IMAGE;
 use super::life::Fault;
 use super::operator::spec;
 use super::story::{tell, wait};
-use crate::docker_api::http::Request;
+
+/// The service `careful` with three replicas, whose update pauses.
+fn pausing(stamp: u32) -> Value {
+    let mut spec = spec("careful", stamp, 3);
+    spec["UpdateConfig"]["FailureAction"] = "pause".into();
+    spec
+}
 
 /// The image of the service `careful`, and the state of its update.
 async fn state(world: &Shared) -> [String; 2] {
-    let request = Request::with_parameters(&[]);
-    let service = world.operator(0).unwrap().api.service("careful", &request).await.ok().unwrap();
+    let service = world.operator(0).unwrap().inspect("careful").await;
     [&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], &service["UpdateStatus"]["State"]]
         .map(|text| text.as_str().unwrap_or_default().to_owned())
 }
@@ -85,6 +92,31 @@ fn update_that_fails_while_a_machine_is_down_is_rolled_back() {
             first.deploy(&careful).await.unwrap();
             wait(20).await;
             assert_eq!(state(world).await, ["life:1", "rollback_completed"]);
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn task_that_ends_during_an_update_fails_it_only_while_it_is_watched() {
+    // The update watches each task for its delay of 4 s. The third task is new after some 8 s.
+    for (action, after_s, code, expected) in [
+        ("pause", 3, 0, ["life:2", "paused"]),
+        ("pause", 6, 0, ["life:2", "completed"]),
+        ("rollback", 3, 1, ["life:1", "rollback_completed"]),
+        ("rollback", 6, 1, ["life:2", "completed"]),
+    ] {
+        tell([1, 1], async |world, first| {
+            first.deploy(&pausing(1)).await.unwrap();
+            world.calm().await;
+            let mut next = pausing(2);
+            next["UpdateConfig"] =
+                json!({ "FailureAction": action, "Monitor": 1_000_000_000, "Delay": 4_000_000_000_u64 });
+            first.deploy(&next).await.unwrap();
+            wait(after_s).await;
+            world.lock().machines[0].dockerd.end(code, |program| program.work() == ("life:2".to_owned(), 1));
+            wait(10).await;
+            assert_eq!(state(world).await, expected, "{action} {after_s}");
         });
     }
 }

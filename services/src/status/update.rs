@@ -24,6 +24,11 @@ pub(crate) struct UpdateStatus {
     pub(crate) completed_ms: Option<u64>,
 }
 
+/// See [`Service::fails_attempt`].
+pub(super) fn fails_attempt(service: &Service, ListedTask { record, .. }: &ListedTask) -> bool {
+    service.fails_attempt(record.state, record.failures, record.served_ms)
+}
+
 /// The tasks of a service.
 pub(super) struct Progress<'a> {
     pub(super) service: &'a Service,
@@ -58,16 +63,16 @@ impl<'a> Progress<'a> {
         tried
     }
 
-    /// The last failure in each slot where the present version has failed. A task that crashed long after its start is
-    /// no failure of the update.
+    /// The last failure in each slot where the present version has failed. A record of gossipd 0.6.0 does not say how long its task
+    /// has served: only a crash long after its creation is no failure of the update.
     fn failures(&self) -> Vec<&'a ListedTask> {
-        let ends_early = self.service.restart.after_success;
-        let has_failed = |task: &&&ListedTask| {
-            task.record.state == State::Failed || ends_early && task.record.state == State::Complete
-        };
+        let has_failed = |task: &&&ListedTask| fails_attempt(self.service, task);
         let has_served = |task: &&ListedTask| {
             let lasted_ms = task.record.at_ms.saturating_sub(task.record.created_ms);
-            !task.record.state.is_live() && task.record.created_ms > 0 && lasted_ms > START_MS + self.monitor_ms
+            !task.record.state.is_live()
+                && task.record.served_ms.is_none()
+                && task.record.created_ms > 0
+                && lasted_ms > START_MS + self.monitor_ms
         };
         let tried = self.tried();
         let unproven = tried.values().filter(|tasks| !tasks.iter().any(&has_served));
@@ -122,7 +127,9 @@ impl<'a> Progress<'a> {
         let is_new = |task: &&&ListedTask| task.record.version == self.service.version;
         let new: Vec<_> = self.running.iter().filter(is_new).map(|task| self.place(task)).collect();
         let stops = |task: &&ListedTask| {
-            let is_under_way = new.len() < self.running.len() || !new.contains(&self.place(task));
+            // Without the time that it has served, a task that was replaced may have crashed after the update.
+            let is_under_way =
+                task.record.served_ms.is_some() || new.len() < self.running.len() || !new.contains(&self.place(task));
             is_under_way && !tolerates && self.now_ms.saturating_sub(task.record.at_ms) >= grace_ms
         };
         let failed = failed.into_iter().filter(stops).max_by_key(|task| task.record.at_ms);

@@ -120,6 +120,18 @@ impl Service {
         self.volumes.as_ref().is_some_and(|volumes| !volumes.written.is_empty())
     }
 
+    /// Whether a task has failed the attempt to bring in its version: it has ended against the wish of its service, before it served or
+    /// while the update watched it. The arguments are those of its record. As on a Swarm, a delay above the monitor time is watched, too.
+    pub(crate) fn fails_attempt(&self, state: State, failures: u32, served_ms: Option<u64>) -> bool {
+        let is_late = served_ms.is_some_and(|served_ms| served_ms > self.update_pause_ms);
+        // If no task follows, the slot stays without a result, however late the end was.
+        self.is_unwanted_end(state) && !(is_late && self.restart.follows(state, failures))
+    }
+
+    pub(super) fn is_unwanted_end(&self, state: State) -> bool {
+        state == State::Failed || self.restart.after_success && state == State::Complete
+    }
+
     pub(crate) fn reaches_volumes(&self, node: NodeId) -> bool {
         self.reaching.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }
@@ -150,6 +162,8 @@ pub(crate) struct Task {
     pub(crate) rank: i32,
     /// Failures in a row in its slot, with its own. For a move: on its node.
     pub(crate) failures: u32,
+    /// See [`TaskRecord::served_ms`](crate::model::record::TaskRecord::served_ms).
+    pub(crate) served_ms: Option<u64>,
     /// The task was to replace a task that serves its slot on another node, and has not run.
     pub(crate) is_move: bool,
     /// Its node has all that the claimed task needs to start.

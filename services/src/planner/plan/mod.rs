@@ -14,8 +14,8 @@
 //!    meets them, it stops at once, but not because of an update: a mistake in a new spec costs no running task.
 //! 4. **Rolling update**: slot *k* may begin when fewer than `parallelism` slots before it are unfinished. Only the first batch is
 //!    watched before the next one begins ([`Service::later_pause_ms`]). A slot whose node dies
-//!    starts elsewhere with the new version, and a slot that waits for its volumes or for a node holds up no other slot. Too many failures pause it. A task that ends
-//!    without an error is a failure only if the service wants it to run on. The update ends once; later failures are none of the update.
+//!    starts elsewhere with the new version, and a slot that waits for its volumes or for a node holds up no other slot. Too many failures pause it. [`Service::fails_attempt`]
+//!    says which ends are failures. The update ends once; later failures are none of the update.
 //! 5. **Rebalancing**, one task at a time, when two nodes, or two groups, differ by more than one. A node where tasks of the service have failed is
 //!    tried again after a delay that doubles. Such a failure does not count for the slot, which another task serves.
 //! 6. **Exclusive services** ([`Service::is_exclusive`]): two tasks of a slot never run on nodes that see each other. A claim first gets all

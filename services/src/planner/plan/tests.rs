@@ -52,6 +52,7 @@ fn with_task<T>(
         created_ms: 0,
         rank: 0,
         failures: 0,
+        served_ms: None,
         is_move: false,
         is_ready: false,
         cut: 0,
@@ -124,6 +125,27 @@ fn update_watches_each_batch_until_a_new_task_has_run_for_the_monitor_time() {
         ([(State::Failed, 5_000), (State::Running, 5_000)], true),
     ] {
         assert_eq!(updates_third_slot(earlier), expected, "{earlier:?}");
+    }
+}
+
+#[test]
+fn end_fails_an_attempt_until_its_task_has_served_for_the_watched_time() {
+    let always = Service { update_pause_ms: 5_000, ..Service::sample("s1", 5, Mode::Replicated(1), [ME].into()) };
+    let mut never = always.clone();
+    (never.restart.after_failure, never.restart.after_success) = (false, false);
+    for (state, served_ms, expected) in [
+        (State::Failed, Some(0), [true, true]),
+        (State::Failed, Some(5_000), [true, true]),
+        (State::Failed, Some(5_001), [false, true]),
+        (State::Complete, Some(5_000), [true, false]),
+        (State::Complete, Some(5_001), [false, false]),
+        (State::Shutdown, None, [false, false]),
+        // Records of gossipd 0.6.0.
+        (State::Failed, None, [true, true]),
+        (State::Complete, None, [true, false]),
+    ] {
+        let found = [&always, &never].map(|service| service.fails_attempt(state, 1, served_ms));
+        assert_eq!(found, expected, "{state:?} {served_ms:?}");
     }
 }
 

@@ -62,9 +62,16 @@ impl<'a> Planner<'a> {
 
     /// Whether a task of the present version has failed there.
     fn has_failed(&self, place: Place) -> bool {
-        let ends_early = self.service.restart.after_success;
-        let is_failure = |state| state == State::Failed || ends_early && state == State::Complete;
-        self.has_ended(place, is_failure)
+        self.has_ended(place, |task| self.fails_attempt(task))
+    }
+
+    fn fails_attempt(&self, task: &Task) -> bool {
+        self.service.fails_attempt(task.state, task.failures, task.served_ms)
+    }
+
+    /// Whether a task of the present version has served there for long enough, and has ended since.
+    fn has_passed(&self, place: Place) -> bool {
+        self.has_ended(place, |task| self.service.is_unwanted_end(task.state) && !self.fails_attempt(task))
     }
 
     /// Whether a task of the present version has done there what the service wants.
@@ -72,11 +79,11 @@ impl<'a> Planner<'a> {
         // A run that was lost has not failed, and no other run follows.
         let has_run = place.node.map_or_else(|| self.has_run(place.slot), |node| self.has_run_on(node));
         has_run && self.live_at(place).next().is_none() && !self.has_failed(place)
-            || !self.service.restart.after_success && self.has_ended(place, |state| state == State::Complete)
+            || !self.service.restart.after_success && self.has_ended(place, |task| task.state == State::Complete)
     }
 
-    fn has_ended(&self, place: Place, is_meant: impl Fn(State) -> bool) -> bool {
-        self.ended_at(place).any(|task| task.version == self.service.version && !task.is_move && is_meant(task.state))
+    fn has_ended(&self, place: Place, is_meant: impl Fn(&Task) -> bool) -> bool {
+        self.ended_at(place).any(|task| task.version == self.service.version && !task.is_move && is_meant(task))
     }
 
     /// Whether more slots have failed than an update tolerates.
@@ -142,6 +149,7 @@ impl<'a> Planner<'a> {
             |task: &Task| task.version == service.version && self.serves(task) && self.age_ms(task) >= pause_ms;
         self.live_at(place).any(|task| is_new(task) || !knows_service(task.node))
             || self.is_complete(place)
+            || self.has_passed(place)
             || self.has_failed(place) && (service.on_failure == OnFailure::Continue || !has_failed_update)
     }
 

@@ -13,6 +13,7 @@ use crate::model::past::Run;
 use crate::model::service::{Mode, OnFailure, ServiceSpec};
 use crate::model::task::State;
 use crate::status::Listing;
+use crate::status::update::fails_attempt;
 use crate::status::waiting::RESTS;
 
 /// How long a pull, a start period or an update may show no progress, beyond the times in the spec.
@@ -328,7 +329,9 @@ impl Listing {
             return UpdateFacts::None;
         }
         if status.state.ends_with("paused") {
-            return UpdateFacts::Paused(failed.map_or(status.message, error_of));
+            let service = self.planned(document);
+            let cause = latest(new().filter(|task| fails_attempt(&service, task)));
+            return UpdateFacts::Paused(cause.map_or(status.message, error_of));
         }
         let config = spec.update_config(document.is_rollback);
         let delays = [
