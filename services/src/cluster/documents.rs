@@ -95,6 +95,15 @@ const fn first_rules() -> u16 {
     1
 }
 
+/// Which content is the previous content after a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Previous {
+    /// The content that the write replaces.
+    Replaced,
+    /// The same as before the write.
+    Kept,
+}
+
 /// How a document is written.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Change {
@@ -102,6 +111,9 @@ pub(crate) struct Change {
     pub(crate) now_ms: u64,
     /// Tasks of the earlier content have to be replaced.
     pub(crate) replaces_tasks: bool,
+    /// The same tasks get a new version: a further attempt at an update that has failed.
+    pub(crate) is_retry: bool,
+    pub(crate) previous: Previous,
     /// The change brings the earlier content back.
     pub(crate) is_rollback: bool,
     /// See [`Document::is_separated`].
@@ -114,7 +126,16 @@ pub(crate) struct Change {
 
 impl Change {
     pub(crate) const fn new(now_ms: u64) -> Self {
-        Self { now_ms, replaces_tasks: true, is_rollback: false, is_separated: false, rules: AGENT_NUMBER, cut: None }
+        Self {
+            now_ms,
+            replaces_tasks: true,
+            is_retry: false,
+            previous: Previous::Replaced,
+            is_rollback: false,
+            is_separated: false,
+            rules: AGENT_NUMBER,
+            cut: None,
+        }
     }
 
     /// The write of a service. Beside outdated agents, a reader may start apart from its writer, so its spec has to
@@ -384,7 +405,7 @@ impl<T: Spec> Documents<T> {
         (content, index): (&Value, u64),
         change: Change,
     ) -> Result<()> {
-        let Change { now_ms, replaces_tasks, is_rollback, is_separated, rules, cut } = change;
+        let Change { now_ms, replaces_tasks, is_retry, previous, is_rollback, is_separated, rules, cut } = change;
         let text = content.to_string();
         ensure!(text.len() <= BYTES_MAX, "the spec has {} bytes; up to {BYTES_MAX} are possible", text.len());
         // The pieces are free only if the head is still the known one.
@@ -417,10 +438,11 @@ impl<T: Spec> Documents<T> {
             _ => rules,
         };
         let text = Location { at, pieces: pieces.len(), sum: fnv1a(text.bytes()), rules };
+        let is_new = replaces_tasks || is_retry;
         let version = before.as_ref().map_or(now_ms, |head| {
-            if replaces_tasks { writer.own_version(now_ms.max(head.version + 1)) } else { head.version }
+            if is_new { writer.own_version(now_ms.max(head.version + 1)) } else { head.version }
         });
-        let mut cuts = before.as_ref().filter(|_| !replaces_tasks).map(|head| head.cuts.clone()).unwrap_or_default();
+        let mut cuts = before.as_ref().filter(|_| !is_new).map(|head| head.cuts.clone()).unwrap_or_default();
         cut.into_iter().for_each(|kept| cuts.add(kept, now_ms.saturating_sub(version) / 1_000));
         let head = Head {
             cuts,
@@ -429,7 +451,7 @@ impl<T: Spec> Documents<T> {
             created_ms: before.as_ref().map_or(now_ms, |head| head.created_ms),
             text,
             is_separated: is_separated || before.as_ref().is_some_and(|head| head.is_separated),
-            previous: before.map(|head| head.text),
+            previous: before.and_then(|head| if previous == Previous::Kept { head.previous } else { Some(head.text) }),
             is_rollback,
             begun,
         };

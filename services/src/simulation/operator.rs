@@ -138,6 +138,13 @@ impl Operator {
         self.update(name, |spec| count(&mut spec["TaskTemplate"]["ForceUpdate"])).await
     }
 
+    /// `docker service rollback`
+    pub(super) async fn roll_back(&self, name: &str) -> Done {
+        let index = self.api.tables.snapshot().services.find(name).ok_or("no such service")?.index;
+        let request = Request::with_parameters(&[("version", &index.to_string()), ("rollback", "previous")]);
+        self.ask(format!("rollback {name}"), self.api.update_service(name, &request)).await
+    }
+
     pub(super) async fn scale(&self, name: &str, count: u32) -> Done {
         self.ask(format!("scale {name}={count}"), self.api.writes.scale(name, count)).await
     }

@@ -3,10 +3,11 @@
 use serde_json::{Value, json};
 
 use super::Shared;
-use super::engine::BROKEN_IMAGE;
+use super::engine::{BROKEN_IMAGE, LOCAL_IMAGE};
 use super::life::Fault;
 use super::operator::spec;
 use super::story::{tell, wait};
+use crate::docker_api::http::Request;
 
 /// The service `careful` with three replicas, whose update pauses.
 fn pausing(stamp: u32) -> Value {
@@ -119,4 +120,128 @@ fn task_that_ends_during_an_update_fails_it_only_while_it_is_watched() {
             assert_eq!(state(world).await, expected, "{action} {after_s}");
         });
     }
+}
+
+/// While this holds, each program that starts fails, as if its database were away.
+fn fail_programs(world: &Shared, fails: bool) {
+    for machine in &mut world.lock().machines {
+        machine.dockerd.fails_programs = fails;
+    }
+}
+
+/// The names of the running containers with an image.
+fn containers(world: &Shared, image: &str) -> Vec<String> {
+    let world = world.lock();
+    let own = world.programs("careful").filter(|(_, program)| program.spec.image == image);
+    own.map(|(_, program)| program.name.clone()).collect()
+}
+
+#[test]
+#[ignore = "long"]
+fn paused_update_goes_on_with_the_next_command_and_keeps_its_good_tasks_and_its_previous_spec() {
+    // With a delay, each batch is watched, so the third slot keeps its old task.
+    let pausing = |stamp| {
+        let mut spec = pausing(stamp);
+        spec["UpdateConfig"]["Delay"] = 1_000_000_000.into();
+        spec
+    };
+    for (command, replicas) in [("deploy", 3), ("update", 3), ("scale", 4)] {
+        tell([2, 1], async |world, first| {
+            first.deploy(&pausing(1)).await.unwrap();
+            world.calm().await;
+            first.deploy(&pausing(2)).await.unwrap();
+            assert!(world.within(5, |world| containers(world, "life:2").len() == 1).await);
+            let good = containers(world, "life:2").remove(0);
+            fail_programs(world, true);
+            wait(3).await;
+            // An attempt that fails again pauses again.
+            first.deploy(&pausing(2)).await.unwrap();
+            assert_eq!(state(world).await, ["life:2", "updating"]);
+            wait(3).await;
+            fail_programs(world, false);
+            world.have(0, Fault::Agent, 1).await;
+            wait(15).await;
+            assert_eq!(state(world).await, ["life:2", "paused"], "nothing but a command resumes it");
+            assert!(!containers(world, "life:1").is_empty());
+
+            let first = world.operator(0).unwrap();
+            match command {
+                "deploy" => first.deploy(&pausing(2)).await.unwrap(),
+                "update" => first.update("careful", |_| {}).await.unwrap(),
+                _ => first.scale("careful", 4).await.unwrap(),
+            }
+            wait(10).await;
+            assert_eq!(state(world).await, ["life:2", "completed"], "{command}");
+            let new = containers(world, "life:2");
+            assert!(new.len() == replicas && new.contains(&good), "{command}: {new:?}");
+            let previous = &first.inspect("careful").await["PreviousSpec"];
+            assert_eq!(previous["TaskTemplate"]["ContainerSpec"]["Image"], "life:1");
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn repeated_deploy_runs_a_one_shot_task_again_only_if_it_has_had_no_container() {
+    for (image, starts, end) in [(BROKEN_IMAGE, 0, "paused"), (LOCAL_IMAGE, 1, "completed")] {
+        tell([1, 1], async |world, first| {
+            let mut once = spec("once", 1, 1);
+            once["UpdateConfig"]["FailureAction"] = "pause".into();
+            first.deploy(&once).await.unwrap();
+            wait(15).await;
+            once["TaskTemplate"]["ContainerSpec"]["Image"] = image.into();
+            first.deploy(&once).await.unwrap();
+            wait(5).await;
+            assert_eq!(first.inspect("once").await["UpdateStatus"]["State"], "paused");
+            world.lock().machines[0].dockerd.has_local_images = true;
+            let before = world.starts();
+            for _ in 0..2 {
+                first.deploy(&once).await.unwrap();
+                wait(15).await;
+            }
+            assert_eq!(world.starts() - before, starts, "{image}");
+            assert_eq!(first.inspect("once").await["UpdateStatus"]["State"], end);
+        });
+    }
+}
+
+#[test]
+fn repeated_deploy_runs_no_completed_task_of_a_paused_update_again() {
+    tell([1, 1], async |world, first| {
+        let mut retry = spec("retry", 1, 2);
+        retry["UpdateConfig"]["FailureAction"] = "pause".into();
+        retry["TaskTemplate"]["RestartPolicy"]["Delay"] = 3_600_000_000_000_u64.into();
+        first.deploy(&retry).await.unwrap();
+        wait(12).await;
+        retry["UpdateConfig"]["Monitor"] = 20_000_000_000_u64.into();
+        retry["TaskTemplate"]["ContainerSpec"]["Image"] = "life:2".into();
+        first.deploy(&retry).await.unwrap();
+        wait(2).await;
+        world.lock().machines[0].dockerd.end(1, |program| program.work().1 == 2);
+        wait(10).await;
+        let mut request =
+            Request::with_parameters(&[("version", &first.inspect("retry").await["Version"]["Index"].to_string())]);
+        request.body = retry;
+        let answer = first.api.update_service("retry", &request).await.ok().unwrap();
+        assert!(answer["Warnings"][0].as_str().unwrap().ends_with("'docker service update --force retry'"), "{answer}");
+        wait(3).await;
+        assert_eq!(world.starts(), 4);
+        first.force("retry").await.unwrap();
+        wait(12).await;
+        assert_eq!(first.inspect("retry").await["UpdateStatus"]["State"], "completed");
+    });
+}
+
+#[test]
+fn deploy_that_is_repeated_before_its_failure_is_rolled_back_to_the_good_spec() {
+    tell([1, 1], async |world, first| {
+        let mut careful = spec("careful", 1, 2);
+        first.deploy(&careful).await.unwrap();
+        world.calm().await;
+        careful["TaskTemplate"]["ContainerSpec"]["Image"] = BROKEN_IMAGE.into();
+        first.deploy(&careful).await.unwrap();
+        first.deploy(&careful).await.unwrap();
+        wait(10).await;
+        assert_eq!(state(world).await, ["life:1", "rollback_completed"]);
+    });
 }

@@ -4,11 +4,13 @@
 //! | module | part |
 //! |---|---|
 //! | [`checks`] | what a request makes of a spec, and why it is refused (pure) |
+//! | [`attempts`] | whether a write tries a failed update again (pure) |
 //! | [`services`] | the writes |
 //! | [`files`] | configs, secrets and logins, with their data |
 //! | [`new_group`] | the wait of a change on a new founder |
 //! | [`repairs`] | the writes that follow after writes have met |
 
+mod attempts;
 pub(crate) mod checks;
 pub(crate) mod files;
 pub(crate) mod new_group;

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::attempts::Attempt;
 use super::checks::{self, Checked, Submitted};
 use super::files::Login;
 use super::{Cause, Refused, Writes, check_index, find};
 use crate::cluster::Tables;
-use crate::cluster::documents::Change;
+use crate::cluster::documents::{Change, Previous};
 use crate::cluster::virtual_addresses;
 use crate::cluster::writer::Writer;
 use crate::host::clock::{new_id, now_unix_ms};
@@ -140,7 +141,7 @@ impl Writes {
         login: Option<Login<'_>>,
     ) -> Result<Vec<String>, Refused> {
         let (tables, is_rollback) = (self.tables.snapshot(), matches!(next, Next::Previous { .. }));
-        let (asks_for_address, Checked { content, spec, warnings }) = match next {
+        let (asks_for_address, Checked { content, spec, mut warnings }) = match next {
             Next::Spec(submitted) => (submitted.asks_for_address, checks::update(&tables, submitted, document)?),
             Next::Previous { asks_for_address } => (asks_for_address, checks::rollback(&tables, document)?),
         };
@@ -149,6 +150,13 @@ impl Writes {
         let replaces_tasks = spec.is_job()
             || equality::replaces_tasks(&before, &stored::stored(&content), &|name| tables.network_id(name))
                 && !keeps_runs(&tables, document, [&before, &stored::stored(&content)], &spec);
+        let attempt =
+            if replaces_tasks || is_rollback { Attempt::Unrelated } else { Attempt::of(&tables, document, &content) };
+        let is_retry = attempt == Attempt::Retried;
+        warnings.extend(attempt.warning(&document.name));
+        // A rollback has to lead to the spec before the update. But before a rollback, there was the spec that has failed.
+        let previous =
+            if attempt == Attempt::Unrelated || document.is_rollback { Previous::Replaced } else { Previous::Kept };
         // Programs may rely on the addresses of the tasks, so a service from before there were others keeps them until a client asks.
         let was_separated = tables.is_separated(document);
         let is_wanted =
@@ -161,11 +169,13 @@ impl Writes {
             self.assign_address(writer, &document.id, &spec).await?;
         }
         let cut = match (document.spec.mode, spec.mode) {
-            (Mode::Replicated(before), Mode::Replicated(kept)) if kept < before && !replaces_tasks => Some(kept),
+            (Mode::Replicated(before), Mode::Replicated(kept)) if kept < before && !replaces_tasks && !is_retry => {
+                Some(kept)
+            }
             _ => None,
         };
         let (cut, is_separated) = (cut.filter(|_| !spec.restart.after_success), was_separated || is_wanted);
-        let change = Change { replaces_tasks, is_rollback, is_separated, cut, ..self.change() };
+        let change = Change { replaces_tasks, is_retry, previous, is_rollback, is_separated, cut, ..self.change() };
         self.write(writer, (&document.name, &document.id), (&content, document.index), change).await?;
         Ok(warnings)
     }

@@ -63,7 +63,7 @@ use gossipd::record::NodeId;
 
 use super::homes::Home;
 use crate::model::past::Past;
-use crate::model::service::Mode;
+use crate::model::service::{Mode, OnFailure};
 use crate::model::task::State;
 
 mod actions;
@@ -175,6 +175,11 @@ pub(crate) fn ends_update(view: View<'_>, service: &Service) -> bool {
 /// that the update has ended.
 pub(crate) fn has_failed(view: View<'_>, service: &Service) -> bool {
     Planner::new(view, service).has_failed_update() && view.is_informed(false)
+}
+
+/// Whether failures have stopped the update to the present version, by the records alone.
+pub(crate) fn is_halted(view: View<'_>, service: &Service) -> bool {
+    service.on_failure != OnFailure::Continue && Planner::new(view, service).has_failed_update()
 }
 
 /// What this node does with tasks of services that no longer exist.
