@@ -67,6 +67,9 @@ struct Head {
     /// The text is the one before a failed update.
     #[serde(default)]
     is_rollback: bool,
+    /// See [`Document::failed_version`].
+    #[serde(default, rename = "failed", skip_serializing_if = "Option::is_none")]
+    failed_version: Option<u64>,
     /// The earliest version among the registers with the pieces of the text. gossipd 0.3.0 does not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     begun: Option<u64>,
@@ -100,7 +103,9 @@ const fn first_rules() -> u16 {
 pub(crate) enum Previous {
     /// The content that the write replaces.
     Replaced,
-    /// The same as before the write.
+    /// The same, and its update [has failed](Document::failed_version).
+    Failed,
+    /// What was the previous content before the write.
     Kept,
 }
 
@@ -319,6 +324,7 @@ impl<T: Spec> Documents<T> {
             version: head.version,
             created_ms: head.created_ms,
             is_rollback: head.is_rollback,
+            failed_version: head.failed_version,
             rules: head.text.rules,
             updated_at: entry.at.clone(),
             previous: head.previous.as_ref().and_then(|previous| self.text(previous)),
@@ -451,6 +457,7 @@ impl<T: Spec> Documents<T> {
             created_ms: before.as_ref().map_or(now_ms, |head| head.created_ms),
             text,
             is_separated: is_separated || before.as_ref().is_some_and(|head| head.is_separated),
+            failed_version: before.as_ref().filter(|_| previous == Previous::Failed).map(|head| head.version),
             previous: before.and_then(|head| if previous == Previous::Kept { head.previous } else { Some(head.text) }),
             is_rollback,
             begun,
@@ -505,6 +512,7 @@ mod tests {
             text,
             previous: None,
             is_rollback: false,
+            failed_version: None,
             begun: None,
             is_separated: false,
         })

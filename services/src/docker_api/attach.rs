@@ -277,6 +277,7 @@ mod tests {
             spec: crate::model::document::Spec::parse(&json!({ "Attachable": is_attachable })),
             previous: None,
             is_rollback: false,
+            failed_version: None,
             rules: 3,
             is_separated: false,
         };

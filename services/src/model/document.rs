@@ -48,6 +48,8 @@ pub(crate) struct Document<T = ServiceSpec> {
     pub(crate) previous: Option<Value>,
     /// The content is that before a failed update.
     pub(crate) is_rollback: bool,
+    /// The version whose failure has made a manager roll back by itself. gossipd 0.6.0 does not write it.
+    pub(crate) failed_version: Option<u64>,
     /// The number of the agent that has written it. A later version changes no service that exists already.
     pub(crate) rules: u16,
     /// The service reaches only its own networks, also without a virtual address. gossipd 0.3.0 tells that by the address alone.
@@ -57,6 +59,11 @@ pub(crate) struct Document<T = ServiceSpec> {
 }
 
 impl Document {
+    /// The spec to which a user can roll back. As on a Swarm, an automatic rollback leaves no such spec.
+    pub(crate) fn previous_spec(&self) -> Option<&Value> {
+        self.previous.as_ref().filter(|_| self.failed_version.is_none())
+    }
+
     pub(crate) fn service(&self) -> ServiceRef {
         ServiceRef { id: self.id.clone(), name: self.name.clone() }
     }

@@ -245,3 +245,26 @@ fn deploy_that_is_repeated_before_its_failure_is_rolled_back_to_the_good_spec() 
         assert_eq!(state(world).await, ["life:1", "rollback_completed"]);
     });
 }
+
+#[test]
+fn rollback_is_refused_after_an_automatic_rollback_and_undoes_a_manual_rollback() {
+    tell([1, 1], async |world, first| {
+        let mut careful = spec("careful", 1, 1);
+        first.deploy(&careful).await.unwrap();
+        world.calm().await;
+        careful["TaskTemplate"]["ContainerSpec"]["Image"] = BROKEN_IMAGE.into();
+        first.deploy(&careful).await.unwrap();
+        wait(5).await;
+        assert!(first.roll_back("careful").await.unwrap_err().contains("does not have a previous spec"));
+        assert_eq!(first.inspect("careful").await["PreviousSpec"], Value::Null);
+        assert_eq!(state(world).await, ["life:1", "rollback_completed"]);
+
+        first.deploy(&spec("careful", 2, 1)).await.unwrap();
+        for image in ["life:1", "life:2"] {
+            wait(4).await;
+            first.roll_back("careful").await.unwrap();
+            wait(4).await;
+            assert_eq!(state(world).await, [image, "rollback_completed"]);
+        }
+    });
+}

@@ -256,8 +256,7 @@ fn paused_stuck_and_rolled_back_updates_are_listed_until_the_next_spec() {
             first.deploy(spec).await.unwrap();
         }
         wait(30).await;
-        let roll_back =
-            async |name| first.api.writes.roll_back(&first.api.writes.service(name).unwrap()).await.unwrap();
+        let roll_back = async |name| first.roll_back(name).await.unwrap();
         // No task of this service has failed, so an operator has asked for it.
         roll_back("careful2").await;
         let listed = |judge: &Judge| {
@@ -317,5 +316,25 @@ fn isolated_or_unsynced_manager_and_a_worker_do_not_know() {
         world.end(0, Fault::Partition);
         wait(3).await;
         assert_eq!(judge.status().as_wanted, 1);
+    });
+}
+
+#[test]
+fn row_of_an_automatic_rollback_outlasts_a_refused_rollback_and_ends_with_a_deploy_of_the_good_spec() {
+    judged(1, async |world, first, judge| {
+        first.deploy(&spec("careful", 1, 1)).await.unwrap();
+        wait(3).await;
+        first.deploy(&broken(spec("careful", 2, 1))).await.unwrap();
+        wait(5).await;
+        first.roll_back("careful").await.unwrap_err();
+        let late = judge_of(world, 0);
+        wait(3).await;
+        for judge in [&judge, &late] {
+            assert_rows(judge, &["rolled-back careful its update was rolled back *: task: non-zero exit (1)"]);
+        }
+        first.deploy(&spec("careful", 1, 1)).await.unwrap();
+        wait(3).await;
+        assert_rows(&judge, &[]);
+        assert_series(&judge, r#"update_state{service="careful",state="none"} 1"#);
     });
 }

@@ -82,7 +82,7 @@ impl Shown {
         let status = self.listing.service(document);
         let service = json!({
             "ID": document.id, "Version": { "Index": version_index(document.index) }, "CreatedAt": time(document.created_ms),
-            "UpdatedAt": document.updated_at, "Spec": spec, "PreviousSpec": document.previous.as_ref().map(shown),
+            "UpdatedAt": document.updated_at, "Spec": spec, "PreviousSpec": document.previous_spec().map(shown),
             "Endpoint": { "Spec": { "Mode": if mode.is_empty() { "vip" } else { mode }, "Ports": asked }, "Ports": ports, "VirtualIPs": addresses },
             "ServiceStatus": { "RunningTasks": status.running, "DesiredTasks": status.desired, "CompletedTasks": status.completed },
         });

@@ -177,6 +177,7 @@ mod tests {
             content: spec,
             previous: None,
             is_rollback: false,
+            failed_version: None,
             rules: 3,
             is_separated: true,
             cuts: Default::default(),

@@ -78,8 +78,9 @@ pub(super) fn update(tables: &Tables, submitted: Submitted, document: &Document)
 
 /// The previous spec of a service. It was accepted before.
 pub(super) fn rollback(tables: &Tables, document: &Document) -> Result<Checked, Refused> {
-    let content = document.previous.clone().ok_or_else(|| {
-        let message = format!("service {} does not have a previous spec", document.name);
+    let content = document.previous_spec().cloned().ok_or_else(|| {
+        let reason = document.failed_version.map_or("", |_| ": its failed update was already rolled back");
+        let message = format!("service {} does not have a previous spec{reason}", document.name);
         Cause::Invalid.refuse(format!("rpc error: code = FailedPrecondition desc = {message}"))
     })?;
     let spec = ServiceSpec::parse(&content);

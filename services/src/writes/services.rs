@@ -113,8 +113,12 @@ impl Writes {
             self.tables.snapshot().services.with_id(&failed.id).is_some_and(|service| service.index == failed.index);
         let Some(previous) = failed.previous.as_ref().filter(|_| is_present) else { return Ok(()) };
         tracing::info!("service {}: the update has failed; the earlier spec comes back", failed.name);
-        let change =
-            Change { is_rollback: true, is_separated: self.tables.snapshot().is_separated(failed), ..self.change() };
+        let change = Change {
+            is_rollback: true,
+            previous: Previous::Failed,
+            is_separated: self.tables.snapshot().is_separated(failed),
+            ..self.change()
+        };
         self.write(&writer, (&failed.name, &failed.id), (previous, failed.index), change).await
     }
 

@@ -350,8 +350,17 @@ impl Listing {
         }
     }
 
-    /// No register tells who has asked for a rollback. It counts as automatic if the replaced spec asks for that, and a task has failed shortly before.
+    /// Why a manager has rolled the update back by itself.
     fn rollback(&self, document: &Document) -> Option<String> {
+        let Some(version) = document.failed_version else { return self.unmarked_rollback(document) };
+        let has_ended = |task: &&ListedTask| matches!(task.record.state, State::Failed | State::Complete);
+        let cause = latest(self.recorded(document).filter(|task| task.record.version == version).filter(has_ended));
+        Some(cause.map_or_else(|| "a task has failed".to_owned(), error_of))
+    }
+
+    /// gossipd 0.6.0 does not store who has asked for a rollback. It counts as automatic if the replaced spec asks for that, and a task has
+    /// failed shortly before.
+    fn unmarked_rollback(&self, document: &Document) -> Option<String> {
         let replaced = ServiceSpec::parse(document.previous.as_ref().filter(|_| document.is_rollback)?);
         let earlier = || self.recorded(document).filter(|task| task.record.version < document.version);
         let version = earlier().map(|task| task.record.version).max()?;

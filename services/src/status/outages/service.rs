@@ -97,7 +97,8 @@ impl Watched {
         }
         let seen_unix_ms = self.complete_unix_ms.unwrap_or(moment.unix_ms);
         self.complete_unix_ms = complete_unix_ms.map(|unix_ms| if unix_ms > 0 { unix_ms } else { seen_unix_ms });
-        self.rollback = self.rollback.take().or(rollback);
+        // A deploy of the spec that is back takes no new version.
+        self.rollback = self.rollback.take().or(rollback).filter(|_| document.is_rollback);
         let since_ms = moment.now_ms;
         self.update = match (self.update.take(), update) {
             (_, UpdateFacts::None) => None,
