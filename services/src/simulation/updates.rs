@@ -268,3 +268,21 @@ fn rollback_is_refused_after_an_automatic_rollback_and_undoes_a_manual_rollback(
         }
     });
 }
+
+/// So does `docker stack deploy --resolve-image changed`.
+#[test]
+fn deploy_of_the_same_image_without_its_platforms_restarts_no_task() {
+    tell([1, 1], async |world, first| {
+        let platforms = json!([{ "Architecture": "", "OS": "" }, { "Architecture": "amd64", "OS": "linux" }]);
+        let mut resolved = spec("careful", 1, 1);
+        resolved["TaskTemplate"]["Placement"]["Platforms"] = platforms.clone();
+        first.deploy(&resolved).await.unwrap();
+        world.calm().await;
+        for (stamp, starts, expected) in [(1, 1, platforms), (2, 2, Value::Null)] {
+            first.deploy(&spec("careful", stamp, 1)).await.unwrap();
+            wait(3).await;
+            assert_eq!(world.starts(), starts);
+            assert_eq!(first.inspect("careful").await["Spec"]["TaskTemplate"]["Placement"]["Platforms"], expected);
+        }
+    });
+}

@@ -121,6 +121,7 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
     findings.accept_stored(&mut content, stored);
     findings.check().map_err(|message| Cause::Invalid.refuse(message))?;
     resolve_networks(tables, &mut content, before)?;
+    keep_platforms(&mut content, stored);
     let name = text(field(&content, "Name"));
     let others = tables.services.all().filter(|other| other.name != name).flat_map(|other| &other.spec.ports);
     let taken = others.map(|port| (port.protocol, port.published)).collect();
@@ -146,6 +147,24 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
         unknown_labels(&content, stored).map(|key| format!("label {key} has no effect: this version does not know it"));
     let warnings = findings.warnings(|name| parameters.contains(name)).chain(idle).chain(labels).collect();
     Ok(Checked { content, spec, warnings })
+}
+
+/// Clients send the platforms of an image only when they have asked its registry. Without them, the same image would replace all tasks.
+fn keep_platforms(content: &mut Value, stored: &Value) {
+    const IMAGE: &str = "TaskTemplate.ContainerSpec.Image";
+    const PLATFORMS: &str = "TaskTemplate.Placement.Platforms";
+
+    let known = path(stored, PLATFORMS);
+    if path(content, IMAGE) != path(stored, IMAGE)
+        || list(known).is_empty()
+        || !list(path(content, PLATFORMS)).is_empty()
+    {
+        return;
+    }
+    let placement = entry(content, "TaskTemplate").and_then(|template| entry(template, "Placement"));
+    if let Some(platforms) = placement.and_then(|placement| entry(placement, "Platforms")) {
+        *platforms = known.clone();
+    }
 }
 
 /// Replaces the names of networks by their ids. The network of the machine keeps its name: each node has another id for it.
