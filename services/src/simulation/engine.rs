@@ -131,6 +131,8 @@ pub(super) struct Dockerd {
     pub(super) warm_up: Duration,
     /// All programs fail here, as that of [`BROKEN_IMAGE`] does.
     pub(super) fails_programs: bool,
+    /// No program listens on its ports.
+    pub(super) has_closed_ports: bool,
     /// The engine lists no volumes.
     pub(super) has_broken_plugin: bool,
     /// The image and the slot of each task of a job that has done its work.
@@ -488,7 +490,7 @@ impl Engine for Socket {
     }
 
     fn accepts(&self, _: SocketAddr) -> Pending<'_, bool> {
-        Box::pin(async { true })
+        Box::pin(async { self.with(|engine| !engine.has_closed_ports) })
     }
 
     fn has_no_process(&self, id: &str) -> bool {

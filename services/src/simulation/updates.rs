@@ -286,3 +286,21 @@ fn deploy_of_the_same_image_without_its_platforms_restarts_no_task() {
         }
     });
 }
+
+#[test]
+fn task_that_ends_before_its_port_opens_leaves_all_3_old_tasks_running() {
+    tell([1, 1], async |world, first| {
+        let mut web = pausing(1);
+        web["EndpointSpec"] = spec("web", 1, 3)["EndpointSpec"].take();
+        first.deploy(&web).await.unwrap();
+        world.calm().await;
+        let old = containers(world, "life:1");
+        world.lock().machines[0].dockerd.has_closed_ports = true;
+        web["TaskTemplate"]["ContainerSpec"]["Image"] = BROKEN_IMAGE.into();
+        first.deploy(&web).await.unwrap();
+        wait(2).await;
+        assert_eq!(state(world).await, [BROKEN_IMAGE, "paused"]);
+        wait(15).await;
+        assert_eq!((old.len(), containers(world, "life:1")), (3, old));
+    });
+}

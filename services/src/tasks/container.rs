@@ -38,7 +38,7 @@ use super::files::ReadyFiles;
 use super::mounted_files;
 use crate::blobs::{Reference, secret_text};
 use crate::dns::hidden_names;
-use crate::engine::api::{Engine, Image};
+use crate::engine::api::Image;
 use crate::engine::containers::{Container, Health, Phase};
 use crate::engine::request::NewContainer;
 use crate::host::addresses::Held;
@@ -406,15 +406,10 @@ impl TaskContainer {
     }
 
     async fn wait_until_ready(&self, container: &str, address: IpAddr, ports: Vec<Port>) -> Result<Outcome> {
-        if let Some(exit) = self.wait_until_healthy(container, address).await? {
-            return Ok(Outcome::Ended(exit));
-        }
         let tcp = ports.iter().filter(|port| port.protocol == Protocol::Tcp);
-        let tcp: Vec<_> = tcp.map(|port| SocketAddr::new(address, port.target)).collect();
-        if !tcp.is_empty() {
-            // Until its ports accept connections, its peers already need its address.
-            self.publish_address(address).await;
-            wait_for_ports(&*self.access.engine, tcp).await;
+        let mut closed: Vec<_> = tcp.map(|port| SocketAddr::new(address, port.target)).collect();
+        if let Some(exit) = self.watch_start(container, address, &mut closed).await? {
+            return Ok(Outcome::Ended(exit));
         }
         if let Err(error) = self.publish(Some(address), true, ports, Some(MESH_WAIT)).await {
             // The runner publishes it again.
@@ -444,9 +439,16 @@ impl TaskContainer {
         .into()
     }
 
-    /// Returns when the container is healthy, or how it has ended.
-    async fn wait_until_healthy(&self, container: &str, address: IpAddr) -> Result<Option<Exit>> {
+    /// Returns when the container is healthy and its ports accept connections, or how it has ended. The ports get [`PORT_WAIT`], and
+    /// leave `closed` as they open. One loop watches all three: a container that has ended meanwhile must not take the place of another task.
+    async fn watch_start(
+        &self,
+        container: &str,
+        address: IpAddr,
+        closed: &mut Vec<SocketAddr>,
+    ) -> Result<Option<Exit>> {
         let mut is_published = false;
+        let mut healthy_since: Option<Instant> = None;
         loop {
             let (found, was_away) = tokio::select! {
                 biased;
@@ -462,7 +464,22 @@ impl TaskContainer {
                 // Tasks that form a cluster find each other before they are healthy.
                 Health::Starting => is_published = is_published || self.publish_address(address).await,
                 Health::Unhealthy => return Ok(Some(Exit { code: self.end().await?.code, ..unhealthy() })),
-                Health::Healthy => return Ok(None),
+                Health::Healthy if closed.is_empty() => return Ok(None),
+                Health::Healthy => {
+                    if healthy_since.get_or_insert_with(Instant::now).elapsed() >= PORT_WAIT {
+                        return Ok(None);
+                    }
+                    // Until its ports accept connections, its peers already need its address.
+                    is_published = is_published || self.publish_address(address).await;
+                    while let Some(port) = closed.last()
+                        && self.access.engine.accepts(*port).await
+                    {
+                        closed.pop();
+                    }
+                    if closed.is_empty() {
+                        return Ok(None);
+                    }
+                }
             }
             sleep(READY_INTERVAL).await;
         }
@@ -478,16 +495,6 @@ impl TaskContainer {
                 found => return Ok((found?, was_away)),
             }
             was_away = true;
-        }
-    }
-}
-
-/// Waits until all ports accept connections, at most [`PORT_WAIT`].
-async fn wait_for_ports(engine: &dyn Engine, addresses: Vec<SocketAddr>) {
-    let end = Instant::now() + PORT_WAIT;
-    for address in addresses {
-        while Instant::now() < end && !engine.accepts(address).await {
-            sleep(READY_INTERVAL).await;
         }
     }
 }
