@@ -113,6 +113,9 @@ pub(crate) struct TaskRecord {
     /// A move of its volume has stopped its container, and a new task takes its place if the volume stays.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_held: bool,
+    /// The task takes traffic, but all its published ports are TCP, and none has accepted a connection yet. gossipd 0.6.0 does not write it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_closed: bool,
     /// Why it has ended, or what it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,

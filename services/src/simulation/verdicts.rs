@@ -338,3 +338,26 @@ fn row_of_an_automatic_rollback_outlasts_a_refused_rollback_and_ends_with_a_depl
         assert_series(&judge, r#"update_state{service="careful",state="none"} 1"#);
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn service_whose_ports_stay_closed_is_down_until_a_port_opens_unless_it_has_a_udp_port() {
+    judged(1, async |world, first, _| {
+        world.lock().machines[0].dockerd.has_closed_ports = true;
+        let ports = json!([{ "PublishedPort": 53, "TargetPort": 53 }, { "PublishedPort": 53, "TargetPort": 53, "Protocol": "udp" }]);
+        first.deploy(&spec("web", 1, 2)).await.unwrap();
+        first.deploy(&with(spec("web2", 1, 1), "EndpointSpec.Ports", ports)).await.unwrap();
+        wait(15).await;
+        // The next process of the agent goes on probing.
+        world.have(0, Fault::Agent, 0).await;
+        let judge = judge_of(world, 0);
+        wait(70).await;
+        let reason =
+            "no published port accepts connections; the program has to listen on the target port, on all addresses";
+        assert_rows(&judge, &[&format!("down web 0 of 2 tasks for 1 min: on node0, {reason}")]);
+        assert!(world.lock().tables(0).tasks().iter().all(|task| task.is_enabled), "they get traffic");
+        world.lock().machines[0].dockerd.has_closed_ports = false;
+        wait(16).await;
+        assert_eq!((judge.status().as_wanted, world.starts()), (2, 3));
+    });
+}

@@ -157,6 +157,12 @@ impl Listing {
         if !self.workers.contains(&task.node) {
             return Some("state unknown: the services agent of the node does not answer".to_owned());
         }
+        if record.is_closed && record.state == State::Running {
+            return Some(
+                "no published port accepts connections; the program has to listen on the target port, on all addresses"
+                    .to_owned(),
+            );
+        }
         if let Some(obstacle) = self.obstacle(document, record.slot) {
             return Some(if record.state == State::Claimed { obstacle } else { format!("its update {obstacle}") });
         }

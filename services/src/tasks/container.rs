@@ -83,8 +83,11 @@ pub(crate) struct Started {
 /// What has become of a container that has been started.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The task takes traffic at this address.
-    Serves(IpAddr),
+    /// The task takes traffic at this address. See [`TaskRecord::is_closed`].
+    Serves {
+        address: IpAddr,
+        is_closed: bool,
+    },
     Ended(Exit),
 }
 
@@ -411,11 +414,12 @@ impl TaskContainer {
         if let Some(exit) = self.watch_start(container, address, &mut closed).await? {
             return Ok(Outcome::Ended(exit));
         }
+        let is_closed = !ports.is_empty() && closed.len() == ports.len();
         if let Err(error) = self.publish(Some(address), true, ports, Some(MESH_WAIT)).await {
             // The runner publishes it again.
             tracing::warn!("task {}: {error:#}", self.name);
         }
-        Ok(Outcome::Serves(address))
+        Ok(Outcome::Serves { address, is_closed })
     }
 
     /// Tells the address of a task that takes no traffic yet. Returns whether gossipd has it: the task goes on while gossipd restarts.

@@ -217,7 +217,8 @@ impl Listing {
 
     fn slot<'a>(&self, spec: &ServiceSpec, tasks: &[&'a ListedTask]) -> SlotFacts<'a> {
         let live: Vec<_> = tasks.iter().copied().filter(|task| task.record.state.is_live()).collect();
-        let enabled = live.iter().copied().filter(|task| task.is_enabled && self.is_up(task.node));
+        let enabled =
+            live.iter().copied().filter(|task| task.is_enabled && !task.record.is_closed && self.is_up(task.node));
         let (serving, doubtful): (Vec<_>, Vec<_>) = enabled.partition(|task| self.can_tell(task.node));
         let ends = tasks.iter().filter_map(|task| Some((*task, end_of(spec, task)?))).collect();
         SlotFacts { live, serving, may_serve: !doubtful.is_empty(), ends, ..SlotFacts::default() }

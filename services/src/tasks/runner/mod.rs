@@ -206,6 +206,7 @@ impl Runner {
         for state in State::ALL {
             TASKS.set(state.word(), self.own.iter().filter(|(_, own)| own.record.state == state).count());
         }
+        self.steps.probe_ports(&self.own);
         // A node that cannot store still has to stop tasks, and to report.
         let published = self.own.publish_rest().await;
         self.unpublished.record(&if published.is_ok() { self.own.note_shared_volumes().await } else { published });
@@ -426,6 +427,7 @@ impl Runner {
             Done::Task(id, event) => self.end_step(&id, event).await,
             Done::Listed { asked, containers } => self.containers.listed(&mut self.own, asked, containers).await,
             Done::ListedVolumes { asked, volumes } => self.volumes.listed(&self.own, &self.steps, asked, volumes),
+            Done::Opened { id } => self.own.set_open(&id),
             Done::Stamped { volume, stamp } => self.volumes.stamped(&volume, stamp),
             Done::NotRolledBack { service } => self.decisions.rollbacks.repeat(&service),
             Done::Accepted { id } => self.volumes.confirm(&self.own, &id),
@@ -464,7 +466,7 @@ impl Runner {
             Outcome::Ended(exit) if exit.state == State::Failed => return self.start_failed(id, exit),
             Outcome::Ended(exit) if exit.state == State::Shutdown => return self.own.set_ended(id, exit),
             Outcome::Ended(exit) => self.own.set_ended(id, exit),
-            Outcome::Serves(address) => self.own.set_running(id, address),
+            Outcome::Serves { address, is_closed } => self.own.set_running(id, address, is_closed),
         }
         STARTS.count("started");
         if let Some(own) = self.own.get(id) {

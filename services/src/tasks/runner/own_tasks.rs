@@ -308,10 +308,18 @@ impl OwnTasks {
         }
     }
 
-    /// The container of a task runs, and takes traffic at this address.
-    pub(super) fn set_running(&mut self, id: &str, address: IpAddr) {
+    /// The container of a task runs, and takes traffic at this address. See [`TaskRecord::is_closed`].
+    pub(super) fn set_running(&mut self, id: &str, address: IpAddr, is_closed: bool) {
         self.set_state(id, State::Running, None);
-        self.change(id, |own| own.address = Some(address));
+        self.change(id, |own| {
+            own.address = Some(address);
+            own.record.is_closed = is_closed;
+        });
+    }
+
+    /// A published port of a task has accepted a connection. The next poll publishes that.
+    pub(super) fn set_open(&mut self, id: &str) {
+        self.change(id, |own| own.is_unpublished |= std::mem::take(&mut own.record.is_closed));
     }
 
     pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code }: Exit) {

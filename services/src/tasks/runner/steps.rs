@@ -1,7 +1,7 @@
 //! Steps: what takes time runs in a task of its own, and its result comes back through a channel.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use futures_util::FutureExt as _;
 use gossipd::api::RegisterRequest;
 use gossipd::record::network::PublishMode;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::listing::Doubts;
 use super::own_tasks::{OwnTask, OwnTasks};
@@ -37,6 +37,8 @@ use crate::writes::Writes;
 
 /// How long the Docker Engine may be silent until this node's tasks count as ended.
 pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
+/// How long one round of probes of a task's ports may take. Each poll starts a round.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a rollback that was not written.
 const ROLLBACK_RETRY: Duration = Duration::from_secs(1);
 
@@ -64,6 +66,8 @@ pub(super) enum Done {
     Unprepared { id: String, reason: String },
     /// The other nodes know that a task is about to write. Its step goes on.
     Accepted { id: String },
+    /// A published port of a task has accepted its first connection.
+    Opened { id: String },
     /// See [`Expected::stamp`].
     Stamped { volume: String, stamp: (RootStamp, Option<Doubt>) },
     /// The Docker Engine has removed a container, or not.
@@ -253,6 +257,27 @@ impl Steps {
             }
             Some(Done::Removed { id, result })
         });
+    }
+
+    /// Tries the published ports of the tasks that [are closed](crate::model::record::TaskRecord::is_closed).
+    pub(super) fn probe_ports(&self, own: &OwnTasks) {
+        let tables = self.access.tables.snapshot();
+        for (id, task) in own.iter().filter(|(_, task)| task.record.is_closed && !task.is_busy) {
+            let document = task.document.as_ref().or_else(|| tables.services.with_id(&task.service.id));
+            let Some((address, document)) = task.address.zip(document) else { continue };
+            let ports: Vec<_> = document.spec.ports.iter().map(|port| SocketAddr::new(address, port.target)).collect();
+            let engine = Arc::clone(&self.access.engine);
+            let id = id.clone();
+            let probe = async move {
+                for port in ports {
+                    if engine.accepts(port).await {
+                        return Some(Done::Opened { id });
+                    }
+                }
+                None
+            };
+            self.spawn(async move { timeout(PROBE_TIMEOUT, probe).await.ok()? });
+        }
     }
 
     pub(super) fn stamp(&self, volume: Expected) {
