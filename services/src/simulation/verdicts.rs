@@ -361,3 +361,34 @@ fn service_whose_ports_stay_closed_is_down_until_a_port_opens_unless_it_has_a_ud
         assert_eq!((judge.status().as_wanted, world.starts()), (2, 3));
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn global_service_with_a_port_is_listed_while_no_node_meets_its_constraints() {
+    judged(2, async |world, first, judge| {
+        let label = |node| {
+            world.change_members(|machine, member| {
+                member.hostname =
+                    Some(if Some(machine) == node { "edge".to_owned() } else { format!("node{machine}") });
+            });
+        };
+        let edge = with(on("edge", spec("global", 1, 0)), "EndpointSpec", spec("web", 1, 0)["EndpointSpec"].take());
+        label(Some(1));
+        first.deploy(&edge).await.unwrap();
+        wait(15).await;
+        label(None);
+        assert_rows_for(55, &judge, &[]).await;
+        wait(15).await;
+        let row = "down global 0 of 0 tasks for 1 min: no suitable node: *is not met on 2 nodes";
+        assert_rows(&judge, &[row]);
+        label(Some(0));
+        wait(5).await;
+        assert_rows(&judge, &[]);
+        label(None);
+        wait(75).await;
+        assert_rows(&judge, &[row]);
+        first.remove("global").await.unwrap();
+        wait(3).await;
+        assert_rows(&judge, &[]);
+    });
+}

@@ -29,7 +29,9 @@ impl ServicesStatus {
     /// The worst severity of the rows. What is not known is a warning.
     pub fn severity(&self) -> Option<Severity> {
         let doubt = (self.unknown.is_some() || self.not_judged > 0).then_some(Severity::Warning);
-        self.rows.iter().filter_map(|row| row.state.severity()).chain(doubt).max()
+        // A service that wants no task may be listed, but lacks nothing that was asked for.
+        let counted = self.rows.iter().filter(|row| row.state != ServiceState::Down || row.wanted > 0);
+        counted.filter_map(|row| row.state.severity()).chain(doubt).max()
     }
 }
 

@@ -83,6 +83,8 @@ pub(super) struct Facts<'a> {
     pub(super) document: &'a Document,
     /// The slots that should be served.
     pub(super) slots: BTreeMap<Place, SlotFacts<'a>>,
+    /// The service wants no task, and its only slot stands for its published ports: see [`Listing::without_node`].
+    pub(super) has_no_node: bool,
     /// The number of slots that have done their work.
     pub(super) done: usize,
     /// When the last task has ended, if the service is complete. 0: no record tells.
@@ -153,12 +155,17 @@ impl Listing {
             }
             (place, slot)
         };
-        let slots = open.into_iter().map(slot).collect();
+        let mut slots: BTreeMap<_, _> = open.into_iter().map(slot).collect();
+        let update = self.update(document, &slots, done.len());
+        let nowhere = self.without_node(document);
+        let has_no_node = nowhere.is_some();
+        slots.extend(nowhere.map(|reason| ((0, None), SlotFacts { reason, ..SlotFacts::default() })));
         Facts {
             document,
             done: done.len(),
             complete_unix_ms: is_complete.then(|| latest(self.recorded(document)).map_or(0, |task| task.record.at_ms)),
-            update: self.update(document, &slots, done.len()),
+            update,
+            has_no_node,
             rollback: self.rollback(document),
             slots,
         }
@@ -204,6 +211,20 @@ impl Listing {
                 && (self.can_tell(*node) || recorded.contains(node) || had_engine)
         };
         self.placed(document).eligible.into_iter().filter(has_slot).map(|node| (0, Some(node))).collect()
+    }
+
+    /// Why nothing answers on the published ports of a global service: no node meets its constraints.
+    fn without_node(&self, document: &Document) -> Option<String> {
+        let spec = &document.spec;
+        if spec.mode != Mode::Global || spec.ports.is_empty() || !spec.restart.after_success {
+            return None;
+        }
+        // A task with a volume runs on.
+        if self.recorded(document).any(|task| task.is_enabled && self.is_up(task.node)) {
+            return None;
+        }
+        let service = self.placed(document);
+        if service.eligible.is_empty() { self.why_unplaced(document, &service) } else { None }
     }
 
     fn has_availability(&self, node: NodeId, availability: Availability) -> bool {

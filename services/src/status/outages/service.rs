@@ -44,6 +44,8 @@ pub(super) struct Watched {
     is_exempt: bool,
     is_rollback: bool,
     slots: BTreeMap<Place, Slot>,
+    /// See [`Facts::has_no_node`].
+    has_no_node: bool,
     done: usize,
     /// When a slot was last served, or has done its work.
     served_ms: u64,
@@ -81,7 +83,7 @@ fn without_template(what: &str) -> String {
 
 impl Watched {
     pub(super) fn take(&mut self, facts: Facts<'_>, moment: Moment) {
-        let Facts { document, slots, done, complete_unix_ms, update, rollback } = facts;
+        let Facts { document, slots, has_no_node, done, complete_unix_ms, update, rollback } = facts;
         if self.slots.is_empty() || moment.is_first || done > self.done || self.may_serve(moment.before_ms) {
             self.served_ms = moment.now_ms;
         }
@@ -89,6 +91,7 @@ impl Watched {
             (self.update, self.rollback, self.complete_unix_ms) = (None, None, None);
         }
         self.name.clone_from(&document.name);
+        self.has_no_node = has_no_node;
         (self.version, self.done) = (document.version, done);
         (self.is_exempt, self.is_rollback) = (!document.spec.is_monitored(), document.is_rollback);
         self.slots.retain(|place, _| slots.contains_key(place));
@@ -127,7 +130,8 @@ impl Watched {
     /// The numbers of served slots, and of all slots that should be served.
     pub(super) fn replicas(&self, now_ms: u64) -> (usize, usize) {
         let complete = self.complete_unix_ms.map_or(0, |_| self.done);
-        (self.slots.values().filter(|slot| slot.is_served(now_ms)).count(), self.slots.len() + complete)
+        let wanted = if self.has_no_node { 0 } else { self.slots.len() + complete };
+        (self.slots.values().filter(|slot| slot.is_served(now_ms)).count(), wanted)
     }
 
     pub(super) fn verdict(&self, now_ms: u64) -> Verdict {
@@ -224,6 +228,10 @@ impl Watched {
     /// The reason and the remedy. They stay the same while failing tasks come and go.
     fn explain(&self, slot: &Slot, now_ms: u64) -> (String, String) {
         let name = &self.name;
+        if self.has_no_node {
+            let remedy = format!("let a node meet its constraints; or run 'docker service rm {name}'");
+            return (slot.reason.clone(), remedy);
+        }
         let tasks = format!("'docker service ps --no-trunc {name}' lists its tasks");
         let Some((_, error)) = slot.failures(now_ms).next().filter(|(_, error)| slot.is_retried(error)) else {
             return (if slot.reason.is_empty() { "a task has just started" } else { &slot.reason }.to_owned(), tasks);
