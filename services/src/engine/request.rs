@@ -32,6 +32,8 @@ pub(crate) struct NewContainer<'a> {
     pub(crate) has_agent_socket: bool,
     /// Files of this machine that it can read, each with its path in the container.
     pub(crate) files: Vec<(PathBuf, String)>,
+    /// The same for files that it may change.
+    pub(crate) own_files: Vec<(PathBuf, String)>,
 }
 
 impl NewContainer<'_> {
@@ -65,9 +67,11 @@ impl NewContainer<'_> {
             Some(socket) => replace_engine_socket(mounts, socket),
             None => tracing::warn!("task {}: it gets the engine's socket, as this agent has none for tasks", self.name),
         }
-        if !self.files.is_empty() {
-            let file = |(source, target): &(PathBuf, String)| json!({ "Type": "bind", "Source": source, "Target": target, "ReadOnly": true });
-            *mounts = list(mounts).iter().cloned().chain(self.files.iter().map(file)).collect();
+        for (files, is_read_only) in [(&self.files, true), (&self.own_files, false)] {
+            let file = |(source, target): &(PathBuf, String)| json!({ "Type": "bind", "Source": source, "Target": target, "ReadOnly": is_read_only });
+            if !files.is_empty() {
+                *mounts = list(mounts).iter().cloned().chain(files.iter().map(file)).collect();
+            }
         }
         request
     }

@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::access::{Access, Deferred, Interrupted};
 use super::exit::{EXIT_TIMEOUT, Exit, Witness, exit_of, unhealthy};
 use super::expected_volumes::{Expected, check_volumes};
-use super::files::ReadyFiles;
+use super::files::{ReadyFiles, is_in_mount};
 use super::mounted_files;
 use crate::blobs::{Reference, secret_text};
 use crate::dns::hidden_names;
@@ -302,10 +302,13 @@ impl TaskContainer {
         if task.spec.is_read_only {
             secret.append(&mut plain);
         }
-        if !secret.is_empty() {
+        // A copy into a mount would replace a file of the host, or of other tasks.
+        let (mut own, plain): (Vec<_>, Vec<_>) =
+            plain.into_iter().partition(|file| is_in_mount(file, &task.mount_targets()));
+        if !secret.is_empty() || !own.is_empty() {
             // The engine shifts the owners of the files that it copies, but not those of mounted files.
             let (user, group) = self.access.engine.root_of_containers().await?;
-            for File { owner, .. } in &mut secret {
+            for File { owner, .. } in secret.iter_mut().chain(&mut own) {
                 *owner = (owner.0.saturating_add(user), owner.1.saturating_add(group));
             }
         }
@@ -318,6 +321,7 @@ impl TaskContainer {
             address: (!task.spec.membership.uses_host_network()).then_some((address, place.subnet)),
             has_agent_socket: place.has_agent_socket,
             files: if secret.is_empty() { Vec::new() } else { mounted_files::write(&self.name, &secret)? },
+            own_files: mounted_files::write_own(&self.access.blobs.disk, &self.name, &own)?,
         };
         let (created, ()) = tokio::join!(self.access.engine.create(new), self.announce(address));
         let container = created?;

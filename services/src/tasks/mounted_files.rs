@@ -1,5 +1,7 @@
-//! Files in memory, each mounted at its place in a container: secrets, and configs for a read-only file system. They last as long as the
-//! container runs.
+//! Files that are each mounted at their place in a container. They last as long as the container runs.
+//!
+//! Secrets, and configs for a read-only file system, are in memory. A config within a mount is on the disk: its container may change it, and
+//! must not fill `/run`, where it could not execute a file either.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown};
@@ -12,6 +14,8 @@ use crate::model::tar::File;
 
 /// Has a folder for each container.
 const DIR: &str = "/run/gossipd-services/configs";
+/// The same in the state directory of the agent.
+const OWN_DIR: &str = "task-files";
 
 /// Refuses to write secrets to a disk.
 ///
@@ -27,6 +31,17 @@ pub(crate) fn check_in_memory() -> Result<()> {
 /// A file cannot be written.
 pub(crate) fn write(container: &str, files: &[File]) -> Result<Vec<(PathBuf, String)>> {
     write_below(Path::new(DIR), container, files)
+}
+
+/// The same for the files that the container may change.
+///
+/// # Errors
+/// A file cannot be written.
+pub(crate) fn write_own(state_dir: &Path, container: &str, files: &[File]) -> Result<Vec<(PathBuf, String)>> {
+    if files.is_empty() {
+        return Ok(Vec::new());
+    }
+    write_below(&std::path::absolute(state_dir.join(OWN_DIR))?, container, files)
 }
 
 fn write_below(dir: &Path, container: &str, files: &[File]) -> Result<Vec<(PathBuf, String)>> {
@@ -45,9 +60,11 @@ fn write_below(dir: &Path, container: &str, files: &[File]) -> Result<Vec<(PathB
 }
 
 /// Removes the files of a container that has ended.
-pub(crate) fn remove(container: &str) {
-    if let Err(error) = if_found(fs::remove_dir_all(Path::new(DIR).join(container))) {
-        tracing::warn!("configs of {container}: {error}");
+pub(crate) fn remove(state_dir: &Path, container: &str) {
+    for dir in [Path::new(DIR), &state_dir.join(OWN_DIR)] {
+        if let Err(error) = if_found(fs::remove_dir_all(dir.join(container))) {
+            tracing::warn!("configs of {container}: {error}");
+        }
     }
 }
 

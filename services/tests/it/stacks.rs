@@ -179,3 +179,37 @@ fn assert_refusals_name_the_way_out(swarm: &Swarm<'_>) {
     let tasks = swarm.docker("service ps --no-trunc huge");
     assert!(tasks.contains("insufficient resources on 3 nodes"), "{tasks}");
 }
+
+#[test]
+fn config_within_a_mount_is_a_copy_of_the_task_and_the_file_of_the_host_stays() {
+    on_three_hosts(|cluster, engines, swarm| {
+        let folder = cluster.hosts[0].dir.join("site");
+        let config = cluster.hosts[0].dir.join("config");
+        fs::create_dir(&folder).unwrap();
+        fs::write(folder.join("app.conf"), "own").unwrap();
+        fs::write(&config, "config").unwrap();
+        swarm[0].docker(&format!("config create inside {}", config.display()));
+        let bind = format!("type=bind,source={}", folder.display());
+        let read_only = format!("{bind},readonly");
+        let mounts =
+            [("folder", &*bind), ("readonly", &*read_only), ("tmpfs", "type=tmpfs"), ("volume", "source=site")];
+        for (name, mount) in mounts {
+            let files = format!("--config source=inside,target=/site/app.conf --mount {mount},target=/site");
+            swarm[0]
+                .docker(&format!("service create --detach --name {name} --stop-signal KILL {files} small sleep 1000"));
+            wait_for_replicas(&swarm[0], name, "1/1");
+            assert_eq!(exec(engines, name, "/bin/busybox cat /site/app.conf"), "config", "{name}");
+            // As the entry points of many images do.
+            exec(engines, name, "/bin/busybox chown 7 /site/app.conf");
+            exec(engines, name, "/bin/sh -c 'echo changed >/site/app.conf'");
+        }
+        assert_eq!(fs::read_to_string(folder.join("app.conf")).unwrap(), "own");
+
+        let dirs = Vec::from_iter(cluster.hosts.iter().map(|host| host.dir.display().to_string())).join(" ");
+        let count = format!("find {dirs} -maxdepth 4 -path '*/task-files/*' -type f | wc -l");
+        let copies = || cluster.hosts[0].namespace.sh(&count).unwrap().trim().to_owned();
+        assert_eq!(copies(), "4");
+        swarm[0].docker("service rm folder readonly tmpfs volume");
+        wait_for("the removal of the copies", || if copies() == "0" { Ok(()) } else { Err(copies()) });
+    });
+}

@@ -452,7 +452,7 @@ impl Runner {
             }
         }
         if self.own.set_idle(id) {
-            mounted_files::remove(id);
+            mounted_files::remove(&self.own.access.blobs.disk, id);
         }
         // Tried again with the next poll.
         let _ = self.own.publish(id).await;

@@ -247,13 +247,14 @@ impl Steps {
     /// Removes a container, with its files in memory. One that runs gets its stop signal and its grace period.
     pub(super) fn remove(&self, container: &str, is_running: bool) {
         let (engine, id) = (Arc::clone(&self.access.engine), container.to_owned());
+        let state_dir = self.access.blobs.disk.clone();
         self.spawn(async move {
             if is_running && let Err(error) = engine.stop(&id).await {
                 tracing::warn!("task {id}: {error:#}");
             }
             let result = engine.remove(&id).await;
             if result.is_ok() {
-                mounted_files::remove(&id);
+                mounted_files::remove(&state_dir, &id);
             }
             Some(Done::Removed { id, result })
         });
