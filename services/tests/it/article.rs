@@ -1,4 +1,5 @@
 //! The commands of a tutorial on Docker Swarm mode, typed into the stock Docker client, on three hosts with a Docker Engine each.
+//! So are the statements of its prose, but for those about UDP (`rolling`) and encryption (`encryption`).
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -67,6 +68,9 @@ fn tutorial_runs_as_it_is_written() {
     for client in clients() {
         run_services(&cluster, &swarm, &client);
     }
+    update_in_batches(&swarm);
+    resume_update(&engines, &swarm);
+    publish_ports(&cluster, &engines, &swarm);
     find_targets(&cluster, &swarm);
     follow_logs(&cluster, &swarm);
     deploy_compose_file(&engines, &swarm, dir);
@@ -87,7 +91,10 @@ fn create_swarm(swarm: &[Swarm<'_>]) {
     docker("node promote swarm2 swarm3");
     let nodes = docker("node ls");
     assert_eq!((nodes.matches("Leader").count(), nodes.matches("Reachable").count()), (1, 2), "{nodes}");
-    assert_shows(&swarm[1].docker("swarm join-token worker"), &["docker swarm join --token GDTKN-1-"]);
+    assert_shows(&docker("info"), &["Managers: 3", "Expiry Duration: 3 months"]);
+    let [worker, manager] = ["worker", "manager"].map(|role| swarm[1].docker(&format!("swarm join-token {role}")));
+    assert_shows(&worker, &[join.rsplit_once(' ').unwrap().0, "--token GDTKN-1-"]);
+    assert_shows(&manager, &["To add a manager", "docker swarm join --token GDTKN-1-"]);
 }
 
 fn run_services(cluster: &Cluster, swarm: &[Swarm<'_>], client: &str) {
@@ -102,13 +109,19 @@ fn run_services(cluster: &Cluster, swarm: &[Swarm<'_>], client: &str) {
     assert_shows(&docker("service scale helloworld=5"), &["helloworld scaled to 5", "5 out of 5 tasks"]);
     assert_eq!(docker("service ps helloworld").matches("Running  ").count(), 5);
     assert_shows(&docker("ps"), &["\"ping docker.com\"", "helloworld."]);
+    let own = docker("service ps --quiet --filter node=swarm1 helloworld").lines().count();
+    assert_eq!(docker("ps --quiet --filter name=helloworld").lines().count(), own, "only the containers of this node");
     let logs = docker("service logs --tail 2 helloworld");
     assert_shows(&logs, &["@swarm1    | 64 bytes from", "@swarm2    | 64 bytes from", "@swarm3    | 64 bytes from"]);
     assert_shows(&cluster.hosts[2].ctl_service("ls"), &["helloworld", "5/5"]);
     docker("service rm helloworld");
+    assert_eq!(docker("service ls --quiet"), "", "the service is gone before its containers");
 
     docker("service create --replicas 3 --name redis --update-delay 2s redis:3.0.6");
-    assert_shows(&docker("service inspect --pretty redis"), &["Delay:\t\t2s", "redis:3.0.6"]);
+    assert_shows(
+        &docker("service inspect --pretty redis"),
+        &["Parallelism:\t1", "Delay:\t\t2s", "On failure:\tpause", "redis:3.0.6"],
+    );
     docker("service update --image redis:3.0.7 redis");
     let tasks = docker("service ps redis");
     assert_eq!((tasks.matches("redis:3.0.7").count(), tasks.matches("\\_ redis.").count()), (3, 3), "{tasks}");
@@ -127,6 +140,84 @@ fn run_services(cluster: &Cluster, swarm: &[Swarm<'_>], client: &str) {
         let request = format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | busybox nc {} 8080", hosts::v4(n));
         assert_shows(&cluster.client.sh(&request).unwrap(), &["HTTP/1.1 404"]);
     }
+}
+
+/// Waits until so many tasks of `redis` run an image.
+#[track_caller]
+fn wait_for_redis(swarm: &Swarm<'_>, image: &str, count: usize) {
+    wait_for(&format!("{count} tasks of {image}"), || {
+        let tasks =
+            swarm.docker("service ps --filter desired-state=running --format '{{.Image}} {{.CurrentState}}' redis");
+        let is_right = tasks.lines().count() == 3 && tasks.matches(&format!("{image} Running")).count() == count;
+        if is_right { Ok(()) } else { Err(tasks) }
+    });
+}
+
+/// An update takes one task at a time, or `--update-parallelism` tasks, and waits for `--update-delay` between them.
+fn update_in_batches(swarm: &[Swarm<'_>]) {
+    let docker = |line: &str| swarm[0].docker(line);
+    // Unlike on a Swarm, a task moves back to the node that was drained. It would get the new version out of turn.
+    wait_for("the task that moves back", || {
+        let nodes = docker("service ps --filter desired-state=running --format {{.Node}} redis");
+        if nodes.contains("swarm2") && nodes.lines().count() == 3 { Ok(()) } else { Err(nodes) }
+    });
+    docker("service update --detach --update-delay 1h --image redis:3.0.6 redis");
+    wait_for_redis(&swarm[0], "redis:3.0.6", 1);
+    docker("service update --detach --update-parallelism 2 redis");
+    wait_for_redis(&swarm[0], "redis:3.0.6", 2);
+    assert_shows(&docker("service inspect --pretty redis"), &["State:\t\tupdating"]);
+    docker("service update --update-delay 0s --update-parallelism 1 --update-monitor 1s redis");
+    wait_for_redis(&swarm[0], "redis:3.0.6", 3);
+}
+
+/// An update that fails pauses, and `docker service update redis` resumes it.
+fn resume_update(engines: &[Engine<'_>], swarm: &[Swarm<'_>]) {
+    let docker = |line: &str| swarm[0].docker(line);
+    for engine in engines {
+        engine.run("tag redis:3.0.7 redis:late");
+        engine.run("rmi --force redis:3.0.7");
+    }
+    docker("service update --detach --image redis:3.0.7 redis");
+    wait_for("the pause", || {
+        let shown = docker("service inspect --pretty redis");
+        if shown.contains("State:\t\tpaused") { Ok(()) } else { Err(shown) }
+    });
+    for engine in engines {
+        engine.run("tag redis:late redis:3.0.7");
+    }
+    docker("service update redis");
+    wait_for_redis(&swarm[0], "redis:3.0.7", 3);
+}
+
+/// Each node leads each published port to all tasks. With `mode=host`, it leads the port to its own task.
+fn publish_ports(cluster: &Cluster, engines: &[Engine<'_>], swarm: &[Swarm<'_>]) {
+    let server = "--stop-signal KILL --env NODE={{.Node.Hostname}} alpine \
+        busybox sh -c 'echo $NODE >/index.html; exec busybox httpd -f -p 80 -h /'";
+    let create = |options: &str| swarm[0].docker(&format!("service create --detach {options} {server}"));
+    create(
+        "--name meshed --replicas 2 --replicas-max-per-node 1 --constraint node.hostname!=swarm1 -p 8081:80 -p 8082:80",
+    );
+    create("--name direct --mode global --publish published=8083,target=80,mode=host");
+    let ask = |n: usize, port: u16| -> Result<String, String> {
+        let page = format!("busybox wget -qO - http://{}:{port}/", hosts::v4(n));
+        let pages = cluster.client.sh(&format!("for n in 1 2 3 4 5 6 7 8; do {page}; done"))?;
+        Ok(Vec::from_iter(BTreeSet::from_iter(pages.lines())).join(" "))
+    };
+    // `swarm2` was drained, and takes tasks again.
+    for n in 1..=3 {
+        let own = format!("swarm{n}");
+        for (port, expected) in [(8081, "swarm2 swarm3"), (8082, "swarm2 swarm3"), (8083, &*own)] {
+            wait_for(&format!("port {port} of {own}"), || {
+                ask(n, port).and_then(|nodes| if nodes == expected { Ok(()) } else { Err(nodes) })
+            });
+        }
+    }
+    swarm[0].docker("service rm meshed direct");
+    wait_for("the end of the containers", || {
+        let left: String =
+            engines.iter().map(|engine| engine.run("ps -q --filter name=meshed --filter name=direct")).collect();
+        if left.is_empty() { Ok(()) } else { Err(left) }
+    });
 }
 
 /// Two services of a Compose file find each other by name.
