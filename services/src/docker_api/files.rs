@@ -85,7 +85,7 @@ impl Api {
         self.file(kind, &*self.file_document(kind, reference)?)
     }
 
-    pub(super) async fn create_file(&self, kind: Kind, body: &Value) -> Reply {
+    pub(crate) async fn create_file(&self, kind: Kind, body: &Value) -> Reply {
         let writer = self.writes.writer().await?;
         let (body, findings) = typed(body, &FILE_SPEC);
         findings.check().map_err(|message| refuse(400, message))?;

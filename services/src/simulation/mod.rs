@@ -19,7 +19,8 @@
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
 //! | [`suspects`] | stories about nodes that are silent, and not down yet |
 //! | [`once`] | stories about tasks that run once, or until their first success |
-//! | [`updates`] | stories about the end of an update |
+//! | [`updates`] | stories about updates that fail or end |
+//! | [`sequences`] | commands that were recorded on a Docker Swarm |
 //! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
 //! | [`slots`], [`writers`], [`homes`], [`jobs`] | trials of services without data, with a folder, with a volume, and of jobs |
 //! | [`containers`] | stories about one machine: records of other versions, an engine that answers in part |
@@ -71,6 +72,7 @@ mod once;
 mod operator;
 mod outages;
 mod restarts;
+mod sequences;
 mod slots;
 mod story;
 mod suspects;
