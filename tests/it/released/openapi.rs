@@ -25,6 +25,8 @@ const CLOSED: [&str; 9] = [
 ];
 /// Texts of answers that a later version may extend.
 const OPEN_TEXTS: [&str; 2] = ["SpecField", "ProblemType"];
+/// Fields of a history entry that the documents up to 0.6.0 call required, although their daemons leave them out.
+const WRONGLY_REQUIRED: &str = "after by count node services trouble uid version version_string why";
 
 /// Who writes a value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -158,7 +160,11 @@ impl Comparison<'_> {
         }
         let (written, read) = in_order(old.required(), new.required());
         let word = if is_request { "is required now" } else { "may be missing now" };
-        read.difference(&written).for_each(|key| self.lose(format!("{path}.{key} {word}")));
+        for key in read.difference(&written) {
+            if is_request || path != "HistoryEntry" || !WRONGLY_REQUIRED.split(' ').any(|field| field == *key) {
+                self.lose(format!("{path}.{key} {word}"));
+            }
+        }
 
         let (written, read) = in_order(old.words(), new.words());
         let is_closed = |words: &BTreeSet<&str>| {
