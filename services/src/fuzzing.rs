@@ -7,7 +7,7 @@ use gossipd_core::dns::{Code, Data, Outcome, Query, Transport, outcome};
 
 use crate::cluster::pasts;
 use crate::dns::answer::answer;
-use crate::engine::exports::Mounts;
+use crate::engine::mounts::Mounts;
 use crate::engine::settings::Settings;
 use crate::engine::unix_sockets;
 use crate::host::archive::entry::Entry;

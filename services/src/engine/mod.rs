@@ -7,7 +7,8 @@
 //! | [`request`], [`name_servers`] | the request for the container of a task |
 //! | [`images`], [`network`] | fetching images; the one network of all containers |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
-//! | [`roots`], [`pins`] | the stamp on a volume; what keeps a volume from a prune |
+//! | [`mounts`], [`roots`] | the mounts of this machine; the folder and the disk behind a volume |
+//! | [`pins`] | what keeps a volume from a prune |
 //! | [`versions`] | the versions of the API that the engine takes |
 //! | [`watcher`] | the one reader of the engine's events |
 //! | [`process`], [`settings`] | the settings that the API does not tell |
@@ -19,8 +20,9 @@
 mod activation;
 pub(crate) mod api;
 pub(crate) mod containers;
-pub(crate) mod exports;
+mod exports;
 pub(crate) mod images;
+pub(crate) mod mounts;
 pub(crate) mod name_servers;
 pub(crate) mod namespace;
 pub(crate) mod network;

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use rustix::io::Errno;
 
-use super::exports::Mounts;
+use super::mounts::Mounts;
 use crate::model::volumes::root_stamp::{ATTRIBUTE, Root, RootStamp};
 
 /// None: the folder cannot be read, or is in memory.

@@ -14,7 +14,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-use super::exports::{Driver, Mounts};
+use super::exports::Driver;
+use super::mounts::Mounts;
 use super::{Docker, escape, pins, roots, typed};
 use crate::host::files::write_file;
 use crate::model::crypto::random;

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::engine::exports::Mounts;
+use crate::engine::mounts::Mounts;
 use crate::host::archive::pack::survey;
 use crate::host::files::{if_found, write_file};
 use crate::model::volumes::orders::Content;
