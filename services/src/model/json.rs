@@ -95,3 +95,8 @@ pub(crate) fn without_nulls(value: &Value) -> Value {
 pub(crate) const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
+
+/// The same for any type.
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

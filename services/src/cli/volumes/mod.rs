@@ -117,7 +117,7 @@ fn is_of(task: &ListedTask, (service, slot): &Slot) -> bool {
 
 /// The register that makes a copy the home of a slot.
 fn choice(machines: &Machines, (node, volume): (NodeId, &str), (service, slot): &Slot) -> (String, String) {
-    let line = machines.line((service, *slot), now_unix_ms()).saturating_sub(1).max(1);
+    let line = machines.line_of_choice((service, *slot), now_unix_ms());
     let stamp = machines.next_stamp(volume, now_unix_ms());
     let used = Use { service: service.clone(), slot: *slot, stamp, line, ..Use::default() };
     Choice { node, volume: volume.to_owned(), used }.register()

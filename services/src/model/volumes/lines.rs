@@ -9,6 +9,7 @@
 use gossipd::record::NodeId;
 
 use super::known::Machines;
+use super::line::Line;
 use super::machine::{Machine, Use};
 
 /// The line of a slot that has run before there were lines. It is older than each start, and leaves room for choices.
@@ -54,8 +55,11 @@ impl Machines {
             }
         }
         let (pending, confirmed): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.used.is_pending);
-        let began = |record: &Record<'_>| if record.used.line == 0 { record.used.stamp } else { record.used.line };
-        let first = confirmed.iter().map(began).min().unwrap_or(0);
+        let began = |record: &Record<'_>| match record.used.line {
+            Line::Unknown => Line::from(record.used.stamp),
+            line => line,
+        };
+        let first = confirmed.iter().map(began).min().unwrap_or_default();
         let order = |record: &Record<'_>| (record.used.stamp, record.fate, record.used.ended, record.node);
         let last = confirmed.into_iter().filter(|record| record.used.line <= first).max_by_key(order);
         if last.as_ref().is_some_and(|last| last.fate == Fate::Kept) {
@@ -67,13 +71,28 @@ impl Machines {
     }
 
     /// The line of the next use by a slot, which has this stamp.
-    pub(crate) fn line(&self, (service, slot): (&str, u32), stamp: u64) -> u64 {
+    pub(crate) fn line(&self, slot: (&str, u32), stamp: u64) -> Line {
+        self.lowest_line(slot).map_or(stamp, |lowest| lowest.min(stamp)).into()
+    }
+
+    /// The line of an operator's choice for a slot.
+    pub(crate) fn line_of_choice(&self, slot: (&str, u32), now_ms: u64) -> Line {
+        u64::from(self.line(slot, now_ms)).saturating_sub(1).max(1).into()
+    }
+
+    /// The lowest number among the lines of a slot. None: the slot has not run in this cluster.
+    pub(crate) fn lowest_line(&self, (service, slot): (&str, u32)) -> Option<u64> {
         let machines = self.iter().map(|(_, machine)| machine);
         let uses = machines
             .flat_map(|machine| machine.volumes.values().map(|volume| &volume.uses).chain(machine.removed.values()));
         let uses = uses.flatten().chain(self.choices().map(|choice| &choice.used));
         let known = uses.filter(|used| used.is_of(service, slot) && !used.is_pending);
-        known.map(|used| if used.line == 0 { OLDEST_LINE } else { used.line }).fold(stamp, u64::min)
+        let number = |used: &Use| match used.line {
+            Line::Unknown => Some(OLDEST_LINE),
+            Line::Number(number) => Some(number),
+            Line::Foreign => None,
+        };
+        known.filter_map(number).min()
     }
 }
 
@@ -86,7 +105,7 @@ mod tests {
     const T: u64 = 1_800_000_000_000;
 
     fn used(stamp: u64, line: u64) -> Use {
-        Use { service: "db".to_owned(), slot: 1, stamp: T + stamp, line, ..Use::default() }
+        Use { service: "db".to_owned(), slot: 1, stamp: T + stamp, line: line.into(), ..Use::default() }
     }
 
     /// The number of the machine with the last copy. `given_up`: whether the copy of the first machine is.

@@ -13,9 +13,10 @@ use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::inventory::{Inventory, Listed, Mark};
+use super::line::Line;
 use super::move_seal::MoveSeal;
 use super::root_stamp::{Doubt, RootStamp};
-use crate::model::json::is_zero;
+use crate::model::json::{is_default, is_zero};
 
 /// Slots that a volume remembers, at most. A job can have thousands.
 const USES_MAX: usize = 64;
@@ -31,9 +32,8 @@ pub(crate) struct Use {
     pub(crate) service: String,
     pub(crate) slot: u32,
     pub(crate) stamp: u64,
-    /// See [`lines`](super::lines). 0: the task has started by the rules of gossipd 0.4.0 or earlier.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub(crate) line: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) line: Line,
     /// When the agent saw the end of the task, by its clock; 0: it has not.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) ended: u64,
@@ -174,8 +174,7 @@ pub(crate) enum Usage<'a> {
 pub(crate) struct Writing<'a> {
     pub(crate) service: &'a str,
     pub(crate) slot: u32,
-    /// See [`Use::line`].
-    pub(crate) line: u64,
+    pub(crate) line: Line,
     /// See [`Use::is_pending`].
     pub(crate) is_pending: bool,
     /// The slot is new on the volume, and takes it over from the slots above this number, which its service no longer has.
@@ -388,7 +387,7 @@ impl Machine {
     pub(crate) fn changed_cluster(&mut self) {
         self.former.clear();
         let uses = self.volumes.values_mut().map(|volume| &mut volume.uses).chain(self.removed.values_mut());
-        uses.flatten().for_each(|used| used.line = u64::MAX);
+        uses.flatten().for_each(|used| used.line = Line::Foreign);
     }
 
     /// The disk of this machine is a copy of that of another member. The volumes of the other member are the homes.

@@ -8,7 +8,7 @@
 //! | [`announcement`] | what an agent tells the others, as endpoints |
 //! | [`known`] | all machines, from announcements and from memory; what operators have given up or chosen |
 //! | [`state`] | what a copy counts as |
-//! | [`lines`] | which copy a slot has used last |
+//! | [`line`](mod@line), [`lines`] | which copy a slot has used last |
 //! | [`move_seal`], [`orders`] | a copy whose move waits for its decision; what the command tells the agents of a move |
 //!
 //! No manager is needed: each agent announces the volumes of its own engine. gossipd forgets the endpoints of a node that has left, and does
@@ -17,6 +17,7 @@
 pub(crate) mod announcement;
 pub(crate) mod inventory;
 pub(crate) mod known;
+pub(crate) mod line;
 pub(crate) mod lines;
 pub(crate) mod machine;
 pub(crate) mod move_seal;

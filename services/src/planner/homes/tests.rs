@@ -151,7 +151,8 @@ impl Facts {
                 // `volume forget`, `volume use --slot db.1`, and `docker volume rm`.
                 "given-up" => _ = machines.read_register(&register_name(node, name), Some(&stamp.to_string())),
                 "chosen" => {
-                    let used = Use { service: "db".to_owned(), slot: 1, stamp: stamp + 1, line: 1, ..Use::default() };
+                    let used =
+                        Use { service: "db".to_owned(), slot: 1, stamp: stamp + 1, line: 1.into(), ..Use::default() };
                     let (register, value) = Choice { node, volume: name.to_owned(), used }.register();
                     machines.read_register(&register, Some(&value));
                 }
@@ -159,8 +160,14 @@ impl Facts {
                 _ => {
                     let (service, slot) = word.split_once('.').unwrap_or_else(|| panic!("unknown word {word}"));
                     let (slot, line) = (slot.parse().unwrap(), *self.lines.entry(word.to_owned()).or_insert(stamp));
-                    let used =
-                        Use { service: service.to_owned(), slot, stamp, line, ended: stamp + 5, is_pending: false };
+                    let used = Use {
+                        service: service.to_owned(),
+                        slot,
+                        stamp,
+                        line: line.into(),
+                        ended: stamp + 5,
+                        is_pending: false,
+                    };
                     volume["uses"].as_array_mut().unwrap().push(json!(used));
                 }
             }

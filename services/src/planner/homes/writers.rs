@@ -290,9 +290,9 @@ impl<'a> Search<'a> {
     /// Whether a slot belongs with the slot that has lost a copy: both have used that copy, or the slot is of another service, and is
     /// global or newer than the loss.
     fn is_partner(&self, holder: &Holder<'_>, lost: &Record<'_>) -> bool {
-        let is_newer = || match self.machines().line((holder.service, holder.slot), u64::MAX) {
-            u64::MAX => true,
-            line => lost.used.ended_ms().is_some_and(|ended| line > ended),
+        let is_newer = || {
+            let began = self.machines().lowest_line((holder.service, holder.slot));
+            began.is_none_or(|began| lost.used.ended_ms().is_some_and(|ended| began > ended))
         };
         self.has_shared(lost, holder.service, holder.slot) || holder.service != self.volumes.service.name && is_newer()
     }

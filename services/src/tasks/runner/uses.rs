@@ -12,6 +12,7 @@ use crate::model::ids::fnv1a;
 use crate::model::service::{Mode, MountKind};
 use crate::model::task::State;
 use crate::model::volumes::known::Choice;
+use crate::model::volumes::line::Line;
 use crate::model::volumes::machine::{Machine, Usage, Use, Writing};
 use crate::model::volumes::state::OnDisk;
 use crate::planner::service::Version;
@@ -171,7 +172,7 @@ impl Recorder<'_> {
                     _ => continue,
                 };
                 // Such a use neither begins a line, nor counts as older than the line that the slot has.
-                let line = Some(machines.line((service, slot), u64::MAX)).filter(|line| *line < u64::MAX).unwrap_or(0);
+                let line = machines.lowest_line((service, slot)).map_or(Line::Unknown, Line::Number);
                 self.machine.mount(name, Usage::Slot(Writing { service, slot, line, ..Writing::default() }), stamp);
             }
         }
