@@ -87,7 +87,7 @@ impl Tables {
     /// What the registers and the other agents say about a service.
     pub(crate) fn past(&self, document: &Document) -> Past {
         let mut past = self.noted_past(document);
-        let told = self.volumes.announcements.values().filter_map(|told| told.hearsay.pasts.get(&document.id));
+        let told = self.volumes.announcements.values().filter_map(|told| told.hearsay.pasts.get(document.id.as_str()));
         told.for_each(|told| past.merge(told, &document.cuts));
         past
     }

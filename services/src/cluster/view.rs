@@ -98,7 +98,7 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     let writers = tables.tasks().iter().filter(|task| task.record.state.is_live() && !task.record.data.is_none());
     // A service that this version cannot read exists all the same.
     let orphans = writers.filter(|task| !tables.services.exists(&task.service_id, &task.service_name));
-    let departed = ending.iter().map(|writer| &writer.service).filter(|id| tables.services.with_id(id).is_none());
+    let departed = ending.iter().map(|writer| &writer.service.0).filter(|id| tables.services.with_id(id).is_none());
     let removed = orphans.map(|task| &task.service_id).chain(departed).cloned().collect();
     let user = |document: &Arc<Document>| {
         let (version, members) =

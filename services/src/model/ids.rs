@@ -1,5 +1,20 @@
 //! Hashes and ids that agents write.
 
+use std::borrow::Borrow;
+
+use serde::{Deserialize, Serialize};
+
+/// The id of a service, where names of services are near: the records of volumes go by name, as a home outlives its service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct ServiceId(pub(crate) String);
+
+impl Borrow<str> for ServiceId {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
 /// FNV-1a. The same on all nodes.
 pub(crate) fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))

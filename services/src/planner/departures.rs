@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use gossipd::record::NodeId;
 
 use super::plan::{EXCLUSIVE_GRACE_MS, Node, Task, hold_ms};
+use crate::model::ids::ServiceId;
 use crate::model::volumes::announcement::Ending;
 
 /// How long the rest of a node's endpoints may stay after the first one has gone, in milliseconds.
@@ -44,7 +45,7 @@ impl Departures {
             if !may_write || node.is_some_and(|node| !node.down_since_ms.is_none_or(is_recent)) {
                 self.writers.remove(&task.id);
             } else if node.is_some() {
-                let (service, folders) = (task.service.clone(), task.data.folders.clone());
+                let (service, folders) = (ServiceId(task.service.clone()), task.data.folders.clone());
                 let ending = Ending { node: task.node, service, slot: task.slot, folders };
                 let grace_ms = task.data.grace_s.saturating_mul(1_000);
                 self.writers.insert(task.id.clone(), Writer { ending, grace_ms, gone_ms: None });

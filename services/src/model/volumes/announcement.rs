@@ -17,7 +17,7 @@ use gossipd_core::reserved::{SUM_LABEL, VOLUMES_LABEL, VOLUMES_TASK_PREFIX};
 use serde::{Deserialize, Serialize};
 
 use super::machine::Machine;
-use crate::model::ids::fnv1a;
+use crate::model::ids::{ServiceId, fnv1a};
 use crate::model::past::Past;
 
 /// Bytes of a page. All labels of an endpoint have 32 KB.
@@ -35,8 +35,7 @@ const ABSENT_MAX: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ending {
     pub(crate) node: NodeId,
-    /// By id.
-    pub(crate) service: String,
+    pub(crate) service: ServiceId,
     pub(crate) slot: u32,
     /// See [`Data::folders`](crate::model::data::Data::folders).
     pub(crate) folders: Vec<String>,
@@ -63,9 +62,9 @@ pub(crate) struct Hearsay {
     /// The members that have [failed alone](crate::planner::failures), each with its last generation.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) failed: BTreeMap<NodeId, u64>,
-    /// What no register says, as the managers are away. By the ids of the services.
+    /// What no register says, as the managers are away.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) pasts: BTreeMap<String, Past>,
+    pub(crate) pasts: BTreeMap<ServiceId, Past>,
 }
 
 impl Hearsay {

@@ -178,7 +178,8 @@ impl Planner<'_> {
             may_run && meets && is_removed(&task.service)
         };
         let mut ending = view.storage.ending.iter().filter(|writer| {
-            let is_before = writer.service == service.id && writer.slot == claim.slot || is_removed(&writer.service);
+            let is_before =
+                writer.service.0 == service.id && writer.slot == claim.slot || is_removed(&writer.service.0);
             service.shares_data
                 && is_before
                 && claim.data.shares_folder(&writer.folders)

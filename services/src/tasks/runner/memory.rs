@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::cluster::{Tables, pasts};
 use crate::host::files::{if_found, write_file};
 use crate::model::document::Document;
+use crate::model::ids::ServiceId;
 use crate::model::mutants::Mutant;
 use crate::model::past::{Past, Run};
 use crate::model::problem::{Kind, Problem};
@@ -55,7 +56,7 @@ pub(super) struct Memory {
     store_error: Option<String>,
     unnoted: BTreeMap<String, Unnoted>,
     /// What this node announces.
-    pub(super) announced: BTreeMap<String, Past>,
+    pub(super) announced: BTreeMap<ServiceId, Past>,
 }
 
 fn read(file: &Path) -> Result<Stored> {
@@ -98,7 +99,7 @@ impl Memory {
         let new = || Unnoted { oldest: (lacking.clone(), Instant::now()), written: None };
         if lacking.is_empty() {
             self.unnoted.remove(id);
-            self.announced.remove(id);
+            self.announced.remove(id.as_str());
             return Vec::new();
         }
         let Unnoted { oldest, written } = self.unnoted.entry(id.clone()).or_insert_with(new);
@@ -107,7 +108,7 @@ impl Memory {
         }
         // What the last process has announced must not vanish for a moment: other nodes may start now, too.
         if oldest.1.elapsed() >= NOTE_GRACE || is_new_process {
-            self.announced.insert(id.clone(), lacking.clone());
+            self.announced.insert(ServiceId(id.clone()), lacking.clone());
         }
         let Some(writer) = writer.filter(|_| written.is_none_or(|at| at.elapsed() >= INTERVAL)) else {
             return Vec::new();
@@ -124,7 +125,7 @@ impl Memory {
     pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.known.services.retain(|id, _| exists(id));
         self.unnoted.retain(|id, _| exists(id));
-        self.announced.retain(|id, _| exists(id));
+        self.announced.retain(|id, _| exists(&id.0));
     }
 
     /// Writes the file, if it lacks something.
