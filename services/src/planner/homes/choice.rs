@@ -79,7 +79,7 @@ impl<'a> Search<'a> {
             };
             if let (Some(node), Some(other)) = (needs.nodes.first().copied(), nodes.first()) {
                 needs.nodes.retain(|node| nodes.contains(node));
-                // Rule 2, "its volumes are on different machines": either engine would create the other volume empty.
+                // Rule 2, for volumes on different machines: either engine would create the other volume empty.
                 if needs.nodes.is_empty() {
                     let (volumes, other) = (self.names(&needs.existing, slot, node), self.place(source, slot, *other));
                     return Err(Wait::Apart { node, volumes, other });

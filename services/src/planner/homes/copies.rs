@@ -54,7 +54,7 @@ impl Copy<'_> {
     /// Whether a task that starts empty must avoid its node.
     pub(super) const fn is_in_the_way(&self) -> bool {
         match self.state {
-            // Rule 2, "no copy is left": the task would serve the data that an operator has given up.
+            // Rule 2: the task would serve the data that an operator has given up.
             CopyState::GivenUp { disk, .. } => disk.shows_files(),
             // The same rule: the new volume would vanish, with its rows, when the disk of the missing copy is mounted.
             CopyState::Kept { disk, .. } => disk.is_missing(),

@@ -1,4 +1,4 @@
-//! What a slot needs for a volume that it only reads: rule 3.
+//! What a slot needs for a volume that it only reads: the section "3. A reader reads what the writer wrote" of `docs/volumes.md`.
 
 use std::collections::BTreeSet;
 
@@ -87,13 +87,13 @@ impl<'a> Search<'a> {
     /// Whether a slot that has run on a node goes on reading the copy there, apart from the writer.
     pub(super) fn keeps_reading(&self, reading: &Reading, node: NodeId) -> bool {
         match self.machines().state(node, &reading.volume) {
-            // Rule 3, "until that copy is given up or moved": the slot would serve old files for good.
+            // The copy is given up or moved: the slot would serve old files for good.
             Some(CopyState::GivenUp { .. }) => false,
             // A backup job would save a copy that no task writes.
             _ if self.service.job.is_some() => false,
             // An upgrade moves no reader whose spec is from before rule 3.
             _ if self.volumes.may_read_apart => true,
-            // "A slot that has read a copy with data keeps it": rsync may keep a copy on each node, and all readers would gather on one.
+            // A filled copy: rsync may keep a copy on each node, and all readers would gather on one.
             _ => self.machines().is_filled_by_hand(node, &reading.volume),
         }
     }

@@ -1,7 +1,8 @@
-//! What a slot needs for one volume that it writes: rules 1 and 2 of `docs/volumes.md`.
+//! What a slot needs for one volume that it writes: the sections "1. A slot that has a home starts there, or waits" and "2. Where the data is
+//! ambiguous, the task waits and asks" of `docs/volumes.md`.
 //!
 //! A slot without a home decides in two matches: what each copy is to the slot, and what follows from the best of these copies. Each arm
-//! quotes its row of the manual, and says what would be lost without it.
+//! names its case, and says what would be lost without it.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -164,19 +165,19 @@ impl<'a> Search<'a> {
 
     fn at_first_start(&self, copy: &Copy<'_>) -> Option<AtFirstStart> {
         match copy.state {
-            // "Another service writes that name": on a second copy, neither service would see the files of the other.
+            // Another service writes that name: on a second copy, neither service would see the files of the other.
             _ if copy.is_held() && self.meets(copy.node) => Some(AtFirstStart::Written),
-            // "The constraints exclude all such copies": the user keeps the services apart, so a wait would never end.
+            // The constraints exclude all such copies: the user keeps the services apart, so a wait would never end.
             _ if copy.is_held() => None,
-            // "Empty volumes do not count": such a copy could win against the data, or let the slot wait for nothing.
+            // An empty volume: such a copy could win against the data, or let the slot wait for nothing.
             CopyState::Kept { disk: OnDisk::Empty, .. } | CopyState::Blank { .. } => None,
-            // "To do without a copy": the slot would serve old data, or wait again for a machine that is gone.
+            // After `forget`: the slot would serve old data, or wait again for a machine that is gone.
             CopyState::GivenUp { .. } => None,
-            // "Only nodes that fail the constraints have data": a mistake in a constraint would start the database empty.
+            // Only nodes that fail the constraints have data: a mistake in a constraint would start the database empty.
             CopyState::Kept { .. } if !self.meets(copy.node) => Some(AtFirstStart::Excluded),
-            // "First one that a slot has used": a renamed service would start on a stray or older copy.
+            // A former home: a renamed service would start on a stray or older copy.
             CopyState::Kept { .. } if self.is_last_of_a_slot(copy) => Some(AtFirstStart::Inherited),
-            // "Nodes that meet the constraints have data": the task would start empty beside a restored backup.
+            // Nodes that meet the constraints have data: the task would start empty beside a restored backup.
             CopyState::Kept { .. } => Some(AtFirstStart::Found),
         }
     }
@@ -191,21 +192,21 @@ impl<'a> Search<'a> {
         match best(&copies, |copy| self.at_first_start(copy)) {
             Some((AtFirstStart::Written, written)) => any_of(written),
             Some((AtFirstStart::Inherited | AtFirstStart::Found, found)) => {
-                // "With more such copies than slots, it waits": a guess could leave the right copy unused.
+                // More such copies than slots: a guess could leave the right copy unused.
                 let open = namesakes().filter(|(other, data)| *other >= slot && matches!(data, SlotData::None)).count();
-                // "While another slot has lost its home": an operator may have put the data there for that slot.
+                // Another slot has lost its home: an operator may have put the data there for that slot.
                 let has_rival = namesakes().any(|(_, data)| matches!(data, SlotData::Lost(_)));
                 Need::Copy {
                     nodes: found.iter().map(|copy| copy.node).collect(),
                     choices: if has_rival { 0 } else { open },
                 }
             }
-            // "Unless another replica has a home": the service has found its data, and a stray copy would block each scale-up.
+            // Another replica has a home: the service has found its data, and a stray copy would block each scale-up.
             Some((AtFirstStart::Excluded, _)) if namesakes().any(|(_, data)| matches!(data, SlotData::Own(_))) => new,
             Some((AtFirstStart::Excluded, far)) => far.first().map_or(new, |copy| {
                 Need::Waits(Wait::Home { node: copy.node, volumes: vec![copy.name.clone()], cause: Cause::Excluded })
             }),
-            // "No copy is left for it".
+            // No copy is left for it.
             None => new,
         }
     }
@@ -219,19 +220,19 @@ impl<'a> Search<'a> {
     fn after_loss(&self, copy: &Copy<'_>, lost: &Record<'_>) -> Option<AfterLoss> {
         let has_partner = copy.holders.iter().any(|holder| self.is_partner(holder, lost));
         match copy.state {
-            // "A slot that shared the home": services that need each other's files would go on with two copies.
+            // A slot that shared the home: services that need each other's files would go on with two copies.
             _ if has_partner && self.meets(copy.node) => Some(AfterLoss::Followed),
-            // "A node without another slot's copy": a member of etcd would start on the files of its neighbour.
+            // The copy of another slot: a member of etcd would start on the files of its neighbour.
             _ if copy.is_held() => None,
-            // "Empty volumes do not count": the slot would wait for nothing.
+            // An empty volume: the slot would wait for nothing.
             CopyState::Kept { disk: OnDisk::Empty, .. } | CopyState::Blank { disk: OnDisk::Empty } => None,
-            // "Other data": the task would start empty beside a restored backup.
+            // Other data: the task would start empty beside a restored backup.
             CopyState::Kept { .. } => Some(AfterLoss::Candidate),
-            // "A reader's volume that has changed": it has the files of an image, unless an operator has restored into it.
+            // A reader's volume that has changed: it has the files of an image, unless an operator has restored into it.
             CopyState::Blank { .. } => has_changed_since(copy, lost).then_some(AfterLoss::Candidate),
-            // "To do without a copy": `forget` would never end the wait for the lost home, or for a removed machine.
+            // The lost copy, or a copy on a removed machine: `forget` would never end the wait for the lost home, or for a removed machine.
             CopyState::GivenUp { .. } if copy.node == lost.node || !self.view.nodes.contains_key(&copy.node) => None,
-            // "A given-up copy with files": the task would start empty after an operator has copied the data back to a former home.
+            // A given-up copy with files: the task would start empty after an operator has copied the data back to a former home.
             CopyState::GivenUp { disk, .. } => {
                 (disk.shows_files() && self.meets(copy.node)).then_some(AfterLoss::Candidate)
             }
@@ -247,7 +248,7 @@ impl<'a> Search<'a> {
             copy.holders.extend(slots.map(|slot| Holder { service, slot: *slot, claim: None }));
         }
         match best(&copies, |copy| self.after_loss(copy, lost)) {
-            // "If `use` has moved that slot": the operator may have parted the slots, and the copy may lack the data of this slot.
+            // `use` has moved that slot: the operator may have parted the slots, and the copy may lack the data of this slot.
             Some((AfterLoss::Followed, followed)) if followed.iter().all(|copy| self.is_chosen_instead(copy, lost)) => {
                 unclear(&followed)
             }
@@ -257,19 +258,19 @@ impl<'a> Search<'a> {
                 let has_rival =
                     others.any(|(_, data)| matches!(data, SlotData::Lost(other) if other.node != lost.node));
                 match Vec::from_iter(candidates.iter().filter(|copy| self.meets(copy.node)))[..] {
-                    // "Takes the only other copy": only an operator can have changed it after the last task.
+                    // The only other copy: only an operator can have changed it after the last task.
                     [copy] if has_changed_since(copy, lost) && !has_rival => {
                         Need::Copy { nodes: vec![copy.node], choices: 1 }
                     }
-                    // "Otherwise it waits": the slot would go back to old data, or take the backup of another slot.
+                    // Several copies, or an unchanged copy: the slot would go back to old data, or take the backup of another slot.
                     _ => unclear(&candidates),
                 }
             }
-            // "Its data has moved to an unknown machine": that machine has not joined a new cluster yet, or is back from a snapshot.
+            // The data has moved to an unknown machine: that machine has not joined a new cluster yet, or is back from a snapshot.
             None if self.machines().has_moved(lost.node, &lost.name) => {
                 Need::Waits(Wait::Moved((lost.node, lost.name.clone())))
             }
-            // "Without other data, it starts empty".
+            // No other data is left.
             None => Need::New(Nodes {
                 preferred: attracting(&copies),
                 excluded: self.occupied(ledger, slot, lost, &copies),
