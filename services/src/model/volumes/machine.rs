@@ -2,9 +2,6 @@
 //!
 //! Stamps order the events of one volume name across machines. A stamp is the wall clock in milliseconds, or else higher than all known
 //! stamps of that name: a wrong clock changes no order.
-//!
-//! A volume leaves the description only on evidence of its removal: the engine's event, or a list from the folder that had the volume.
-//! Otherwise it is [missing](Volume::missing).
 
 use std::collections::BTreeMap;
 use std::ops::Not;
@@ -12,7 +9,7 @@ use std::ops::Not;
 use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::inventory::{Inventory, Listed, Mark};
+use super::inventory::Mark;
 use super::line::Line;
 use super::move_seal::MoveSeal;
 use super::root_stamp::{Doubt, RootStamp};
@@ -87,13 +84,13 @@ pub(crate) struct Volume {
     /// Its agent has seen no file in it. Otherwise it may have data.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) is_empty: bool,
-    /// See [`Listed::changed`]; 0: it is unknown.
+    /// See [`Listed::changed`](super::inventory::Listed::changed); 0: it is unknown.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) changed: u64,
-    /// See [`Listed::setup`].
+    /// See [`Listed::setup`](super::inventory::Listed::setup).
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) setup: u64,
-    /// See [`Listed::export`]. It stays while the export is not mounted.
+    /// See [`Listed::export`](super::inventory::Listed::export). It stays while the export is not mounted.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) export: u64,
     /// Its `device` leads to a folder of the machine at present, and not to its export.
@@ -142,20 +139,6 @@ impl Volume {
     pub(crate) fn is_listed(&self) -> bool {
         self.missing.is_none_or(|missing| missing.has_namesake)
     }
-
-    fn see(mut self, listed: &Listed) -> Self {
-        self.is_unmounted = listed.export == 0 && self.export != 0 && listed.setup == self.setup;
-        Self {
-            is_planned: false,
-            missing: None,
-            is_empty: listed.is_empty,
-            changed: if listed.is_empty { 0 } else { listed.changed.unwrap_or(self.changed) },
-            setup: listed.setup,
-            export: if self.is_unmounted { self.export } else { listed.export },
-            is_of_plugin: listed.is_of_plugin,
-            ..self
-        }
-    }
 }
 
 /// What a task does with a volume.
@@ -200,7 +183,7 @@ pub(crate) struct Machine {
     /// The uses of volumes that were removed. Without them, an older copy would be the last copy of a slot.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) removed: BTreeMap<String, Vec<Use>>,
-    /// See [`Inventory::devices`].
+    /// See [`Inventory::devices`](super::inventory::Inventory::devices).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) devices: BTreeMap<String, u64>,
 }
@@ -222,50 +205,6 @@ impl Machine {
             .for_each(|seal| seal.slots.truncate(2 * USES_MAX));
     }
 
-    /// Takes the list of the engine. `is_coming`: whether a task is about to create a volume that the list lacks.
-    pub(crate) fn set_listed(&mut self, inventory: &Inventory, is_coming: impl Fn(&str) -> bool, stamp: u64) {
-        let before = std::mem::replace(&mut self.folder, inventory.folder);
-        for (name, volume) in std::mem::take(&mut self.volumes) {
-            let (folder, listed) =
-                (volume.missing.map_or(before, |missing| missing.folder), inventory.volumes.get(&name));
-            let is_same_folder = folder == inventory.folder;
-            let doubt = listed.and_then(|listed| volume.root_stamp?.obstacle(listed.root?)).filter(|_| is_same_folder);
-            // A copy of the engine's folder has the same mark, but lacks the volumes that are newer.
-            let is_mounted = volume.root_stamp.is_none_or(|recorded| inventory.mounts.contains(&recorded.mount));
-            // Without a mark, only its content tells a volume that is back from a namesake.
-            let is_it = |listed: &&Listed| match folder {
-                _ if listed.export != 0 && listed.export == volume.export => true,
-                _ if doubt.is_some() => false,
-                _ if listed.is_of_plugin => volume.is_of_plugin || volume.is_planned || folder == 0,
-                0 => volume.missing.is_none() || !listed.is_empty,
-                _ => is_same_folder,
-            };
-            // A plugin that does not run lists nothing.
-            let is_removed = is_same_folder
-                && is_mounted
-                && listed.is_none()
-                && (volume.is_planned || folder != 0 && !volume.is_of_plugin && !inventory.unlisted.contains(&name));
-            // Volumes without uses are kept for the last folder only: some machines get a new disk with each boot.
-            let is_recent = folder != 0 && (folder == before || before == inventory.folder);
-            let matters =
-                !volume.uses.is_empty() || is_recent && listed.is_none() && !volume.is_empty && !volume.is_of_plugin;
-            if let Some(listed) = listed.filter(is_it) {
-                self.volumes.insert(name, volume.see(listed));
-            } else if is_removed && volume.is_planned && is_coming(&name) {
-                self.volumes.insert(name, volume);
-            } else if is_removed {
-                self.remember_removed(name, volume.uses);
-            } else if matters {
-                let missing = Some(Missing { folder, has_namesake: listed.is_some(), doubt });
-                self.volumes.insert(name, Volume { missing, is_empty: false, ..volume });
-            }
-        }
-        for (name, listed) in &inventory.volumes {
-            self.volumes.entry(name.clone()).or_insert_with(|| Volume { stamp, ..Volume::default() }.see(listed));
-        }
-        self.devices.clone_from(&inventory.devices);
-    }
-
     /// The engine has told of the removal of a volume.
     pub(crate) fn remove(&mut self, name: &str) {
         if self.volumes.get(name).is_some_and(|volume| volume.missing.is_none()) {
@@ -279,7 +218,7 @@ impl Machine {
         }
     }
 
-    fn remember_removed(&mut self, name: String, mut uses: Vec<Use>) {
+    pub(super) fn remember_removed(&mut self, name: String, mut uses: Vec<Use>) {
         uses.retain(|used| !used.is_pending);
         if uses.is_empty() {
             return;

@@ -2,6 +2,7 @@
 #![allow(clippy::indexing_slicing, reason = "tests")]
 
 use super::*;
+use crate::model::volumes::inventory::{Inventory, Listed};
 
 const NONE: [&str; 0] = [];
 

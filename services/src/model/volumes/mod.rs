@@ -5,6 +5,7 @@
 //! | [`inventory`] | what the engine and the disk of this machine say |
 //! | [`root_stamp`] | whether the folder behind a name has the data |
 //! | [`machine`] | the volumes of one machine, and which slots have used them |
+//! | [`listing`] | what a list of the engine means for these volumes |
 //! | [`announcement`] | what an agent tells the others, as endpoints |
 //! | [`known`] | all machines, from announcements and from memory; what operators have given up or chosen |
 //! | [`state`] | what a copy counts as |
@@ -19,6 +20,7 @@ pub(crate) mod inventory;
 pub(crate) mod known;
 pub(crate) mod line;
 pub(crate) mod lines;
+mod listing;
 pub(crate) mod machine;
 pub(crate) mod move_seal;
 pub(crate) mod orders;
