@@ -52,7 +52,9 @@ pub fn parse_any(data: &[u8]) {
     let _ = Flow::parse(text);
     assert!(pasts::parse(text, 24).is_none_or(|past| past.runs.0.len() <= 401));
     Listening::parse(text);
-    Mounts::parse(text).export("/mnt/data");
+    let mounts = Mounts::parse(text);
+    mounts.export("/mnt/data");
+    mounts.disk_at("/mnt/data".as_ref());
     assert!(ResolvConf::parse(text).servers.iter().filter_map(NameServer::socket).count() <= 3);
     assert!(Settings::parse(text, |_| data.to_vec()).servers.len() <= data.len());
     assert!(unix_sockets::listening(text).all(|(_, path)| path.starts_with('/')));

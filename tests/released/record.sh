@@ -3,11 +3,11 @@
 #
 #   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.6.0/bin 0.6.0
 #
-# Needs root, attr, e2fsprogs, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
+# Needs root, e2fsprogs, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
 # wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes five minutes.
 set -euo pipefail
 if [ -z "${INSIDE:-}" ]; then
-  # Volumes in memory get no stamps.
+  # Volumes in memory get no record of their disk.
   disk=$(mktemp -d -p /var/tmp)
   trap 'rm -rf "$disk"' EXIT
   # All processes, and all other files, end with these namespaces.
@@ -420,10 +420,6 @@ await "grep far $group/5/state/volumes.json"
 kill -9 "${pid[6]}"
 await "get 5 /v1/endpoints | grep absent"
 await "manager service ps --no-trunc far | grep waits"
-for volume in chosen moved rows; do
-  stamp=$(getfattr --name trusted.gossipd.stamp --encoding hex --absolute-names $group/5/root/volumes/$volume/_data | sed -n 's/.*=0x//p')
-  echo "$volume $stamp" >>stamps.txt
-done
 group_api() { request $run/5/socket group/api.ndjson GET "/v1/$1"; }
 for path in self members specs networks endpoints ca join-tokens cluster/founder-token; do group_api $path; done
 asked=5 output gossipctl-service volume ls

@@ -26,7 +26,7 @@ use crate::host::{logging, metrics, names_link};
 use crate::status::outages::Judge;
 use crate::status::{conflicts, slots};
 use crate::tasks::access::Access;
-use crate::tasks::{hidden_names, runner};
+use crate::tasks::{hidden_names, runner, volumes_file};
 use crate::writes::Writes;
 use crate::{dns, mesh};
 
@@ -141,7 +141,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     let names = (client.clone(), tables.clone(), api.local.clone());
     let access =
         Access::new(Arc::new(client.clone()), Arc::new(docker.clone()), tables.clone(), api.local.clone(), blobs);
-    tokio::select! {
+    let ended = tokio::select! {
         ended = tables.follow(&client) => ended,
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names.0, names.1, names.2).await {} }) => done,
@@ -161,5 +161,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
         done = readonly => done,
         done = agents => done,
         done = tasks => done,
-    }
+    };
+    volumes_file::note_files(&state_dir).unwrap_or_else(|error| tracing::warn!("{error:#}"));
+    ended
 }

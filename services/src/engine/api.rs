@@ -15,13 +15,12 @@ use tokio::time::timeout;
 use super::containers::{Container, Listed};
 use super::request::NewContainer;
 use super::watcher::Happened;
-use super::{CHANGE_TIMEOUT, Docker, escape, namespace, process, processes};
+use super::{CHANGE_TIMEOUT, Docker, escape, namespace, process, processes, roots};
 use crate::host::Pending;
 use crate::model::json::{field, list, text};
 use crate::model::net::Subnet;
 use crate::model::resources::Offer;
 use crate::model::volumes::inventory::{Found, Inventory, Questions};
-use crate::model::volumes::root_stamp::RootStamp;
 
 /// A disk with less room is full.
 const FREE_BYTES_MIN: u64 = 256 << 10;
@@ -69,8 +68,11 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     /// None: the engine has no volume of that name.
     fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>>;
 
-    /// Puts a stamp on the root folder of a volume, if that folder is on the mount of the stamp.
-    fn stamp_volume<'a>(&'a self, name: &'a str, stamp: RootStamp) -> Pending<'a, Result<()>>;
+    /// Whether the folder of a volume has files, or may have. The kernel tells, also while the engine does not answer.
+    fn has_files(&self, folder: PathBuf) -> Pending<'_, bool>;
+
+    /// See [`roots::remove_stamp`].
+    fn remove_stamp(&self, folder: PathBuf, mount: u64) -> Pending<'_, Result<()>>;
 
     /// Fetches an image, unless the right one is here.
     fn ensure_image<'a>(&'a self, image: Image<'a>) -> Pending<'a, Result<()>>;
@@ -198,8 +200,12 @@ impl Engine for Docker {
         Box::pin(self.volume(name))
     }
 
-    fn stamp_volume<'a>(&'a self, name: &'a str, stamp: RootStamp) -> Pending<'a, Result<()>> {
-        Box::pin(self.stamp(name, stamp))
+    fn has_files(&self, folder: PathBuf) -> Pending<'_, bool> {
+        Box::pin(async { spawn_blocking(move || roots::has_files(&folder)).await.unwrap_or(true) })
+    }
+
+    fn remove_stamp(&self, folder: PathBuf, mount: u64) -> Pending<'_, Result<()>> {
+        Box::pin(async move { spawn_blocking(move || roots::remove_stamp(&folder, mount)).await? })
     }
 
     fn ensure_image<'a>(&'a self, Image { name, service, login }: Image<'a>) -> Pending<'a, Result<()>> {

@@ -30,7 +30,7 @@ pub(crate) mod pins;
 pub(crate) mod process;
 mod processes;
 pub(crate) mod request;
-mod roots;
+pub(crate) mod roots;
 pub(crate) mod settings;
 pub(crate) mod unix_sockets;
 pub(crate) mod versions;

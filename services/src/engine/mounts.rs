@@ -26,12 +26,14 @@ pub(super) fn hash<'a>(parts: impl IntoIterator<Item = &'a str>) -> u64 {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Mount {
+pub(crate) struct Mount {
+    /// `MAJOR:MINOR`. The next boot may give the disk other numbers.
+    pub(super) device: String,
     /// The folder of the file system that is mounted.
-    root: PathBuf,
-    at: PathBuf,
-    kind: String,
-    source: String,
+    pub(super) root: PathBuf,
+    pub(super) at: PathBuf,
+    pub(super) kind: String,
+    pub(super) source: String,
 }
 
 impl Mount {
@@ -50,6 +52,12 @@ fn unescape(word: &str) -> String {
     word.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
 
+fn holder<'a, 'b>(mounts: impl Iterator<Item = &'a Mount>, path: &'b Path) -> Option<(&'a Mount, &'b Path)> {
+    // Of several mounts at one place, the last covers the others.
+    let under = mounts.filter_map(|mount| Some((mount, path.strip_prefix(&mount.at).ok()?)));
+    under.max_by_key(|(mount, _)| mount.at.components().count())
+}
+
 impl Mounts {
     pub(crate) fn read() -> Self {
         Self::parse(&String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo").unwrap_or_default()))
@@ -59,8 +67,9 @@ impl Mounts {
     pub(crate) fn parse(text: &str) -> Self {
         let mount = |line: &str| {
             let (place, system) = line.split_once(" - ")?;
-            let (mut place, mut system) = (place.split(' ').skip(3).map(unescape), system.split(' ').map(unescape));
+            let (mut place, mut system) = (place.split(' ').skip(2).map(unescape), system.split(' ').map(unescape));
             Some(Mount {
+                device: place.next()?,
                 root: place.next()?.into(),
                 at: place.next()?.into(),
                 kind: system.next()?,
@@ -72,14 +81,30 @@ impl Mounts {
 
     /// The mount that holds a path, and the rest of the path.
     fn holder<'a>(&self, path: &'a Path) -> Option<(&Mount, &'a Path)> {
-        // Of several mounts at one place, the last covers the others.
-        let under = self.0.iter().filter_map(|mount| Some((mount, path.strip_prefix(&mount.at).ok()?)));
-        under.max_by_key(|(mount, _)| mount.at.components().count())
+        holder(self.0.iter(), path)
     }
 
-    /// See [`Root::mount`](crate::model::volumes::root_stamp::Root::mount). None: the path is in memory, and empty after each boot.
+    /// The mount of the disk that holds a path. An idle autofs is no disk, and neither is a folder that is bound onto itself, as the engine
+    /// does with its own folder.
+    pub(crate) fn disk_at(&self, path: &Path) -> Option<&Mount> {
+        let mut disks: Vec<&Mount> = Vec::new();
+        for mount in self.0.iter().filter(|mount| path.starts_with(&mount.at) && mount.kind != "autofs") {
+            let shows_the_same =
+                |(below, rest): (&Mount, &Path)| below.device == mount.device && below.root.join(rest) == mount.root;
+            if !holder(disks.iter().copied(), &mount.at).is_some_and(shows_the_same) {
+                disks.push(mount);
+            }
+        }
+        holder(disks.into_iter(), path).map(|(mount, _)| mount)
+    }
+
+    pub(super) fn is_idle_autofs(&self, path: &Path) -> bool {
+        self.holder(path).is_some_and(|(mount, _)| mount.kind == "autofs")
+    }
+
+    /// See [`Disk::mount`](crate::model::volumes::root::Disk::mount).
     pub(super) fn id_at(&self, path: &Path) -> Option<u64> {
-        self.holder(path).filter(|(mount, _)| !matches!(&*mount.kind, "tmpfs" | "ramfs")).map(|(mount, _)| mount.id())
+        self.holder(path).map(|(mount, _)| mount.id())
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
@@ -124,7 +149,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn mount_is_another_mount_with_another_disk_or_folder_and_none_in_memory() {
+    fn mount_is_another_mount_with_another_disk_or_folder() {
         let id = |line: &str| {
             Mounts::parse(&format!("{MOUNTS}50 21 8:1 {line} rw")).id_at(Path::new("/docker/volumes/data"))
         };
@@ -133,7 +158,25 @@ pub(super) mod tests {
         for other in ["/docker /docker rw - ext4 /dev/sda1", "/large /docker rw - ext4 /dev/sdb", ""] {
             assert!(id(other).is_some() && id(other) != recorded, "{other}");
         }
-        assert_eq!(id("/ /docker rw - tmpfs memory"), None);
+    }
+
+    #[test]
+    fn folder_that_is_bound_onto_itself_and_an_idle_autofs_are_no_disks() {
+        let (disk, autofs) = ("8:2 / /srv/docker rw - xfs /dev/sdb", "0:9 / /srv/docker rw - autofs systemd-1");
+        for (lines, expected) in [
+            (&["8:1 /srv/docker /srv/docker rw - ext4 /dev/sda1"][..], "/"),
+            (&["8:1 /large /srv/docker rw - ext4 /dev/sda1"], "/srv/docker"),
+            (&["8:2 /srv/docker /srv/docker rw - ext4 /dev/sdb"], "/srv/docker"),
+            (&["8:2 / /srv rw - xfs /dev/sdb", "8:2 /docker /srv/docker rw - xfs /dev/sdb"], "/srv"),
+            (&[disk, disk], "/srv/docker"),
+            (&[autofs], "/"),
+            (&[autofs, disk], "/srv/docker"),
+        ] {
+            let further = Vec::from_iter(lines.iter().map(|line| format!("50 21 {line} rw"))).join("\n");
+            let mounts = Mounts::parse(&format!("{MOUNTS}{further}"));
+            let found = mounts.disk_at(Path::new("/srv/docker/volumes/data")).map(|mount| &*mount.at);
+            assert_eq!(found, Some(Path::new(expected)), "{lines:?}");
+        }
     }
 
     #[test]

@@ -1,37 +1,133 @@
-//! Reads and writes the [stamp](crate::model::volumes::root_stamp) on the root folder of a volume. No file goes into a volume: `initdb`
-//! refuses a folder that has any, and the engine fills only empty volumes.
+//! Asks the kernel about the [folder behind a volume](Root). Nothing is written there: backups would copy it, and `initdb` refuses a folder
+//! that has any file.
 
-use std::fs::{self, File};
-use std::path::Path;
-use std::sync::Mutex;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use anyhow::{Context as _, Result};
-use rustix::fs::{XattrFlags, getxattr, setxattr};
-use rustix::io::Errno;
+use anyhow::Result;
+use rustix::fs::{getxattr, removexattr, statvfs};
 
-use super::mounts::Mounts;
-use crate::model::volumes::root_stamp::{ATTRIBUTE, Root, RootStamp};
+use super::mounts::{Mount, Mounts};
+use crate::host::tools;
+use crate::model::volumes::root::{Disk, Root};
+use crate::model::volumes::root_stamp::ATTRIBUTE;
 
-/// None: the folder cannot be read, or is in memory.
-pub(super) fn read(folder: &Path, mounts: &Mounts) -> Option<Root> {
-    let mut value = [[0; 8]; 2];
-    let stamp = match getxattr(folder, ATTRIBUTE, value.as_flattened_mut()) {
-        Ok(_) => Some(value.map(u64::from_be_bytes).into()),
-        Err(Errno::NODATA | Errno::NOTSUP) => None,
-        Err(_) => return None,
-    };
-    let has_files = fs::read_dir(folder).ok()?.flatten().any(|file| file.file_name() != "lost+found");
-    Some(Root { stamp, mount: mounts.id_at(&fs::canonicalize(folder).ok()?)?, has_files })
+/// Links to absent folders that are followed in one path, at most.
+const LINKS_MAX: u8 = 4;
+
+/// A path without links. Its end may be absent, as below the mount point of a missing disk.
+fn resolve(path: &Path, links_left: u8) -> Option<PathBuf> {
+    if let Ok(found) = fs::canonicalize(path) {
+        return Some(found);
+    }
+    let parent = resolve(path.parent()?, links_left)?;
+    let own = parent.join(path.file_name()?);
+    match fs::read_link(&own) {
+        Ok(target) => resolve(&parent.join(target), links_left.checked_sub(1)?),
+        Err(_) => Some(own),
+    }
 }
 
-/// Returns when this stamp, or a later stamp, is on the disk.
-pub(super) fn write(folder: &Path, mounts: &Mounts, RootStamp { id, count, mount }: RootStamp) -> Result<()> {
-    // Two tasks may start on a volume at once. The count must not fall behind the record of either task.
-    static WRITING: Mutex<()> = Mutex::new(());
-    let writing = WRITING.lock();
-    let root = read(folder, mounts).filter(|root| root.mount == mount).context("its disk has changed")?;
-    let count = root.stamp.filter(|stamp| stamp.0 == id).map_or(count, |stamp| stamp.1.max(count));
-    setxattr(folder, ATTRIBUTE, [id, count].map(u64::to_be_bytes).as_flattened(), XattrFlags::empty())?;
-    drop(writing);
-    Ok(File::open(folder)?.sync_all()?)
+/// Whether a folder has files, or cannot be read. Each ext4 has `lost+found`.
+pub(crate) fn has_files(folder: &Path) -> bool {
+    match fs::read_dir(folder) {
+        Ok(mut files) => files.any(|file| !file.is_ok_and(|file| file.file_name() == "lost+found")),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
+/// Removes the stamp of gossipd 0.6.0, if the folder is still on this mount.
+pub(super) fn remove_stamp(folder: &Path, mount: u64) -> Result<()> {
+    if Mounts::read().id_at(folder) == Some(mount) {
+        removexattr(folder, ATTRIBUTE)?;
+    }
+    Ok(())
+}
+
+fn uuid(mount: &Mount) -> Option<String> {
+    if matches!(&*mount.kind, "ext2" | "ext3" | "ext4") {
+        // Only these make the number from their UUID. XFS gives the number of its device. The halves are in the order of `stat -f`.
+        let id = statvfs(&mount.at).ok()?.f_fsid.rotate_left(32);
+        return (id != 0).then(|| format!("{id:x}"));
+    }
+    // The source may be a name that does not exist, such as /dev/root.
+    let names = [format!("/dev/block/{}", mount.device), mount.source.clone()];
+    let device = names.iter().find(|name| name.starts_with("/dev/") && Path::new(name).exists())?;
+    // Not from its cache, which has the disk that had this name before.
+    let uuid = tools::run("blkid", &["-p", "-s", "UUID", "-o", "value", device], "").ok()?;
+    Some(uuid.trim().to_owned()).filter(|uuid| !uuid.is_empty())
+}
+
+/// One look at some folders.
+#[derive(Debug)]
+pub(super) struct Roots {
+    pub(super) mounts: Mounts,
+    /// By the numbers of their devices.
+    uuids: BTreeMap<String, Option<String>>,
+}
+
+impl Roots {
+    pub(super) fn new() -> Self {
+        Self { mounts: Mounts::read(), uuids: BTreeMap::new() }
+    }
+
+    /// `engine`: the engine's folder `volumes`. None: a file server has the folder, or its mount is unknown.
+    pub(super) fn read(&mut self, folder: &Path, engine: &Path) -> Option<Root> {
+        // A file server may hang.
+        if self.mounts.export(folder.to_str()?) != 0 {
+            return None;
+        }
+        let path = resolve(folder, LINKS_MAX)?;
+        let has_files = has_files(&path);
+        if self.mounts.is_idle_autofs(&path) {
+            // The look has mounted the disk, if it is there.
+            self.mounts = Mounts::read();
+        }
+        let text = path.to_str().filter(|path| self.mounts.export(path) == 0)?;
+
+        let mount = self.mounts.disk_at(&path)?;
+        let uuid = self.uuids.entry(mount.device.clone()).or_insert_with(|| uuid(mount));
+        let bound = if mount.root == Path::new("/") { String::new() } else { format!("[{}]", mount.root.display()) };
+        let disk = Disk {
+            point: mount.at.to_str()?.to_owned(),
+            source: mount.source.clone(),
+            id: uuid.as_ref().map(|uuid| format!("{uuid}{bound}")),
+            mount: self.mounts.id_at(&path)?,
+            has_engine: resolve(engine, LINKS_MAX).is_some_and(|engine| engine.starts_with(&mount.at)),
+        };
+
+        let mut value = [[0; 8]; 2];
+        let stamp =
+            getxattr(&path, ATTRIBUTE, value.as_flattened_mut()).ok().map(|_| value.map(u64::from_be_bytes).into());
+        let is_in_memory = matches!(&*mount.kind, "tmpfs" | "ramfs");
+        Some(Root { path: text.to_owned(), disk, is_in_memory, has_files, stamp })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn link_to_a_missing_disk_leads_below_its_mount_point_and_a_circle_of_links_nowhere() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| fs::canonicalize(dir.path()).unwrap().join(name);
+        fs::create_dir(at("mnt")).unwrap();
+        symlink("mnt/docker", at("docker")).unwrap();
+        symlink("circle", at("circle")).unwrap();
+        assert_eq!(resolve(&at("docker/volumes/data"), LINKS_MAX), Some(at("mnt/docker/volumes/data")));
+        assert_eq!(resolve(&at("circle/data"), LINKS_MAX), None);
+    }
+
+    #[test]
+    fn folder_has_files_unless_it_is_known_to_have_only_lost_and_found() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("lost+found")).unwrap();
+        assert!(!has_files(dir.path()) && !has_files(&dir.path().join("absent")));
+        fs::write(dir.path().join("row"), "").unwrap();
+        assert!(has_files(dir.path()) && has_files(&dir.path().join("row")));
+    }
 }

@@ -16,13 +16,14 @@ use tokio::task::spawn_blocking;
 
 use super::exports::Driver;
 use super::mounts::Mounts;
-use super::{Docker, escape, pins, roots, typed};
+use super::roots::Roots;
+use super::{Docker, escape, pins, typed};
 use crate::host::files::write_file;
 use crate::model::crypto::random;
 use crate::model::json::{field, list, text};
 use crate::model::service::is_bind;
 use crate::model::volumes::inventory::{Found, Inventory, Listed, Mark, Questions};
-use crate::model::volumes::root_stamp::{Root, RootStamp};
+use crate::model::volumes::root::Root;
 
 const MARK: &str = ".gossipd-mark";
 /// The engine's own file in that folder. Without it, the agent sees another file system than the engine.
@@ -62,16 +63,12 @@ impl Described {
         self.mountpoint.parent()?.parent().filter(|_| !self.driver().is_plugin())
     }
 
-    /// The folder of this machine with its files. None: a plugin or the engine mounts them, or a file server has them.
-    fn root(&self, mounts: &Mounts) -> Option<&Path> {
+    /// See [`Found::root`].
+    fn root(&self, roots: &mut Roots) -> Option<Root> {
         let is_bound = self.options.get("o").is_some_and(|options| is_bind(options));
         let device = self.options.get("device").filter(|_| is_bound).map(Path::new);
         let root = if self.options.is_empty() { &self.mountpoint } else { device? };
-        (self.folder()?.join(ENGINE_FILE).exists() && mounts.export(root.to_str()?) == 0).then_some(root)
-    }
-
-    fn read_root(&self, mounts: &Mounts) -> Option<Root> {
-        roots::read(self.root(mounts)?, mounts)
+        roots.read(root, self.folder().filter(|folder| folder.join(ENGINE_FILE).exists())?)
     }
 
     /// A volume with options looks empty while nothing mounts it, so only plain volumes are opened.
@@ -84,7 +81,6 @@ impl Described {
             is_of_plugin: driver.is_plugin(),
             is_empty: setup == 0 && fs::read_dir(path).is_ok_and(|mut files| files.next().is_none()),
             changed: (setup == 0 && questions.changes.contains(&self.name)).then(|| last_change(path)).flatten(),
-            root: questions.roots.contains(&self.name).then(|| self.read_root(mounts)).flatten(),
         }
     }
 }
@@ -93,7 +89,9 @@ impl Described {
 fn last_change(folder: &Path) -> Option<u64> {
     let time = |meta: &fs::Metadata| meta.ctime().saturating_mul(1_000).saturating_add(meta.ctime_nsec() / 1_000_000);
     let root = fs::metadata(folder).ok()?;
-    let (mut latest, mut folders, mut room) = (time(&root), vec![folder.to_owned()], FILES_MAX);
+    // The removal of a stamp changes only the `ctime` of the root.
+    let first = time(&root).min(root.mtime().saturating_mul(1_000).saturating_add(root.mtime_nsec() / 1_000_000));
+    let (mut latest, mut folders, mut room) = (first.max(0), vec![folder.to_owned()], FILES_MAX);
     while let Some(folder) = folders.pop().filter(|_| room > 0) {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten().take(room) {
             room -= 1;
@@ -121,7 +119,17 @@ fn mark(folder: &Path) -> Result<Mark> {
 }
 
 fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Result<Inventory> {
-    let (mounts, named) = (Mounts::read(), described.iter().filter(|volume| !is_anonymous(&volume.name)));
+    let mut reader = Roots::new();
+    let root = |(name, recorded): (&String, &Option<String>)| {
+        let root = match described.iter().find(|volume| volume.name == *name) {
+            Some(volume) => volume.root(&mut reader),
+            None => reader.read(Path::new(recorded.as_ref()?), folder),
+        };
+        Some((name.clone(), root?))
+    };
+    let roots = questions.roots.iter().filter_map(root).collect();
+
+    let (mounts, named) = (reader.mounts, described.iter().filter(|volume| !is_anonymous(&volume.name)));
     let volumes: BTreeMap<_, _> = named.map(|volume| (volume.name.clone(), volume.look(&mounts, questions))).collect();
     let mark = mark(folder)?;
     let mut unlisted = BTreeSet::new();
@@ -133,7 +141,7 @@ fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Resu
     }
     let devices = questions.devices.iter().map(|path| (path.clone(), mounts.export(path)));
     let devices = devices.filter(|(_, export)| *export != 0).collect();
-    Ok(Inventory { folder: mark, volumes, unlisted, devices, mounts: mounts.ids().collect() })
+    Ok(Inventory { folder: mark, volumes, unlisted, devices, roots, mounts: mounts.ids().collect() })
 }
 
 impl Docker {
@@ -155,16 +163,10 @@ impl Docker {
         }
         let volume: Described = typed(&answer.json()?)?;
         let look = move || {
-            let (folder, mounts) = (volume.folder().map(mark).transpose()?, Mounts::read());
-            Ok(Some(Found { folder, export: volume.driver().export(&mounts), root: volume.read_root(&mounts) }))
+            let (folder, mut roots) = (volume.folder().map(mark).transpose()?, Roots::new());
+            Ok(Some(Found { folder, root: volume.root(&mut roots), export: volume.driver().export(&roots.mounts) }))
         };
         spawn_blocking(look).await?
-    }
-
-    /// See [`Engine::stamp_volume`](super::api::Engine::stamp_volume).
-    pub(super) async fn stamp(&self, name: &str, stamp: RootStamp) -> Result<()> {
-        let (volume, mounts) = (self.read::<Described>(&format!("/volumes/{}", escape(name))).await?, Mounts::read());
-        spawn_blocking(move || roots::write(volume.root(&mounts).context("it has no folder")?, &mounts, stamp)).await?
     }
 }
 
@@ -261,6 +263,14 @@ mod tests {
         engine_starts();
         assert_eq!(mark(&second).unwrap(), marked);
         assert!(marked != 0 && ![0, marked].contains(&mark(&first).unwrap()));
+    }
+
+    #[test]
+    fn new_attributes_of_the_root_folder_are_no_change_of_a_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = fs::File::open(dir.path()).unwrap();
+        root.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(7)).unwrap();
+        assert_eq!(last_change(dir.path()), Some(7_000));
     }
 
     #[test]

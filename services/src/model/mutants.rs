@@ -55,7 +55,7 @@ pub(crate) enum Mutant {
     /// The volumes of another disk count as those of the machine.
     IgnoresDiskMark,
     /// A task starts on whatever folder is behind the name of its home.
-    IgnoresRootStamp,
+    IgnoresMounts,
     /// All nodes wait for ever for the node whose turn it is.
     WaitsForItsTurn,
     /// The agents know of the past only what the present records say.

@@ -11,6 +11,7 @@ use super::homes::remarks::{Remark, SlotRemark};
 use super::homes::{Cause, Place, Unread, Wait};
 use super::plan::{Delay, Obstacle};
 use crate::model::problem::{Kind, Problem, printable};
+use crate::model::volumes::disks::Absence;
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::machine::Volume;
 use crate::model::volumes::root_stamp::Doubt;
@@ -25,10 +26,13 @@ const NODE: &str = "NODE";
 /// The last second that RFC 3339 can write.
 const TIME_S_MAX: u64 = 253_402_300_799;
 
+fn time(unix_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs((unix_ms / 1_000).min(TIME_S_MAX))).to_string()
+}
+
 /// When the files of a volume have changed last, if its agent has looked.
 pub(crate) fn last_change(volume: &Volume) -> Option<String> {
-    let time = UNIX_EPOCH + Duration::from_secs((volume.changed_ms()? / 1_000).min(TIME_S_MAX));
-    Some(humantime::format_rfc3339_seconds(time).to_string())
+    volume.changed_ms().map(time)
 }
 
 pub(crate) fn use_command(node: &str, volumes: &[String]) -> String {
@@ -124,17 +128,39 @@ impl Advice<'_> {
         if may_be { format!(" If all machines reach the volume: '{}'.", self.label("shared")) } else { String::new() }
     }
 
+    /// The engine lists these volumes, but their folders are not those of the home. `absence` is about the first volume.
+    fn of_absence(&self, node: NodeId, volumes: &[String], absence: Absence) -> Problem {
+        let (name, all) = (self.machines.name(node), volumes.join(", "));
+        let folder = volumes.first().and_then(|first| self.machines.volume(node, first)?.disks.folder.as_ref());
+        let what = match absence {
+            Absence::NotMounted => format!("the disk of volume {all} is not mounted"),
+            Absence::Doubtful(doubt) => format!("volume {all} is {}: its disk is not mounted", of_doubt(doubt)),
+            Absence::Left { since_ms } => {
+                format!("volume {all} is on a former disk: the task has run on another disk since {}", time(since_ms))
+            }
+        };
+        let cure = match folder.map(|folder| &folder.disk) {
+            Some(disk) if disk.point == "/" => format!("unmount the other disk from the volume on {name}"),
+            Some(disk) => format!("mount {disk} at {} on {name}", disk.point),
+            None => format!("mount the disk on {name}"),
+        };
+        // The engine keeps the files open that it has found at its start.
+        let restart = if folder.is_some_and(|folder| folder.disk.has_engine) { ", and restart Docker" } else { "" };
+        let choose = self.choose(&name, volumes);
+        problem(
+            format!("waits for {name}, where {what}"),
+            format!("{cure}{restart}. To start on the volume as it is: '{choose}'"),
+        )
+    }
+
     fn of_home(&self, node: NodeId, volumes: &[String], cause: Cause) -> Problem {
         let is_missing = |name: &String| self.machines.is_missing(node, name);
         let volumes =
             &Vec::from_iter(volumes.iter().filter(|name| cause != Cause::Missing || is_missing(name)).cloned());
         let (name, all, (state, cure)) = (self.machines.name(node), volumes.join(", "), self.state(node, cause));
         let disk = volumes.first().and_then(|name| self.machines.volume(node, name)).map(Volume::on_disk);
-        if let (Cause::Missing, Some(OnDisk::Missing { doubt: Some(doubt), .. })) = (cause, disk) {
-            return problem(
-                format!("waits for {name}, where volume {all} is {}: its disk is not mounted", of_doubt(doubt)),
-                format!("mount the disk on {name}. To start on the volume as it is: '{}'", self.choose(&name, volumes)),
-            );
+        if let (Cause::Missing, Some(OnDisk::Missing { absence: Some(absence), .. })) = (cause, disk) {
+            return self.of_absence(node, volumes, absence);
         }
         let (machines, is_away) = (self.machines, matches!(cause, Cause::Down | Cause::Gone));
         let is_rebuilt = is_away && machines.namesakes(node).next().is_some();
@@ -299,6 +325,14 @@ pub(crate) fn of_remark(machines: &Machines, service: &str, (slot, copy, remark)
         Remark::Doubtful(doubt) => problem(
             format!("task {service}.{slot} has started on {name}, where volume {volume} was {}", of_doubt(*doubt)),
             format!("if that is intended: '{choose}'. Otherwise scale the service to 0, and restore its data"),
+        ),
+        Remark::OtherDisk { now, before } => problem(
+            format!(
+                "task {service}.{slot} has started on {name}, where volume {volume} is on the disk {now}, and was on {before}"
+            ),
+            format!(
+                "if that is intended: '{choose}'. Otherwise scale the service to 0, mount the former disk, and run the same command"
+            ),
         ),
         Remark::ReadsApart { node, writer, label } => problem(
             format!(

@@ -10,8 +10,10 @@ use super::tables;
 use crate::blobs::{Blobs, Reference};
 use crate::model::past::Run;
 use crate::model::volumes::announcement::Announcement;
+use crate::model::volumes::disks::Absence;
 use crate::model::volumes::known::{Machines, pages};
-use crate::model::volumes::root_stamp::{Doubt, Root};
+use crate::model::volumes::root::{Disk, Root};
+use crate::model::volumes::root_stamp::Doubt;
 use crate::tasks::volumes_file::{self, Memory};
 
 /// The clusters that also have two moves, a chosen copy and a one-shot task.
@@ -129,7 +131,9 @@ async fn one_shot_task_that_released_agents_have_noted_stays_complete() {
 
 #[test]
 fn stamps_of_released_agents_fit_their_records_and_a_missing_disk_is_found() {
-    for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.6.0")) {
+    let stamped = Vec::from_iter(groups().into_iter().filter(|group| group.join("stamps.txt").exists()));
+    assert!(!stamped.is_empty());
+    for group in &stamped {
         let memory = Memory::read(&volumes_file::path(&group.join("agent"))).unwrap().unwrap();
         let machine = memory.machines.values().find(|machine| machine.hostname == "swarm5").unwrap();
         let stamps = read(group, "stamps.txt");
@@ -137,11 +141,12 @@ fn stamps_of_released_agents_fit_their_records_and_a_missing_disk_is_found() {
         for (volume, attribute) in stamps.lines().map(|line| line.split_once(' ').unwrap()) {
             let [id, count] = [&attribute[..16], &attribute[16..]].map(|half| u64::from_str_radix(half, 16).unwrap());
             let record = machine.volumes[volume].root_stamp.unwrap();
-            let stamped = Root { stamp: Some((id, count)), mount: record.mount, has_files: false };
-            assert_eq!(record.doubt(stamped), None, "{volume}");
+            let root = |stamp, mount| Root { stamp, disk: Disk { mount, ..Disk::default() }, ..Root::default() };
+            let stamped = root(Some((id, count)), record.mount);
+            assert!(record.is_of(&stamped) && machine.volumes[volume].absence(&stamped).is_none(), "{volume}");
 
-            let unmounted = Root { stamp: None, mount: !record.mount, has_files: false };
-            assert_eq!(record.obstacle(unmounted), Some(Doubt::Empty), "{volume}");
+            let absence = machine.volumes[volume].absence(&root(None, !record.mount));
+            assert_eq!(absence, Some(Absence::Doubtful(Doubt::Empty)), "{volume}");
         }
     }
 }

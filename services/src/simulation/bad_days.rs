@@ -9,6 +9,7 @@ use super::advice::command_in;
 use super::copies::{on, service, with};
 use super::data::Files;
 use super::databases::Setting;
+use super::engine::Condition;
 use super::life::Fault;
 use super::moves::between;
 use super::operator::{Operator, VOLUME, spec};
@@ -124,48 +125,88 @@ fn replica_that_is_added_during_a_move_gets_a_copy_of_its_own() {
 #[test]
 #[ignore = "long"]
 fn task_waits_for_the_disk_of_its_volume_until_that_is_mounted_or_an_operator_accepts_the_folder() {
-    for (is_empty, is_accepted) in [(true, false), (true, true), (false, false), (false, true)] {
-        with_database(&[], async |world, _| {
+    let stray = Files { rows: ["stray".to_owned()].into(), ..Files::default() };
+    for (wrong, words) in [
+        (Some(Files::default()), "the disk of volume volume is not mounted"),
+        (Some(stray), "the disk of volume volume is not mounted"),
+        (Some(Files { mount: 9, ..Files::default() }), "a new, empty folder: its disk is not mounted"),
+        (None, "the task has run on another disk since 20"),
+    ] {
+        for is_accepted in [false, true] {
+            with_database(&[Setting::OwnDisk], async |world, _| {
+                let old = world.enlarge_disk(1).await;
+                world.calm().await;
+                let right = world.boot_with(1, wrong.clone().unwrap_or(old)).await;
+                wait(8).await;
+                let finding = world.only_finding(0, words);
+                assert_eq!(world.places(VOLUME), [0; 0]);
+                if is_accepted {
+                    world.follow(&finding, "use", 1).await;
+                } else {
+                    world.lock().disk_of(1).volumes.insert(VOLUME.to_owned(), right);
+                }
+                assert_eq!(world.place(VOLUME).await, 1);
+                world.assert_no_finding().await;
+            });
+        }
+    }
+}
+
+#[test]
+fn task_starts_on_another_disk_with_a_finding_that_use_ends_with_either_disk() {
+    for is_intended in [true, false] {
+        with_database(&[Setting::OwnDisk], async |world, first| {
             let old = world.enlarge_disk(1).await;
-            world.calm().await;
-            let right = world.boot_with(1, if is_empty { Files::default() } else { old }).await;
-            wait(8).await;
-            let finding = world
-                .only_finding(0, if is_empty { "empty folder: its disk is not mounted" } else { "an older state" });
-            assert_eq!(world.places(VOLUME), [0; 0]);
-            if is_accepted {
-                world.follow(&finding, "use", 1).await;
-            } else {
-                world.lock().disk_of(1).volumes.insert(VOLUME.to_owned(), right);
+            wait(10).await;
+            let finding = world.only_finding(0, "has started on node1, where volume volume is on the disk /dev/disk3");
+            assert!(finding.0.contains("and was on /dev/disk1"), "{finding:?}");
+            if !is_intended {
+                first.scale(VOLUME, 0).await.unwrap();
+                world.calm().await;
+                world.boot_with(1, old).await;
+                wait(5).await;
             }
-            assert_eq!(world.place(VOLUME).await, 1);
+            world.follow(&finding, "use", 1).await;
+            first.scale(VOLUME, 1).await.unwrap();
             world.assert_no_finding().await;
+            assert_eq!(world.places(VOLUME), [1]);
         });
     }
 }
 
 #[test]
-fn task_starts_on_a_new_folder_of_the_same_disk_with_a_finding_that_use_ends() {
-    with_database(&[], async |world, _| {
+fn task_starts_without_a_finding_on_a_folder_that_an_operator_has_emptied() {
+    with_database(&[Setting::OwnDisk], async |world, _| {
         world.lock().rows.clear();
-        world.boot_with(1, Files::default()).await;
-        wait(10).await;
-        world.follow(&world.only_finding(0, "has started on node1, where volume volume was a new"), "use", 1).await;
+        world.boot_with(1, Files { mount: 1, ..Files::default() }).await;
         world.assert_no_finding().await;
         assert_eq!(world.starts(), 2);
     });
 }
 
 #[test]
-fn task_starts_although_its_stamp_cannot_be_written_and_runs_on_when_its_disk_is_unmounted() {
+fn task_runs_on_when_its_disk_is_unmounted() {
     with_database(&[Setting::OwnDisk], async |world, _| {
-        world.lock().machines[1].dockerd.refuses_stamps = true;
-        world.crash(1, VOLUME);
-        world.calm().await;
         world.lock().disk_of(1).volumes.clear();
         world.lock().write_by_hand(1, VOLUME, []);
         wait(10).await;
-        assert_eq!((world.places(VOLUME), world.starts()), (vec![1], 2));
+        assert_eq!((world.places(VOLUME), world.starts()), (vec![1], 1));
+    });
+}
+
+#[test]
+fn home_that_gets_its_first_files_while_the_engine_hangs_waits_beside_an_empty_disk() {
+    with_database(&[Setting::OwnDisk], async |world, _| {
+        let rows = std::mem::take(&mut world.lock().disk_of(1).volumes.get_mut(VOLUME).unwrap().rows);
+        world.lock().write_by_hand(1, VOLUME, []);
+        wait(3).await;
+        world.begin(1, Fault::Engine(Condition::Hangs));
+        world.lock().disk_of(1).write(VOLUME, rows);
+        wait(4).await;
+        world.boot_with(1, Files { mount: 2, ..Files::default() }).await;
+        world.end(1, Fault::Engine(Condition::Hangs));
+        wait(25).await;
+        world.only_finding(0, "a new, empty folder");
     });
 }
 

@@ -9,7 +9,7 @@ use crate::host::clock::now_unix_ms;
 use crate::model::service::{Mode, Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 use crate::model::volumes::inventory::{Inventory, Listed, Mark, Questions};
-use crate::model::volumes::root_stamp::Root;
+use crate::model::volumes::root::{self, Root};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Files {
@@ -20,15 +20,8 @@ pub(super) struct Files {
     pub(super) committed: Option<u64>,
     /// The data is on a volume of a plugin that all machines reach. Its rows are not compared.
     pub(super) is_global: bool,
-    pub(super) stamp: Option<(u64, u64)>,
-    /// The disk of its own. 0: it is on the disk of the engine.
+    /// The number of the disk that is mounted at its folder. 0: it is on the disk of the engine.
     pub(super) mount: u64,
-}
-
-impl Files {
-    pub(super) fn root(&self) -> Option<Root> {
-        (!self.is_global).then_some(Root { stamp: self.stamp, mount: self.mount, has_files: !self.rows.is_empty() })
-    }
 }
 
 /// The disk of an engine.
@@ -36,9 +29,26 @@ impl Files {
 pub(super) struct Disk {
     pub(super) mark: Mark,
     pub(super) volumes: BTreeMap<String, Files>,
+    /// How often the devices of the machine have got other names.
+    pub(super) renamings: u64,
 }
 
 impl Disk {
+    /// The folder of a volume is `/NAME`.
+    pub(super) fn root(&self, name: &str) -> Option<Root> {
+        let absent = Files::default();
+        let Files { rows, mount, is_global, .. } = self.volumes.get(name).unwrap_or(&absent);
+        let path = format!("/{name}");
+        let disk = root::Disk {
+            point: if *mount == 0 { "/".to_owned() } else { path.clone() },
+            source: format!("/dev/disk{}", mount + self.renamings),
+            id: Some(format!("{}-{mount}", self.mark)),
+            mount: mount * 1_000 + self.renamings,
+            has_engine: *mount == 0,
+        };
+        (!is_global).then_some(Root { path, disk, has_files: !rows.is_empty(), ..Root::default() })
+    }
+
     /// Adds rows to a volume, which is created if it does not exist.
     pub(super) fn write(&mut self, volume: &str, rows: impl IntoIterator<Item = String>) {
         let files = self.volumes.entry(volume.to_owned()).or_default();
@@ -58,13 +68,12 @@ impl Disk {
             false => Listed {
                 is_empty: files.rows.is_empty(),
                 changed: questions.changes.contains(name).then_some(files.changed),
-                root: files.root().filter(|_| questions.roots.contains(name)),
                 ..Listed::default()
             },
         };
         let volumes = self.volumes.iter().map(|(name, files)| (name.clone(), listed(name, files))).collect();
-        let mounts = self.volumes.values().map(|files| files.mount).chain([0]).collect();
-        Inventory { folder: self.mark, volumes, mounts, ..Inventory::default() }
+        let roots = questions.roots.keys().filter_map(|name| Some((name.clone(), self.root(name)?))).collect();
+        Inventory { folder: self.mark, volumes, roots, ..Inventory::default() }
     }
 }
 

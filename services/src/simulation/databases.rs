@@ -116,11 +116,12 @@ impl Shared {
         self.calm().await;
     }
 
-    /// A machine boots with other files behind the name of the volume. Returns the files that it had.
+    /// A machine boots with other files behind the name of the volume, and with other names for its devices. Returns the files that it had.
     pub(super) async fn boot_with(&self, machine: usize, files: Files) -> Files {
         self.lock().note(&format!("node{machine} boots with {files:?}"));
         self.begin(machine, Fault::PowerCut);
         let before = self.lock().disk_of(machine).volumes.insert(VOLUME.to_owned(), files);
+        self.lock().disk_of(machine).renamings += 1;
         wait(1).await;
         self.end(machine, Fault::PowerCut);
         before.unwrap_or_default()
@@ -166,7 +167,12 @@ impl Shared {
         match operation {
             Operation::Prune => self.prune(machine),
             Operation::Reboot => self.have(machine, Fault::PowerCut, seconds).await,
-            Operation::MissingDisk if has_own_disk => show(Files::default()).await,
+            Operation::MissingDisk if has_own_disk => {
+                // A cron job may have written below the mount point.
+                let is_stray = self.lock().below(2) == 0;
+                show(Files { rows: is_stray.then(|| "stray".to_owned()).into_iter().collect(), ..Files::default() })
+                    .await;
+            }
             Operation::MissingDisk => {
                 note_unmounted();
                 self.clone().suffer(machine, Fault::DiskIsLate, seconds).await;
@@ -174,10 +180,7 @@ impl Shared {
             Operation::OldDisk => {
                 let old = self.enlarge_disk(machine).await;
                 wait(8).await;
-                // As the manual says, files from before the first stamp count as a restore.
-                if old.stamp.is_some() || old.rows.is_empty() {
-                    show(old).await;
-                }
+                show(old).await;
             }
             _ => self.have(machine, [Fault::FullDisk, Fault::FullEngineDisk][usize::from(seconds < 7)], seconds).await,
         }
@@ -280,7 +283,7 @@ fn in_the_usual_lives_each_operation_meets_each_option_and_each_operation() {
 
 #[test]
 #[ignore = "long"]
-fn rows_are_lost_if_tasks_start_whatever_the_stamp_says() {
-    MUTANT.set(Some(Mutant::IgnoresRootStamp));
+fn rows_are_lost_if_tasks_start_whatever_is_mounted() {
+    MUTANT.set(Some(Mutant::IgnoresMounts));
     assert!(USUAL.0.into_iter().any(|seed| live(seed, USUAL.1).1.is_some_and(|rule| rule.starts_with("lost data"))));
 }

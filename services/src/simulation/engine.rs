@@ -26,7 +26,6 @@ use crate::model::resources::Offer;
 use crate::model::service::{Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 use crate::model::volumes::inventory::{Found, Inventory, Questions};
-use crate::model::volumes::root_stamp::RootStamp;
 
 /// How long a container with a mount writes on after its stop signal, as a database that flushes.
 const FLUSH: Duration = Duration::from_secs(2);
@@ -149,8 +148,6 @@ pub(super) struct Dockerd {
     pub(super) has_local_images: bool,
     /// The volumes that moves keep in use, each until its value is dropped.
     pub(super) pins: Vec<Weak<String>>,
-    /// Its disks have no extended attributes.
-    pub(super) refuses_stamps: bool,
     /// The engine runs with `userns-remap`.
     pub(super) is_remapped: bool,
     /// Grows with each start of the engine.
@@ -382,20 +379,19 @@ impl Engine for Socket {
             let found = |files: &Files| Found {
                 folder: (!files.is_global).then_some(disk.mark),
                 export: files.is_global.into(),
-                root: files.root(),
+                root: disk.root(name),
             };
             Ok(disk.volumes.get(name).map(found))
         })
     }
 
-    fn stamp_volume<'a>(&'a self, name: &'a str, stamp: RootStamp) -> Pending<'a, Result<()>> {
-        self.ask(move |engine| {
-            anyhow::ensure!(!engine.refuses_stamps, "not supported");
-            let files =
-                engine.disk.volumes.get_mut(name).filter(|files| files.mount == stamp.mount).context("another disk")?;
-            files.stamp = files.stamp.filter(|(id, _)| *id == stamp.id).max(Some((stamp.id, stamp.count)));
-            Ok(())
-        })
+    fn has_files(&self, folder: PathBuf) -> Pending<'_, bool> {
+        let root = self.with(|engine| engine.disk.root(folder.to_str().unwrap().trim_start_matches('/')));
+        Box::pin(async move { root.is_none_or(|root| root.has_files) })
+    }
+
+    fn remove_stamp(&self, _: PathBuf, _: u64) -> Pending<'_, Result<()>> {
+        Box::pin(async { bail!("these disks have no stamps") })
     }
 
     fn ensure_image<'a>(&'a self, image: Image<'a>) -> Pending<'a, Result<()>> {

@@ -120,7 +120,7 @@ impl Links {
                     ensure!(self.content(machine, &name, None) == Content::Nothing, "{name} has data");
                     let mut world = self.world.lock();
                     let files = world.disk_of(machine).volumes.get_mut(&name).context("the volume is gone")?;
-                    (files.committed, files.stamp) = (stamp, None);
+                    files.committed = stamp;
                     world.disk_of(machine).write(&name, self.sent[&name].clone());
                 }
             }

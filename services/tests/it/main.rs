@@ -24,6 +24,7 @@
 //! | `stacks` | a stack file as those of Docker Swarm's users |
 //! | `tasks` | tasks that one node cannot start, that end by themselves, or whose container cannot be removed |
 //! | `volumes`, `writers` | a task starts where its data is; a slot has one writer |
+//! | `disks` | volumes on disks that are missing, swapped, or from before an upgrade |
 //! | `postgres` | a real database in the stories of the guide to volumes |
 //! | `upgrade` | an upgrade from the released programs and back, node by node |
 //! | `package` | the Debian package |
@@ -44,6 +45,7 @@ mod attached;
 mod autoscaling;
 mod beside_swarm;
 mod cluster;
+mod disks;
 mod docker;
 mod documents;
 mod encryption;

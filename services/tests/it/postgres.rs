@@ -11,7 +11,7 @@ use crate::skip::skip;
 use crate::three_hosts::{on_three_machines, wait_for_replicas};
 
 const GUIDE: &str = include_str!("../../../docs/volumes.md");
-const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
+pub(crate) const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
 
 /// As in the official image, an empty folder gets a new database.
 const SERVER: &str = "set -e; chown 1000 $PGDATA; chmod 700 $PGDATA
@@ -22,7 +22,7 @@ const BACKUP: &str =
     "exec pg_basebackup --pgdata - --format tar --wal-method fetch --checkpoint fast >/backups/shop.tar";
 
 /// The images of the page. They take PostgreSQL from the folder `/usr` of the host.
-fn import_images(machines: &[Machine<'_>], dir: &Path) {
+pub(crate) fn import_images(machines: &[Machine<'_>], dir: &Path) {
     ["bin", "etc"].iter().for_each(|folder| fs::create_dir_all(dir.join(folder)).unwrap());
     for (link, target) in [("bin/sh", "/usr/bin/sh"), ("lib", "usr/lib"), ("lib64", "usr/lib64")] {
         symlink(target, dir.join(link)).unwrap();
@@ -62,7 +62,7 @@ fn type_in(machine: &Machine<'_>, block: &str) {
 }
 
 /// Runs SQL in the server on a machine, as soon as a server answers there. Returns its container, and the answer.
-fn ask(machine: &Machine<'_>, sql: &str) -> (String, String) {
+pub(crate) fn ask(machine: &Machine<'_>, sql: &str) -> (String, String) {
     wait_for(sql, || {
         let container =
             machine.containers("shop_db").pop().ok_or_else(|| machine.sh("gossipctl service ps shop_db"))?;
@@ -72,7 +72,7 @@ fn ask(machine: &Machine<'_>, sql: &str) -> (String, String) {
 
 #[test]
 fn postgres_keeps_its_rows_through_the_stories_of_the_guide() {
-    // A folder in memory gets no stamp.
+    // A folder in memory has no disk to wait for.
     if let Some(reason) =
         unmet_requirement(&[&format!("{PROGRAMS}/postgres --version"), "df --exclude-type tmpfs /tmp"])
     {
@@ -112,15 +112,13 @@ fn postgres_keeps_its_rows_through_the_stories_of_the_guide() {
         machines[2].engine.restart();
         let container = has_the_row(&machines[2]);
 
-        // Another mount with an empty folder is behind the name, as when a disk is missing.
-        let (home, root) = (&machines[2], machines[2].engine.run("volume inspect --format {{.Mountpoint}} shop_data"));
-        home.host
-            .namespace
-            .sh(&format!("cd {}; mkdir -p bare/lost+found; mount --bind bare {root}", dir.display()))
-            .unwrap();
+        // The folder below the mount point is behind the name, as when a disk is missing.
+        let home = &machines[2];
+        let in_home = |script| home.host.namespace.sh(&format!("cd {}; {script}", home.host.dir.display())).unwrap();
+        in_home("umount --lazy docker/root/volumes/shop_data");
         home.engine.run(&format!("kill {container}"));
         type_in(&machines[0], &missing);
-        home.host.namespace.sh(&format!("umount {root}")).unwrap();
+        in_home(disk);
         has_the_row(home);
 
         machines[0].swarm.docker("service update --detach --force shop_backup");

@@ -35,7 +35,7 @@ fn with_volume(machines: &[Machine<'_>], volume: &str) -> Vec<usize> {
 
 /// Runs the command that a text has in quotes, and that begins with these words.
 #[track_caller]
-fn follow_advice(machine: &Machine<'_>, text: &str, words: &str) {
+pub(crate) fn follow_advice(machine: &Machine<'_>, text: &str, words: &str) {
     let command = text.split('\'').find(|part| part.starts_with(words)).unwrap_or_else(|| panic!("{text}"));
     let output = machine.sh(&format!("{command} && echo succeeded"));
     assert!(output.contains("succeeded"), "{command}: {output}");
@@ -455,7 +455,7 @@ fn move_between_both_versions(machines: &[Machine<'_>]) {
 #[test]
 fn task_of_the_released_version_keeps_its_container_in_the_upgrade_and_has_its_home_afterwards() {
     let Some(released) = released_programs() else { return };
-    // A folder in memory gets no stamp.
+    // A folder in memory gets no record of its disk.
     if let Some(reason) = unmet_requirement(&["df --exclude-type tmpfs /tmp"]) {
         return skip(&reason);
     }

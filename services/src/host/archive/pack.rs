@@ -21,7 +21,7 @@ use crate::model::volumes::root_stamp;
 const BLOCK_BYTES: u64 = 512;
 /// About what an archive has for a file, beside its data.
 const ENTRY_BYTES: u64 = 100;
-/// The policy of the target gives files their labels, and its agent stamps the new copy.
+/// The policy of the target gives files their labels, and a stamp of gossipd 0.6.0 speaks for the source only.
 const LOCAL_ATTRIBUTES: [&[u8]; 2] = [b"security.selinux", root_stamp::ATTRIBUTE.as_bytes()];
 
 /// What a walk through a tree has found.

@@ -138,7 +138,7 @@ mod tests {
         let mut machine = Machine { hostname: "büro".repeat(9), ..Machine::default() };
         let mut inventory = Inventory::of(1, (0..count).map(|n| format!("shop_uploads_{n}")));
         let (setup, export, changed) = (u64::MAX, u64::MAX, Some(1_800_000_000_000));
-        let facts = Listed { setup, export, is_of_plugin: true, is_empty: false, changed, root: None };
+        let facts = Listed { setup, export, is_of_plugin: true, is_empty: false, changed };
         inventory.volumes.values_mut().for_each(|listed| *listed = facts);
         machine.set_listed(&inventory, |_| false, 1_800_000_000_000);
         Announcement { machine, ..Announcement::default() }
@@ -172,7 +172,8 @@ mod tests {
         let with_facts = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"uses":[{"service":"db","slot":1,"stamp":5,"line":4,"ended":6,"is_pending":true}],"is_planned":true,"missing":{"folder":8,"has_namesake":true},"is_empty":true,"changed":6,"setup":1,"export":2,"is_unmounted":true,"is_of_plugin":true}},"folder":9,"removed":{"old":[{"service":"db","slot":1,"stamp":2}]},"devices":{"/mnt/data":2}}}"#;
         let with_hearsay = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"hearsay":{"failed":{"bj8muio9ov1wkkxg7ts1lqozc":3},"pasts":{"s1":{"version":7,"cut":0,"runs":"-c"}}}}"#;
         let with_stamp = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older"},"given_up":5,"left":6,"root_stamp":{"id":1,"count":5,"mount":2},"doubt":"empty"}}}}"#;
-        for text in [text, with_facts, with_hearsay, with_stamp] {
+        let with_disks = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older","is_unmounted":true,"left_ms":4},"disks":{"folder":{"path":"/mnt/data","disk":{"point":"/mnt","source":"/dev/sdb","id":"b","mount":2,"has_engine":true},"had_files":true},"others":[{"id":"a","left_ms":4},{"id":"c"}],"replaced":{"point":"/","source":"/dev/sda","id":"a","mount":1}}}}}}"#;
+        for text in [text, with_facts, with_hearsay, with_stamp, with_disks] {
             let announcement: Announcement = serde_json::from_str(text).unwrap();
             assert_eq!(announcement.endpoints().unwrap()[0].labels[VOLUMES_LABEL], text);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::root_stamp::Root;
+use super::root::Root;
 
 /// The number in the mark of a `volumes` folder. It stays with the folder, wherever that is mounted. 0: the agent cannot write a mark there.
 pub(crate) type Mark = u64;
@@ -12,8 +12,8 @@ pub(crate) type Mark = u64;
 pub(crate) struct Questions {
     /// Volumes whose last change is wanted. That takes a walk through their files.
     pub(crate) changes: BTreeSet<String>,
-    /// Volumes whose [`Root`] is wanted. The others may be on a file system that hangs.
-    pub(crate) roots: BTreeSet<String>,
+    /// Volumes whose [`Root`] is wanted, each with its recorded path. The others may be on a file system that hangs.
+    pub(crate) roots: BTreeMap<String, Option<String>>,
     /// Paths of the host that specs name as the `device` of a volume.
     pub(crate) devices: BTreeSet<String>,
 }
@@ -29,17 +29,16 @@ pub(crate) struct Listed {
     pub(crate) is_empty: bool,
     /// The last change of a file, in milliseconds since the Unix epoch, if it was asked for and is known.
     pub(crate) changed: Option<u64>,
-    pub(crate) root: Option<Root>,
 }
 
 /// Where the data of one volume is at this moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Found {
     /// None: a plugin has the volume.
     pub(crate) folder: Option<Mark>,
     /// See [`Listed::export`].
     pub(crate) export: u64,
-    /// None: the volume can have no stamp.
+    /// None: a plugin or the engine mounts its files, or a file server has them.
     pub(crate) root: Option<Root>,
 }
 
@@ -51,7 +50,9 @@ pub(crate) struct Inventory {
     pub(crate) unlisted: BTreeSet<String>,
     /// The [exports](Listed::export) that are mounted at the [devices](Questions::devices).
     pub(crate) devices: BTreeMap<String, u64>,
-    /// All [mounts](Root::mount) of the machine.
+    /// The [wanted](Questions::roots) folders. For a volume that the list lacks: what is at its recorded path.
+    pub(crate) roots: BTreeMap<String, Root>,
+    /// All [mounts](super::root::Disk::mount) of the machine.
     pub(crate) mounts: BTreeSet<u64>,
 }
 

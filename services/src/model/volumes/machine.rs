@@ -9,6 +9,7 @@ use std::ops::Not;
 use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::disks::{Absence, Disks};
 use super::inventory::Mark;
 use super::line::Line;
 use super::move_seal::MoveSeal;
@@ -59,9 +60,35 @@ pub(crate) struct Missing {
     /// The engine lists another volume of that name.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) has_namesake: bool,
-    /// What tells that namesake from the volume, if its folder has the same mark.
+    /// These three are the stored form of its [absence](Self::absence). gossipd 0.6.0 reads only the first.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) doubt: Option<Doubt>,
+    doubt: Option<Doubt>,
+    #[serde(skip_serializing_if = "Not::not")]
+    is_unmounted: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_ms: Option<u64>,
+}
+
+impl Missing {
+    pub(super) fn new(folder: Mark, has_namesake: bool, absence: Option<Absence>) -> Self {
+        let plain = Self { folder, has_namesake, ..Self::default() };
+        match absence {
+            None => plain,
+            Some(Absence::Doubtful(doubt)) => Self { doubt: Some(doubt), ..plain },
+            Some(Absence::NotMounted) => Self { doubt: Some(Doubt::Empty), is_unmounted: true, ..plain },
+            Some(Absence::Left { since_ms }) => Self { doubt: Some(Doubt::Older), left_ms: Some(since_ms), ..plain },
+        }
+    }
+
+    /// What tells the namesake from the volume, if its folder has the same mark.
+    pub(super) const fn absence(self) -> Option<Absence> {
+        match self {
+            Self { is_unmounted: true, .. } => Some(Absence::NotMounted),
+            Self { left_ms: Some(since_ms), .. } => Some(Absence::Left { since_ms }),
+            Self { doubt: Some(doubt), .. } => Some(Absence::Doubtful(doubt)),
+            _ => None,
+        }
+    }
 }
 
 /// The stored form of a copy. [`state`](super::state) says what it means.
@@ -109,9 +136,11 @@ pub(crate) struct Volume {
     pub(super) left: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) root_stamp: Option<RootStamp>,
-    /// The last task has started in spite of this doubt.
+    /// The last task has started in spite of this doubt about the stamp.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) doubt: Option<Doubt>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) disks: Disks,
 }
 
 impl Volume {
@@ -199,6 +228,7 @@ impl Machine {
         let present = self.volumes.values_mut().map(|volume| &mut volume.uses);
         present.chain(self.removed.values_mut()).for_each(|uses| _ = uses.drain(..uses.len().saturating_sub(USES_MAX)));
         self.former.drain(..self.former.len().saturating_sub(FORMER_MAX));
+        self.volumes.values_mut().for_each(|volume| volume.disks.limit());
         self.volumes
             .values_mut()
             .flat_map(|volume| &mut volume.seal)
@@ -236,18 +266,20 @@ impl Machine {
     /// A task mounts a volume, which the engine creates if it has none. A slot gets here with a missing volume only if an operator has given
     /// that volume up, or has chosen its namesake.
     pub(crate) fn mount(&mut self, name: &str, usage: Usage<'_>, stamp: u64) {
-        let mut is_planned = true;
-        if let (Usage::Slot(_), Some(missing)) = (usage, self.volumes.get(name).and_then(|volume| volume.missing)) {
-            is_planned = !missing.has_namesake;
+        let (mut is_planned, mut disks) = (true, Disks::default());
+        if let (Usage::Slot(_), Some(former @ Volume { missing: Some(missing), .. })) = (usage, self.volumes.get(name))
+        {
+            (is_planned, disks) = (!missing.has_namesake, former.disks.leave(stamp));
             self.drop_volume(name);
         }
-        let blank = || Volume { stamp, is_blank: true, is_planned, ..Volume::default() };
+        let blank = || Volume { stamp, is_blank: true, is_planned, disks, ..Volume::default() };
         let volume = self.volumes.entry(name.to_owned()).or_insert_with(blank);
         if usage == Usage::Blank || volume.missing.is_some() {
             return;
         }
         (volume.stamp, volume.is_blank) = (volume.stamp.max(stamp), false);
-        (volume.is_empty, volume.changed, volume.doubt) = (false, 0, None);
+        (volume.is_empty, volume.changed) = (false, 0);
+        (volume.doubt, volume.disks.replaced) = (None, None);
         if let Usage::Slot(Writing { service, slot, line, is_pending, replaces_above }) = usage {
             let stays = |other: u32| other != slot && replaces_above.is_none_or(|last| other <= last);
             volume.uses.retain(|used| used.service != service || stays(used.slot));
@@ -292,7 +324,7 @@ impl Machine {
         let missing = |(name, volume): (&String, &Volume)| {
             let folder = volume.missing.map_or(remembered.folder, |missing| missing.folder);
             let has_namesake = self.volumes.get(name).is_some_and(Volume::is_listed);
-            let missing = Some(Missing { folder, has_namesake, doubt: None });
+            let missing = Some(Missing::new(folder, has_namesake, None));
             (name.clone(), Volume { missing, is_empty: false, ..volume.clone() })
         };
         let mut homes: BTreeMap<_, _> = remembered.homes_unknown_to(self).map(missing).collect();

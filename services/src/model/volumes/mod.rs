@@ -3,7 +3,8 @@
 //! | module | part |
 //! |---|---|
 //! | [`inventory`] | what the engine and the disk of this machine say |
-//! | [`root_stamp`] | whether the folder behind a name has the data |
+//! | [`root`], [`disks`] | the folder behind a name; whether it has the data |
+//! | [`root_stamp`] | the same by the rule of gossipd 0.6.0, for the upgrade and the way back |
 //! | [`machine`] | the volumes of one machine, and which slots have used them |
 //! | [`listing`] | what a list of the engine means for these volumes |
 //! | [`announcement`] | what an agent tells the others, as endpoints |
@@ -16,6 +17,7 @@
 //! not store those of other nodes. So each agent keeps what it has heard, and repeats it for machines that are away.
 
 pub(crate) mod announcement;
+pub(crate) mod disks;
 pub(crate) mod inventory;
 pub(crate) mod known;
 pub(crate) mod line;
@@ -24,5 +26,6 @@ mod listing;
 pub(crate) mod machine;
 pub(crate) mod move_seal;
 pub(crate) mod orders;
+pub(crate) mod root;
 pub(crate) mod root_stamp;
 pub(crate) mod state;

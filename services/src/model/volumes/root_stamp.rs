@@ -1,13 +1,13 @@
-//! Whether the folder behind a volume has the data of its last task. The engine's list cannot tell: a name stays listed while its disk is
-//! not mounted. Pure.
+//! How gossipd 0.6.0 recognises a disk: by a stamp on the root folder of a home, and a record of that stamp. Pure.
 //!
-//! Before each start, the agent stamps the root folder of a home, and then records that stamp. Later, it compares the two.
+//! This version writes no stamp. After the upgrade, the rule of 0.6.0 holds for a home until its right folder is seen. From then on, the
+//! record is kept for the way back: without a stamp, 0.6.0 still waits at an empty mount point.
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::mutants::Mutant;
+use super::root::Root;
 
-/// The extended attribute with the id and the count, each with eight bytes, big-endian. Containers cannot see or change it.
+/// The extended attribute with the id and the count, each with eight bytes, big-endian.
 pub(crate) const ATTRIBUTE: &str = "trusted.gossipd.stamp";
 
 /// The record of a stamp.
@@ -16,21 +16,11 @@ pub(crate) struct RootStamp {
     pub(crate) id: u64,
     /// Rises with each start.
     pub(crate) count: u64,
-    /// See [`Root::mount`].
+    /// See [`Disk::mount`](super::root::Disk::mount).
     pub(crate) mount: u64,
 }
 
-/// The root folder of a volume at this moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Root {
-    /// The id and the count.
-    pub(crate) stamp: Option<(u64, u64)>,
-    /// A hash of the point and the source of the mount that holds the folder.
-    pub(crate) mount: u64,
-    pub(crate) has_files: bool,
-}
-
-/// Why a folder lacks what the last task has written.
+/// Why a folder lacks what the last task has written. gossipd 0.6.0 reads no other word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Doubt {
@@ -39,7 +29,7 @@ pub(crate) enum Doubt {
 }
 
 impl RootStamp {
-    pub(crate) fn doubt(self, root: Root) -> Option<Doubt> {
+    pub(crate) fn doubt(self, root: &Root) -> Option<Doubt> {
         match root.stamp {
             // A later count is from a start whose record was lost. Only an operator empties the stamped folder.
             Some((id, count)) if id == self.id => (count < self.count).then_some(Doubt::Older),
@@ -49,14 +39,20 @@ impl RootStamp {
     }
 
     /// The doubt for which tasks wait. On the recorded mount, no disk is to come: an operator has restored a snapshot, or made a new folder.
-    pub(crate) fn obstacle(self, root: Root) -> Option<Doubt> {
-        self.doubt(root).filter(|_| root.mount != self.mount && !Mutant::IgnoresRootStamp.is_active())
+    pub(crate) fn obstacle(self, root: &Root) -> Option<Doubt> {
+        self.doubt(root).filter(|_| root.disk.mount != self.mount && !root.is_in_memory)
+    }
+
+    /// Whether this is the folder of the record.
+    pub(crate) fn is_of(self, root: &Root) -> bool {
+        root.stamp.map_or(root.disk.mount == self.mount, |(id, count)| id == self.id && count >= self.count)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::volumes::root::Disk;
 
     #[test]
     fn task_waits_only_for_an_empty_or_older_folder_on_another_mount() {
@@ -71,8 +67,13 @@ mod tests {
             (Some((8, 4)), true, None),
             (Some((8, 6)), false, Some(Doubt::Empty)),
         ] {
-            let [same, other] = [1, 2].map(|mount| Root { stamp, mount, has_files });
-            let found = (recorded.doubt(same), recorded.obstacle(same), recorded.obstacle(other));
+            let [same, other] = [1, 2].map(|mount| Root {
+                stamp,
+                disk: Disk { mount, ..Disk::default() },
+                has_files,
+                ..Root::default()
+            });
+            let found = (recorded.doubt(&same), recorded.obstacle(&same), recorded.obstacle(&other));
             assert_eq!(found, (doubt, None, doubt), "{same:?}");
         }
     }

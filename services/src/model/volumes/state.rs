@@ -5,11 +5,11 @@
 
 use gossipd::record::NodeId;
 
+use super::disks::Absence;
 use super::inventory::Mark;
 use super::known::Machines;
 use super::machine::{Missing, Volume};
 use super::move_seal::MoveSeal;
-use super::root_stamp::Doubt;
 
 /// What the agent of a copy has last seen of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(crate) enum OnDisk {
         folder: Mark,
         has_namesake: bool,
         was_planned: bool,
-        doubt: Option<Doubt>,
+        absence: Option<Absence>,
     },
 }
 
@@ -107,8 +107,8 @@ impl Volume {
     /// The part of its state that needs no register.
     pub(crate) const fn on_disk(&self) -> OnDisk {
         match *self {
-            Self { missing: Some(Missing { folder, has_namesake, doubt }), is_planned, .. } => {
-                OnDisk::Missing { folder, has_namesake, was_planned: is_planned, doubt }
+            Self { missing: Some(missing @ Missing { folder, has_namesake, .. }), is_planned, .. } => {
+                OnDisk::Missing { folder, has_namesake, was_planned: is_planned, absence: missing.absence() }
             }
             Self { is_planned: true, .. } => OnDisk::Planned,
             Self { is_unmounted: true, .. } => OnDisk::Unmounted,

@@ -8,6 +8,8 @@ use super::readers::Reading;
 use super::writers::SlotData;
 use super::{Place, Search};
 use crate::model::volumes::lines::Fate;
+use crate::model::volumes::machine::Volume;
+use crate::model::volumes::root::Disk;
 use crate::model::volumes::root_stamp::Doubt;
 use crate::model::volumes::state::{CopyState, OnDisk};
 use crate::planner::plan::Task;
@@ -23,8 +25,18 @@ pub(crate) enum Remark {
     NotOwn,
     /// The task has started on its home, although that lacks what the last task has written.
     Doubtful(Doubt),
+    /// The task has started on its home, which is on another disk than before.
+    OtherDisk { now: Disk, before: Disk },
     /// The task runs on `node`, and does not read the copy, which `writer` writes.
     ReadsApart { node: NodeId, writer: String, label: String },
+}
+
+/// What was unusual about the folder of a home when its last task started.
+fn of_last_start(Volume { doubt, disks, .. }: &Volume) -> Option<Remark> {
+    let changed = disks.folder.as_ref().zip(disks.replaced.as_ref());
+    let changed =
+        changed.map(|(folder, before)| Remark::OtherDisk { now: folder.disk.clone(), before: before.clone() });
+    changed.or(doubt.map(Remark::Doubtful))
 }
 
 impl Search<'_> {
@@ -38,8 +50,8 @@ impl Search<'_> {
         for task in own.filter(|task| task.state.has_begun() && self.view.is_up(task.node)) {
             remarks.extend(self.lost_copy(task).map(|copy| (task.slot, copy, Remark::NotOwn)));
             for name in &task.data.volumes {
-                let doubt = self.machines().volume(task.node, name).and_then(|volume| volume.doubt);
-                remarks.extend(doubt.map(|doubt| (task.slot, (task.node, name.clone()), Remark::Doubtful(doubt))));
+                let remark = self.machines().volume(task.node, name).and_then(of_last_start);
+                remarks.extend(remark.map(|remark| (task.slot, (task.node, name.clone()), remark)));
             }
             // A task whose update waits for the volume does not read it yet.
             let is_apart = |reading: &Reading| {

@@ -11,6 +11,7 @@
 //! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
 //! | [`holds`] | none: it prepares and stops the tasks whose volumes move |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
+//! | [`empty_homes`] | when empty homes are searched for files |
 //! | [`uses`] | none: it records which slots use which volumes |
 //! | [`facts`] | none: it tells the planner what only this node knows |
 //! | [`decisions`] | what the planner needs from one pass to the next |
@@ -66,6 +67,7 @@ use crate::planner::service::runs_once;
 pub(crate) mod bench;
 mod containers;
 mod decisions;
+mod empty_homes;
 mod facts;
 mod holds;
 mod listing;
@@ -428,7 +430,8 @@ impl Runner {
             Done::Listed { asked, containers } => self.containers.listed(&mut self.own, asked, containers).await,
             Done::ListedVolumes { asked, volumes } => self.volumes.listed(&self.own, &self.steps, asked, volumes),
             Done::Opened { id } => self.own.set_open(&id),
-            Done::Stamped { volume, stamp } => self.volumes.stamped(&volume, stamp),
+            Done::AtHome { volume, root } => self.volumes.start_on(&volume, &root),
+            Done::Filled { volumes } => self.volumes.filled(&volumes),
             Done::NotRolledBack { service } => self.decisions.rollbacks.repeat(&service),
             Done::Accepted { id } => self.volumes.confirm(&self.own, &id),
             Done::Unprepared { id, reason } => self.refuse_arrival(&id, &reason).await,

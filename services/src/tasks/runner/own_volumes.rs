@@ -11,10 +11,11 @@ use gossipd::record::{ClusterId, NodeId};
 use tokio::time::Instant;
 
 use super::decisions::News;
+use super::empty_homes::EmptyHomes;
 use super::own_tasks::OwnTasks;
 use super::steps::{Mounting, Steps};
 use super::survey::Survey;
-use super::uses::{Recorder, depends_on_volumes, expected};
+use super::uses::{Recorder, depends_on_volumes};
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
@@ -26,7 +27,7 @@ use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
 use crate::model::volumes::move_seal::MoveSeal;
-use crate::model::volumes::root_stamp::{Doubt, RootStamp};
+use crate::model::volumes::root::Root;
 use crate::planner::advice;
 use crate::tasks::volumes_file::Memory;
 
@@ -44,6 +45,7 @@ pub(super) struct OwnVolumes {
     /// The same, as it was when it got its version.
     versioned: Machine,
     survey: Survey,
+    empty_homes: EmptyHomes,
     /// The engine has listed its volumes to this process.
     is_listed: bool,
     /// The volumes of tasks that have begun since the last list, by task.
@@ -117,12 +119,16 @@ impl OwnVolumes {
         self.survey.set_old();
     }
 
-    /// Asks the engine for its volumes, if the last list is old.
+    /// Asks the engine for its volumes, if the last list is old, and looks into empty homes.
     pub(super) fn refresh(&mut self, own: &OwnTasks, steps: &Steps) {
         let Some(me) = own.me() else { return };
         if let Some(questions) = self.survey.due(&own.access.tables.snapshot(), me, &self.machine) {
             own.access.engine.happened().take_removed_volumes().iter().for_each(|name| self.machine.remove(name));
             steps.list_volumes(questions);
+        }
+        let homes = self.empty_homes.due(&self.machine);
+        if !homes.is_empty() {
+            steps.look_for_files(homes);
         }
     }
 
@@ -155,17 +161,31 @@ impl OwnVolumes {
         self.machine.set_listed(&inventory, is_coming, now_unix_ms());
         self.survey.answered(self.mounted.is_empty());
         self.is_listed = true;
-        // A volume has no stamp yet if its task has created it, or is from before the upgrade. A move would take a stamp for a change.
-        for (_, task) in own.iter().filter(|(_, task)| task.record.state.has_begun() && !task.record.is_held) {
-            let volumes = task.record.data.volumes.iter().map(|name| expected(&self.machine, task, name.clone()));
-            volumes.filter(|volume| volume.recorded.is_none()).for_each(|volume| steps.stamp(volume));
+        // A move would take the removal for a change.
+        if own.access.local.holds.all().is_empty() {
+            for (name, root) in inventory.roots.iter().filter(|(_, root)| root.stamp.is_some()) {
+                let volume = self.machine.volumes.get(name).filter(|volume| !volume.on_disk().is_missing());
+                if volume
+                    .and_then(|volume| volume.disks.folder.as_ref())
+                    .is_some_and(|folder| folder.disk.is(&root.disk))
+                {
+                    steps.remove_stamp(root);
+                }
+            }
         }
     }
 
-    /// Records a stamp that is on the disk.
-    pub(super) fn stamped(&mut self, name: &str, (stamp, doubt): (RootStamp, Option<Doubt>)) {
-        if let Some(volume) = self.machine.volumes.get_mut(name) {
-            (volume.root_stamp, volume.doubt) = (Some(stamp), doubt.or(volume.doubt));
+    /// Takes the result of a look into the empty homes.
+    pub(super) fn filled(&mut self, names: &[String]) {
+        self.empty_homes.is_looking = false;
+        names.iter().for_each(|name| self.machine.note_files(name));
+    }
+
+    /// A task is about to start on this folder of its home.
+    pub(super) fn start_on(&mut self, name: &str, root: &Root) {
+        self.machine.start_on(name, root, now_unix_ms());
+        if root.stamp.is_some() {
+            self.survey.set_old();
         }
     }
 
@@ -237,6 +257,7 @@ impl OwnVolumes {
             }
         }
         if (Recorder { machine: &mut self.machine, own, tables, me }).note_all() {
+            self.empty_homes.has_ended = true;
             self.survey.set_old();
         }
         tables.volumes.machines.note_given_up(me, &mut self.machine);

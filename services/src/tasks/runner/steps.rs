@@ -26,7 +26,7 @@ use crate::model::service::{ENGINE_SOCKETS, MountKind, ServiceSpec};
 use crate::model::task::State;
 use crate::model::template::Expanded;
 use crate::model::volumes::inventory::{Inventory, Questions};
-use crate::model::volumes::root_stamp::{Doubt, RootStamp};
+use crate::model::volumes::root::Root;
 use crate::tasks::access::{Access, Deferred, Interrupted};
 use crate::tasks::container::{Place, STOP_RETRY, Started, Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
@@ -68,8 +68,10 @@ pub(super) enum Done {
     Accepted { id: String },
     /// A published port of a task has accepted its first connection.
     Opened { id: String },
-    /// See [`Expected::stamp`].
-    Stamped { volume: String, stamp: (RootStamp, Option<Doubt>) },
+    /// A task is about to start on this folder of its home. Its step goes on.
+    AtHome { volume: String, root: Root },
+    /// The homes that have got files, among those that were empty.
+    Filled { volumes: Vec<String> },
     /// The Docker Engine has removed a container, or not.
     Removed { id: String, result: Result<()> },
     /// The earlier spec of a service was not written.
@@ -186,8 +188,8 @@ impl Steps {
                     let _ = results.send(Done::Accepted { id: id.clone() }).await;
                 }
                 for volume in &task.volumes {
-                    if let Some(stamp) = volume.stamp(&*task.access.engine).await {
-                        let _ = results.send(Done::Stamped { volume: volume.name.clone(), stamp }).await;
+                    if let Some(root) = volume.home(&*task.access.engine).await {
+                        let _ = results.send(Done::AtHome { volume: volume.name.clone(), root }).await;
                     }
                 }
                 let how = match &first_stops {
@@ -281,9 +283,26 @@ impl Steps {
         }
     }
 
-    pub(super) fn stamp(&self, volume: Expected) {
+    /// Looks into homes, each with its name and its path.
+    pub(super) fn look_for_files(&self, homes: Vec<(String, String)>) {
         let engine = Arc::clone(&self.access.engine);
-        self.spawn(async move { Some(Done::Stamped { stamp: volume.stamp(&*engine).await?, volume: volume.name }) });
+        self.spawn(async move {
+            let mut volumes = Vec::new();
+            for (name, path) in homes {
+                volumes.extend(engine.has_files(path.into()).await.then_some(name));
+            }
+            Some(Done::Filled { volumes })
+        });
+    }
+
+    /// Removes the stamp of gossipd 0.6.0 from a folder. After a failure, the next list finds the stamp again.
+    pub(super) fn remove_stamp(&self, root: &Root) {
+        let (engine, path, mount) = (Arc::clone(&self.access.engine), root.path.clone(), root.disk.mount);
+        self.spawn(async move {
+            let error = engine.remove_stamp(path.as_str().into(), mount).await.err()?;
+            tracing::debug!("{path} keeps its stamp: {error:#}");
+            None
+        });
     }
 
     /// Asks for all volumes.

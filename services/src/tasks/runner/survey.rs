@@ -90,6 +90,8 @@ fn questions(tables: &Tables, me: NodeId, machine: &Machine) -> Questions {
         .map(|(name, _)| name.clone());
     let mounts = tables.services.all().flat_map(|service| &service.spec.mounts);
     let devices = mounts.filter_map(|mount| mount.device.clone()).collect();
-    let stamped = machine.volumes.iter().filter(|(_, volume)| volume.root_stamp.is_some());
-    Questions { changes: changes.collect(), roots: stamped.map(|(name, _)| name.clone()).collect(), devices }
+    let watched = machine.volumes.iter().filter(|(_, volume)| volume.is_watched());
+    let roots =
+        watched.map(|(name, volume)| (name.clone(), volume.disks.folder.as_ref().map(|folder| folder.path.clone())));
+    Questions { changes: changes.collect(), roots: roots.collect(), devices }
 }

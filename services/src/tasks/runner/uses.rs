@@ -8,12 +8,11 @@ use super::steps::Mounting;
 use crate::cluster::Tables;
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
-use crate::model::ids::fnv1a;
 use crate::model::service::{Mode, MountKind};
 use crate::model::task::State;
 use crate::model::volumes::known::Choice;
 use crate::model::volumes::line::Line;
-use crate::model::volumes::machine::{Machine, Usage, Use, Writing};
+use crate::model::volumes::machine::{Machine, Usage, Use, Volume, Writing};
 use crate::model::volumes::state::OnDisk;
 use crate::planner::service::Version;
 use crate::planner::sharing::Sharing;
@@ -26,15 +25,14 @@ pub(super) fn depends_on_volumes(document: &Document) -> bool {
 }
 
 /// What a task has to find behind the name of a volume.
-pub(super) fn expected(machine: &Machine, task: &OwnTask, name: String) -> Expected {
+fn expected(machine: &Machine, task: &OwnTask, name: String) -> Expected {
     let volume = machine.volumes.get(&name).filter(|volume| !volume.on_disk().is_missing());
     let exists = volume.is_some_and(|volume| volume.on_disk() != OnDisk::Planned);
-    let (export, recorded) = volume.map(|volume| (volume.backing().export(), volume.root_stamp)).unwrap_or_default();
-    let is_local = exists && !task.record.data.folders.contains(&format!("volume:{name}"));
-    let home = volume.filter(|volume| is_local && volume.used_by(&task.service.name, task.record.slot).is_some());
-    // Not random: two tasks may give a volume its first stamp at once.
-    let next_stamp = home.map(|volume| (machine.folder ^ fnv1a(name.bytes()), volume.stamp));
-    Expected { name, exists, folder: machine.folder, export, recorded, next_stamp }
+    let export = volume.and_then(|volume| volume.backing().export());
+    let is_home =
+        |volume: &Volume| volume.is_watched() && volume.used_by(&task.service.name, task.record.slot).is_some();
+    let is_home = exists && volume.is_some_and(is_home);
+    Expected { name, exists, folder: machine.folder, export, recorded: volume.cloned(), is_home }
 }
 
 pub(super) struct Recorder<'a> {
