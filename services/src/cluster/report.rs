@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gossipd::api::ProgramReport;
+use gossipd::api::{ProgramReport, VolumeTrouble};
 use tokio::time::Instant;
 
 use super::daemon::Daemon;
@@ -15,6 +15,15 @@ const HOLDS_S: u32 = 3_600;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Longest text that the daemon takes.
 pub(crate) const TEXT_CHARS_MAX: usize = 500;
+
+/// All problems with volumes. The daemon has room for a few reports only.
+pub(crate) fn volume_troubles(problems: &[Problem]) -> Vec<VolumeTrouble> {
+    let trouble = |Problem { what, remedy, .. }: &Problem| VolumeTrouble {
+        what: printable(what, TEXT_CHARS_MAX),
+        remedy: printable(remedy, TEXT_CHARS_MAX),
+    };
+    problems.iter().filter(|problem| problem.kind == Kind::Volumes).map(trouble).collect()
+}
 
 /// Keeps the daemon's reports of some kinds up to date.
 #[derive(Debug)]

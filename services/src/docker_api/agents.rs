@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use gossipd::api::{EndpointsRequest, TWO_WAY_MARK};
+use gossipd::api::{EndpointsRequest, ServicesStatus, TWO_WAY_MARK, VolumesStatus};
 use gossipd::record::Role;
 use gossipd_core::reserved::{AgentRequest, Kept, Offer, Verdict};
 use serde::Serialize;
@@ -39,6 +39,15 @@ const NAMES_CHARS_MAX: usize = 2_000;
 const LEAVE_TIME: Duration = Duration::from_secs(8);
 /// Interval of looking whether they have ended.
 const LEAVE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The answer to [`AgentRequest::Services`].
+#[derive(Serialize)]
+struct Status {
+    #[serde(flatten)]
+    services: ServicesStatus,
+    #[serde(flatten)]
+    volumes: VolumesStatus,
+}
 
 /// Answers other agents until the program ends. Only gossipd's user can connect.
 ///
@@ -103,7 +112,10 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
     match request {
         AgentRequest::Leave(_) => end_tasks(stream, &api).await,
         AgentRequest::Ping(_) => Ok(()),
-        AgentRequest::Services(()) => write_line(&mut stream, &api.judge.status()).await,
+        AgentRequest::Services(()) => {
+            let volumes = VolumesStatus { volume_troubles: api.local.volume_troubles.borrow().clone() };
+            write_line(&mut stream, &Status { services: api.judge.status(), volumes }).await
+        }
         AgentRequest::Networks(()) => write_line(&mut stream, &api.attached.needed_networks().await?).await,
         AgentRequest::Kept(asked) => {
             if api.blobs.follow_lock(&api.client).await.is_err() || api.blobs.is_locked() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use gossipd::api::VolumeTrouble;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -18,6 +19,8 @@ pub(crate) struct Local {
     in_force: watch::Sender<Option<BTreeSet<Ipv4Addr>>>,
     leaves_until: watch::Sender<Option<Instant>>,
     tunnel_mtu: watch::Sender<Option<u64>>,
+    /// None: the runner has not looked yet.
+    pub(crate) volume_troubles: watch::Sender<Option<Vec<VolumeTrouble>>>,
 }
 
 impl Local {

@@ -135,6 +135,26 @@ fn task_finds_its_data_however_the_last_one_has_ended() {
 }
 
 #[test]
+fn json_of_status_has_each_of_six_tasks_that_wait() {
+    on_three_machines(present_programs(), |machines| {
+        for n in 1..=6 {
+            machines[1..].iter().for_each(|machine| fill(machine, &format!("data{n}"), "row"));
+        }
+        machines[0].wait_for_text("gossipctl service volume ls | grep -c '^data.* home  *[0-9]'", "12");
+        (1..=6).for_each(|n| create(machines, &format!("db{n}"), &format!("--mount source=data{n},target=/data")));
+        machines[0].wait_for_text(STATUS, "(and 2 more)");
+
+        let status: serde_json::Value =
+            serde_json::from_str(&machines[0].sh("gossipctl status --format json")).unwrap();
+        let troubles = status["volume_troubles"].as_array().unwrap();
+        let mut tasks = Vec::from_iter(troubles.iter().map(|trouble| &trouble["what"].as_str().unwrap()[..10]));
+        tasks.sort_unstable();
+        assert_eq!(tasks, Vec::from_iter((1..=6).map(|n| format!("task db{n}.1"))));
+        assert!(troubles.iter().all(|trouble| trouble["remedy"].as_str().unwrap().contains("volume use")));
+    });
+}
+
+#[test]
 fn task_waits_for_its_home_until_an_operator_follows_the_advice() {
     on_three_machines(present_programs(), |machines| {
         // A Docker Swarm has left it there.

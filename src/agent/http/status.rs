@@ -5,7 +5,9 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use gossipd_client::api::{ClusterState, Health, HealthQuery, Problem, ProfileStatus, ServicesStatus, StatusReport};
+use gossipd_client::api::{
+    ClusterState, Health, HealthQuery, Problem, ProfileStatus, ServicesStatus, StatusReport, VolumesStatus,
+};
 
 use super::extract::{Answer, App, Json, Params};
 #[cfg(test)]
@@ -28,6 +30,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!("/v1/status", get(get_status)))
         .routes(routes!("/v1/status/profile", get(get_profile)))
         .routes(routes!("/v1/status/services", get(get_services_status)))
+        .routes(routes!("/v1/status/volumes", get(get_volumes_status)))
         .routes(routes!("/v1/health", get(health)))
         .routes(routes!("/metrics", get(metrics_text)))
 }
@@ -60,6 +63,14 @@ async fn get_services_status(State(daemon): App) -> Answer<ServicesStatus> {
         }
     }
     Ok(Json(status))
+}
+
+/// All troubles of volumes. The finding `volume-trouble` names only the first four.
+#[cfg_attr(test, utoipa::path(get, path = "/v1/status/volumes",
+    responses((status = 200, description = "The troubles.", body = VolumesStatus))))]
+async fn get_volumes_status(State(daemon): App) -> Json<VolumesStatus> {
+    let Some(membership) = daemon.membership() else { return Json(VolumesStatus::default()) };
+    Json(services_status::ask_about_volumes(&membership).await)
 }
 
 /// Whether the daemon works.

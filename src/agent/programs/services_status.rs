@@ -1,8 +1,8 @@
-//! Asks the services agent of this node which services do not run as wanted. The daemon passes the answer on, and keeps nothing.
+//! Asks the services agent of this node which services do not run as wanted, and about volumes. The daemon passes the answer on, and keeps nothing.
 
 use std::time::Duration;
 
-use gossipd_client::api::ServicesStatus;
+use gossipd_client::api::{ServicesStatus, VolumesStatus};
 use gossipd_core::node::Node;
 use gossipd_core::record::Role;
 use gossipd_core::record::spec::SpecValue;
@@ -26,6 +26,21 @@ fn has_services(node: &Node) -> bool {
         .any(|entry| matches!(&entry.value, SpecValue::Register(name, Some(_)) if name.starts_with(SERVICES)))
 }
 
+/// One object with the fields of [`ServicesStatus`] and of [`VolumesStatus`].
+async fn answer(membership: &Membership) -> Option<Vec<u8>> {
+    let asked = async {
+        let agent = call_program(&membership.core, request(&AgentRequest::Services(()))).await.ok()?;
+        let mut answer = Vec::new();
+        agent.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await.ok()?;
+        Some(answer)
+    };
+    timeout(DEADLINE, asked).await.ok().flatten()
+}
+
+pub(in crate::agent) async fn ask_about_volumes(membership: &Membership) -> VolumesStatus {
+    answer(membership).await.and_then(|answer| serde_json::from_slice(&answer).ok()).unwrap_or_default()
+}
+
 /// The agent's answer, or why there is none.
 ///
 /// # Errors
@@ -34,13 +49,7 @@ pub(in crate::agent) async fn ask(membership: &Membership) -> Result<ServicesSta
     if !membership.core.query(has_services).await? {
         return Ok(ServicesStatus::default());
     }
-    let asked = async {
-        let agent = call_program(&membership.core, request(&AgentRequest::Services(()))).await.ok()?;
-        let mut answer = Vec::new();
-        agent.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await.ok()?;
-        Some(answer)
-    };
-    let answer = timeout(DEADLINE, asked).await.ok().flatten();
+    let answer = answer(membership).await;
     if let Some(status) = answer.as_ref().and_then(|answer| serde_json::from_slice(answer).ok()) {
         return Ok(status);
     }

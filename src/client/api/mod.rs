@@ -54,7 +54,7 @@ pub use self::network::{
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::publish::check_publish_agents;
-pub use self::services::{ServiceRow, ServiceState, ServicesStatus};
+pub use self::services::{ServiceRow, ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus};
 pub use self::settings::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{
     LeaderLine, LeaderRequest, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse, SpecEntry, Specs,

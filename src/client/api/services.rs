@@ -1,4 +1,4 @@
-//! API types of `GET /v1/status/services`: which services of containers do not run as wanted.
+//! API types of `GET /v1/status/services` and `/v1/status/volumes`: which services of containers do not run as wanted.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,24 @@ pub struct ServicesStatus {
     pub not_judged: usize,
     /// The other services, the worst first. A service can have a row about its tasks, and a row about its update.
     pub rows: Vec<ServiceRow>,
+}
+
+/// Response of `GET /v1/status/volumes`: all that the finding `volume-trouble` is about. The finding has room for the first four.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct VolumesStatus {
+    /// Tasks that wait come first. `null`: this node has no services agent that answers, or one of an earlier version.
+    pub volume_troubles: Option<Vec<VolumeTrouble>>,
+}
+
+/// A task that waits for a volume, or another problem with volumes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct VolumeTrouble {
+    /// What is wrong.
+    pub what: String,
+    /// How to fix it.
+    pub remedy: String,
 }
 
 impl ServicesStatus {

@@ -147,6 +147,14 @@ impl Client {
         self.get("/v1/status/services").await
     }
 
+    /// Returns all troubles of volumes that the services agent of this node knows.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. A daemon before 0.7.0 does not have the route.
+    pub async fn volumes_status(&self) -> Result<crate::api::VolumesStatus, ClientError> {
+        self.get("/v1/status/volumes").await
+    }
+
     /// Lists the nodes that match the filter, at one revision.
     ///
     /// # Errors

@@ -29,6 +29,8 @@ structs! {
     api::PrometheusTargets { targets, labels }
     api::ServicesStatus { unknown, as_wanted, exempt, not_judged, rows }
     api::ServiceRow { name, state, serving, wanted, for_s, what, remedy, finding }
+    api::VolumesStatus { volume_troubles }
+    api::VolumeTrouble { what, remedy }
     api::ProfileStatus { name, selected_by }
     api::DoctorRequest { nodes, timeout }
     api::Diagnosis { node, peers, hosts, findings }

@@ -51,7 +51,7 @@ use super::exit::Exit;
 use super::start_failures::StartFailures;
 use super::{mounted_files, volumes_file};
 use crate::blobs::exchange::has_sender;
-use crate::cluster::report::Reporter;
+use crate::cluster::report::{Reporter, volume_troubles};
 use crate::host::metrics::{STARTS, TASKS};
 use crate::host::tools::LastError;
 use crate::model::document::Document;
@@ -220,7 +220,8 @@ impl Runner {
         let of_tasks = self.containers.problem().into_iter().chain(self.start_failures.problem(is_present));
         let own =
             of_tasks.chain(self.decisions.memory.problem()).chain(self.volumes.problem(self.containers.are_known()));
-        let problems = own.chain(self.decisions.problems().iter().cloned()).collect();
+        let problems: Vec<_> = own.chain(self.decisions.problems().iter().cloned()).collect();
+        self.own.access.local.volume_troubles.send_replace(Some(volume_troubles(&problems)));
         self.reporter.tell(&*self.own.access.daemon, problems).await;
         Ok(())
     }

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::api::{
     ClusterStatus, EndpointFilter, FindingCode, NodeCounts, ProfileStatus, ServicesStatus, StatusReport, Upgrade,
+    VolumeTrouble,
 };
 use crate::client::Client;
 use crate::options::TextFormat;
@@ -51,6 +52,8 @@ struct Whole<'a> {
     services: Option<&'a ServicesStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     profile: Option<&'a ProfileStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume_troubles: Option<Vec<VolumeTrouble>>,
 }
 
 /// Runs `status`.
@@ -61,7 +64,12 @@ pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Fai
     // A daemon of an earlier version does not tell.
     let profile = client.profile().await.ok();
     let out = match args.format {
-        TextFormat::Json => json(&Whole { report: &report, services: services.as_ref(), profile: profile.as_ref() })?,
+        TextFormat::Json => {
+            let has_troubles = report.findings.iter().any(|finding| finding.code == FindingCode::VolumeTrouble);
+            let volumes = if has_troubles { client.volumes_status().await.ok() } else { None };
+            let volume_troubles = volumes.and_then(|status| status.volume_troubles);
+            json(&Whole { report: &report, services: services.as_ref(), profile: profile.as_ref(), volume_troubles })?
+        }
         TextFormat::Text => {
             let has_locked = report.findings.iter().any(|finding| finding.code == FindingCode::ManagerLocked);
             let is_locked = has_locked && client.settings().await.is_ok_and(|settings| settings.locked);
