@@ -69,9 +69,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use gossipd_core::ca::CERT_EXPIRY_DEFAULT;
+use gossipd_core::open_files;
 use gossipd_core::record::{NodeId, Role, dns_problem};
 use nix::sys::prctl;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -158,13 +158,7 @@ const DESCRIPTORS_MAX: usize = 2 * rpc_server::CONNECTIONS_MAX
 
 /// Raises the limit of open files to the hard limit. The usual soft limit of 1,024 is too low for all connections.
 fn raise_descriptor_limit() {
-    let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(soft, hard)| {
-        if soft < hard {
-            setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
-        }
-        Ok(hard)
-    });
-    match raised {
+    match open_files::raise_limit().map(|()| open_files::limit()) {
         Ok(limit) if usize::try_from(limit).is_ok_and(|limit| limit < DESCRIPTORS_MAX) => tracing::warn!(
             limit,
             needed = DESCRIPTORS_MAX,

@@ -6,7 +6,7 @@
 //! ```text
 //! record <- wire <- node, ca
 //! record <- reserved, traffic
-//! dns, telemetry
+//! dns, open_files, telemetry
 //! ```
 #![forbid(unsafe_code)]
 
@@ -15,6 +15,8 @@ pub mod ca;
 pub mod dns;
 #[cfg(feature = "node")]
 pub mod node;
+#[cfg(feature = "open-files")]
+pub mod open_files;
 pub mod record;
 pub mod reserved;
 #[cfg(feature = "telemetry")]

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gossipd::client::Client;
+use gossipd_core::open_files;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -92,6 +93,7 @@ async fn run_mesh_only(client: Client, tables: SharedTables, args: AgentArgs) ->
 /// Runs the parts of the agent. It ends when one of them does.
 pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     logging::start(args.log_level, args.log_format);
+    open_files::raise_limit().unwrap_or_else(|error| tracing::warn!("cannot raise the limit of open files: {error}"));
     tokio::spawn(watchdog::notify());
     let (tables, judge) = (SharedTables::new(), Judge::default());
     tokio::spawn(judge.clone().follow(tables.clone()));

@@ -127,6 +127,8 @@ impl Ui {
             let ui = Arc::clone(&shared);
             async move { ui.answer(request).await.unwrap_or_else(|refusal| refusal) }
         };
+        // With a lower limit, fewer pages can be open.
+        let _ = gossipd_core::open_files::raise_limit();
         super::http::serve(&ui.listener, CONNECTIONS_MAX, super::http::FIRST_BYTE_DEADLINE, answer).await;
     }
 

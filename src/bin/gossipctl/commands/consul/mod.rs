@@ -20,7 +20,6 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, Response, StatusCode};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -120,7 +119,7 @@ pub(crate) async fn run(socket: &Path, args: ConsulArgs) -> Result<Outcome, Fail
         return Err(Failure::new(Exit::Failed, message));
     }
     // With a lower limit, fewer requests can wait.
-    let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+    let _ = gossipd_core::open_files::raise_limit();
     let failed = |error| Failure::new(Exit::Failed, format!("cannot listen on {}: {error}; see --listen", args.listen));
     let listener = TcpListener::bind(args.listen).await.map_err(failed)?;
     let _ = writeln!(io::stdout(), "http://{}", listener.local_addr().map_err(failed)?);
