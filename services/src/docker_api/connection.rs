@@ -7,22 +7,21 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::api::Api;
 use super::containers::IS_TASK;
 use super::exchange::{Exchange, Units};
 use super::http::{Request, answer_text, discard_input, has_dot_segment};
+use super::places::Places;
 use super::refusal::{Refusal, Reply, refuse};
 use super::{events, images, logs, routes};
 use crate::host::http::{Error, Headers};
 use crate::writes::new_group;
 
-/// Connections of a socket that stay open after an answer, at most. Clients that never close theirs would use up the agent's open files.
-pub(super) const KEPT_MAX: usize = 128;
-/// How long a connection may be without a request. Go's clients give theirs up earlier.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a connection may wait for its only request, if too many connections stay open. The others have no limit, as at the engine:
+/// docker-java sends a request on a connection that has been idle for minutes, and does not repeat it.
+pub(super) const CROWDED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for answers of the engine on the read-only socket.
 const READONLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// What clients are told if the engine does not answer. Docker 29 refuses earlier versions, and earlier clients take their own.
@@ -41,14 +40,16 @@ fn is_listing(request: &Request) -> bool {
     is_listed && logs::subject(request).is_none() && matches!(request.method.as_str(), "GET" | "HEAD")
 }
 
-/// Serves one connection. `kept`: see [`KEPT_MAX`].
-pub(super) async fn serve(stream: UnixStream, api: Api, kept: &Semaphore) -> io::Result<()> {
+/// Serves one connection.
+pub(super) async fn serve(stream: UnixStream, api: Api, places: &Places) -> io::Result<()> {
     let caller = stream.peer_cred()?;
     let api = &api.acting_for(caller.uid(), caller.gid());
-    let ((input, mut output), place) = (stream.into_split(), kept.try_acquire());
+    let ((input, mut output), place) = (stream.into_split(), places.keep());
     let mut input = BufReader::new(input);
     loop {
-        let mut client = match timeout(IDLE_TIMEOUT, Exchange::begin(&mut input, &mut output, place.is_ok())).await? {
+        let begun = Exchange::begin(&mut input, &mut output, place.is_some());
+        let begun = if place.is_some() { begun.await } else { timeout(CROWDED_TIMEOUT, begun).await? };
+        let mut client = match begun {
             Ok(client) => client,
             Err(Error::Io(error)) => return Err(error),
             Err(error) => {
@@ -57,7 +58,7 @@ pub(super) async fn serve(stream: UnixStream, api: Api, kept: &Semaphore) -> io:
                 break;
             }
         };
-        if serve_request(&mut client, api, caller.uid()).await.is_err() || !client.is_reusable() {
+        if serve_request(&mut client, api, places, caller.uid()).await.is_err() || !client.is_reusable() {
             break;
         }
     }
@@ -67,7 +68,7 @@ pub(super) async fn serve(stream: UnixStream, api: Api, kept: &Semaphore) -> io:
 }
 
 /// `uid`: the client's user.
-async fn serve_request(client: &mut Exchange<'_>, api: &Api, uid: u32) -> io::Result<()> {
+async fn serve_request(client: &mut Exchange<'_>, api: &Api, places: &Places, uid: u32) -> io::Result<()> {
     let mut request = Request::of(client.head());
     if has_dot_segment(&request.path) {
         return client.refuse(refuse(400, "the path has a segment '.' or '..': leave it out")).await;
@@ -75,6 +76,10 @@ async fn serve_request(client: &mut Exchange<'_>, api: &Api, uid: u32) -> io::Re
     if api.is_readonly && !is_listing(&request) {
         return client.refuse(refuse(403, "this socket only lists nodes, services, tasks and networks")).await;
     }
+    let _stream = match places.stream(&request) {
+        Ok(place) => place,
+        Err(refusal) => return client.refuse(refusal).await,
+    };
     if request.path == "/_ping" {
         return ping(client, api).await;
     }

@@ -1,16 +1,17 @@
 //! Several requests on one connection.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use testkit::fake::{self, FakeDaemon};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, pause};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::{Instant, pause, resume, sleep};
 
 use super::api::Api;
-use super::connection::{IDLE_TIMEOUT, serve};
+use super::connection::{CROWDED_TIMEOUT, serve};
 use super::fake::Agent;
+use super::places::Places;
 use crate::engine::Docker;
 
 const CHUNKS: &str = "Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n";
@@ -18,8 +19,12 @@ const LAST: &str = "GET /services HTTP/1.1\r\nConnection: close\r\n\r\n";
 
 /// `places`: the connections that may stay open.
 fn connect(api: Api, places: usize) -> UnixStream {
-    let (client, served) = UnixStream::pair().unwrap();
-    tokio::spawn(async move { serve(served, api, &Semaphore::new(places)).await });
+    connect_to(api, &Arc::new(Places::new(places)))
+}
+
+fn connect_to(api: Api, places: &Arc<Places>) -> UnixStream {
+    let ((client, served), places) = (UnixStream::pair().unwrap(), Arc::clone(places));
+    tokio::spawn(async move { serve(served, api, &places).await });
     client
 }
 
@@ -100,12 +105,57 @@ async fn bytes_after_an_upgrade_belong_to_the_engine() {
 }
 
 #[tokio::test]
-async fn idle_connection_is_closed() {
-    let agent = Agent::start().await;
-    let (mut client, mut text, start) = (connect(agent.api.clone(), 1), String::new(), Instant::now());
+async fn connection_that_has_been_idle_for_a_day_gets_its_answer() {
+    let agent = Agent::start_manager().await;
+    let (mut client, mut text) = (connect(agent.api.clone(), 1), String::new());
     client.write_all(b"GET /./a HTTP/1.1\r\n\r\n").await.unwrap();
     client.read_u8().await.unwrap();
     pause();
+    sleep(Duration::from_secs(86_400)).await;
+    resume();
+    client.write_all(b"GET /./b HTTP/1.0\r\n\r\n").await.unwrap();
     client.read_to_string(&mut text).await.unwrap();
-    assert!(!text.contains("close") && start.elapsed() >= IDLE_TIMEOUT, "{text}");
+    assert_eq!(text.matches("the path has a segment").count(), 2, "{text}");
+}
+
+#[tokio::test]
+async fn silent_connection_above_the_limit_is_closed() {
+    let agent = Agent::start().await;
+    pause();
+    let (mut client, start) = (connect(agent.api.clone(), 0), Instant::now());
+    assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+    assert!(start.elapsed() >= CROWDED_TIMEOUT);
+}
+
+#[tokio::test]
+async fn stream_above_the_limit_is_refused_until_another_stream_ends_and_other_requests_go_on() {
+    let (agent, dir) = (Agent::start_manager().await, tempfile::tempdir().unwrap());
+    let engine = UnixListener::bind(dir.path().join("engine")).unwrap();
+    let api = Api { docker: Docker::new(dir.path().join("engine")), ..agent.api.clone() };
+    let places = Arc::new(Places::new(1));
+    let send = async |request: &str| {
+        let mut client = connect_to(api.clone(), &places);
+        client.write_all(format!("GET {request} HTTP/1.1\r\nConnection: close\r\n\r\n").as_bytes()).await.unwrap();
+        client
+    };
+    let answer = async |mut client: UnixStream| {
+        let mut text = String::new();
+        client.read_to_string(&mut text).await.unwrap();
+        text
+    };
+    let first = send("/session").await;
+    let at_engine = engine.accept().await.unwrap();
+
+    for stream in
+        ["/events", "/v1.44/containers/a/logs?follow=1", "/services/a/logs?follow=true", "/containers/a/stats"]
+    {
+        let refusal = answer(send(stream).await).await;
+        assert!(refusal.starts_with("HTTP/1.1 503") && refusal.contains("its limit of 1 open streams"), "{refusal}");
+    }
+    assert!(answer(send("/services").await).await.starts_with("HTTP/1.1 200"));
+
+    drop(at_engine);
+    answer(first).await;
+    let _next = send("/session").await;
+    engine.accept().await.unwrap();
 }

@@ -4,6 +4,7 @@
 //! | module | part |
 //! |---|---|
 //! | [`sockets`] | the sockets, and who may use them |
+//! | [`places`] | how many connections and streams a socket takes |
 //! | [`connection`], [`exchange`] | the requests of a connection, and who answers each; requests that are passed on, also those that take the connection over |
 //! | [`http`], [`refusal`], [`phrases`], [`frames`] | requests and answers |
 //! | [`routes`], [`api`] | which handler answers a request; what all handlers need |
@@ -40,6 +41,7 @@ mod logs;
 mod networks;
 pub(crate) mod nodes;
 mod phrases;
+mod places;
 mod prune;
 mod refusal;
 mod remote;

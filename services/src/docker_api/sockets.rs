@@ -19,13 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use gossipd_core::open_files;
 use tokio::io::copy_bidirectional;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::api::Api;
 use super::connection;
+use super::places::Places;
 use crate::engine::Docker;
 
 /// The group of the socket if none is named. The package creates it.
@@ -94,12 +95,14 @@ pub(crate) async fn serve(path: &Path, group: Option<&str>, api: Api) -> Result<
 }
 
 async fn serve_all(listener: &UnixListener, api: &Api) -> Result<()> {
-    let kept = Arc::new(Semaphore::new(connection::KEPT_MAX));
+    let places = Arc::new(Places::for_files(open_files::limit()));
     loop {
-        let (stream, api, kept) = (accept(listener).await, api.clone(), Arc::clone(&kept));
+        let place = places.connection().await;
+        let (stream, api, places) = (accept(listener).await, api.clone(), Arc::clone(&places));
         tokio::spawn(async move {
             // A client that hangs up ends its request.
-            let _ = connection::serve(stream, api, &kept).await;
+            let _ = connection::serve(stream, api, &places).await;
+            drop(place);
         });
     }
 }
@@ -131,13 +134,16 @@ impl TaskSocket {
 impl TaskSocket {
     /// Passes all connections on to the engine.
     pub(crate) async fn forward_all(&self, docker: &Docker) -> Infallible {
+        let places = Places::for_files(open_files::limit());
         loop {
+            let place = places.connection().await;
             let (mut stream, docker) = (accept(&self.listener).await, docker.clone());
             tokio::spawn(async move {
                 // Either side may hang up.
                 if let Ok(mut engine) = docker.connect().await {
                     let _ = copy_bidirectional(&mut stream, &mut engine).await;
                 }
+                drop(place);
             });
         }
     }
