@@ -38,8 +38,8 @@ const WAITING_MAX: usize = 4_096;
 const CONNECTIONS_MAX: usize = WAITING_MAX + 512;
 /// After a change of the catalog, further changes gather this many times as long as that change took.
 const PAUSE_FACTOR: u32 = 4;
-/// Consul keeps an idle connection. A request fails if it meets the end of one, so this is no round time at which clients ask.
-const IDLE_MAX: Duration = Duration::from_secs(677);
+/// Consul keeps an idle connection, and a request fails if it meets the end of its connection.
+const IDLE_MAX: Duration = Duration::MAX;
 /// Without the event stream: the time between two questions whether the node is still a member.
 const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(500);
 
