@@ -6,6 +6,7 @@
 //! | [`containers`] | the answers, typed |
 //! | [`request`], [`name_servers`] | the request for the container of a task |
 //! | [`images`], [`network`] | fetching images; the one network of all containers |
+//! | [`guard`] | whether that network needs the agent's protection |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
 //! | [`mounts`], [`roots`] | the mounts of this machine; the folder and the disk behind a volume |
 //! | [`pins`] | what keeps a volume from a prune |
@@ -21,6 +22,7 @@ mod activation;
 pub(crate) mod api;
 pub(crate) mod containers;
 mod exports;
+pub(crate) mod guard;
 pub(crate) mod images;
 pub(crate) mod mounts;
 pub(crate) mod name_servers;
@@ -51,6 +53,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use self::activation::Activation;
+use self::guard::Guard;
 use self::images::Fetched;
 use self::watcher::Happened;
 use crate::host::http::read_answer;
@@ -84,6 +87,7 @@ pub(crate) struct Docker {
     pub(crate) task_socket: Option<PathBuf>,
     /// Held while the network of the tasks is created.
     network_lock: Arc<Mutex<()>>,
+    pub(crate) guard: Arc<Guard>,
     happened: Arc<Happened>,
     fetched: Fetched,
     activation: Arc<std::sync::Mutex<Activation>>,
@@ -95,6 +99,7 @@ impl Docker {
             socket,
             task_socket: None,
             network_lock: Arc::default(),
+            guard: Arc::default(),
             happened: Arc::default(),
             fetched: Fetched::default(),
             activation: Arc::default(),

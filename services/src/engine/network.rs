@@ -14,13 +14,17 @@ use tokio::time::{Instant, sleep};
 use super::containers::{Connection, Container};
 use super::{Docker, escape, typed};
 use crate::model::attached::Overlays;
-use crate::model::json::{path, text};
+use crate::model::json::{field, path, text};
 use crate::model::net::Subnet;
 use crate::model::network::DOCKER_NETWORK;
 
 /// How long the network may take to become free, after this node has got another subnet.
 const FREE_WAIT: Duration = Duration::from_secs(20);
 const FREE_INTERVAL: Duration = Duration::from_millis(100);
+/// Pause after a question that the engine has not answered.
+const ASK_INTERVAL: Duration = Duration::from_millis(500);
+/// The option, and its value, with which Docker lets all packets through to the containers of a network.
+const UNPROTECTED: (&str, &str) = ("com.docker.network.bridge.gateway_mode_ipv4", "nat-unprotected");
 
 /// A container in a network.
 #[derive(Debug, Default, Deserialize)]
@@ -68,6 +72,7 @@ impl Docker {
         if found.status == 200 {
             let found = found.json()?;
             if found.pointer("/IPAM/Config/0/Subnet").and_then(Value::as_str) == Some(&subnet.to_string()) {
+                self.guard.require(is_unprotected(&found)).await?;
                 return typed(&found);
             }
             // Docker keeps it as long as a container of the old subnet runs.
@@ -79,8 +84,22 @@ impl Docker {
                 sleep(FREE_INTERVAL).await;
             }
         }
-        let engine = self.get("/info").await?;
-        self.post("/networks/create", &request(subnet, &engine)).await.map(|_| Network::default())
+        let request = request(subnet, &self.get("/info").await?);
+        self.guard.require(is_unprotected(&request)).await?;
+        self.post("/networks/create", &request).await.map(|_| Network::default())
+    }
+
+    /// Asks until the engine has said whether its network needs the [guard](super::guard). Its containers may run already.
+    pub(crate) async fn find_guard(self) {
+        let ask = async || {
+            let _held = self.network_lock.lock().await;
+            let found = self.send("GET", &format!("/networks/{DOCKER_NETWORK}"), None).await?;
+            self.guard.set_needed(found.status != 404 && is_unprotected(&found.json()?));
+            anyhow::Ok(())
+        };
+        while ask().await.is_err() {
+            sleep(ASK_INTERVAL).await;
+        }
     }
 
     /// Connects a container to the network, anew if it is there already. Its aliases stay with the agent: for the engine, they would count in
@@ -124,6 +143,11 @@ impl Docker {
     }
 }
 
+/// `network`: the engine's description, or the request.
+fn is_unprotected(network: &Value) -> bool {
+    text(field(field(network, "Options"), UNPROTECTED.0)) == UNPROTECTED.1
+}
+
 /// The request for the network. `engine`: its `/info`.
 fn request(subnet: Subnet, engine: &Value) -> Value {
     let backend = text(path(engine, "FirewallBackend.Driver"));
@@ -135,7 +159,7 @@ fn request(subnet: Subnet, engine: &Value) -> Value {
     // There, no rule of another program comes before those of Docker, which drop all that it has not published itself. Earlier
     // engines refuse the value.
     if let (true, Some(options)) = (backend.starts_with("nftables"), options.as_object_mut()) {
-        options.insert("com.docker.network.bridge.gateway_mode_ipv4".to_owned(), "nat-unprotected".into());
+        options.insert(UNPROTECTED.0.to_owned(), UNPROTECTED.1.into());
     }
     json!({
         "Name": DOCKER_NETWORK, "Driver": "bridge", "Options": options,

@@ -24,7 +24,7 @@ use gossipd::record::network::Protocol;
 use super::config::{BRIDGE, Backends, NetworkConfig, OWN_LINKS, SECURE, TABLE, TUNNEL, TUNNELS};
 use super::return_path;
 use super::table::{SUBNETS, Table};
-use super::{names, other_firewalls, separation};
+use super::{names, other_firewalls, separation, unpublished};
 
 /// Bit of the connection mark for connections to published ports and virtual addresses.
 pub(crate) const MARK: &str = "0x08000000";
@@ -160,6 +160,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     add_tasks(config, &mut table);
     separation::add_rules(&config.separation, &mut table);
     names::add_rules(config, &mut table);
+    unpublished::add_rules(config, &mut table);
     let look_up = "ip daddr . meta l4proto . th dport @kept return
         meta nfproto ipv4 fib daddr type local meta l4proto . th dport vmap @published";
     let probe = format!("iifname {TUNNELS} ip daddr @subnets udp dport {}", config.probe_port());

@@ -12,6 +12,7 @@
 //! | [`links`], [`vxlan`], [`wireguard`], [`underlay`] | bridge, tunnel devices, routes |
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
 //! | [`separation`], [`veths`] | which containers reach each other, and their interfaces |
+//! | [`unpublished`] | closes the other ports of containers, if Docker does not |
 //! | [`names`] | the way to the name server of containers |
 //! | [`secure_link`] | encryption for overlay networks that want it |
 //! | [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
@@ -60,12 +61,14 @@ mod silent_nodes;
 mod surroundings;
 mod table;
 mod underlay;
+mod unpublished;
 mod veths;
 mod vxlan;
 mod wanted;
 mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result};
@@ -134,6 +137,8 @@ struct Agent {
     probes: Probes,
     /// See [`NetworkConfig::keeps_former_names_address`]. The firewall is read at the start.
     keeps_former_names_address: bool,
+    /// See [`NetworkConfig::guards_ports`]. It counts until the engine has answered.
+    has_guarded_ports: bool,
     /// When this node may claim a subnet: the other nodes' claims have arrived by then.
     claim_due: Option<Instant>,
     /// When this node goes on although gossipd has not synced.
@@ -161,6 +166,8 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
         tracing::warn!("traffic between tasks on different nodes is not encrypted: see --encrypted");
     }
     let mut changes = shared.tables.changes();
+    let guard = shared.docker.as_ref().map(|docker| Arc::clone(&docker.guard)).unwrap_or_default();
+    let mut guard_changes = guard.is_needed.subscribe();
     let mut agent = Agent::new(shared, args);
     let mut due = Instant::now() + CHECK_INTERVAL;
     let mut last_error = LastError::default();
@@ -196,6 +203,10 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
                 due = Instant::now();
                 continue;
             }
+            Ok(()) = guard_changes.changed() => {
+                due = Instant::now();
+                continue;
+            }
             ended = &mut end => return ended,
         };
         if changed.is_ok() {
@@ -222,6 +233,7 @@ impl Agent {
     fn new(shared: Shared, args: AgentArgs) -> Self {
         let (found, veths) = watch::channel(Veths::new());
         if let Some(docker) = &shared.docker {
+            tokio::spawn(docker.clone().find_guard());
             tokio::spawn(veths::follow(docker.clone(), shared.tables.clone(), found));
         }
         Self {
@@ -231,6 +243,7 @@ impl Agent {
             kernel: Kernel::new(args.vxlan_id, shared.local.clone(), veths),
             probes: Probes::default(),
             keeps_former_names_address: shared.docker.is_some() && names::is_former_address_named(),
+            has_guarded_ports: shared.docker.is_some() && unpublished::is_in_kernel(),
             claim_due: None,
             sync_due: None,
             problem: None,
@@ -289,10 +302,16 @@ impl Agent {
                 self.kernel.request_comparison();
                 self.claim_subnet(me, &subnets, labels).await
             }
-            Step::Apply(config) => {
+            Step::Apply(mut config) => {
+                let guard = self.shared.docker.as_ref().map(|docker| &docker.guard);
+                config.guards_ports =
+                    guard.and_then(|guard| *guard.is_needed.borrow()).unwrap_or(self.has_guarded_ports);
                 let services = config.services.keys().copied().collect();
                 let failed = self.kernel.apply(*config, daemon)?;
                 self.shared.local.set_in_force(services);
+                if let Some(guard) = guard {
+                    guard.is_in_force.send_replace(self.kernel.applied().is_some_and(|applied| applied.guards_ports));
+                }
                 // Other nodes that wait for a change now learn that new connections follow it.
                 self.shared.client.report_applied_by_agent(tables.network.revision(), AGENT_NUMBER).await?;
                 failed.map_or(Ok(()), Err)

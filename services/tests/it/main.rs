@@ -19,6 +19,7 @@
 //! | `attached` | containers that users start in overlay networks |
 //! | `autoscaling` | groups that were founded apart; machines that are replaced or forgotten |
 //! | `separation` | overlay networks: which containers reach each other |
+//! | `unprotected` | the same without Docker's own rules |
 //! | `secrets` | secrets, large configs, logins at registries |
 //! | `keeping` | secrets through backups and changes of managers; the registers of users |
 //! | `stacks` | a stack file as those of Docker Swarm's users |
@@ -72,6 +73,7 @@ mod silence;
 mod stacks;
 mod tasks;
 mod three_hosts;
+mod unprotected;
 mod upgrade;
 mod virtual_addresses;
 mod volumes;

@@ -1,0 +1,94 @@
+//! The promises of separation hold without Docker's own rules, as with an engine that has `--firewall-backend=nftables`.
+
+use crate::cluster::{present_programs, wait_for};
+use crate::hosts;
+use crate::machines::Machine;
+use crate::three_hosts::{on_three_machines, wait_for_replicas};
+
+const SERVER: &str = "small sh -c 'echo served >/index.html; exec /bin/busybox httpd -f -p 80 -h /'";
+
+/// Gives the network `gossipd` the option that the agent sets for such an engine. The agent is stopped meanwhile.
+fn make_unprotected(machine: &mut Machine<'_>) {
+    let subnet = wait_for("the network", || {
+        machine.engine.try_run("network inspect gossipd --format '{{(index .IPAM.Config 0).Subnet}}'")
+    });
+    machine.swarm.agent = None;
+    machine.engine.run("network rm gossipd");
+    let options =
+        "-o com.docker.network.bridge.name=gossipd0 -o com.docker.network.bridge.gateway_mode_ipv4=nat-unprotected";
+    machine.engine.run(&format!("network create {options} --subnet {} gossipd", subnet.trim()));
+    machine.host.namespace.sh("iptables -F FORWARD; iptables -P FORWARD ACCEPT; iptables -t raw -F").unwrap();
+    machine.swarm.restart();
+}
+
+fn get(address: &str) -> String {
+    format!("/bin/busybox timeout 2 /bin/busybox wget -qO- http://{address}/")
+}
+
+#[test]
+fn unpublished_ports_stay_closed_without_the_rules_of_docker_also_while_the_agent_restarts() {
+    on_three_machines(present_programs(), |machines| {
+        make_unprotected(&mut machines[0]);
+        let swarm = &machines[0].swarm;
+        swarm.docker("network create --driver overlay --attachable shop");
+        swarm.docker("network create --driver overlay --internal inside");
+        let services = [
+            ("bare", 1, ""),
+            ("web", 1, "--network shop --publish 8080:80 --publish published=8081,target=80,mode=host"),
+            ("db", 1, "--network inside"),
+            ("far", 2, "--network shop --publish 8082:80"),
+        ];
+        let mut addresses = Vec::new();
+        for (name, node, options) in services {
+            let place = format!("--detach --stop-signal KILL --constraint node.hostname==swarm{node}");
+            swarm.docker(&format!("service create --name {name} {place} {options} {SERVER}"));
+            wait_for_replicas(swarm, name, "1/1");
+            let (machine, format) = (&machines[node - 1], "{{.NetworkSettings.Networks.gossipd.IPAddress}}");
+            addresses.push(machine.engine.run(&format!("inspect --format {format} {}", machine.containers(name)[0])));
+        }
+        swarm.docker(&format!("run --detach --name own --network shop --publish 8083:80 {SERVER}"));
+        machines[0].engine.run("run --detach --name plain small sleep 1000");
+        // The third machine is the neighbour. Its routes pass by the tunnel.
+        let node = hosts::v4(1);
+        for address in &addresses {
+            machines[2].host.namespace.sh(&format!("ip route add {address} via {node}")).unwrap();
+        }
+
+        let is_served = |machine: &Machine<'_>, from: &str, address: &str| match from {
+            "host" => machine.host.namespace.sh(&get(address)).is_ok(),
+            container => machine.engine.try_run(&format!("exec {container} {}", get(address))).is_ok(),
+        };
+        let assert_closed = |machines: &[Machine<'_>], when: &str| {
+            for address in &addresses {
+                assert!(!is_served(&machines[2], "host", address), "a neighbour reaches {address} {when}");
+                assert!(!is_served(&machines[0], "plain", address), "a plain container reaches {address} {when}");
+            }
+        };
+        assert_closed(machines, "at first");
+
+        let [web, db] = ["web", "db"].map(|name| machines[0].containers(name).remove(0));
+        let at = |port: u16| format!("{node}:{port}");
+        for port in 8080..=8083 {
+            assert!(
+                is_served(&machines[2], "host", &at(port)) && is_served(&machines[0], "plain", &at(port)),
+                "{port}"
+            );
+        }
+        assert!(addresses[..3].iter().all(|address| is_served(&machines[0], "host", address)));
+        assert!(is_served(&machines[0], "own", "web") && is_served(&machines[0], &web, "far"));
+        assert!(is_served(&machines[0], &web, &format!("{}:8082", hosts::v4(2))));
+        assert!(!is_served(&machines[0], &web, &addresses[2]) && !is_served(&machines[0], &db, &addresses[1]));
+        assert!(!is_served(&machines[0], &db, &format!("{}:8082", hosts::v4(2))));
+
+        // The next agent writes its rules before its engine answers.
+        let table = |machine: &Machine<'_>| machine.sh("nft -a list table inet gossipd_services | head -n 1");
+        let before = table(&machines[0]);
+        machines[0].engine.signal("STOP");
+        machines[0].swarm.restart();
+        machines[0].wait_for_no_text("nft -a list table inet gossipd_services | head -n 1", before.trim());
+        assert!(!is_served(&machines[2], "host", &addresses[0]), "while the engine hangs");
+        machines[0].engine.signal("CONT");
+        assert_closed(machines, "after the restart");
+        assert!(!machines[1].sh("nft list table inet gossipd_services").contains("chain unpublished"));
+    });
+}
