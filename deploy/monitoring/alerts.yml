@@ -1,4 +1,6 @@
 # Alert rules for Prometheus. They use the metrics of gossipd (metrics.listen); docs/monitoring.md explains the findings.
+# Each rule keeps the labels of your targets. For several clusters, give each a job or a label of its own.
+# If further labels differ between the nodes of one cluster, such as a zone, add them to each `without`.
 groups:
   - name: gossipd
     rules:
@@ -18,21 +20,23 @@ groups:
           description: "Run 'gossipctl status' there: it says what to do."
       - alert: GossipdNodeDown
         # The largest number that a node reports: an isolated node reports none.
-        expr: max(gossipd_members{status="down"}) > 0
+        expr: max without (instance, node, status) (gossipd_members{status="down"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} nodes of the cluster are down"
           description: "'gossipctl members --filter status=down' lists them."
       - alert: GossipdMembersDiffer
-        expr: max(gossipd_members{status="ready"}) != min(gossipd_members{status="ready"})
+        expr: >
+          max without (instance, node, status) (gossipd_members{status="ready"})
+          != min without (instance, node, status) (gossipd_members{status="ready"})
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Nodes list different numbers of ready members"
           description: "The network may be partitioned. Run 'gossipctl doctor' on both sides."
       - alert: GossipdFalseSuspicions
-        expr: sum by (instance) (rate(gossipd_refutations_total[10m])) > 0.02
+        expr: rate(gossipd_refutations_total[10m]) > 0.02
         for: 10m
         labels: { severity: warning }
         annotations:

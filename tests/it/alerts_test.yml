@@ -50,3 +50,50 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations: { summary: No manager can tell whether the services run, description: Run 'gossipctl status' on the managers. }
       - { alertname: GossipdServicesUnknown, eval_time: 40m, exp_alerts: *unknown }
+  - name: each rule fires with the labels of the cluster that is ill, and not for a healthy cluster of another size
+    interval: 1m
+    input_series:
+      - { series: 'gossipd_members{job="ill",team="i",instance="m1",status="ready"}', values: 3x20 }
+      - { series: 'gossipd_members{job="ill",team="i",instance="m2",status="ready"}', values: 2x20 }
+      - { series: 'gossipd_members{job="ill",team="i",instance="m1",status="down"}', values: 1x20 }
+      - { series: 'gossipd_findings{job="ill",team="i",instance="m1",severity="problem",code="a"}', values: 1x20 }
+      - { series: 'gossipd_findings{job="ill",team="i",instance="m1",severity="warning",code="b"}', values: 1x20 }
+      - { series: 'gossipd_refutations_total{job="ill",team="i",instance="m1"}', values: 0+60x20 }
+      - { series: 'gossipd_certificate_expiry_timestamp_seconds{job="ill",team="i",instance="m1"}', values: 86400x20 }
+      - { series: 'gossipd_services_task_starts_total{job="ill",team="i",instance="m1",result="failed"}', values: 0+1x20 }
+      - { series: 'gossipd_services_mesh_passes_total{job="ill",team="i",instance="m1",result="failed"}', values: 0+1x20 }
+      - { series: 'gossipd_services_dns_queries_total{job="ill",team="i",instance="m1",result="failed"}', values: 0+60x20 }
+      - { series: 'gossipd_services_state{job="ill",team="i",instance="m1",service="shop",state="down"}', values: 1x20 }
+      - { series: 'gossipd_services_state{job="ill",team="i",instance="m1",service="web",state="short"}', values: 1x20 }
+      - { series: 'gossipd_services_update_state{job="ill",team="i",instance="m1",service="shop",state="paused"}', values: 1x20 }
+      - { series: 'gossipd_services_known{job="ill",team="i",instance="m1"}', values: 0x20 }
+      - { series: 'gossipd_members{job="healthy",team="h",instance="m1",status="ready"}', values: 2x20 }
+      - { series: 'gossipd_members{job="healthy",team="h",instance="m2",status="ready"}', values: 2x20 }
+      - { series: 'gossipd_members{job="healthy",team="h",instance="m1",status="down"}', values: 0x20 }
+      - { series: 'gossipd_findings{job="healthy",team="h",instance="m1",severity="problem",code="a"}', values: 0x20 }
+      - { series: 'gossipd_findings{job="healthy",team="h",instance="m1",severity="warning",code="b"}', values: 0x20 }
+      - { series: 'gossipd_refutations_total{job="healthy",team="h",instance="m1"}', values: 0x20 }
+      - { series: 'gossipd_certificate_expiry_timestamp_seconds{job="healthy",team="h",instance="m1"}', values: 8640000x20 }
+      - { series: 'gossipd_services_task_starts_total{job="healthy",team="h",instance="m1",result="failed"}', values: 0x20 }
+      - { series: 'gossipd_services_mesh_passes_total{job="healthy",team="h",instance="m1",result="failed"}', values: 0x20 }
+      - { series: 'gossipd_services_dns_queries_total{job="healthy",team="h",instance="m1",result="failed"}', values: 0x20 }
+      - { series: 'gossipd_services_state{job="healthy",team="h",instance="m1",service="shop",state="exempt"}', values: 1x20 }
+      - { series: 'gossipd_services_update_state{job="healthy",team="h",instance="m1",service="shop",state="paused"}', values: 1x20 }
+      - { series: 'gossipd_services_known{job="healthy",team="h",instance="m1"}', values: 1x20 }
+    promql_expr_test:
+      - expr: count by (alertname, job, team) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="GossipdProblem",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdWarning",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdNodeDown",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdMembersDiffer",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdFalseSuspicions",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdCertificateExpires",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdTasksFailToStart",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdMeshFails",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdContainerQueriesFail",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdServiceDown",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdServiceShort",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdUpdateFailed",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdServicesUnknown",job="ill",team="i"}', value: 1 }

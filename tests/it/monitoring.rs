@@ -133,7 +133,7 @@ fn log_lines_have_priorities_only_if_standard_error_is_the_journal() {
 
 #[test]
 #[ignore = "needs promtool"]
-fn alerts_about_services_fire_once_for_all_managers() {
+fn alerts_fire_once_for_all_managers_and_only_for_their_own_cluster() {
     if has_programs(&["promtool"]) {
         let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/alerts_test.yml");
         assert!(Output::of(command("promtool").args(["test", "rules", tests])).ok().contains("SUCCESS"));
