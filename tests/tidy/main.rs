@@ -402,6 +402,27 @@ fn dashboard_and_alerts_use_existing_metrics() {
 }
 
 #[test]
+fn each_alert_has_a_test_with_two_clusters() {
+    let (rules, tests) = (read("deploy/monitoring/alerts.yml"), read("tests/it/alerts_test.yml"));
+    let names = Vec::from_iter(rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")));
+    assert!(names.len() > 10);
+    for name in names {
+        assert!(tests.contains(&format!("alertname=\"{name}\",job=\"ill\"")), "tests/it/alerts_test.yml lacks {name}");
+    }
+}
+
+/// Prometheus scrapes once a minute by default. With four samples, a rate has a value also after a failed scrape.
+#[test]
+fn each_range_of_the_dashboard_has_four_samples_at_the_default_interval() {
+    let dashboard = read("deploy/monitoring/grafana-dashboard.json");
+    let queries = dashboard.lines().filter(|line| line.contains("\"expr\""));
+    let ranges =
+        Vec::from_iter(queries.flat_map(|query| query.split('[').skip(1)).filter_map(|rest| rest.split(']').next()));
+    let is_long = |range: &&str| range.strip_suffix('m').and_then(|minutes| minutes.parse().ok()) >= Some(4_u32);
+    assert!(ranges.len() > 10 && ranges.iter().all(is_long), "{ranges:?}");
+}
+
+#[test]
 fn required_documents_exist() {
     for file in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE", "LICENSES.md"] {
         assert!(read(file).len() > 100, "{file}");
