@@ -64,6 +64,7 @@ pub(crate) struct Progress {
     pub(crate) health: Check,
     pub(crate) pid: u32,
     pub(crate) started_at: String,
+    pub(crate) finished_at: String,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -122,7 +122,7 @@ pub(crate) struct TaskRecord {
     /// That of its program, once it has ended. See [`TaskRecord::exit_code`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) exit_code: Option<i64>,
-    /// How long it had served when it ended by itself, in milliseconds. gossipd 0.6.0 does not write it.
+    /// How long it had served when it ended by itself, in milliseconds. None: it is unknown, as in records of gossipd 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) served_ms: Option<u64>,
     /// This version has not understood all of it, and leaves the task as it is.

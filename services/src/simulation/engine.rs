@@ -5,7 +5,7 @@ use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
@@ -20,6 +20,7 @@ use crate::engine::containers::{Connection, Container, Health, Listed, Phase};
 use crate::engine::request::NewContainer;
 use crate::engine::watcher::Happened;
 use crate::host::Pending;
+use crate::host::clock::now_unix_ms;
 use crate::model::net::Subnet;
 use crate::model::network::DOCKER_NETWORK;
 use crate::model::resources::Offer;
@@ -78,6 +79,7 @@ pub(super) struct Program {
     done_at: Option<Instant>,
     /// The present process of the engine has seen its end.
     is_end_seen: bool,
+    ended_at: Option<Instant>,
     /// The container has ended on a full disk, so the engine's list has it as running.
     is_end_unlisted: bool,
     /// Its service, and what tells the versions of that service apart.
@@ -172,7 +174,7 @@ impl Dockerd {
     pub(super) fn end(&mut self, exit_code: i64, ends: impl Fn(&Program) -> bool) {
         for one in self.programs.iter_mut().filter(|program| program.phase.lives() && ends(program)) {
             (one.phase, one.exit_code, one.is_end_seen) = (Phase::Exited, exit_code, true);
-            one.is_end_unlisted = self.is_full;
+            (one.is_end_unlisted, one.ended_at) = (self.is_full, Some(Instant::now()));
             self.failed.extend((exit_code != 0).then(|| one.run()));
             self.happened.end_task(&one.id);
         }
@@ -340,6 +342,10 @@ impl Engine for Socket {
             let (one, mut found) = (engine.find(container)?, Container::default());
             (found.state.running, found.state.exit_code) = (one.phase.lives(), Some(one.exit_code));
             found.state.status = one.phase;
+            if let Some(ended_at) = one.ended_at {
+                let at = UNIX_EPOCH + Duration::from_millis(now_unix_ms()) - ended_at.elapsed();
+                found.state.finished_at = humantime::format_rfc3339_nanos(at).to_string();
+            }
             found.state.health.status = if one.is_unhealthy {
                 Health::Unhealthy
             } else if one.is_warm() && !engine.is_warming {
@@ -432,6 +438,7 @@ impl Engine for Socket {
                 ends_at: None,
                 done_at: None,
                 is_end_seen: false,
+                ended_at: None,
                 is_end_unlisted: false,
                 version,
             });

@@ -122,6 +122,26 @@ fn task_that_ends_during_an_update_fails_it_only_while_it_is_watched() {
     }
 }
 
+#[test]
+fn early_end_of_a_task_fails_an_update_although_its_agent_learns_of_it_late() {
+    for (action, expected) in [("pause", ["life:2", "paused"]), ("rollback", ["life:1", "rollback_completed"])] {
+        tell([1, 1], async |world, first| {
+            first.deploy(&pausing(1)).await.unwrap();
+            world.calm().await;
+            let mut next = pausing(2);
+            next["UpdateConfig"] = json!({ "FailureAction": action, "Monitor": 5_000_000_000_u64 });
+            first.deploy(&next).await.unwrap();
+            wait(3).await;
+            world.begin(0, Fault::Agent);
+            world.lock().machines[0].dockerd.end(1, |program| program.work() == ("life:2".to_owned(), 1));
+            wait(8).await;
+            world.end(0, Fault::Agent);
+            wait(30).await;
+            assert_eq!(state(world).await, expected, "{action}");
+        });
+    }
+}
+
 /// While this holds, each program that starts fails, as if its database were away.
 fn fail_programs(world: &Shared, fails: bool) {
     for machine in &mut world.lock().machines {

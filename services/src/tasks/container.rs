@@ -405,7 +405,7 @@ impl TaskContainer {
                 }
                 // The record keeps the container, which may have run.
                 let state = if error.is::<Interrupted>() { State::Shutdown } else { State::Failed };
-                let now = Outcome::Ended(Exit { state, error: Some(format!("{error:#}")), code: None });
+                let now = Outcome::Ended(Exit::untold(state, Some(format!("{error:#}"))));
                 Ok(Started { container, signal: self.record.data.signal.clone(), address: held, now })
             }
             now => Ok(Started { container, signal: self.record.data.signal.clone(), address: held, now: now? }),
@@ -461,7 +461,7 @@ impl TaskContainer {
             let (found, was_away) = tokio::select! {
                 biased;
                 () = self.cancelled.notified() => {
-                    return Ok(Some(Exit { state: State::Shutdown, error: None, code: self.end().await?.code }));
+                    return Ok(Some(Exit { code: self.end().await?.code, ..Exit::untold(State::Shutdown, None) }));
                 }
                 found = self.inspect(container) => found?,
             };

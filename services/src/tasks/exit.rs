@@ -1,13 +1,14 @@
 //! How the container of a task has ended. Its exit code is a result of its work only if nothing else has ended it: nginx ends with 0 after its
 //! stop signal, and Docker 20.10 gives a container the code 0 after a power cut.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
 use tokio::time::timeout;
 
 use crate::engine::api::Engine;
 use crate::engine::containers::{Container, Health};
+use crate::host::clock::now_unix_ms;
 use crate::model::mutants::Mutant;
 use crate::model::record::{EXIT_ERROR, TaskRecord};
 use crate::model::task::State;
@@ -22,6 +23,15 @@ pub(crate) struct Exit {
     pub(crate) state: State,
     pub(crate) error: Option<String>,
     pub(crate) code: Option<i64>,
+    /// When it has ended, in milliseconds since the Unix epoch. A busy or restarted agent learns of that much later. None: it is unknown.
+    pub(crate) at_ms: Option<u64>,
+}
+
+impl Exit {
+    /// An end of which the engine has told nothing.
+    pub(crate) const fn untold(state: State, error: Option<String>) -> Self {
+        Self { state, error, code: None, at_ms: None }
+    }
 }
 
 /// How a container has ended, as the engine describes it.
@@ -32,11 +42,13 @@ pub(super) fn exit_of(container: &Container) -> Exit {
         (_, Some(error)) => (State::Failed, Some(error.clone())),
         (code, None) => (State::Failed, Some(format!("{EXIT_ERROR}{})", code.unwrap_or(-1)))),
     };
-    Exit { state, error, code }
+    let ended = humantime::parse_rfc3339(&container.state.finished_at).ok();
+    let at_ms = ended.and_then(|at| u64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok());
+    Exit { state, error, code, at_ms }
 }
 
 pub(super) fn unhealthy() -> Exit {
-    Exit { state: State::Failed, error: Some("task: unhealthy container".to_owned()), code: None }
+    Exit { at_ms: Some(now_unix_ms()), ..Exit::untold(State::Failed, Some("task: unhealthy container".to_owned())) }
 }
 
 /// What tells how the container of a task has ended.
@@ -72,7 +84,7 @@ impl Witness<'_> {
                 // The next comparison stops it.
                 (true, Health::Unhealthy) => Ok(unhealthy()),
                 // A user has restarted the container.
-                (true, _) => Ok(Exit { state: State::Running, error: None, code: None }),
+                (true, _) => Ok(Exit::untold(State::Running, None)),
             }
         });
         asked.await.unwrap_or_else(|_| bail!("the Docker Engine does not say how"))

@@ -410,7 +410,7 @@ impl Runner {
         is_shared: bool,
     ) -> Result<()> {
         if let Err(error) = self.own.assign_units(id, document, first_stops.as_deref()).await {
-            self.start_failed(id, Exit { state: State::Failed, error: Some(format!("{error:#}")), code: None });
+            self.start_failed(id, Exit::untold(State::Failed, Some(format!("{error:#}"))));
             return self.own.publish(id).await;
         }
         let mut mounting = self.volumes.mount(&self.own, id, document);

@@ -322,12 +322,18 @@ impl OwnTasks {
         self.change(id, |own| own.is_unpublished |= std::mem::take(&mut own.record.is_closed));
     }
 
-    pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code }: Exit) {
+    pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code, at_ms }: Exit) {
         // systemd may stop containers before their engine.
         let is_stopped = state == State::Complete && self.access.tables.snapshot().is_shutting_down();
         let state = if is_stopped { State::Shutdown } else { state };
+        let serving = self.get(id).filter(|own| own.record.state == State::Running).map(|own| own.record.at_ms);
         self.set_state(id, state, error);
-        self.change(id, |own| own.record.exit_code = code);
+        self.change(id, |OwnTask { record, .. }| {
+            record.exit_code = code;
+            if let (Some(since_ms), Some(_)) = (serving, record.served_ms) {
+                record.served_ms = at_ms.map(|at_ms| at_ms.saturating_sub(since_ms));
+            }
+        });
     }
 
     /// See [`Task::is_deferred`](crate::planner::plan::Task::is_deferred).

@@ -236,7 +236,7 @@ impl Steps {
             let mut exit = task.witness(was_away).read_exit().await.unwrap_or_else(|error| {
                 // Whether work is done must not be guessed. The next comparison asks again.
                 let state = if task.can_complete { State::Running } else { State::Failed };
-                Exit { state, error: Some(format!("the container has ended; {error:#}")), code: None }
+                Exit::untold(state, Some(format!("the container has ended; {error:#}")))
             });
             // The container is unhealthy, or the engine has not answered.
             if task.has_data && exit.state == State::Failed && exit.code.is_none() {
@@ -349,7 +349,7 @@ async fn conclude(task: &TaskContainer, done: Result<TaskEvent>) -> Done {
         Ok(event) => return Done::Task(task.name.clone(), event),
         Err(error) => (task.name.clone(), task.access.classify(error).await),
     };
-    let exit = |state| Exit { state, error: Some(format!("{error:#}")), code: None };
+    let exit = |state| Exit::untold(state, Some(format!("{error:#}")));
     // An engine that has hung may answer again by now. A failure would be the result of the run.
     let has_hung = task.is_only_run && error.is::<Unanswered>() && !error.is::<Interrupted>();
     if error.is::<Deferred>() || has_hung {
