@@ -90,10 +90,18 @@ async fn run_mesh_only(client: Client, tables: SharedTables, args: AgentArgs) ->
     }
 }
 
-/// Runs the parts of the agent. It ends when one of them does.
+/// Runs the agent.
 pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     logging::start(args.log_level, args.log_format);
     open_files::raise_limit().unwrap_or_else(|error| tracing::warn!("cannot raise the limit of open files: {error}"));
+    let state_dir = args.state_dir.clone();
+    run_parts(socket, args).await?;
+    volumes_file::note_files(&state_dir).unwrap_or_else(|error| tracing::warn!("{error:#}"));
+    Ok(())
+}
+
+/// Runs the parts of the agent. It ends when one of them does.
+async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
     tokio::spawn(watchdog::notify());
     let (tables, judge) = (SharedTables::new(), Judge::default());
     tokio::spawn(judge.clone().follow(tables.clone()));
@@ -143,7 +151,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     let names = (client.clone(), tables.clone(), api.local.clone());
     let access =
         Access::new(Arc::new(client.clone()), Arc::new(docker.clone()), tables.clone(), api.local.clone(), blobs);
-    let ended = tokio::select! {
+    tokio::select! {
         ended = tables.follow(&client) => ended,
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names.0, names.1, names.2).await {} }) => done,
@@ -163,7 +171,5 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
         done = readonly => done,
         done = agents => done,
         done = tasks => done,
-    };
-    volumes_file::note_files(&state_dir).unwrap_or_else(|error| tracing::warn!("{error:#}"));
-    ended
+    }
 }
