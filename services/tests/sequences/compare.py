@@ -19,6 +19,7 @@ DIFFERENCES = {
     "retry": "a paused update is tried again",
     "image": "an old task stops only when its successor has its image",
     "order": "an update begins with the first slot",
+    "delay": "the slot starts at once",
 }
 UNEXPLAINED = "unexplained"
 # These commands may leave the tasks as they are.
@@ -30,6 +31,10 @@ Step = dict[str, str]
 def parse(line: str) -> Step:
     command, *words = line.split()
     return {"command": command, **dict(word.split("=") for word in words)}
+
+
+def tasks(step: Step) -> int:
+    return step["running"].count("good")
 
 
 def cause(key: str, swarm: Step, here: Step, before: Step) -> str | None:
@@ -44,8 +49,11 @@ def cause(key: str, swarm: Step, here: Step, before: Step) -> str | None:
         return "no-update"
     if key == "state" and swarm[key] == "none" and here[key] == "completed" and command in REPEATS:
         return "no-update"
-    if is_missing and (key in ("running", "kept") or key == "state" and here[key] == "updating"):
+    if is_missing and (key in ("running", "kept") or key == "state" and here[key] in ("updating", "rollback_paused")):
         return "image"
+    is_rolled_back = swarm["state"] == here["state"] == "rollback_completed" and command in ("crash", "again")
+    if is_rolled_back and key in ("running", "kept") and tasks(swarm) < tasks(here):
+        return "delay"
     if key in ("running", "kept") and before["state"].endswith("paused") and here["state"].endswith("paused"):
         return "order"
     return None
