@@ -5,6 +5,7 @@
 //! # Which tasks take traffic
 //! Enabled endpoints of the first [`Traffic`] class that has any. So tasks on nodes that are down get the connections if no other task is left:
 //! gossipd may have failed there, and not the tasks. A task whose node has no agent is a last resort, as its container may have ended.
+//! So is a task of a node that has returned with a new start, until its new endpoints arrive.
 //!
 //! Of these, the nearest ones get the connections, if the service prefers them ([`Nearness`]).
 //!
@@ -177,8 +178,10 @@ impl Inputs<'_> {
 
     /// Whether a task gets new connections.
     fn traffic(&self, endpoint: &Endpoint) -> Traffic {
+        let owner = self.observed(endpoint.node);
         let is_unknown = endpoint.labels.contains_key(TASK_LABEL) && !self.workers.contains(&endpoint.node);
-        self.observed(endpoint.node).traffic().max(if is_unknown { Traffic::LastResort } else { Traffic::Takes })
+        let is_outdated = endpoint.owner_down_since.is_some() && owner.status == Status::Ready;
+        owner.traffic().max(if is_unknown || is_outdated { Traffic::LastResort } else { Traffic::Takes })
     }
 
     /// Whether a machine has vanished with its tasks.
@@ -545,6 +548,16 @@ mod tests {
         }
         assert_eq!(cluster.tasks(), ["10.210.2.2:80", "10.210.3.2:80"]);
         cluster.workers.insert(id(3));
+        assert_eq!(cluster.tasks(), ["10.210.3.2:80"]);
+    }
+
+    #[test]
+    fn task_of_a_returned_node_gets_connections_before_its_new_endpoints_only_if_there_is_no_other_task() {
+        let mut cluster = Cluster::new();
+        let owner_down_since = Some("2027-01-01T00:00:00.000Z".to_owned());
+        cluster.endpoints.push(Endpoint { owner_down_since, ..web(2, "10.210.2.2/24") });
+        assert_eq!(cluster.tasks(), ["10.210.2.2:80"]);
+        cluster.endpoints.push(web(3, "10.210.3.2/24"));
         assert_eq!(cluster.tasks(), ["10.210.3.2:80"]);
     }
 
