@@ -273,6 +273,7 @@ fn openapi_document_lists_all_routes() {
         "/v1/networks/{reference}/detach",
         "/v1/networks/{reference}/endpoints",
         "/v1/networks/{reference}/seen",
+        "/v1/applied",
         "/v1/health",
         "/openapi.json",
         "/metrics",

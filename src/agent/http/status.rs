@@ -67,7 +67,7 @@ async fn get_services_status(State(daemon): App) -> Answer<ServicesStatus> {
 
 /// All troubles of volumes. The finding `volume-trouble` names only the first four.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/status/volumes",
-    responses((status = 200, description = "The troubles.", body = VolumesStatus))))]
+    responses((status = 200, description = "The troubles.", body = VolumesStatus), openapi::OfSelf)))]
 async fn get_volumes_status(State(daemon): App) -> Json<VolumesStatus> {
     let Some(membership) = daemon.membership() else { return Json(VolumesStatus::default()) };
     Json(services_status::ask_about_volumes(&membership).await)
