@@ -95,7 +95,7 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     logging::start(args.log_level, args.log_format);
     open_files::raise_limit().unwrap_or_else(|error| tracing::warn!("cannot raise the limit of open files: {error}"));
     let state_dir = args.state_dir.clone();
-    run_parts(socket, args).await?;
+    Box::pin(run_parts(socket, args)).await?;
     volumes_file::note_files(&state_dir).unwrap_or_else(|error| tracing::warn!("{error:#}"));
     Ok(())
 }
