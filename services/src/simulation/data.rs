@@ -177,6 +177,10 @@ impl World {
                         volumes(&program.spec).any(|mount| mount.is_written && mount.source == read.source)
                     };
                     let mut writers = running().filter(|(_, program)| writes(program)).peekable();
+                    // An operator has given up all rows, and their tasks run on.
+                    if self.rows.keys().all(|writer| writer.volume != read.source) {
+                        return writers.peek().is_some() && writers.all(|(other, _)| other != machine);
+                    }
                     writers.peek().is_some()
                         && !self.rows.iter().any(|(writer, row)| {
                             writer.volume == read.source && self.machines[machine].dockerd.disk.has(&read.source, row)

@@ -267,6 +267,12 @@ fn use_that_a_forget_or_another_use_overtakes_says_so() {
 }
 
 #[test]
+#[ignore = "long"]
+fn reader_that_runs_on_beside_its_writer_after_a_forget_keeps_the_rules() {
+    assert_eq!(live(13_100_760, 1).1, None);
+}
+
+#[test]
 fn in_the_usual_lives_each_operation_meets_each_option_and_each_operation() {
     let (mut with_setting, mut with_operation) = (BTreeSet::new(), BTreeSet::new());
     for (settings, rounds) in USUAL.0.map(|seed| draw(seed, USUAL.1)) {
