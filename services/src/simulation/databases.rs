@@ -259,11 +259,30 @@ fn databases_keep_the_rules() {
 #[test]
 #[ignore = "long"]
 fn use_that_a_forget_or_another_use_overtakes_says_so() {
-    for seed in [11_011_133, 11_012_586, 11_018_998] {
-        let (trace, broken) = live(seed, 1);
-        assert!(trace.iter().any(|line| line.contains("another command has changed")), "{trace:#?}");
-        assert_eq!(broken, None);
-    }
+    let choose = |node| format!("gossipctl service volume use --node node{node} volume --slot volume.1 --stop");
+    let says_so = |later: &str, settings: &[Setting]| {
+        let (trace, broken) = run(1, Shape { machines: MACHINES, managers: 1 }, async |world| {
+            world.check_outages();
+            world.deploy_database(1, settings).await;
+            for machine in [0, 2] {
+                world.lock().write_by_hand(machine, VOLUME, ["restored".to_owned()]);
+            }
+            wait(2).await;
+            // The first command waits for the end of the task meanwhile.
+            let overtake = async {
+                wait(1).await;
+                world.run_command(0, later).await
+            };
+            let first = choose(0);
+            let _ = tokio::join!(biased; world.run_command(0, &first), overtake);
+            world.calm().await;
+        });
+        assert_eq!(broken, None, "{trace:#?}");
+        trace.iter().any(|line| line.contains("another command has changed"))
+    };
+    assert!(says_so(&choose(2), &[]));
+    // `forget` refuses a copy that the next task has claimed. The constraint keeps that task away.
+    assert!(says_so("gossipctl service volume forget --node node0 volume", &[Setting::Constraint]));
 }
 
 #[test]
