@@ -58,7 +58,7 @@ pub(crate) enum Mutant {
     IgnoresMounts,
     /// All nodes wait for ever for the node whose turn it is.
     WaitsForItsTurn,
-    /// The agents know of the past only what the present records say.
+    /// The agents know of the past only what the present records say, and these lack the time that a task has served.
     ForgetsThePast,
     /// A sealed copy starts tasks.
     IgnoresSeal,

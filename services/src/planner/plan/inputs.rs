@@ -6,6 +6,7 @@ use gossipd::record::{Availability, NodeId};
 
 use crate::model::cuts::Cuts;
 use crate::model::data::Data;
+use crate::model::mutants::Mutant;
 use crate::model::past::Past;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure, Restart};
@@ -123,6 +124,7 @@ impl Service {
     /// Whether a task has failed the attempt to bring in its version: it has ended against the wish of its service, before it served or
     /// while the update watched it. The arguments are those of its record. As on a Swarm, a delay above the monitor time is watched, too.
     pub(crate) fn fails_attempt(&self, state: State, failures: u32, served_ms: Option<u64>) -> bool {
+        let served_ms = served_ms.filter(|_| !Mutant::ForgetsThePast.is_active());
         let is_late = served_ms.is_some_and(|served_ms| served_ms > self.update_pause_ms);
         // If no task follows, the slot stays without a result, however late the end was.
         self.is_unwanted_end(state) && !(is_late && self.restart.follows(state, failures))
