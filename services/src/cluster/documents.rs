@@ -32,7 +32,7 @@ use crate::model::document::{Document, Spec};
 use crate::model::ids::fnv1a;
 use crate::model::mutants::Mutant;
 use crate::model::protections::Protections;
-use crate::model::protocol::{AGENT_NUMBER, Rules};
+use crate::model::protocol::Rules;
 use crate::model::service::ServiceSpec;
 
 /// Longest text of a document, in bytes.
@@ -138,7 +138,7 @@ impl Change {
             previous: Previous::Replaced,
             is_rollback: false,
             is_separated: false,
-            rules: AGENT_NUMBER,
+            rules: Rules::LATEST as u16,
             cut: None,
         }
     }
@@ -146,7 +146,7 @@ impl Change {
     /// The write of a service. Beside outdated agents, a reader may start apart from its writer, so its spec has to
     /// [let it stay](Rules::let_readers_stay).
     pub(crate) fn of_service(now_ms: u64, has_outdated_agents: bool) -> Self {
-        Self { rules: if has_outdated_agents { Rules::V4 as u16 } else { AGENT_NUMBER }, ..Self::new(now_ms) }
+        Self { rules: if has_outdated_agents { Rules::V4 } else { Rules::LATEST } as u16, ..Self::new(now_ms) }
     }
 }
 

@@ -62,6 +62,8 @@ pub(crate) enum Mutant {
     ForgetsThePast,
     /// A sealed copy starts tasks.
     IgnoresSeal,
+    /// Any failure on a node outranks the number of its tasks, and each service counts the loads by itself.
+    FailuresOutrankSpread,
     /// A one-shot task that was stopped or lost gets a successor.
     ReplacesOnlyRun,
 }

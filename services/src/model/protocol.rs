@@ -21,6 +21,8 @@ pub(crate) enum Rules {
 }
 
 impl Rules {
+    /// The rules by which this agent writes specs.
+    pub(crate) const LATEST: Self = Self::V5;
     /// The rules of the version before this one.
     pub(crate) const NEIGHBOUR: Self = Self::V5;
 
@@ -56,8 +58,12 @@ impl Rules {
     }
 }
 
-/// The number of the latest rules that this agent knows. All nodes list it.
-pub(crate) const AGENT_NUMBER: u16 = Rules::V5 as u16;
+/// The first agent that spreads tasks whatever has crashed, and counts the history of a slot in the whole cluster. No spec names this number:
+/// these rules apply to all services as soon as all agents have them.
+pub(crate) const SPREADING_AGENT: u16 = 7;
+
+/// The number of this agent: the minor version that has last changed what agents agree on. All nodes list it.
+pub(crate) const AGENT_NUMBER: u16 = SPREADING_AGENT;
 
 /// The network in which agents have their endpoints.
 pub(crate) const NETWORK: &str = "ingress";

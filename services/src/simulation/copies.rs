@@ -83,7 +83,7 @@ impl Shared {
         self.run_command(0, &line).await.unwrap()
     }
 
-    fn set_agents(&self, machine: usize, number: u16) {
+    pub(super) fn set_agents(&self, machine: usize, number: u16) {
         for other in &mut self.lock().machines {
             other.gossipd.change_member(machine, |member| member.services_agent = Some(number));
         }

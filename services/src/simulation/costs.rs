@@ -13,7 +13,7 @@ use crate::cluster::SharedTables;
 use crate::cluster::documents::BYTES_MAX;
 use crate::cluster::view::ViewData;
 use crate::model::ids::fnv1a;
-use crate::model::protocol::AGENT_NUMBER;
+use crate::model::protocol::{AGENT_NUMBER, Rules};
 use crate::model::template::{Expanded, Names, SPENT};
 use crate::model::volumes::announcement::Announcement;
 use crate::planner::plan::{View, obstacles, plan, remarks};
@@ -137,7 +137,7 @@ fn announcement(random: Random<'_>) -> Announcement {
 fn snapshot(spec: &Value, record: &Value, told: &Announcement) -> Update {
     let text = spec.to_string();
     let head = json!({ "id": "s1", "revision": 5, "created_ms": 5, "previous": null,
-        "text": { "at": "web/writer00/a", "pieces": 1, "sum": fnv1a(text.bytes()), "rules": AGENT_NUMBER } });
+        "text": { "at": "web/writer00/a", "pieces": 1, "sum": fnv1a(text.bytes()), "rules": Rules::LATEST as u16 } });
     let register = |(key, value): (&str, String)| -> SpecEntry {
         let entry =
             json!({ "field": "register", "key": key, "value": value, "by": node_id(0), "at": "", "version": 1 });

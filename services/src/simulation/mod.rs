@@ -16,6 +16,7 @@
 //! | [`meetings`] | chosen writes that meet |
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
+//! | [`spread`] | lives and stories about the number of tasks on each node; rule 12 |
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
 //! | [`suspects`] | stories about nodes that are silent, and not down yet |
 //! | [`once`] | stories about tasks that run once, or until their first success |
@@ -45,6 +46,7 @@
 //! 10. While one machine has a fault, the others run a new service, and complete or roll back an update. A completed update stays.
 //! 11. When no task of a service has answered for 90 s, each manager that has reached the other nodes meanwhile names the service, unless it wants no
 //!     task. When a task has answered for 30 s, no such manager says that the service is down.
+//! 12. Whatever has crashed before, no step makes the tasks of a service less even than new tasks have to.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
 //! some seconds on one core. `100..200:25` asks for 25 steps. `databases_keep` takes the same variable.
@@ -74,6 +76,7 @@ mod outages;
 mod restarts;
 mod sequences;
 mod slots;
+mod spread;
 mod story;
 mod suspects;
 mod trial;

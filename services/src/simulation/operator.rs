@@ -9,9 +9,11 @@ use super::engine::version_of;
 use super::{Shared, gossip};
 use crate::blobs::Blobs;
 use crate::cluster::SharedTables;
+use crate::cluster::documents::Change;
 use crate::docker_api::api::Api;
 use crate::docker_api::http::Request;
 use crate::engine::Docker;
+use crate::model::settings;
 use crate::writes::Writes;
 
 /// The one overlay network.
@@ -151,6 +153,13 @@ impl Operator {
 
     pub(super) async fn remove(&self, name: &str) -> Done {
         self.ask(format!("rm {name}"), self.api.writes.remove(name)).await
+    }
+
+    /// `docker swarm update --task-history-limit`
+    pub(super) async fn set_history_limit(&self, limit: usize) {
+        let (writes, content) = (&self.api.writes, json!({ "Orchestration": { "TaskHistoryRetentionLimit": limit } }));
+        let (writer, cluster) = (writes.writer().await.unwrap(), writes.tables.snapshot().cluster.clone());
+        cluster.write(&writer, (settings::DOCUMENT, "settings1"), (&content, 0), Change::new(1)).await.unwrap();
     }
 
     pub(super) async fn create_network(&self, is_internal: bool) -> Done {

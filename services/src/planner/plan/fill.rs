@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
-use super::{Action, Planner, STABLE_MS, Task};
+use super::setbacks::Setbacks;
+use super::{Action, Planner, STABLE_MS, Task, of_slot};
 use crate::model::ids::fnv1a;
+use crate::model::mutants::Mutant;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, Restart};
 use crate::model::task::State;
@@ -22,13 +24,16 @@ const MOVE_DOUBLINGS_MAX: u32 = 9;
 /// The containers in the subnet of a node.
 const CONTAINERS_MAX: usize = 253;
 
+/// How many slots the plans of earlier services have given to each node in this pass. All nodes plan the services in the order of their ids.
+pub(crate) type Assigned = BTreeMap<NodeId, usize>;
+
 /// What a node has when a service looks for a place.
 struct Load {
     /// Failed and deferred tasks of the service's present version.
     failures: u32,
     /// Live tasks of the service.
     of_service: u32,
-    /// Live tasks of all services.
+    /// Live tasks of all services, and the slots that it is about to claim.
     all: usize,
     /// Resources that no task has reserved.
     left: Resources,
@@ -73,7 +78,10 @@ impl Planner<'_> {
         let is_failure =
             |task: &&&Task| task.node == node && task.state == State::Failed && task.version == self.service.version;
         let Some(last) = self.ended.iter().filter(is_failure).max_by_key(|task| task.since_ms) else { return true };
-        let doublings = last.failures.saturating_sub(1).min(MOVE_DOUBLINGS_MAX);
+        // While the database of a service is away, its tasks fail on all nodes. A move begins only while the other tasks run.
+        let is_of_node =
+            last.is_move || self.witnesses(last).next().is_some() || !self.view.has_only_spreading_agents();
+        let doublings = if is_of_node { last.failures.saturating_sub(1).min(MOVE_DOUBLINGS_MAX) } else { 0 };
         self.age_ms(last) >= self.service.restart.delay_ms.max(STABLE_MS) << doublings
     }
 
@@ -113,17 +121,16 @@ impl Planner<'_> {
     }
 
     /// The nodes that may get a task of the service.
-    fn loads(&self) -> BTreeMap<NodeId, Load> {
+    fn loads(&self, assigned: &Assigned) -> BTreeMap<NodeId, Load> {
         let Self { view, service, .. } = *self;
         let load = |node: NodeId| {
             let left = if service.reserved.is_none() { Resources::default() } else { self.left(node, None) };
-            (node, Load { failures: 0, of_service: 0, all: view.tasks.count_live_on(node), left })
+            let all = view.tasks.count_live_on(node) + assigned.get(&node).copied().unwrap_or(0);
+            (node, Load { failures: 0, of_service: 0, all, left })
         };
         let mut loads: BTreeMap<_, _> =
             view.nodes.keys().copied().filter(|node| view.may_start(service, *node)).map(load).collect();
-        let has_failed =
-            |task: &&Task| (task.state == State::Failed || task.is_deferred) && task.version == service.version;
-        for task in view.tasks.of_service(&service.id).filter(has_failed) {
+        for task in view.tasks.of_service(&service.id).filter(|task| self.is_setback(task)) {
             loads.entry(task.node).and_modify(|load| load.failures += 1);
         }
         for task in &self.live {
@@ -133,13 +140,20 @@ impl Planner<'_> {
     }
 
     /// Rule 1.
-    pub(super) fn fill(&mut self) {
+    pub(super) fn fill(&mut self, assigned: &mut Assigned) {
         let Self { view, service, .. } = *self;
         let open = self.open_slots();
         if open.is_empty() {
             return;
         }
-        let (mut loads, mut groups) = (self.loads(), self.groups());
+        let spreads = view.has_only_spreading_agents() && !Mutant::FailuresOutrankSpread.is_active();
+        let (mut loads, mut groups) = (self.loads(assigned), self.groups());
+        let mut earlier: Vec<_> = view
+            .tasks
+            .of_service(&service.id)
+            .filter(|task| !task.state.is_live() && service.cuts.spare(task.slot, task.cut))
+            .collect();
+        earlier.sort_by_key(|task| task.slot);
         let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some())
             || view.tasks.nodes_with_live_tasks().any(|node| view.is_unmanaged(node));
         let mut turns = BTreeSet::new();
@@ -147,24 +161,26 @@ impl Planner<'_> {
             let home = self.home(slot);
             let overdue: Vec<_> =
                 self.in_slot(slot).filter(|task| self.is_overdue(task)).map(|task| task.node).collect();
-            let free = loads.iter_mut().filter(|(node, load)| {
+            let setbacks =
+                if spreads { self.setbacks(&Vec::from_iter(of_slot(&earlier, slot))) } else { Setbacks::default() };
+            let count = loads.len();
+            let free = loads.iter_mut().enumerate().filter(|(_, (node, load))| {
                 service.refusal(load.of_service, &load.left).is_none() && home.allows(**node) && !overdue.contains(node)
             });
-            let chosen = free.min_by_key(|(node, load)| {
+            let chosen = free.min_by_key(|(place, (node, load))| {
                 let is_preferred =
                     load.of_service == 0 && matches!(home, Home::Anywhere(nodes) if nodes.preferred.contains(node));
-                let tie = tie_breaker(&service.id, slot, **node);
+                // To agents of 0.6.0, each failure outranks the spread.
+                let failures = if spreads { 0 } else { load.failures };
                 (
-                    view.is_passed_over(**node),
-                    load.failures,
-                    !is_preferred,
-                    groups.loads(**node),
-                    load.of_service,
-                    load.all,
-                    tie,
+                    (view.is_passed_over(**node), failures, setbacks.against(**node)),
+                    (!is_preferred, groups.loads(**node), load.of_service),
+                    (load.failures, setbacks.turn(*place, count), load.all),
+                    tie_breaker(&service.id, slot, **node),
                 )
             });
-            let Some((node, load)) = chosen else { continue };
+            let Some((_, (node, load))) = chosen else { continue };
+            *assigned.entry(*node).or_default() += usize::from(spreads);
             load.of_service += 1;
             load.all += 1;
             load.left = std::mem::take(&mut load.left).without(std::iter::once(&service.reserved));

@@ -5,8 +5,9 @@
 //! node, which the runner carries out. Pure.
 //!
 //! # Rules
-//! 1. **A slot that no node has** goes to the node with the fewest failures and tasks of the service, then with the fewest tasks.
-//!    Placement preferences first choose the group with the fewest. A node has to have what the task reserves, beside the reservations
+//! 1. **A slot that no node has** goes to the node with the fewest tasks of the service, then with the fewest failures, then with the fewest tasks
+//!    and slots that it is about to claim. Placement preferences first choose the group with the fewest. A slot that fails avoids nodes ([`setbacks`]).
+//!    A node has to have what the task reserves, beside the reservations
 //!    of its other tasks. All nodes choose the same one. It publishes a claim, waits a moment, and withdraws it if another claim wins.
 //! 2. **Two tasks of one slot**: the one with the lower `order` stays. The order never changes, so never do both give way.
 //!    A substitute gives way to the original when its node is back, and the original has taken traffic for [`STABLE_MS`] since.
@@ -74,6 +75,7 @@ mod own_node;
 mod own_tasks;
 mod refusals;
 mod runs;
+mod setbacks;
 mod storage;
 mod survivor;
 mod tasks;
@@ -83,6 +85,7 @@ mod update;
 mod view;
 
 pub(crate) use self::actions::{Action, Reason};
+pub(crate) use self::fill::Assigned;
 pub(crate) use self::inputs::{Job, Node, Service, Task};
 pub(crate) use self::own_node::{Delay, EngineState, MoveStep, OwnNode, TaskFacts, VolumeAccess};
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
@@ -128,17 +131,17 @@ pub(crate) struct Plan {
 }
 
 /// Applies all rules to a service.
-pub(crate) fn decide(view: View<'_>, own: &OwnNode, service: &Service) -> Plan {
-    let (actions, turns) = propose(view, service);
+pub(crate) fn decide(view: View<'_>, own: &OwnNode, service: &Service, assigned: &mut Assigned) -> Plan {
+    let (actions, turns) = propose(view, service, assigned);
     Plan { turns, ..own.admit(actions) }
 }
 
 /// The actions and the turns that follow from what all nodes know.
-fn propose(view: View<'_>, service: &Service) -> (Vec<Action>, BTreeSet<NodeId>) {
+fn propose(view: View<'_>, service: &Service, assigned: &mut Assigned) -> (Vec<Action>, BTreeSet<NodeId>) {
     let mut planner = Planner::new(view, service);
     match service.mode {
         Mode::Replicated(replicas) => {
-            planner.fill();
+            planner.fill(assigned);
             planner.restart_former_spec();
             planner.rebalance(replicas);
         }
@@ -153,7 +156,7 @@ fn propose(view: View<'_>, service: &Service) -> (Vec<Action>, BTreeSet<NodeId>)
 /// What this node does for a service if nothing delays it.
 #[cfg(test)]
 pub(crate) fn plan(view: View<'_>, service: &Service) -> Vec<Action> {
-    propose(view, service).0
+    propose(view, service, &mut Assigned::new()).0
 }
 
 /// Whether the update of a service is under way: tasks of the earlier version run, or it has begun (`has_begun`), and

@@ -29,8 +29,8 @@ use crate::planner::departures::Departures;
 use crate::planner::homes::Place;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Delay, Obstacle, OwnNode, Plan, Service, Tasks, View, decide, ends_update, obstacles, orphans, past,
-    remarks,
+    Action, Assigned, Delay, Obstacle, OwnNode, Plan, Service, Tasks, View, decide, ends_update, obstacles, orphans,
+    past, remarks,
 };
 use crate::planner::turns::Turns;
 
@@ -194,7 +194,7 @@ impl Decisions {
         };
         let mut problems = std::mem::take(&mut self.are_problems_old).then(Problems::default);
         let (mut decided, mut turns, turn) = (Decided::default(), Vec::new(), tables.turn(me));
-        let decides = turn == Some(0);
+        let (decides, mut assigned) = (turn == Some(0), Assigned::new());
         let members = || tables.members.iter().filter(|member| member.status != Status::Left);
         let needs_plan = |document: &&Arc<Document>| {
             document.spec.mode != Mode::Replicated(0) || tasks.of_service(&document.id).next().is_some()
@@ -218,7 +218,7 @@ impl Decisions {
                 .rollbacks
                 .extend(self.rollbacks.is_due(view, &service, document, turn).then(|| Arc::clone(document)));
             problems.iter_mut().for_each(|problems| problems.add(view, &service, &document.name));
-            let Plan { actions, delays, turns: nodes } = decide(view, node, &service);
+            let Plan { actions, delays, turns: nodes } = decide(view, node, &service, &mut assigned);
             decided.delays.extend(delays);
             decided.actions.extend(actions.into_iter().map(|action| (Some(Arc::clone(document)), action)));
             turns.extend(nodes.into_iter().filter(|_| view.is_complete).map(|node| (node, id.clone())));
