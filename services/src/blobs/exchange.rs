@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Blobs, Kind, Reference, reference};
 use crate::cluster::daemon::Daemon;
 use crate::cluster::documents::Documents;
+use crate::cluster::index::Group;
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::new_id;
 use crate::model::document::{Document, FileSpec, login_name};
@@ -136,7 +137,7 @@ fn wanted(tables: &Tables) -> BTreeMap<String, Kind> {
 /// Whether a worker has a live task that uses a secret, on a node that the service may use.
 fn may_have(tables: &Tables, node: NodeId, secret: &Document<FileSpec>) -> bool {
     let Some(member) = tables.members.get(node) else { return false };
-    let live = tables.tasks().iter().filter(|task| task.node == node && task.record.state.is_live());
+    let live = tables.tasks_on(node).filter(|task| task.record.state.is_live());
     let mut services =
         live.filter_map(|task| tables.services.find(&task.service_id)).filter(|service| uses(service, secret));
     services.any(|service| service.spec.placement.allows(member, Rules::V2))
@@ -145,10 +146,7 @@ fn may_have(tables: &Tables, node: NodeId, secret: &Document<FileSpec>) -> bool 
 /// What the other nodes lack: the node, the hash and the kind.
 pub(super) fn needs_of_others(tables: &Tables) -> Vec<(NodeId, String, Kind)> {
     let me = tables.own().map(|own| own.id);
-    let needs = tables
-        .network
-        .endpoints()
-        .filter(|endpoint| endpoint.task.as_deref() == Some(NEEDS) && Some(endpoint.node) != me);
+    let needs = tables.endpoints(&Group::Named(NEEDS)).filter(|endpoint| Some(endpoint.node) != me);
     let mut found = Vec::new();
     // gossipd sends nothing to a locked manager.
     for endpoint in needs.filter(|endpoint| !tables.members.get(endpoint.node).is_some_and(placement::awaits_rights)) {
@@ -257,10 +255,7 @@ async fn publish(client: &Client, tables: &SharedTables, hashes: &str) -> Result
     let known = {
         let tables = tables.snapshot();
         let own = tables.own().map(|own| own.id);
-        let known = tables
-            .network
-            .endpoints()
-            .find(|endpoint| Some(endpoint.node) == own && endpoint.task.as_deref() == Some(NEEDS));
+        let known = tables.endpoints(&Group::Named(NEEDS)).find(|endpoint| Some(endpoint.node) == own);
         if known.and_then(|endpoint| endpoint.labels.get(HASHES_LABEL)).map_or("", String::as_str) == hashes {
             return Ok(());
         }

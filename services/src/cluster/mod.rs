@@ -6,6 +6,7 @@
 //! | [`documents`] | the specs of services, networks, configs and secrets, in gossipd's registers |
 //! | [`virtual_addresses`], [`completions`], [`pasts`] | in registers, too: one address for each service; what jobs have done; what else has happened |
 //! | [`tasks`] | the tasks of all nodes, from their endpoints |
+//! | [`index`], [`stamps`] | groups of endpoints; what has changed when |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
 //! | [`daemon`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
@@ -14,8 +15,10 @@ pub(crate) mod completions;
 pub(crate) mod conflicts;
 pub(crate) mod daemon;
 pub(crate) mod documents;
+pub(crate) mod index;
 pub(crate) mod pasts;
 pub(crate) mod report;
+pub(crate) mod stamps;
 mod tasks;
 pub(crate) mod view;
 pub(crate) mod virtual_addresses;
@@ -28,17 +31,18 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, Result};
-use gossipd::api::watch::Topic;
 use gossipd::api::{Endpoint, Member};
 use gossipd::client::{Client, MemberTable, NetworkTable, Notice, ResyncReason, Standing, Update, WatchOptions};
-use gossipd::record::network::{EndpointId, EndpointState};
+use gossipd::record::network::EndpointId;
 use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{self, CAN_ENCRYPT_LABEL, GATEWAY, KEY_LABEL, RESOURCES_LABEL, WORKER};
 use tokio::sync::{Notify, watch};
 
 use self::completions::Completions;
 use self::documents::Documents;
+use self::index::{Group, Index};
 use self::pasts::Pasts;
+use self::stamps::{Stamp, Stamps};
 pub(crate) use self::tasks::ListedTask;
 use self::tasks::ListedTasks;
 use self::virtual_addresses::VirtualAddresses;
@@ -66,6 +70,7 @@ const CONTAINER_MTU: u64 = 1_500;
 pub(crate) struct Tables {
     pub(crate) members: MemberTable,
     pub(crate) network: NetworkTable,
+    pub(crate) index: Index,
     /// Services.
     pub(crate) services: Documents,
     /// Overlay networks.
@@ -85,10 +90,9 @@ pub(crate) struct Tables {
     pub(crate) removed_services: Vec<Arc<Document>>,
 
     tasks: ListedTasks,
-    /// See [`Tables::attached`]. Empty after a change of endpoints.
+    /// See [`Tables::attached`]. Empty after a change of their endpoints.
     attached: OnceLock<Arc<[Attached]>>,
-    /// How many updates have changed something else than a spec entry.
-    pub(crate) other_changes: u64,
+    pub(crate) stamps: Stamps,
     /// The event stream is interrupted, since this node is in no cluster, or gossipd does not answer.
     is_interrupted: bool,
 }
@@ -103,6 +107,7 @@ impl Tables {
         Self {
             members: MemberTable::of(&WatchOptions::default()),
             network: NetworkTable::default(),
+            index: Index::default(),
             services: Documents::new(reserved::SERVICES),
             overlays: Documents::new(reserved::NETWORKS),
             configs: Documents::new(reserved::CONFIGS),
@@ -116,15 +121,18 @@ impl Tables {
 
             tasks: ListedTasks::default(),
             attached: OnceLock::new(),
-            other_changes: 0,
+            stamps: Stamps::default(),
             is_interrupted: false,
         }
     }
 
     fn apply(&mut self, update: &Update) {
+        self.stamps.apply(update);
+        let attached = self.index.changed(&Group::Attached);
+        self.index.apply(update, &self.network, self.stamps.latest);
         self.members.apply(update);
         self.network.apply(update);
-        self.tasks.apply(update);
+        self.tasks.apply(update, &mut self.stamps);
         let mut removed = self.services.apply(update);
         self.overlays.apply(update);
         self.configs.apply(update);
@@ -134,16 +142,14 @@ impl Tables {
         self.pasts.apply(update);
         self.virtual_addresses.apply(update);
         self.volumes.apply(update, &self.members, &self.network);
-        if !matches!(update, Update::Change(change) if change.values.topic() != Some(Topic::Endpoints)) {
+        if self.index.changed(&Group::Attached) != attached {
             self.attached = OnceLock::new();
         }
         removed.append(&mut self.removed_services);
-        let has_tasks = |service: &Arc<Document>| self.tasks().iter().any(|task| task.service_id == service.id);
+        let has_tasks = |service: &Arc<Document>| self.tasks.services().contains_key(&service.id);
         removed.retain(|service| has_tasks(service) && !self.services.exists(&service.id, &service.name));
         self.removed_services = removed;
 
-        self.other_changes +=
-            u64::from(!matches!(update, Update::Change(change) if change.values.topic() == Some(Topic::Specs)));
         self.is_interrupted = false;
     }
 
@@ -172,18 +178,29 @@ impl Tables {
         &self.tasks
     }
 
+    /// The tasks of one node.
+    pub(crate) fn tasks_on(&self, node: NodeId) -> impl Iterator<Item = &ListedTask> {
+        self.index.keys(&Group::Node(node)).filter_map(|key| self.tasks.get(key))
+    }
+
+    pub(crate) fn endpoints<'a>(&'a self, group: &Group) -> impl Iterator<Item = &'a Endpoint> + use<'a> {
+        self.index.endpoints(&self.network, group)
+    }
+
+    /// Whether the status of a service may be another than at an earlier look, apart from the time that has passed.
+    pub(crate) fn has_changed(&self, service: &str, since: Stamp) -> bool {
+        self.stamps.all_services > since
+            || self.tasks.services().get(service).is_some_and(|tasks| tasks.changed > since)
+    }
+
     /// The running containers of all nodes that users have started in overlay networks.
     pub(crate) fn attached(&self) -> &[Attached] {
-        self.attached.get_or_init(|| self.network.endpoints().filter_map(Attached::read).collect())
+        self.attached.get_or_init(|| self.endpoints(&Group::Attached).filter_map(Attached::read).collect())
     }
 
     /// The nodes whose agents and engines answer.
     pub(crate) fn agents(&self) -> BTreeSet<NodeId> {
-        self.network
-            .endpoints()
-            .filter(|endpoint| endpoint.task.as_deref() == Some(WORKER))
-            .map(|endpoint| endpoint.node)
-            .collect()
+        self.index.keys(&Group::Named(WORKER)).map(|(_, node, _)| *node).collect()
     }
 
     /// The nodes that can run tasks, and tell what becomes of them.
@@ -200,8 +217,7 @@ impl Tables {
 
     /// The generic resources of the nodes that have any.
     pub(crate) fn generic_resources(&self) -> BTreeMap<NodeId, Amounts> {
-        let workers = self.network.endpoints().filter(|endpoint| endpoint.task.as_deref() == Some(WORKER));
-        workers
+        self.endpoints(&Group::Named(WORKER))
             .filter_map(|endpoint| {
                 Some((endpoint.node, serde_json::from_str(endpoint.labels.get(RESOURCES_LABEL)?).ok()?))
             })
@@ -268,13 +284,8 @@ impl Tables {
 
     /// The names of this node's tasks that take traffic.
     pub(crate) fn serving_here(&self) -> Vec<String> {
-        let me = self.own().map(|own| own.id);
-        let enabled = self
-            .network
-            .endpoints()
-            .filter(|endpoint| Some(endpoint.node) == me && endpoint.state == EndpointState::Enabled);
-        let enabled: BTreeSet<_> = enabled.filter_map(|endpoint| endpoint.task.as_ref()).collect();
-        let tasks = self.tasks().iter().filter(|task| !task.record.is_unreadable && enabled.contains(&task.name));
+        let own = self.own().into_iter().flat_map(|own| self.tasks_on(own.id));
+        let tasks = own.filter(|task| task.is_enabled && !task.record.is_unreadable);
         tasks.map(|task| task.name.clone()).collect()
     }
 
@@ -328,7 +339,7 @@ impl Tables {
 
     /// The endpoints with which nodes claim their subnets.
     pub(crate) fn gateways(&self) -> impl Iterator<Item = &Endpoint> {
-        self.network.endpoints().filter(|endpoint| endpoint.task.as_deref() == Some(GATEWAY))
+        self.endpoints(&Group::Named(GATEWAY))
     }
 
     /// The nodes whose gateways have one of these labels.
@@ -354,7 +365,7 @@ impl Tables {
 
     /// The overlay subnet of a node, once its agent has claimed it.
     pub(crate) fn subnet(&self, node: NodeId) -> Option<Subnet> {
-        self.gateways().filter(|gateway| gateway.node == node).find_map(claimed_subnet)
+        self.index.gateways_of(&self.network, node).find_map(claimed_subnet)
     }
 
     /// The addresses of all tasks, beside these.
@@ -376,11 +387,8 @@ impl Tables {
     }
 
     pub(crate) fn endpoint_id(&self, node: Option<NodeId>, task: &str) -> Option<EndpointId> {
-        let mut own = self
-            .network
-            .endpoints()
-            .filter(|endpoint| Some(endpoint.node) == node && endpoint.task.as_deref() == Some(task));
-        own.next().map(|endpoint| endpoint.id)
+        let mut own = self.endpoints(&Group::Node(node?));
+        own.find(|endpoint| endpoint.task.as_deref() == Some(task)).map(|endpoint| endpoint.id)
     }
 }
 
@@ -422,7 +430,7 @@ impl SharedTables {
         if self.snapshot().standing() != standing {
             self.change(|tables| {
                 tables.members.follow(&Notice::Standing(standing));
-                tables.other_changes += 1;
+                tables.stamps.touch_all();
             });
         }
     }
@@ -435,7 +443,10 @@ impl SharedTables {
 
     /// Takes the machines that gossipd has told an earlier process of: see [`KnownVolumes::remember`].
     pub(crate) fn remember(&self, machines: &BTreeMap<NodeId, Machine>) {
-        self.change(|tables| tables.volumes.remember(machines, &tables.members));
+        self.change(|tables| {
+            tables.volumes.remember(machines, &tables.members);
+            tables.stamps.touch_all();
+        });
     }
 
     /// Opens the event stream now: its own next try may be seconds away.

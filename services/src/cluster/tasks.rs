@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use gossipd::api::Endpoint;
 use gossipd::api::watch::Values;
 use gossipd::client::Update;
 use gossipd::record::NodeId;
-use gossipd::record::network::{Cidr, EndpointId, EndpointState, NetworkId};
+use gossipd::record::network::{Cidr, EndpointState};
 
+use super::index::{Key, key};
+use super::stamps::{Stamp, Stamps};
 use crate::model::record::TaskRecord;
+use crate::planner::plan::{OfService, Task};
 
 /// A task of any node.
 #[derive(Debug, Clone)]
@@ -48,35 +51,139 @@ impl ListedTask {
     }
 }
 
+/// An address that a task has, or keeps until its container has ended.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TaskAddress {
+    pub(crate) node: NodeId,
+    pub(crate) address: IpAddr,
+    /// See [`TaskRecord::leaving`].
+    pub(crate) is_leaving: bool,
+}
+
+/// The tasks of one service, and what readers derive from them after each change.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ServiceTasks {
+    tasks: BTreeMap<Key, Arc<ListedTask>>,
+    pub(crate) changed: Stamp,
+    /// How many tasks [concern other services](TaskRecord::concerns_others).
+    concerning_others: usize,
+    planned: OnceLock<Arc<OfService>>,
+    addresses: OnceLock<Vec<TaskAddress>>,
+}
+
+impl ServiceTasks {
+    fn set(&mut self, key: Key, task: Option<Arc<ListedTask>>, stamps: &mut Stamps) {
+        let weight = |task: &Option<Arc<ListedTask>>| {
+            usize::from(task.as_ref().is_some_and(|task| task.record.concerns_others()))
+        };
+        let added = weight(&task);
+        let removed = weight(&match task {
+            Some(task) => self.tasks.insert(key, task),
+            None => self.tasks.remove(&key),
+        });
+        self.concerning_others = self.concerning_others + added - removed;
+        if added + removed > 0 {
+            stamps.all_services = stamps.latest;
+        }
+
+        self.changed = stamps.latest;
+        self.planned = OnceLock::new();
+        self.addresses = OnceLock::new();
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ListedTask> {
+        self.tasks.values().map(Arc::as_ref)
+    }
+
+    /// The tasks for a planner without times.
+    pub(crate) fn planned(&self) -> Arc<OfService> {
+        let planned = |task: &ListedTask| Task::of(task.node, &task.name, &task.service_id, &task.record);
+        Arc::clone(self.planned.get_or_init(|| Arc::new(self.iter().map(planned).collect())))
+    }
+
+    pub(crate) fn addresses(&self) -> &[TaskAddress] {
+        self.addresses.get_or_init(|| {
+            let mut all = Vec::new();
+            for task in self.iter() {
+                let node = task.node;
+                all.extend(task.record.leaving.map(|address| TaskAddress { node, address, is_leaving: true }));
+                all.extend(task.addresses().map(|address| TaskAddress { node, address, is_leaving: false }));
+            }
+            all
+        })
+    }
+}
+
 /// Copies of the tables share the tasks.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ListedTasks(BTreeMap<(NetworkId, NodeId, EndpointId), Arc<ListedTask>>);
+pub(crate) struct ListedTasks {
+    all: BTreeMap<Key, Arc<ListedTask>>,
+    /// By their ids. Each has a task.
+    services: BTreeMap<String, Arc<ServiceTasks>>,
+}
 
 impl ListedTasks {
-    pub(super) fn apply(&mut self, update: &Update) {
-        let key = |endpoint: &Endpoint| (endpoint.network, endpoint.node, endpoint.id);
-        let listed = |endpoint: &Endpoint| Some((key(endpoint), Arc::new(ListedTask::read(endpoint)?)));
+    pub(super) fn apply(&mut self, update: &Update, stamps: &mut Stamps) {
         match update {
-            Update::Snapshot { endpoints, .. } => self.0 = endpoints.iter().filter_map(listed).collect(),
+            Update::Snapshot { endpoints, .. } => {
+                *self = Self::default();
+                for endpoint in endpoints {
+                    self.set(key(endpoint), ListedTask::read(endpoint), stamps);
+                }
+            }
             Update::Change(change) => {
-                if let Values::Endpoints { old, new } = &change.values {
-                    old.as_deref().and_then(|old| self.0.remove(&key(old)));
-                    self.0.extend(new.as_deref().and_then(listed));
+                if let Values::Endpoints { old, new } = &change.values
+                    && let Some(endpoint) = new.as_ref().or(old.as_ref())
+                {
+                    self.set(key(endpoint), new.as_deref().and_then(ListedTask::read), stamps);
                 }
             }
             Update::Resumed { .. } | Update::Resync { .. } => {}
         }
     }
 
-    /// The tasks of each service, by its id.
-    pub(crate) fn by_service(&self) -> BTreeMap<String, Vec<Arc<ListedTask>>> {
-        let mut services = BTreeMap::<_, Vec<_>>::new();
-        self.0.values().for_each(|task| services.entry(task.service_id.clone()).or_default().push(Arc::clone(task)));
+    fn set(&mut self, key: Key, new: Option<ListedTask>, stamps: &mut Stamps) {
+        let old = self.all.remove(&key);
+        if old.as_ref().and_then(|old| old.record.leaving) != new.as_ref().and_then(|new| new.record.leaving) {
+            stamps.mesh = stamps.latest;
+        }
+        if let Some(service) = old.as_ref().and_then(|old| self.services.get_mut(&old.service_id)) {
+            Arc::make_mut(service).set(key, None, stamps);
+        }
+        if let Some(new) = new.map(Arc::new) {
+            self.all.insert(key, Arc::clone(&new));
+            Arc::make_mut(self.services.entry(new.service_id.clone()).or_default()).set(key, Some(new), stamps);
+        }
+        if let Some(old) = old.filter(|old| self.of_service(&old.service_id).next().is_none()) {
+            // The stamp of the service goes with its last task.
+            self.services.remove(&old.service_id);
+            stamps.all_services = stamps.latest;
+        }
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<&ListedTask> {
+        self.all.get(key).map(Arc::as_ref)
+    }
+
+    /// The services with tasks, by their ids.
+    pub(crate) const fn services(&self) -> &BTreeMap<String, Arc<ServiceTasks>> {
+        &self.services
+    }
+
+    pub(crate) fn of_service<'a>(&'a self, id: &str) -> impl Iterator<Item = &'a ListedTask> + use<'a> {
+        self.services.get(id).into_iter().flat_map(|service| service.iter())
+    }
+
+    /// The live tasks with data.
+    pub(crate) fn writers(&self) -> impl Iterator<Item = &ListedTask> {
+        let services = self.services.values().filter(|service| service.concerning_others > 0);
         services
+            .flat_map(|service| service.iter())
+            .filter(|task| task.record.state.is_live() && !task.record.data.is_none())
     }
 
     /// By network, node and endpoint.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &ListedTask> + Clone {
-        self.0.values().map(AsRef::as_ref)
+        self.all.values().map(AsRef::as_ref)
     }
 }

@@ -14,7 +14,6 @@ use crate::model::document::Document;
 use crate::model::placement;
 use crate::model::resources::Resources;
 use crate::model::volumes::announcement::Ending;
-use crate::planner::arrivals::Arrivals;
 use crate::planner::failures;
 use crate::planner::homes::Storage;
 use crate::planner::plan::{Node, Service, Tasks, View};
@@ -95,7 +94,7 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     let is_heard = |node: &NodeId| nodes.get(node).is_some_and(|node| node.is_worker && node.down_since_ms.is_none());
     let heard = tables.volumes.announcements.iter().filter(|(node, _)| is_heard(node));
     ending.extend(heard.flat_map(|(_, announcement)| announcement.ending.iter().cloned()));
-    let writers = tables.tasks().iter().filter(|task| task.record.state.is_live() && !task.record.data.is_none());
+    let writers = tables.tasks().writers();
     // A service that this version cannot read exists all the same.
     let orphans = writers.filter(|task| !tables.services.exists(&task.service_id, &task.service_name));
     let departed = ending.iter().map(|writer| &writer.service.0).filter(|id| tables.services.with_id(id).is_none());
@@ -131,9 +130,11 @@ pub(crate) struct ViewData {
 impl ViewData {
     pub(crate) fn of(tables: &Tables) -> Self {
         let nodes = nodes(tables, &tables.workers(), 0);
-        let records =
-            tables.tasks().iter().map(|task| (task.node, task.name.clone(), task.service_id.clone(), &task.record));
-        let (tasks, storage) = (Arrivals::default().update(0, records), storage(tables, &nodes, Vec::new()));
+        let storage = storage(tables, &nodes, Vec::new());
+        let mut tasks = Tasks::default();
+        for (service, listed) in tables.tasks().services() {
+            tasks.set(service, listed.planned());
+        }
         let me = tables.own().map_or(NodeId::from_bytes([0; 16]), |own| own.id);
         let has_never_synced = tables.standing() == Standing::NotSynced;
         Self { me, has_never_synced, nodes, tasks, silence_ms: tables.settings().silence_ms, storage }

@@ -109,14 +109,12 @@ fn by_host_name(tables: &Tables, name: &str, seen: &BTreeSet<&str>, stack: Optio
 pub(crate) fn hidden_names(tables: &Tables, node: NodeId, asking: &Membership) -> BTreeSet<String> {
     let seen = tables.networks(asking);
     let is_named = |task: &&ListedTask| {
-        task.node == node
-            && !task.record.hostname.is_empty()
-            && (task.record.state.is_live() || task.record.leaving.is_some())
+        !task.record.hostname.is_empty() && (task.record.state.is_live() || task.record.leaving.is_some())
     };
     let is_hidden = |task: &&ListedTask| {
         tables.services.find(&task.service_id).is_none_or(|service| !is_visible(tables, service, &seen))
     };
-    let of_tasks = tables.tasks().iter().filter(is_named).filter(is_hidden).map(|task| &task.record.hostname);
+    let of_tasks = tables.tasks_on(node).filter(is_named).filter(is_hidden).map(|task| &task.record.hostname);
     let attached = tables.attached().iter().filter(|container| {
         container.node == node && !container.is_in(&seen) && !container.id.starts_with(&container.hostname)
     });
@@ -273,7 +271,7 @@ fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv
     let traffic = |task: &ListedTask| {
         tables.members.get(task.node).map_or(Traffic::None, |member| placement::observed(member).traffic())
     };
-    let own = tables.tasks().iter().filter(|task| task.service_id == service.id);
+    let own = tables.tasks().of_service(&service.id);
     let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting) && traffic(task) != Traffic::None).collect();
     if has_starting {
         let ranked =

@@ -91,6 +91,7 @@ use self::veths::Veths;
 use self::wanted::{Inputs, Settings};
 use crate::args::AgentArgs;
 use crate::cluster::report::Reporter;
+use crate::cluster::stamps::Stamp;
 use crate::cluster::{SharedTables, Tables};
 use crate::engine::Docker;
 use crate::host::local::Local;
@@ -171,7 +172,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
     let mut agent = Agent::new(shared, args);
     let mut due = Instant::now() + CHECK_INTERVAL;
     let mut last_error = LastError::default();
-    let (mut end, mut checked) = (std::pin::pin!(end), (Instant::now(), 0));
+    let (mut end, mut checked) = (std::pin::pin!(end), (Instant::now(), Stamp::default()));
     loop {
         let is_due = due <= Instant::now();
         if is_due {
@@ -179,7 +180,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
         }
         // Without a snapshot, this node is in no cluster yet.
         if is_due && agent.shared.tables.snapshot().is_synced() {
-            let other_changes = agent.shared.tables.snapshot().other_changes;
+            let other_changes = agent.shared.tables.snapshot().stamps.beside_registers;
             let done = agent.check().await;
             checked = (Instant::now(), other_changes);
             MESH_PASSES.count(if done.is_ok() { "done" } else { "failed" });
@@ -211,7 +212,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
         };
         if changed.is_ok() {
             let (soon, (at, other_changes)) = (Instant::now() + BATCH_DELAY, checked);
-            let is_urgent = agent.shared.tables.snapshot().other_changes != other_changes;
+            let is_urgent = agent.shared.tables.snapshot().stamps.beside_registers != other_changes;
             due = due.min(if is_urgent { soon } else { soon.max(at + REGISTERS_DELAY) });
         }
     }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::config::NetworkConfig;
 use crate::cluster::Tables;
+use crate::cluster::index::Group;
 use crate::model::problem::{Kind, Problem};
 
 /// Time from the probes of a round to the next round. The kernel sends one refusal a second to each address.
@@ -78,13 +79,14 @@ pub(super) struct Probes {
 
 /// The bridges of the nodes whose tunnels have to work: gossip reaches these nodes, and they have an agent or tasks.
 fn targets(config: &NetworkConfig, tables: &Tables) -> BTreeMap<NodeId, Ipv4Addr> {
-    let enabled = tables.network.endpoints().filter(|endpoint| endpoint.state == EndpointState::Enabled);
-    let in_use: BTreeSet<_> = enabled.map(|endpoint| endpoint.node).chain(tables.agents()).collect();
+    let agents = tables.agents();
+    let has_tasks =
+        |node| tables.endpoints(&Group::Node(node)).any(|endpoint| endpoint.state == EndpointState::Enabled);
     let answers = |member: &&Member| {
         member.services_agent.is_some()
             && member.status == Status::Ready
             && !member.is_unreached()
-            && in_use.contains(&member.id)
+            && (agents.contains(&member.id) || has_tasks(member.id))
     };
     let subnets =
         tables.members.iter().filter(answers).filter_map(|member| Some((member.id, tables.subnet(member.id)?)));

@@ -87,7 +87,7 @@ pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::S
     let mut changes = tables.changes();
     let (mut search, mut known) = (Search::default(), Veths::new());
     loop {
-        let seen = tables.snapshot().other_changes;
+        let seen = tables.snapshot().stamps.beside_registers;
         if search.is_due(interfaces(), Instant::now()) {
             // The engine may not answer.
             if find(&docker, &mut known).await.unwrap_or_default() {
@@ -100,7 +100,7 @@ pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::S
             });
         }
         tokio::select! {
-            () = async { drop(changes.wait_for(|tables| tables.other_changes != seen).await) } => {}
+            () = async { drop(changes.wait_for(|tables| tables.stamps.beside_registers != seen).await) } => {}
             () = sleep(INTERVAL) => {}
         }
     }

@@ -154,6 +154,11 @@ impl TaskRecord {
         }
     }
 
+    /// Whether the task can keep a task of another service from a node, or draw it there.
+    pub(crate) fn concerns_others(&self) -> bool {
+        self.state.is_live() && !(self.data.is_none() && self.reserved.is_none())
+    }
+
     /// The exit code of its program, 0 while it runs; none: it is unknown. gossipd 0.2.0 writes it into the error only.
     pub(crate) fn exit_code(&self) -> Option<i64> {
         let of_error = || self.error.as_deref()?.strip_prefix(EXIT_ERROR)?.strip_suffix(')')?.parse().ok();

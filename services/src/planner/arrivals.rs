@@ -1,14 +1,12 @@
 //! When this node has learned of the states of nodes and tasks. The planner's times are those of this node's clock.
 
-use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use gossipd::record::NodeId;
 
 use super::plan::{Node, Task, Tasks};
 use super::turns::Turn;
-use crate::model::record::TaskRecord;
-use crate::model::task::State;
 
 /// How long a stack has to be without a new service until it counts as complete, in milliseconds.
 const STACK_QUIET_MS: u64 = 2_000;
@@ -74,75 +72,28 @@ impl Stacks {
     }
 }
 
-/// The state of a task, since when this node knows it, and the last update that had the task.
-#[derive(Debug)]
-struct Seen {
-    state: State,
-    since_ms: u64,
-    round: u64,
-}
-
-/// When this node learned of the states of tasks.
+/// The tasks of all nodes, each with the time at which this node learned of its state.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals {
-    seen: BTreeMap<NodeId, BTreeMap<String, Seen>>,
-    /// Counts the updates.
-    round: u64,
-    /// The nodes and services of the tasks that the last update has added.
+    pub(crate) tasks: Tasks,
+    /// The nodes and services of the new tasks, until a reader takes them.
     pub(crate) begun: BTreeSet<Turn>,
 }
 
 impl Arrivals {
-    /// The tasks of all nodes, from their records: owner, id, service and record.
-    pub(crate) fn update(
-        &mut self,
-        now_ms: u64,
-        records: impl IntoIterator<Item = (NodeId, String, String, impl Borrow<TaskRecord>)>,
-    ) -> Tasks {
-        self.round += 1;
-        self.begun.clear();
-        let tasks = records.into_iter().map(|(node, id, service, record)| {
-            let record: &TaskRecord = record.borrow();
-            let since_ms = self.note(now_ms, (node, &id, &service), record.state);
-            Task {
-                id,
-                service,
-                node,
-                slot: record.slot,
-                version: record.version,
-                state: record.state,
-                since_ms,
-                created_ms: record.created_ms,
-                rank: record.rank,
-                failures: record.failures,
-                served_ms: record.served_ms,
-                is_move: record.is_move,
-                is_ready: record.is_ready,
-                cut: record.cut,
-                is_deferred: record.is_deferred,
-                has_container: record.container.is_some(),
-                runs: record.runs,
-                reserved: record.reserved.clone(),
-                data: record.data.clone(),
+    /// Takes the present tasks of a service.
+    pub(crate) fn update(&mut self, now_ms: u64, service: &str, present: impl Iterator<Item = Task>) {
+        let known: BTreeMap<_, _> =
+            self.tasks.of_service(service).map(|task| ((task.node, task.id.as_str()), task)).collect();
+        let with_time = |task: Task| {
+            let before = known.get(&(task.node, task.id.as_str()));
+            if before.is_none() {
+                self.begun.insert((task.node, service.to_owned()));
             }
-        });
-        let tasks = tasks.collect();
-        self.seen.retain(|_, seen| {
-            seen.retain(|_, task| task.round == self.round);
-            !seen.is_empty()
-        });
-        tasks
-    }
-
-    /// Since when a task has this state.
-    fn note(&mut self, now_ms: u64, (node, id, service): (NodeId, &str, &str), state: State) -> u64 {
-        let (seen, new) = (self.seen.entry(node).or_default(), Seen { state, since_ms: now_ms, round: self.round });
-        let Some(known) = seen.get_mut(id) else {
-            seen.insert(id.to_owned(), new);
-            self.begun.insert((node, service.to_owned()));
-            return now_ms;
+            let since_ms = before.filter(|before| before.state == task.state).map_or(now_ms, |before| before.since_ms);
+            Task { since_ms, ..task }
         };
-        *known = Seen { since_ms: if known.state == state { known.since_ms } else { now_ms }, ..new };
-        known.since_ms
+        let tasks = Arc::new(present.map(with_time).collect());
+        self.tasks.set(service, tasks);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use gossipd::record::NodeId;
 
-use super::plan::{EXCLUSIVE_GRACE_MS, Node, Task, hold_ms};
+use super::plan::{EXCLUSIVE_GRACE_MS, Node, Tasks, hold_ms};
 use crate::model::ids::ServiceId;
 use crate::model::volumes::announcement::Ending;
 
@@ -32,13 +32,13 @@ impl Departures {
         &mut self,
         now_ms: u64,
         nodes: &BTreeMap<NodeId, Node>,
-        tasks: &[Task],
+        tasks: &Tasks,
         silence_ms: Option<u64>,
     ) {
         for writer in self.writers.values_mut() {
             writer.gone_ms.get_or_insert(now_ms);
         }
-        for task in tasks.iter().filter(|task| !task.data.folders.is_empty()) {
+        for task in tasks.with_data().filter(|task| !task.data.folders.is_empty()) {
             let node = nodes.get(&task.node);
             let is_recent = |since: u64| now_ms.saturating_sub(since) <= hold_ms(node, &task.data, silence_ms);
             let may_write = task.state.has_begun();

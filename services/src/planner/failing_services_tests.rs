@@ -7,7 +7,7 @@ use gossipd::record::{Availability, NodeId};
 
 use super::arrivals::{Arrivals, Nodes};
 use super::homes::Storage;
-use super::plan::{Action, Node, Service, View, plan};
+use super::plan::{Action, Node, Service, Task, View, plan};
 use crate::model::protocol::AGENT_NUMBER;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
 use crate::model::resources::Resources;
@@ -55,9 +55,9 @@ impl Month {
         let ends = if self.healthy.contains(&me) { State::Running } else { State::Failed };
         starting.iter().for_each(|id| self.set(me, id, ends));
         let all = self.tasks.iter().flat_map(|(owner, tasks)| tasks.iter().map(|(id, record)| (*owner, id, record)));
-        let all = all.map(|(owner, id, record)| (owner, id.clone(), "web".to_owned(), record.clone()));
+        let all = all.map(|(owner, id, record)| Task::of(owner, id, "web", record));
         let (arrivals, nodes) = self.seen.get_mut(&me).unwrap();
-        let tasks = arrivals.update(self.now_ms, all);
+        arrivals.update(self.now_ms, "web", all);
         let present = Node {
             down_since_ms: None,
             is_suspect: false,
@@ -81,7 +81,7 @@ impl Month {
             suspects_changed_ms: nodes.suspects_changed_ms,
             is_complete: true,
             has_never_synced: false,
-            tasks: &tasks,
+            tasks: &arrivals.tasks,
             storage: &Storage::default(),
             silence_ms: None,
         };

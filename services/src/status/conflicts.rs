@@ -65,7 +65,7 @@ fn host_names(tables: &Tables, is_meant: impl Fn(&&Member) -> bool) -> Option<St
 fn of_silent_agents(tables: &Tables) -> Option<Problem> {
     let workers = tables.agents();
     let is_silent = |member: &&Member| {
-        let has_tasks = || tables.tasks().iter().any(|task| task.node == member.id && task.record.state.is_live());
+        let has_tasks = || tables.tasks_on(member.id).any(|task| task.record.state.is_live());
         member.status == Status::Ready
             && !member.is_self
             && !member.is_shutting_down()

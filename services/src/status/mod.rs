@@ -78,16 +78,13 @@ pub(crate) struct Listing {
     pub(crate) tables: Arc<Tables>,
     workers: BTreeSet<NodeId>,
     planner: ViewData,
-    /// By the ids of their services. Otherwise a look at all services would go through all tasks for each service.
-    tasks: BTreeMap<String, Vec<Arc<ListedTask>>>,
     /// See [`Listing::obstacle`]: by service and slot.
     obstacles: RefCell<BTreeMap<String, BTreeMap<u32, Obstacle>>>,
 }
 
 impl Listing {
     pub(crate) fn new(tables: Arc<Tables>) -> Self {
-        let tasks = tables.tasks().by_service();
-        Self { tasks, workers: tables.workers(), planner: ViewData::of(&tables), obstacles: RefCell::default(), tables }
+        Self { workers: tables.workers(), planner: ViewData::of(&tables), obstacles: RefCell::default(), tables }
     }
 
     fn planned(&self, document: &Document) -> Service {
@@ -103,7 +100,7 @@ impl Listing {
 
     /// The tasks of a service that have records.
     pub(crate) fn recorded<'a>(&'a self, document: &Document) -> impl Iterator<Item = &'a ListedTask> {
-        self.tasks.get(&document.id).into_iter().flatten().map(AsRef::as_ref)
+        self.tables.tasks().of_service(&document.id)
     }
 
     /// Why the next task of a slot waits because of its data, or of its spec.

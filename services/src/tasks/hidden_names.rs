@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::daemon::Daemon;
 use crate::cluster::report::Reporter;
-use crate::cluster::{ListedTask, SharedTables, Tables};
+use crate::cluster::{SharedTables, Tables};
 use crate::dns::hidden_names;
 use crate::engine::Docker;
 use crate::engine::containers::Container;
@@ -61,9 +61,13 @@ pub(crate) async fn keep_hidden(daemon: &dyn Daemon, docker: &Docker, tables: &S
 /// `known`: by the ids of the containers.
 async fn pass(docker: &Docker, tables: &Tables, known: &mut BTreeMap<String, Known>) -> Result<()> {
     let Some((me, subnet)) = tables.own().and_then(|own| Some((own.id, tables.subnet(own.id)?))) else { return Ok(()) };
-    let runs_here = |task: &&ListedTask| task.node == me && task.record.state.has_begun();
-    let own: Vec<_> = tables.tasks().iter().filter(runs_here).collect();
+    let own: Vec<_> = tables.tasks_on(me).filter(|task| task.record.state.has_begun()).collect();
     known.retain(|id, _| own.iter().any(|task| task.record.container.as_ref() == Some(id)));
+    // Most nodes have no container with a host name.
+    let has_attached = tables.attached().iter().any(|container| container.node == me);
+    if !has_attached && tables.tasks_on(me).all(|task| task.record.hostname.is_empty()) {
+        return Ok(());
+    }
     let (mut done, mut of_services) = (Ok(()), BTreeMap::new());
     for task in own {
         let of_service = || Some(hidden_names(tables, me, &tables.services.find(&task.service_id)?.spec.membership));

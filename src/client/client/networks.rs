@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -334,16 +335,22 @@ impl std::fmt::Debug for EndpointLease {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkTable {
     attachments: BTreeMap<(NetworkId, NodeId), Attachment>,
-    endpoints: BTreeMap<(NetworkId, NodeId, EndpointId), Endpoint>,
+    /// Copies of the table share the endpoints.
+    endpoints: BTreeMap<(NetworkId, NodeId, EndpointId), Arc<Endpoint>>,
     conflicts: BTreeMap<(NetworkId, IpAddr), Conflict>,
     revision: u64,
     standing: Standing,
 }
 
-fn update_entry<K: Ord, V: Clone>(map: &mut BTreeMap<K, V>, key: impl Fn(&V) -> K, old: Option<&V>, new: Option<&V>) {
+fn update_entry<K: Ord, V: Clone>(
+    map: &mut BTreeMap<K, impl From<V>>,
+    key: impl Fn(&V) -> K,
+    old: Option<&V>,
+    new: Option<&V>,
+) {
     old.and_then(|old| map.remove(&key(old)));
     if let Some(new) = new {
-        map.insert(key(new), new.clone());
+        map.insert(key(new), new.clone().into());
     }
 }
 
@@ -379,7 +386,8 @@ impl NetworkTable {
             Update::Snapshot { revision, networks, endpoints, conflicts, .. } => {
                 self.attachments =
                     networks.iter().map(|attachment| (attachment_key(attachment), attachment.clone())).collect();
-                self.endpoints = endpoints.iter().map(|endpoint| (endpoint_key(endpoint), endpoint.clone())).collect();
+                self.endpoints =
+                    endpoints.iter().map(|endpoint| (endpoint_key(endpoint), Arc::new(endpoint.clone()))).collect();
                 self.conflicts = conflicts.iter().map(|conflict| (conflict_key(conflict), conflict.clone())).collect();
                 self.revision = *revision;
             }
@@ -416,7 +424,12 @@ impl NetworkTable {
 
     /// All endpoints, sorted by network, node and id.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
-        self.endpoints.values()
+        self.endpoints.values().map(Arc::as_ref)
+    }
+
+    /// An endpoint of a node in a network.
+    pub fn endpoint(&self, network: NetworkId, node: NodeId, id: EndpointId) -> Option<&Endpoint> {
+        self.endpoints.get(&(network, node, id)).map(Arc::as_ref)
     }
 
     /// The endpoints of a service, by name or id, that can take traffic: the same as the daemon lists with `usable`. `members`

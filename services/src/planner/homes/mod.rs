@@ -274,7 +274,10 @@ impl<'a> Search<'a> {
             }
         };
         let mut tasks = BTreeMap::<_, Vec<_>>::new();
-        view.tasks.iter().filter(matters).for_each(|task| tasks.entry(task.node).or_default().push(task));
+        let without_data = view.tasks.of_service(&service.id).filter(|task| task.data.is_none());
+        for task in view.tasks.with_data().chain(without_data).filter(matters) {
+            tasks.entry(task.node).or_default().push(task);
+        }
         Some(Self { view, service, volumes, takes_task, has_room, tasks })
     }
 

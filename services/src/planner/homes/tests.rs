@@ -20,8 +20,7 @@ use crate::model::resources::Resources;
 use crate::model::service::ServiceSpec;
 use crate::model::volumes::known::{Choice, register_name};
 use crate::model::volumes::machine::Use;
-use crate::planner::arrivals::Arrivals;
-use crate::planner::plan::{Node, homes};
+use crate::planner::plan::{Node, Task, homes};
 use crate::planner::service::{Version, planned_service, slots, user};
 use crate::planner::sharing;
 
@@ -221,7 +220,7 @@ fn decide(services: &str, facts: &str) -> String {
         suspects_changed_ms: 0,
         is_complete: true,
         has_never_synced: false,
-        tasks: &Arrivals::default().update(0, tasks),
+        tasks: &tasks.iter().map(|(node, id, service, record)| Task::of(*node, id, service, record)).collect(),
         silence_ms: None,
         storage: &storage,
     };

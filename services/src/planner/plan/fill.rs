@@ -88,7 +88,7 @@ impl Planner<'_> {
     /// What a node has beside the reservations of its tasks. `but`: a task that ends.
     pub(super) fn left(&self, node: NodeId, but: Option<&Task>) -> Resources {
         let capacity = self.view.nodes.get(&node).map(|node| node.capacity.clone()).unwrap_or_default();
-        let own = self.view.tasks.live_on(node).filter(|task| but.is_none_or(|but| but.id != task.id));
+        let own = self.view.tasks.reserving_on(node).filter(|task| but.is_none_or(|but| but.id != task.id));
         capacity.without(own.map(|task| &task.reserved))
     }
 

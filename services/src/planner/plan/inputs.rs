@@ -8,6 +8,7 @@ use crate::model::cuts::Cuts;
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
 use crate::model::past::Past;
+use crate::model::record::TaskRecord;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure, Restart};
 use crate::model::task::State;
@@ -181,6 +182,31 @@ pub(crate) struct Task {
 }
 
 impl Task {
+    /// A task whose state this node has always known. `service`: its id.
+    pub(crate) fn of(node: NodeId, id: &str, service: &str, record: &TaskRecord) -> Self {
+        Self {
+            id: id.to_owned(),
+            service: service.to_owned(),
+            node,
+            slot: record.slot,
+            version: record.version,
+            state: record.state,
+            since_ms: 0,
+            created_ms: record.created_ms,
+            rank: record.rank,
+            failures: record.failures,
+            served_ms: record.served_ms,
+            is_move: record.is_move,
+            is_ready: record.is_ready,
+            cut: record.cut,
+            is_deferred: record.is_deferred,
+            has_container: record.container.is_some(),
+            runs: record.runs,
+            reserved: record.reserved.clone(),
+            data: record.data.clone(),
+        }
+    }
+
     pub(crate) fn is_claim_of_move(&self) -> bool {
         self.is_move && self.state == State::Claimed
     }

@@ -91,7 +91,7 @@ pub(crate) use self::own_node::{Delay, EngineState, MoveStep, OwnNode, TaskFacts
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
 pub(crate) use self::runs::past;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
-pub(crate) use self::tasks::Tasks;
+pub(crate) use self::tasks::{OfService, Tasks};
 use self::update::Progress;
 pub(crate) use self::view::{EXCLUSIVE_GRACE_MS, View};
 
@@ -186,8 +186,9 @@ pub(crate) fn is_halted(view: View<'_>, service: &Service) -> bool {
 }
 
 /// What this node does with tasks of services that no longer exist.
-pub(crate) fn orphans(view: View<'_>, services: &BTreeSet<String>) -> Vec<Action> {
-    let orphans = view.tasks.live_on(view.me).filter(|task| !services.contains(&task.service));
+pub(crate) fn orphans(view: View<'_>, gone: &BTreeSet<String>) -> Vec<Action> {
+    let all = gone.iter().flat_map(|service| view.tasks.of_service(service));
+    let orphans = all.filter(|task| task.node == view.me && task.state.is_live());
     orphans.map(|task| Action::Stop { task: task.id.clone(), reason: Reason::Scaled }).collect()
 }
 

@@ -185,7 +185,7 @@ impl Planner<'_> {
                 && claim.data.shares_folder(&writer.folders)
                 && !Mutant::IgnoresDepartedWriters.is_active()
         });
-        view.tasks.iter().find(writes).map(|task| task.node).or_else(|| ending.next().map(|writer| writer.node))
+        view.tasks.with_data().find(writes).map(|task| task.node).or_else(|| ending.next().map(|writer| writer.node))
     }
 
     fn obstacle(&self, slot: u32) -> Option<Obstacle> {

@@ -101,15 +101,18 @@ fn update_is_under_way_until_each_slot_has_run_the_new_version() {
 /// Whether this node updates slot 3. `earlier`: the state of the new task in slots 1 and 2, and for how long it has had that state.
 fn updates_third_slot(earlier: [(State, u64); 2]) -> bool {
     with_task(4, State::Running, Mode::Replicated(10), &[ME], &[], |view, service| {
-        let old = view.tasks.iter().map(|task| Task { slot: 3, ..task.clone() });
-        let new = earlier.iter().zip(1..).zip(view.tasks.iter().cycle()).map(|(((state, age_ms), slot), task)| Task {
-            id: format!("new{slot}"),
-            slot,
-            version: 5,
-            state: *state,
-            since_ms: view.now_ms - age_ms,
-            ..task.clone()
-        });
+        let old = view.tasks.of_service("s1").map(|task| Task { slot: 3, ..task.clone() });
+        let new =
+            earlier.iter().zip(1..).zip(view.tasks.of_service("s1").cycle()).map(|(((state, age_ms), slot), task)| {
+                Task {
+                    id: format!("new{slot}"),
+                    slot,
+                    version: 5,
+                    state: *state,
+                    since_ms: view.now_ms - age_ms,
+                    ..task.clone()
+                }
+            });
         let tasks: Tasks = old.chain(new).collect();
         let service = Service { update_pause_ms: 5_000, failures_percent_max: 20, ..service.clone() };
         plan(View { tasks: &tasks, ..view }, &service).contains(&Action::Update { task: "t1".to_owned() })
@@ -162,7 +165,7 @@ fn writer_of_a_removed_service_counts_as_long_as_tasks_stay_with_its_silent_node
         let down = Node { down_since_ms: Some(60_000 - down_ms), ..node(Availability::Active, true) };
         let found = with_task(5, State::Claimed, Mode::Replicated(1), &[ME], &[(silent, down)], |view, service| {
             let data = Data { folders: vec!["/srv".to_owned()], ..Data::default() };
-            let claim = Task { data, ..view.tasks.first().unwrap().clone() };
+            let claim = Task { data, ..view.tasks.of_service("s1").next().unwrap().clone() };
             let (id, of) = ("t0".to_owned(), "gone".to_owned());
             let writer = Task { id, service: of.clone(), node: silent, state: State::Running, ..claim.clone() };
             let (tasks, storage) =
@@ -181,7 +184,8 @@ fn slot_of_a_machine_that_shuts_down_is_held_for_the_grace_period_of_its_task_to
         let others = [(other, down), (NodeId::from_bytes([3; 16]), node(Availability::Active, true))];
         let actions = with_task(5, State::Running, Mode::Replicated(1), &[ME], &others, |view, service| {
             let data = Data { folders: vec!["/srv".to_owned()], grace_s: 30, ..Data::default() };
-            let tasks = &Tasks::from_iter([Task { node: other, data, ..view.tasks.first().unwrap().clone() }]);
+            let tasks =
+                &Tasks::from_iter([Task { node: other, data, ..view.tasks.of_service("s1").next().unwrap().clone() }]);
             plan(View { tasks, ..view }, &Service { shares_data: true, is_exclusive: true, ..service.clone() })
         });
         assert_eq!(actions.len(), usize::from(starts), "{is_shutting_down}, {down_ms}");
@@ -229,7 +233,7 @@ fn task_gives_way_to_no_task_of_a_suspect() {
     {
         let others = [(other, Node { is_suspect, ..node(Availability::Active, true) })];
         let actions = with_task(5, State::Running, Mode::Replicated(1), &[other], &others, |view, service| {
-            let own = view.tasks.first().unwrap().clone();
+            let own = view.tasks.of_service("s1").next().unwrap().clone();
             let next = Task { id: "t2".to_owned(), node: other, state, is_ready: true, ..own.clone() };
             let service = Service { is_exclusive: state == State::Claimed, ..service.clone() };
             plan(View { tasks: &Tasks::from_iter([own, next]), ..view }, &service)

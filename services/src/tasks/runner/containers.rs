@@ -255,10 +255,11 @@ async fn end_tasks_without_engine(own: &mut OwnTasks) -> Result<()> {
 
 /// Tasks whose records this version cannot read end with their containers.
 async fn end_unreadable_tasks(own: &mut OwnTasks, containers: &BTreeMap<String, &Listed>) -> Result<()> {
+    let Some(me) = own.me() else { return Ok(()) };
     let has_ended = |task: &&ListedTask| !containers.get(&task.name).is_some_and(|container| container.state.lives());
     let ended: Vec<_> = {
         let tables = own.access.tables.snapshot();
-        tables.tasks().iter().filter(|task| own.is_unreadable(task)).filter(has_ended).cloned().collect()
+        tables.tasks_on(me).filter(|task| own.is_unreadable(task)).filter(has_ended).cloned().collect()
     };
     for task in ended {
         own.end_unreadable(task).await?;

@@ -1,7 +1,6 @@
 //! What this node does next. The planner ([`plan`](crate::planner::plan)) is pure: this module keeps what it needs from one pass to the
 //! next, such as when this node learned of something.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -10,27 +9,26 @@ use gossipd::client::Standing;
 use gossipd::record::{NodeId, Status};
 use tokio::time::Instant;
 
+use super::known_tasks::{Changed, KnownTasks};
 use super::memory::Memory;
 use super::own_tasks::{OwnTask, OwnTasks};
 use super::registers::Registers;
 use super::rollbacks::Rollbacks;
-use crate::cluster::{ListedTask, Tables, view};
+use crate::cluster::{Tables, view};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::problem::Problem;
-use crate::model::record::TaskRecord;
 use crate::model::resources::Resources;
 use crate::model::service::Mode;
-use crate::model::task::State;
 use crate::model::volumes::announcement::{Ending, Hearsay};
 use crate::planner::advice::{self, Advice};
-use crate::planner::arrivals::{Arrivals, Nodes, Stacks};
+use crate::planner::arrivals::{Nodes, Stacks};
 use crate::planner::departures::Departures;
 use crate::planner::homes::Place;
 use crate::planner::homes::remarks::Remark;
 use crate::planner::plan::{
-    Action, Assigned, Delay, Obstacle, OwnNode, Plan, Service, Tasks, View, decide, ends_update, obstacles, orphans,
-    past, remarks,
+    Action, Assigned, Delay, Obstacle, OwnNode, Plan, Service, View, decide, ends_update, obstacles, orphans, past,
+    remarks,
 };
 use crate::planner::turns::Turns;
 
@@ -59,7 +57,7 @@ pub(super) struct News {
 pub(super) struct Decisions {
     /// The planner's clock counts from here.
     pub(super) begun: Instant,
-    arrivals: Arrivals,
+    known: KnownTasks,
     nodes: Nodes,
     /// The last answer of gossipd was that of the node whose tables these are.
     pub(super) has_answer: bool,
@@ -85,7 +83,7 @@ impl Decisions {
     pub(super) fn new(state_dir: &Path) -> Self {
         Self {
             begun: Instant::now(),
-            arrivals: Arrivals::default(),
+            known: KnownTasks::default(),
             nodes: Nodes::default(),
             has_answer: false,
             standing: Standing::Disconnected,
@@ -133,18 +131,6 @@ impl Decisions {
         self.departures.ending().cloned().collect()
     }
 
-    /// The tasks of all nodes. This node knows its own better than the tables do.
-    fn tasks(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Tasks {
-        let is_other = |task: &&ListedTask| task.node != me || own.is_unreadable(task);
-        let others = tables.tasks().iter().filter(is_other);
-        let is_up = |node| self.nodes.all.get(&node).is_some_and(|node| node.down_since_ms.is_none());
-        let others = others.map(|task| {
-            (task.node, task.name.clone(), task.service_id.clone(), planned_record(task, is_up(task.node)))
-        });
-        let of_node = own.iter().map(|(id, own)| (me, id.clone(), own.service.id.clone(), Cow::Borrowed(&own.record)));
-        self.arrivals.update(now_ms, others.chain(of_node))
-    }
-
     /// The stacks whose first tasks with volumes wait for further services.
     fn growing_stacks(&mut self, now_ms: u64, tables: &Tables) -> BTreeSet<String> {
         let services =
@@ -152,8 +138,8 @@ impl Decisions {
         self.stacks.update(now_ms, services)
     }
 
-    /// Takes what the tables say about the nodes. Returns the tasks of all nodes.
-    fn observe(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Tasks {
+    /// Takes what the tables say about nodes and tasks.
+    fn observe(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Changed {
         let standing = if self.has_answer { tables.standing() } else { Standing::Disconnected };
         let is_changed = std::mem::replace(&mut self.standing, standing) != standing;
         if is_changed || !matches!(standing, Standing::Current | Standing::NotSynced) {
@@ -166,20 +152,21 @@ impl Decisions {
         nodes.get_mut(&me).into_iter().for_each(|own| own.is_worker = !tables.is_mute(me));
         self.nodes.update(now_ms, nodes);
         self.failed = view::failed(tables, &self.nodes.all, standing == Standing::Current);
-        let tasks = self.tasks(now_ms, me, own, tables);
-        let passed_over = self.turns.passed_over(now_ms, &self.arrivals.begun);
+        let changed = self.known.update(now_ms, me, own, tables, &self.nodes);
+        let passed_over = self.turns.passed_over(now_ms, &std::mem::take(&mut self.known.arrivals.begun));
         self.nodes.all.iter_mut().for_each(|(id, node)| node.is_passed_over = passed_over.contains(id));
-        self.departures.update(now_ms, &self.nodes.all, &tasks, tables.settings().silence_ms);
-        tasks
+        self.departures.update(now_ms, &self.nodes.all, &self.known.arrivals.tasks, tables.settings().silence_ms);
+        changed
     }
 
     /// What this node does next.
     pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks, tables: &Tables, node: &OwnNode) -> Decided {
         let now_ms = self.now_ms();
-        let tasks = self.observe(now_ms, me, own, tables);
+        self.observe(now_ms, me, own, tables);
         let growing = self.growing_stacks(now_ms, tables);
         let mut storage = view::storage(tables, &self.nodes.all, self.ending());
         storage.informed_since_ms = self.informed_since_ms;
+        let tasks = &self.known.arrivals.tasks;
         let view = View {
             me,
             now_ms,
@@ -188,7 +175,7 @@ impl Decisions {
             suspects_changed_ms: self.nodes.suspects_changed_ms,
             is_complete: self.standing == Standing::Current,
             has_never_synced: self.standing == Standing::NotSynced,
-            tasks: &tasks,
+            tasks,
             silence_ms: tables.settings().silence_ms,
             storage: &storage,
         };
@@ -235,7 +222,7 @@ impl Decisions {
             self.memory.retain(exists);
             self.rollbacks.retain(exists);
             self.registers.clean_up(tables, decides);
-            let services = own.present_services(tables);
+            let services = own.removed_services(tables);
             decided
                 .actions
                 .extend(node.admit(orphans(view, &services)).actions.into_iter().map(|action| (None, action)));
@@ -243,17 +230,6 @@ impl Decisions {
         self.memory.store();
         decided.registers.append(&mut self.registers.due);
         decided
-    }
-}
-
-/// A record says "running" while its node is down, while the task stops, and after a reboot until the node's engine answers. To the planner,
-/// such a task starts: it holds its slot, no other task gives way to it, and its time as a running task begins again.
-fn planned_record(task: &ListedTask, is_node_up: bool) -> Cow<'_, TaskRecord> {
-    let is_out_of_service = task.record.state == State::Running && !(task.is_enabled && is_node_up);
-    if is_out_of_service {
-        Cow::Owned(TaskRecord { state: State::Starting, ..task.record.clone() })
-    } else {
-        Cow::Borrowed(&task.record)
     }
 }
 

@@ -15,6 +15,7 @@
 //! | [`uses`] | none: it records which slots use which volumes |
 //! | [`facts`] | none: it tells the planner what only this node knows |
 //! | [`decisions`] | what the planner needs from one pass to the next |
+//! | [`known_tasks`] | the tasks of all nodes, and which of them have changed |
 //! | [`memory`] | what has happened to each service |
 //! | [`rollbacks`] | the updates that are under way |
 //! | [`registers`] | which registers are due |
@@ -70,6 +71,7 @@ mod decisions;
 mod empty_homes;
 mod facts;
 mod holds;
+mod known_tasks;
 mod listing;
 mod memory;
 mod own_tasks;

@@ -125,7 +125,7 @@ impl OwnTasks {
         self.forget_all();
         self.me = Some(me);
         let tables = self.access.tables.snapshot();
-        for task in tables.tasks().iter().filter(|task| task.node == me) {
+        for task in tables.tasks_on(me) {
             if let (true, Some(reason)) = (task.record.is_unreadable, &task.record.error) {
                 tracing::warn!("task {}: {reason}", task.name);
                 continue;
@@ -226,11 +226,11 @@ impl OwnTasks {
         Some(Data { folders, ..document.spec.data(rules, &names) })
     }
 
-    /// The services of this node's tasks that are not gone: their specs may not have arrived yet, or be of a later version.
-    pub(super) fn present_services(&self, tables: &Tables) -> BTreeSet<String> {
+    /// The services of this node's tasks that are gone. A service whose spec has not arrived yet, or is of a later version, exists.
+    pub(super) fn removed_services(&self, tables: &Tables) -> BTreeSet<String> {
         let services = self.tasks.values().map(|own| &own.service);
         services
-            .filter(|service| tables.services.exists(&service.id, &service.name))
+            .filter(|service| !tables.services.exists(&service.id, &service.name))
             .map(|service| service.id.clone())
             .collect()
     }
@@ -246,10 +246,10 @@ impl OwnTasks {
     /// have all services.
     pub(super) fn outdated(&self, is_complete: bool) -> Vec<String> {
         let tables = self.access.tables.snapshot();
-        let services = self.present_services(&tables);
+        let removed = self.removed_services(&tables);
         let idle = self.tasks.iter().filter(|(_, own)| !own.is_busy || own.record.state.is_live());
         let tasks = idle.map(|(id, own)| (own.service.id.as_str(), &own.record, id.as_str()));
-        outdated(tasks, |service| services.contains(service) || !is_complete, tables.settings().history)
+        outdated(tasks, |service| !removed.contains(service) || !is_complete, tables.settings().history)
     }
 
     // ---- changes -----------------------------------------------------------------------------------------------------
@@ -283,7 +283,7 @@ impl OwnTasks {
         let (service, tables) = (&document.id, self.access.tables.snapshot());
         // The slots of a replicated job begin with 0, and belong to no node.
         let is_shared = document.spec.is_job() && document.spec.mode != Mode::Global;
-        let others = tables.tasks().iter().filter(|task| Some(task.node) != self.me && task.service_id == *service);
+        let others = tables.tasks().of_service(service).filter(|task| Some(task.node) != self.me);
         let own = self.tasks.values().filter(|own| own.service.id == *service).map(|own| (true, &own.record));
         let all = others.map(|task| (is_shared, &task.record)).chain(own);
         record.count_failures(all.filter(|(_, earlier)| document.cuts.spare(earlier.slot, earlier.cut)));
@@ -514,11 +514,10 @@ impl OwnTasks {
         for id in self.idle(|own| own.is_unpublished) {
             self.publish(&id).await?;
         }
-        let is_left = |task: &&ListedTask| {
-            Some(task.node) == self.me && !task.record.is_unreadable && self.get(&task.name).is_none()
-        };
+        let Some(me) = self.me else { return Ok(()) };
+        let is_left = |task: &&ListedTask| !task.record.is_unreadable && self.get(&task.name).is_none();
         let left: Vec<_> =
-            self.access.tables.snapshot().tasks().iter().filter(is_left).map(|task| task.name.clone()).collect();
+            self.access.tables.snapshot().tasks_on(me).filter(is_left).map(|task| task.name.clone()).collect();
         for id in left {
             self.remove(&id).await?;
         }
