@@ -155,7 +155,7 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
         ended = tables.follow(&client) => ended,
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names.0, names.1, names.2).await {} }) => done,
-        never = runner::run(access, &state_dir, runner::TICK) => match never {},
+        never = runner::run(access, &state_dir) => match never {},
         never = hidden_names::keep_hidden(&client, &docker, &tables) => match never {},
         never = watcher::follow(&docker) => match never {},
         never = until_end => match never {},

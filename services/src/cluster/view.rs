@@ -14,6 +14,7 @@ use crate::model::document::Document;
 use crate::model::placement;
 use crate::model::resources::Resources;
 use crate::model::volumes::announcement::Ending;
+use crate::planner::clock::Clock;
 use crate::planner::failures;
 use crate::planner::homes::Storage;
 use crate::planner::plan::{Node, Service, Tasks, View};
@@ -21,7 +22,7 @@ use crate::planner::service::{self, Version};
 
 /// See [`failures`]. The times are those of gossipd, so they outlast a restart of the agent. They do not outlast a restart of gossipd, so the
 /// agents also [announce](crate::model::volumes::announcement::Hearsay::failed) what they have found.
-fn failed_alone(tables: &Tables) -> BTreeSet<NodeId> {
+fn failed_alone(tables: &Tables, clock: &Clock) -> BTreeSet<NodeId> {
     if tables.members.iter().all(|member| member.status != Status::Down) {
         return BTreeSet::new();
     }
@@ -43,7 +44,10 @@ fn failed_alone(tables: &Tables) -> BTreeSet<NodeId> {
             .get(**id)
             .is_some_and(|member| member.status == Status::Down && member.generation <= **generation)
     };
-    failures::failed_alone(&members, now_ms, told.filter(is_still_down).map(|(id, _)| *id).collect())
+    let wall = Clock::at(now_ms);
+    let alone = failures::failed_alone(&members, &wall, told.filter(is_still_down).map(|(id, _)| *id).collect());
+    clock.wake_at(clock.now_ms().saturating_add(wall.deadline_ms().saturating_sub(now_ms)));
+    alone
 }
 
 /// What this node announces of the members that no longer count. Only a node with complete tables adds a member.
@@ -59,9 +63,10 @@ pub(crate) fn failed(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, is_complet
     nodes.iter().filter(|(_, node)| node.has_failed_alone).filter_map(|(id, _)| generation(id)).collect()
 }
 
-/// The members that have not left. `workers`: those that can run tasks. What is so, is so since `now_ms`.
-pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, now_ms: u64) -> BTreeMap<NodeId, Node> {
-    let (alone, generic) = (failed_alone(tables), tables.generic_resources());
+/// The members that have not left. `workers`: those that can run tasks. What is so, is so since now.
+pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, clock: &Clock) -> BTreeMap<NodeId, Node> {
+    let now_ms = clock.now_ms();
+    let (alone, generic) = (failed_alone(tables, clock), tables.generic_resources());
     let node = |member: &Member| {
         let (is_down, is_worker) = (member.status == Status::Down, workers.contains(&member.id));
         let (has_announced, agent) = (tables.volumes.announcements.contains_key(&member.id), placement::agent(member));
@@ -120,6 +125,7 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
 #[derive(Debug)]
 pub(crate) struct ViewData {
     me: NodeId,
+    clock: Clock,
     has_never_synced: bool,
     nodes: BTreeMap<NodeId, Node>,
     tasks: Tasks,
@@ -129,7 +135,8 @@ pub(crate) struct ViewData {
 
 impl ViewData {
     pub(crate) fn of(tables: &Tables) -> Self {
-        let nodes = nodes(tables, &tables.workers(), 0);
+        let clock = Clock::default();
+        let nodes = nodes(tables, &tables.workers(), &clock);
         let storage = storage(tables, &nodes, Vec::new());
         let mut tasks = Tasks::default();
         for (service, listed) in tables.tasks().services() {
@@ -137,7 +144,7 @@ impl ViewData {
         }
         let me = tables.own().map_or(NodeId::from_bytes([0; 16]), |own| own.id);
         let has_never_synced = tables.standing() == Standing::NotSynced;
-        Self { me, has_never_synced, nodes, tasks, silence_ms: tables.settings().silence_ms, storage }
+        Self { me, clock, has_never_synced, nodes, tasks, silence_ms: tables.settings().silence_ms, storage }
     }
 
     /// A service whose tasks can run on all nodes of the view.
@@ -146,11 +153,11 @@ impl ViewData {
     }
 
     pub(crate) fn view(&self) -> View<'_> {
-        let Self { me, has_never_synced, nodes, tasks, silence_ms, storage } = self;
+        let Self { me, clock, has_never_synced, nodes, tasks, silence_ms, storage } = self;
         View {
             me: *me,
             has_never_synced: *has_never_synced,
-            now_ms: 0,
+            clock,
             nodes,
             membership_changed_ms: 0,
             suspects_changed_ms: 0,

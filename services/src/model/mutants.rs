@@ -64,6 +64,10 @@ pub(crate) enum Mutant {
     IgnoresSeal,
     /// Any failure on a node outranks the number of its tasks, and each service counts the loads by itself.
     FailuresOutrankSpread,
+    /// A rule that waits asks for no further pass.
+    ForgetsDeadlines,
+    /// The change of a task leaves the plan of its service as it is.
+    KeepsOldPlans,
     /// A one-shot task that was stopped or lost gets a successor.
     ReplacesOnlyRun,
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gossipd::record::NodeId;
 
+use super::clock::Clock;
 use super::plan::{Node, Task, Tasks};
 use super::turns::Turn;
 
@@ -53,22 +54,20 @@ impl Nodes {
 pub(crate) struct Stacks {
     /// By the ids of the services.
     seen_ms: BTreeMap<String, u64>,
+    /// The stacks that have got a service within [`STACK_QUIET_MS`]. Their first tasks with volumes wait for further services.
+    pub(crate) growing: BTreeSet<String>,
 }
 
 impl Stacks {
-    /// Takes the id and the stack of each service. Returns the stacks that have got a service within [`STACK_QUIET_MS`].
-    pub(crate) fn update<'a>(
-        &mut self,
-        now_ms: u64,
-        services: impl Iterator<Item = (&'a String, &'a String)>,
-    ) -> BTreeSet<String> {
+    /// Takes the id and the stack of each service.
+    pub(crate) fn update<'a>(&mut self, clock: &Clock, services: impl Iterator<Item = (&'a String, &'a String)>) {
         let (mut known, mut growing) = (std::mem::take(&mut self.seen_ms), BTreeSet::new());
         for (id, stack) in services {
-            let (id, since_ms) = known.remove_entry(id).unwrap_or_else(|| (id.clone(), now_ms));
+            let (id, since_ms) = known.remove_entry(id).unwrap_or_else(|| (id.clone(), clock.now_ms()));
             self.seen_ms.insert(id, since_ms);
-            growing.extend((now_ms.saturating_sub(since_ms) < STACK_QUIET_MS).then(|| stack.clone()));
+            growing.extend((!clock.has_lasted(since_ms, STACK_QUIET_MS)).then(|| stack.clone()));
         }
-        growing
+        self.growing = growing;
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use gossipd::record::NodeId;
 
+use super::clock::Clock;
 use super::plan::{EXCLUSIVE_GRACE_MS, Node, Tasks, hold_ms};
 use crate::model::ids::ServiceId;
 use crate::model::volumes::announcement::Ending;
@@ -30,17 +31,17 @@ impl Departures {
     /// Compares the present tasks with those of the last call. `silence_ms`: see [`View::silence_ms`](super::plan::View::silence_ms).
     pub(crate) fn update(
         &mut self,
-        now_ms: u64,
+        clock: &Clock,
         nodes: &BTreeMap<NodeId, Node>,
         tasks: &Tasks,
         silence_ms: Option<u64>,
     ) {
         for writer in self.writers.values_mut() {
-            writer.gone_ms.get_or_insert(now_ms);
+            writer.gone_ms.get_or_insert(clock.now_ms());
         }
         for task in tasks.with_data().filter(|task| !task.data.folders.is_empty()) {
             let node = nodes.get(&task.node);
-            let is_recent = |since: u64| now_ms.saturating_sub(since) <= hold_ms(node, &task.data, silence_ms);
+            let is_recent = |since: u64| !clock.is_over(since, hold_ms(node, &task.data, silence_ms));
             let may_write = task.state.has_begun();
             if !may_write || node.is_some_and(|node| !node.down_since_ms.is_none_or(is_recent)) {
                 self.writers.remove(&task.id);
@@ -52,11 +53,11 @@ impl Departures {
             }
         }
         self.writers.retain(|_, writer| {
-            let gone_for_ms = writer.gone_ms.map_or(0, |since| now_ms.saturating_sub(since));
+            let Some(gone_ms) = writer.gone_ms else { return true };
             // Then the node itself has removed the record, after its task had ended.
             let is_there =
                 nodes.get(&writer.ending.node).is_some_and(|node| node.down_since_ms.is_none() && node.has_announced);
-            gone_for_ms <= if is_there { DROP_MS } else { EXCLUSIVE_GRACE_MS.saturating_add(writer.grace_ms) }
+            !clock.is_over(gone_ms, if is_there { DROP_MS } else { EXCLUSIVE_GRACE_MS.saturating_add(writer.grace_ms) })
         });
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use gossipd::record::{Availability, NodeId};
 
 use super::arrivals::{Arrivals, Nodes};
+use super::clock::Clock;
 use super::homes::Storage;
 use super::plan::{Action, Node, Service, Task, View, plan};
 use crate::model::protocol::AGENT_NUMBER;
@@ -75,7 +76,7 @@ impl Month {
         nodes.update(self.now_ms, [1, 2, 3].map(|n| (node(n), present.clone())));
         let view = View {
             me,
-            now_ms: self.now_ms,
+            clock: &Clock::at(self.now_ms),
             nodes: &nodes.all,
             membership_changed_ms: nodes.changed_ms,
             suspects_changed_ms: nodes.suspects_changed_ms,

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 
 use gossipd::record::NodeId;
 
+use super::clock::Clock;
+
 /// How long such a member is down until it no longer counts, in milliseconds.
 const COUNTS_MS: u64 = 60_000;
 /// Members that go down within this time may have been cut off together, in milliseconds.
@@ -19,10 +21,10 @@ pub(crate) struct Member {
 }
 
 /// The members that no longer count. `alone`: those that an agent has found earlier.
-pub(crate) fn failed_alone(members: &[Member], now_ms: u64, mut alone: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+pub(crate) fn failed_alone(members: &[Member], clock: &Clock, mut alone: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let mut down: Vec<_> = members.iter().filter_map(|member| Some((member.down_since_ms?, member.id))).collect();
     down.sort_unstable();
-    for (since_ms, id) in down.into_iter().filter(|(since_ms, _)| now_ms.saturating_sub(*since_ms) >= COUNTS_MS) {
+    for (since_ms, id) in down.into_iter().filter(|(since_ms, _)| clock.has_lasted(*since_ms, COUNTS_MS)) {
         let others = members
             .iter()
             .filter(|member| member.id != id && member.joined_ms <= since_ms && !alone.contains(&member.id));
@@ -42,7 +44,8 @@ mod tests {
     fn alone(up: usize, down_s: &[u64], now_s: u64) -> usize {
         let times = std::iter::repeat_n(None, up).chain(down_s.iter().map(|at| Some(at * 1_000)));
         let member = |(n, down_since_ms)| Member { id: NodeId::from_bytes([n; 16]), joined_ms: 0, down_since_ms };
-        failed_alone(&(0..).zip(times).map(member).collect::<Vec<_>>(), now_s * 1_000, BTreeSet::new()).len()
+        failed_alone(&(0..).zip(times).map(member).collect::<Vec<_>>(), &Clock::at(now_s * 1_000), BTreeSet::new())
+            .len()
     }
 
     #[test]
@@ -63,6 +66,6 @@ mod tests {
         let member = |n, joined_ms, down_since_ms| Member { id: NodeId::from_bytes([n; 16]), joined_ms, down_since_ms };
         let first = [member(1, 0, None), member(2, 0, Some(5)), member(3, 0, Some(5))];
         let later = [member(4, 9, None), member(5, 9, None)];
-        assert_eq!(failed_alone(&[&first[..], &later].concat(), 100_000, BTreeSet::new()), BTreeSet::new());
+        assert_eq!(failed_alone(&[&first[..], &later].concat(), &Clock::at(100_000), BTreeSet::new()), BTreeSet::new());
     }
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
-/// How long a node may take to begin a task, in milliseconds. Agents at rest look once a second.
+use super::clock::Clock;
+
+/// How long a node may take to begin a task, in milliseconds.
 const PATIENCE_MS: u64 = 4_000;
 /// How long a node is passed over if it begins no task, in milliseconds.
 const PASSED_OVER_MS: u64 = 60_000;
@@ -22,24 +24,29 @@ pub(crate) struct Turns {
 
 impl Turns {
     /// Takes the tasks that have appeared since the last pass. Returns the nodes that are passed over now.
-    pub(crate) fn passed_over(&mut self, now_ms: u64, begun: &BTreeSet<Turn>) -> BTreeSet<NodeId> {
+    pub(crate) fn passed_over(&mut self, clock: &Clock, begun: &BTreeSet<Turn>) -> BTreeSet<NodeId> {
         self.open.retain(|turn, _| !begun.contains(turn));
         begun.iter().for_each(|(node, _)| _ = self.passed_over.remove(node));
-        self.passed_over.retain(|_, since_ms| now_ms.saturating_sub(*since_ms) < PASSED_OVER_MS);
-        for ((node, _), _) in self.open.iter().filter(|(_, since_ms)| now_ms.saturating_sub(**since_ms) >= PATIENCE_MS)
-        {
-            self.passed_over.entry(*node).or_insert(now_ms);
+        self.passed_over.retain(|_, since_ms| !clock.has_lasted(*since_ms, PASSED_OVER_MS));
+        for ((node, _), _) in self.open.iter().filter(|(_, since_ms)| clock.has_lasted(**since_ms, PATIENCE_MS)) {
+            self.passed_over.entry(*node).or_insert(clock.now_ms());
         }
         self.passed_over.keys().copied().collect()
     }
 
     /// Takes the turns of other nodes that a pass has found.
-    pub(crate) fn wait_for(&mut self, now_ms: u64, turns: impl IntoIterator<Item = Turn>) {
+    pub(crate) fn wait_for(&mut self, clock: &Clock, turns: impl IntoIterator<Item = Turn>) {
         let since = |turn: Turn| {
-            let since_ms = self.open.get(&turn).copied().unwrap_or(now_ms);
+            let since_ms = self.open.get(&turn).copied().unwrap_or(clock.now_ms());
             (turn, since_ms)
         };
         self.open = turns.into_iter().map(since).collect();
+
+        let open = self.open.values().map(|since_ms| since_ms + PATIENCE_MS);
+        let ends = open.chain(self.passed_over.values().map(|since_ms| since_ms + PASSED_OVER_MS));
+        if let Some(next_ms) = ends.filter(|end_ms| *end_ms > clock.now_ms()).min() {
+            clock.wake_at(next_ms);
+        }
     }
 }
 
@@ -54,11 +61,14 @@ mod tests {
             [(None, 63_000, true), (None, 64_000, false), (Some(turn("db")), 5_000, false)]
         {
             let mut turns = Turns::default();
-            turns.wait_for(0, [turn("web")]);
-            turns.wait_for(3_000, [turn("web")]);
-            assert_eq!([3_999, 4_000].map(|now_ms| turns.passed_over(now_ms, &BTreeSet::new()).len()), [0, 1]);
-            turns.wait_for(4_000, []);
-            assert_eq!(!turns.passed_over(at_ms, &begun.into_iter().collect()).is_empty(), is_passed_over);
+            turns.wait_for(&Clock::at(0), [turn("web")]);
+            turns.wait_for(&Clock::at(3_000), [turn("web")]);
+            assert_eq!(
+                [3_999, 4_000].map(|now_ms| turns.passed_over(&Clock::at(now_ms), &BTreeSet::new()).len()),
+                [0, 1]
+            );
+            turns.wait_for(&Clock::at(4_000), []);
+            assert_eq!(!turns.passed_over(&Clock::at(at_ms), &begun.into_iter().collect()).is_empty(), is_passed_over);
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::model::ids::fnv1a;
 use crate::model::protocol::{AGENT_NUMBER, Rules};
 use crate::model::template::{Expanded, Names, SPENT};
 use crate::model::volumes::announcement::Announcement;
+use crate::planner::clock::Clock;
 use crate::planner::plan::{View, obstacles, plan, remarks};
 use crate::random::numbers;
 use crate::status::conflicts;
@@ -181,7 +182,7 @@ fn work_on(update: &Update) -> bool {
     let tables = shared.snapshot();
     let (document, data) = (tables.services.find("web").unwrap(), ViewData::of(&tables));
     if document.spec.problem.is_none() {
-        let (view, service) = (View { now_ms: 60_000, ..data.view() }, data.planned(&tables, document));
+        let (view, service) = (View { clock: &Clock::at(60_000), ..data.view() }, data.planned(&tables, document));
         let _ = (plan(view, &service), obstacles(view, &service), remarks(view, &service));
         let _ = Expanded::of(&document.content, &Names::new(&document.spec, "s1", tables.own().unwrap(), "web.2.t2"));
     }

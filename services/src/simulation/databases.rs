@@ -230,10 +230,6 @@ fn live(seed: u64, rounds: u32) -> (Vec<String>, Option<String>) {
     let (settings, rounds) = draw(seed, rounds);
     run(seed, Shape { machines: MACHINES, managers: 1 }, async |world| {
         let first = world.lock().below(MACHINES);
-        // News still causes a pass at once.
-        if !seed.is_multiple_of(50) {
-            world.lock().runner_tick = Duration::from_millis(900);
-        }
         world.lock().note(&format!("{settings:?}"));
         world.check_outages();
         world.deploy_database(first, &settings).await;

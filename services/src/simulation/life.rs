@@ -99,10 +99,8 @@ impl Shared {
         own.gossipd.subscribe(Some(tables.clone()));
         own.dockerd.happened = happened;
         own.dockerd.happened.anything();
-        let shared = self.clone();
         let agent = async move {
-            let tick = shared.lock().runner_tick;
-            tokio::join!(biased; runner::run(access, &state_dir, tick), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables),
+            tokio::join!(biased; runner::run(access, &state_dir), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables),
                 slots::report(&*writes.daemon, &writes.tables))
         };
         let (mut agent, shared) = (Box::pin(agent), self.clone());

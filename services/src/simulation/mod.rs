@@ -25,6 +25,7 @@
 //! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
 //! | [`slots`], [`writers`], [`homes`], [`jobs`] | trials of services without data, with a folder, with a volume, and of jobs |
 //! | [`containers`] | stories about one machine: records of other versions, an engine that answers in part |
+//! | [`passes`] | how often agents plan; rule 13 |
 //! | [`costs`] | the work that one spec, record or announcement can cause |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
@@ -47,10 +48,10 @@
 //! 11. When no task of a service has answered for 90 s, each manager that has reached the other nodes meanwhile names the service, unless it wants no
 //!     task. When a task has answered for 30 s, no such manager says that the service is down.
 //! 12. Whatever has crashed before, no step makes the tasks of a service less even than new tasks have to.
+//! 13. A full pass at a random moment decides nothing new ([`audit`]).
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
 //! some seconds on one core. `100..200:25` asks for 25 steps. `databases_keep` takes the same variable.
-//! With `GOSSIPD_TICK_MS=900`, the agents look less often while nothing happens, which saves time.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
 mod advice;
@@ -73,6 +74,7 @@ mod moves;
 mod once;
 mod operator;
 mod outages;
+mod passes;
 mod restarts;
 mod sequences;
 mod slots;
@@ -110,7 +112,7 @@ use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::service::{MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 use crate::random::numbers;
-use crate::tasks::runner;
+use crate::tasks::runner::audit;
 
 /// The machines of most stories.
 const MACHINES: usize = 3;
@@ -166,8 +168,6 @@ struct World {
     may_repeat: bool,
     /// [`gossip::protocol`] connects the daemons.
     has_real_protocol: bool,
-    /// See [`runner::TICK`]. Passes that find nothing new take most of the time of a life.
-    runner_tick: Duration,
     trace: Vec<String>,
     /// The first rule that was broken.
     broken: Option<String>,
@@ -225,8 +225,6 @@ impl World {
             settled: BTreeSet::new(),
             may_repeat: false,
             has_real_protocol: false,
-            runner_tick: std::env::var("GOSSIPD_TICK_MS")
-                .map_or(runner::TICK, |ms| Duration::from_millis(ms.parse().unwrap())),
             trace: Vec::new(),
             broken: None,
         }
@@ -251,6 +249,9 @@ impl World {
     }
 
     fn tick(&mut self) {
+        if let Some(decision) = audit::MISSED.take() {
+            self.report(format!("missed wake-up: {decision}"));
+        }
         let all = self.all();
         for (sender, to) in self.all().flat_map(|from| all.clone().map(move |to| (from, to))) {
             if let Ok([from, to]) = self.machines.get_disjoint_mut([sender, to])
@@ -355,6 +356,9 @@ fn run_boxed(seed: u64, shape: Shape, story: Story<'_>) -> (Vec<String>, Option<
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let world = runtime.block_on(async {
         SIMULATED.set(Some((Instant::now(), seed.into())));
+        audit::MISSED.take();
+        audit::PASSES.take();
+        audit::PLANS.take();
         let world = Shared(Arc::new(Mutex::new(World::new(seed, shape, disk, client))));
         let network = world.clone();
         tokio::spawn(async move {

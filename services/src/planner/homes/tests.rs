@@ -20,6 +20,7 @@ use crate::model::resources::Resources;
 use crate::model::service::ServiceSpec;
 use crate::model::volumes::known::{Choice, register_name};
 use crate::model::volumes::machine::Use;
+use crate::planner::clock::Clock;
 use crate::planner::plan::{Node, Task, homes};
 use crate::planner::service::{Version, planned_service, slots, user};
 use crate::planner::sharing;
@@ -214,7 +215,7 @@ fn decide(services: &str, facts: &str) -> String {
     }
     let view = View {
         me: ids("a").next().unwrap(),
-        now_ms: 60_000,
+        clock: &Clock::at(60_000),
         nodes: &nodes,
         membership_changed_ms: 0,
         suspects_changed_ms: 0,

@@ -50,7 +50,7 @@ impl Planner<'_> {
         // A program may fail as long as its database is away. Growing pauses let counted attempts last.
         let is_steady = last.has_container && attempts_max.is_none();
         let delay_ms = if is_steady { delay_ms } else { delay_ms << doublings };
-        self.service.restart.follows(last.state, last.failures) && self.age_ms(last) >= delay_ms
+        self.service.restart.follows(last.state, last.failures) && self.has_lasted(last, delay_ms)
     }
 
     /// The slots that should have a task. Those of a job that may not be tried again make room for others, and tasks of an earlier version
@@ -82,7 +82,7 @@ impl Planner<'_> {
         let is_of_node =
             last.is_move || self.witnesses(last).next().is_some() || !self.view.has_only_spreading_agents();
         let doublings = if is_of_node { last.failures.saturating_sub(1).min(MOVE_DOUBLINGS_MAX) } else { 0 };
-        self.age_ms(last) >= self.service.restart.delay_ms.max(STABLE_MS) << doublings
+        self.has_lasted(last, self.service.restart.delay_ms.max(STABLE_MS) << doublings)
     }
 
     /// What a node has beside the reservations of its tasks. `but`: a task that ends.
@@ -210,8 +210,9 @@ impl Planner<'_> {
         let Self { view, service, .. } = *self;
         let is_stable = (1..=replicas).all(|slot| {
             let mut tasks = self.in_slot(slot);
-            let is_settled =
-                |task: &Task| self.serves(task) && task.version == service.version && self.age_ms(task) > STABLE_MS;
+            let is_settled = |task: &Task| {
+                self.serves(task) && task.version == service.version && view.clock.is_over(task.since_ms, STABLE_MS)
+            };
             tasks.next().is_some_and(is_settled) && tasks.next().is_none()
         });
         if service.is_pinned || service.is_exclusive || !service.may_move || !view.may_fill(service) || !is_stable {

@@ -54,7 +54,7 @@
 //! While a cluster is split in half, both sides run all tasks. After that, one task of each slot stays.
 //!
 //! # Clocks
-//! All times are those at which this node learned of something, on its own clock. A restart of the agent delays decisions only.
+//! All times are those at which this node learned of something, on its own [clock](crate::planner::clock). A restart of the agent delays decisions only.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -128,12 +128,15 @@ pub(crate) struct Plan {
     pub(crate) delays: Vec<(String, Delay)>,
     /// The other nodes that should begin a task now.
     pub(crate) turns: BTreeSet<NodeId>,
+    /// A node has something to do. Only then does the plan depend on the loads of the nodes, and on [`OwnNode`].
+    pub(crate) is_busy: bool,
 }
 
 /// Applies all rules to a service.
 pub(crate) fn decide(view: View<'_>, own: &OwnNode, service: &Service, assigned: &mut Assigned) -> Plan {
     let (actions, turns) = propose(view, service, assigned);
-    Plan { turns, ..own.admit(actions) }
+    let is_busy = !actions.is_empty() || !turns.is_empty();
+    Plan { turns, is_busy, ..own.admit(actions) }
 }
 
 /// The actions and the turns that follow from what all nodes know.
@@ -236,9 +239,9 @@ impl<'a> Planner<'a> {
         (is_astray, Reverse(task.version), rank, &task.id)
     }
 
-    /// Time since this node learned of the task's state.
-    fn age_ms(&self, task: &Task) -> u64 {
-        self.view.now_ms.saturating_sub(task.since_ms)
+    /// Whether this node has known the state of a task for so long.
+    fn has_lasted(&self, task: &Task, time_ms: u64) -> bool {
+        self.view.clock.has_lasted(task.since_ms, time_ms)
     }
 
     /// Whether other tasks may give way to a task, and an update may go on after it.
@@ -249,7 +252,8 @@ impl<'a> Planner<'a> {
     /// Whether a running task has served for so long. One that this node knows since a change of membership has to serve for [`STABLE_MS`]:
     /// a node is listed as up before its news arrives, and the task may have ended with its machine.
     fn has_served(&self, task: &Task, time_ms: u64) -> bool {
-        self.age_ms(task) > if task.since_ms <= self.view.membership_changed_ms { STABLE_MS } else { time_ms }
+        let time_ms = if task.since_ms <= self.view.membership_changed_ms { STABLE_MS } else { time_ms };
+        self.view.clock.is_over(task.since_ms, time_ms)
     }
 
     /// Whether a task runs something else than the service wants.

@@ -83,7 +83,7 @@ impl<'a> Planner<'a> {
         let may_create = home.is_some_and(|home| !matches!(home, Home::Own(_)));
         let has_no_rival = service.mode == Mode::Global || service.eligible.len() == 1;
         let must_wait = !has_no_rival || service.has_data() || service.is_pinned || service.is_exclusive;
-        if must_wait && self.age_ms(task) < if may_create { VOLUME_CLAIM_MS } else { CLAIM_MS } {
+        if must_wait && !self.has_lasted(task, if may_create { VOLUME_CLAIM_MS } else { CLAIM_MS }) {
             return None;
         }
         let id = task.id.clone();

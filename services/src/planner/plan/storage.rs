@@ -61,8 +61,8 @@ pub(crate) fn hold_ms(node: Option<&Node>, data: &Data, silence_ms: Option<u64>)
 
 impl View<'_> {
     /// Whether this node has heard the others for long enough to know which slots have run.
-    pub(super) const fn has_listened(&self) -> bool {
-        self.now_ms.saturating_sub(self.storage.informed_since_ms) > INFORMED_MS
+    pub(super) fn has_listened(&self) -> bool {
+        self.clock.is_over(self.storage.informed_since_ms, INFORMED_MS)
     }
 
     /// Whether this node knows enough to start a task with data. `is_first`: the task stays for good where it starts now, so each node
@@ -70,10 +70,10 @@ impl View<'_> {
     pub(super) fn is_informed(&self, is_first: bool) -> bool {
         let since = self.membership_changed_ms.max(self.storage.informed_since_ms);
         let is_awaited = |node: &Node| {
-            let is_new = node.awaited_since_ms.is_some_and(|since| self.now_ms.saturating_sub(since) <= AGENT_WAIT_MS);
+            let is_new = node.awaited_since_ms.is_some_and(|since| !self.clock.is_over(since, AGENT_WAIT_MS));
             is_new && (is_first || !node.has_announced)
         };
-        self.now_ms.saturating_sub(since) > INFORMED_MS
+        self.clock.is_over(since, INFORMED_MS)
             && (!self.nodes.values().any(is_awaited) || Mutant::IgnoresAwaitedAgents.is_active())
     }
 }
@@ -154,7 +154,7 @@ impl Planner<'_> {
             let is_lost = |name: String| machines.is_missing(view.me, &name) || machines.is_left(view.me, &name);
             let has_data = last.data.volumes.iter().all(is_home) && !read.chain(last.data.volumes.clone()).any(is_lost);
             let is_wanted = last.state == State::Shutdown || service.restart.follows(last.state, last.failures);
-            let is_due = is_wanted && self.age_ms(last) >= service.restart.delay_ms.max(RESTART_MS_MIN);
+            let is_due = is_wanted && self.has_lasted(last, service.restart.delay_ms.max(RESTART_MS_MIN));
             let may_start = has_data && self.refusal(view.me).is_none() && self.may_fill(slot);
             (is_due && may_start && last.version < service.version).then(|| Action::Restart { task: last.id.clone() })
         };

@@ -9,11 +9,11 @@ use crate::planner::homes::Home;
 const PATIENCE_MS: u64 = 30_000;
 
 impl View<'_> {
-    /// For how long the other one of two nodes is down, and whether this node is the only manager. None: this node is no survivor.
+    /// Since when the other one of two nodes is down, and whether this node is the only manager. None: this node is no survivor.
     fn survival(&self) -> Option<(u64, bool)> {
         let own = self.nodes.get(&self.me).filter(|_| self.has_never_synced && self.nodes.len() == 2)?;
         let (_, other) = self.nodes.iter().find(|(id, _)| **id != self.me)?;
-        Some((self.now_ms.saturating_sub(other.down_since_ms?), own.is_manager && !other.is_manager))
+        Some((other.down_since_ms?, own.is_manager && !other.is_manager))
     }
 
     pub(crate) fn is_survivor(&self) -> bool {
@@ -25,7 +25,7 @@ impl Planner<'_> {
     /// Whether this node is a survivor that may begin a task in a slot. The only manager has missed no spec, and no choice of a copy.
     pub(super) fn may_start_alone(&self, slot: u32) -> bool {
         let Self { view, service, .. } = self;
-        let Some((down_ms, is_only_manager)) = view.survival() else { return false };
+        let Some((down_since_ms, is_only_manager)) = view.survival() else { return false };
         let has_own_copy = || match self.home(slot) {
             _ if service.mode == Mode::Global => true,
             Home::Own(node) => *node == view.me,
@@ -36,7 +36,7 @@ impl Planner<'_> {
         } else if service.has_data() || service.is_pinned || service.is_exclusive {
             is_only_manager && has_own_copy()
         } else {
-            is_only_manager || down_ms >= PATIENCE_MS
+            is_only_manager || view.clock.has_lasted(down_since_ms, PATIENCE_MS)
         }
     }
 }

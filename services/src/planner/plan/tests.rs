@@ -6,6 +6,7 @@ use gossipd::record::{Availability, NodeId};
 use super::*;
 use crate::model::data::Data;
 use crate::model::resources::Resources;
+use crate::planner::clock::Clock;
 use crate::planner::homes::Storage;
 
 const ME: NodeId = NodeId::from_bytes([2; 16]);
@@ -68,7 +69,7 @@ fn with_task<T>(
     let (tasks, storage) = (&Tasks::from_iter([task]), &Storage::default());
     let view = View {
         me: ME,
-        now_ms,
+        clock: &Clock::at(now_ms),
         nodes: &nodes,
         membership_changed_ms,
         suspects_changed_ms: 0,
@@ -109,7 +110,7 @@ fn updates_third_slot(earlier: [(State, u64); 2]) -> bool {
                     slot,
                     version: 5,
                     state: *state,
-                    since_ms: view.now_ms - age_ms,
+                    since_ms: view.clock.now_ms() - age_ms,
                     ..task.clone()
                 }
             });
@@ -217,7 +218,7 @@ fn suspects_are_no_part_of_the_half_that_fills_slots() {
         let others = Vec::from_iter((0..3).map(|n| (NodeId::from_bytes([3 + n; 16]), other(n))));
         let claims = with_task(5, State::Running, Mode::Replicated(2), &[ME], &others, |view, plain| {
             let job = Service { job: Some(Job { concurrent_max: 2 }), is_exclusive: true, ..plain.clone() };
-            let early = View { suspects_changed_ms: view.now_ms - 500, ..view };
+            let early = View { suspects_changed_ms: view.clock.now_ms() - 500, ..view };
             assert_eq!(plan(early, plain), [], "further suspects may follow");
             [plain, &job].map(|service| plan(view, service).iter().any(|action| matches!(action, Action::Claim { .. })))
         });

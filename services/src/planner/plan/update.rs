@@ -99,7 +99,7 @@ impl<'a> Planner<'a> {
             let has_failed = is_too_many && self.past.updated_ms.is_none();
             // A first batch that has failed within the tolerated ratio has not shown that the version works.
             let is_watched =
-                |new: &&Task| new.version == service.version && self.age_ms(new) >= service.update_pause_ms;
+                |new: &&Task| new.version == service.version && self.has_lasted(new, service.update_pause_ms);
             let works = self.live.iter().filter(|new| self.serves(new)).any(is_watched);
             let (mut due, mut unfinished) = (BTreeSet::new(), 0);
             let has_old_tasks = self.live.iter().any(|task| task.version < service.version);
@@ -146,7 +146,7 @@ impl<'a> Planner<'a> {
         let knows_service = |node| self.view.nodes.get(&node).is_none_or(|node| node.agent >= service.agent_min);
         // "Updated" only becomes true. So old news delays an update, and never lets two slots go where one may.
         let is_new =
-            |task: &Task| task.version == service.version && self.serves(task) && self.age_ms(task) >= pause_ms;
+            |task: &Task| task.version == service.version && self.serves(task) && self.has_lasted(task, pause_ms);
         self.live_at(place).any(|task| is_new(task) || !knows_service(task.node))
             || self.is_complete(place)
             || self.has_passed(place)

@@ -9,6 +9,7 @@ use crate::model::data::Data;
 use crate::model::mutants::Mutant;
 use crate::model::protocol::SPREADING_AGENT;
 use crate::model::task::State;
+use crate::planner::clock::Clock;
 use crate::planner::homes::Storage;
 
 /// How long membership has to be still before a node fills slots of others, in milliseconds.
@@ -27,7 +28,7 @@ const AGENT_GRACE_MS: u64 = 10_000;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct View<'a> {
     pub(crate) me: NodeId,
-    pub(crate) now_ms: u64,
+    pub(crate) clock: &'a Clock,
     pub(crate) nodes: &'a BTreeMap<NodeId, Node>,
     /// When a node went down or came back last.
     pub(crate) membership_changed_ms: u64,
@@ -56,7 +57,7 @@ impl View<'_> {
 
     /// Whether a node is up, or has not been down for longer than this.
     pub(super) fn was_up(&self, node: NodeId, within_ms: u64) -> bool {
-        let is_recent = |since: u64| self.now_ms.saturating_sub(since) <= within_ms;
+        let is_recent = |since: u64| !self.clock.is_over(since, within_ms);
         self.nodes.get(&node).is_some_and(|node| node.down_since_ms.is_none_or(is_recent))
     }
 
@@ -86,7 +87,7 @@ impl View<'_> {
     pub(super) fn is_unmanaged(&self, node: NodeId) -> bool {
         let since_ms = self.nodes.get(&node).filter(|node| !node.is_worker).and_then(|node| node.awaited_since_ms);
 
-        since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > self.grace_ms(AGENT_GRACE_MS))
+        since_ms.is_some_and(|since_ms| self.clock.is_over(since_ms, self.grace_ms(AGENT_GRACE_MS)))
     }
 
     pub(super) fn is_passed_over(&self, node: NodeId) -> bool {
@@ -100,7 +101,7 @@ impl View<'_> {
 
     /// Whether membership has not changed for a moment. A partition begins with one suspect, and further suspects follow.
     pub(super) fn is_still(&self) -> bool {
-        self.now_ms.saturating_sub(self.membership_changed_ms.max(self.suspects_changed_ms)) > SETTLE_MS
+        self.clock.is_over(self.membership_changed_ms.max(self.suspects_changed_ms), SETTLE_MS)
     }
 
     /// Whether this node may fill slots of others.

@@ -4,16 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gossipd::client::Standing;
 use gossipd::record::{NodeId, Status};
 use tokio::time::Instant;
 
+use super::agenda::{Agenda, Circumstances};
 use super::known_tasks::{Changed, KnownTasks};
 use super::memory::Memory;
 use super::own_tasks::{OwnTask, OwnTasks};
 use super::registers::Registers;
 use super::rollbacks::Rollbacks;
+use super::volume_problems::VolumeProblems;
 use crate::cluster::{Tables, view};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
@@ -21,16 +24,12 @@ use crate::model::problem::Problem;
 use crate::model::resources::Resources;
 use crate::model::service::Mode;
 use crate::model::volumes::announcement::{Ending, Hearsay};
-use crate::planner::advice::{self, Advice};
 use crate::planner::arrivals::{Nodes, Stacks};
+use crate::planner::clock::Clock;
 use crate::planner::departures::Departures;
-use crate::planner::homes::Place;
-use crate::planner::homes::remarks::Remark;
-use crate::planner::plan::{
-    Action, Assigned, Delay, Obstacle, OwnNode, Plan, Service, View, decide, ends_update, obstacles, orphans, past,
-    remarks,
-};
-use crate::planner::turns::Turns;
+use crate::planner::homes::Storage;
+use crate::planner::plan::{Action, Assigned, Delay, OwnNode, Plan, Service, View, decide, ends_update, orphans, past};
+use crate::planner::turns::{Turn, Turns};
 
 /// What the runner does after one pass.
 #[derive(Debug, Default)]
@@ -43,6 +42,10 @@ pub(super) struct Decided {
     pub(super) rollbacks: Vec<Arc<Document>>,
     /// Registers, with their new values.
     pub(super) registers: Vec<(String, Option<String>)>,
+    /// The other nodes that should begin a task now.
+    pub(super) turns: Vec<Turn>,
+    /// When the next pass is due if nothing changes.
+    pub(super) deadline: Option<Instant>,
 }
 
 /// What the last pass has found that the other nodes should know.
@@ -66,10 +69,9 @@ pub(super) struct Decisions {
     /// Since when that is so, without a pause.
     informed_since_ms: u64,
     departures: Departures,
-    /// What is wrong with volumes.
-    problems: Vec<Problem>,
-    /// The next pass looks for problems again.
-    are_problems_old: bool,
+    agenda: Agenda,
+    storage: Storage,
+    problems: VolumeProblems,
     pub(super) rollbacks: Rollbacks,
     pub(super) memory: Memory,
     registers: Registers,
@@ -89,8 +91,9 @@ impl Decisions {
             standing: Standing::Disconnected,
             informed_since_ms: 0,
             departures: Departures::default(),
-            problems: Vec::new(),
-            are_problems_old: true,
+            agenda: Agenda::default(),
+            storage: Storage::default(),
+            problems: VolumeProblems::default(),
             rollbacks: Rollbacks::default(),
             memory: Memory::new(state_dir),
             registers: Registers::default(),
@@ -114,10 +117,9 @@ impl Decisions {
         self.informed_since_ms = self.now_ms();
     }
 
-    /// What an earlier pass has found. The next pass looks again.
-    pub(super) fn problems(&mut self) -> &[Problem] {
-        self.are_problems_old = true;
-        &self.problems
+    /// What is wrong with volumes, as an earlier pass has found.
+    pub(super) fn problems(&mut self) -> Vec<Problem> {
+        self.problems.read(&self.storage, now_unix_ms())
     }
 
     pub(super) fn news(&self) -> News {
@@ -131,131 +133,180 @@ impl Decisions {
         self.departures.ending().cloned().collect()
     }
 
-    /// The stacks whose first tasks with volumes wait for further services.
-    fn growing_stacks(&mut self, now_ms: u64, tables: &Tables) -> BTreeSet<String> {
-        let services =
-            tables.services.all().filter_map(|document| Some((&document.id, document.spec.membership.stack.as_ref()?)));
-        self.stacks.update(now_ms, services)
-    }
-
-    /// Takes what the tables say about nodes and tasks.
-    fn observe(&mut self, now_ms: u64, me: NodeId, own: &OwnTasks, tables: &Tables) -> Changed {
+    /// Takes what the tables say about nodes, tasks and data.
+    fn observe(&mut self, clock: &Clock, me: NodeId, own: &OwnTasks, tables: &Tables) -> Changed {
         let standing = if self.has_answer { tables.standing() } else { Standing::Disconnected };
         let is_changed = std::mem::replace(&mut self.standing, standing) != standing;
         if is_changed || !matches!(standing, Standing::Current | Standing::NotSynced) {
             self.interrupt();
         }
+
         let mut workers = tables.workers();
         workers.insert(me);
-        let mut nodes = view::nodes(tables, &workers, now_ms);
-        // Its own tasks still count for it: it can stop them.
-        nodes.get_mut(&me).into_iter().for_each(|own| own.is_worker = !tables.is_mute(me));
-        self.nodes.update(now_ms, nodes);
+        let mut nodes = view::nodes(tables, &workers, clock);
+        if let Some(own) = nodes.get_mut(&me) {
+            // Its own tasks still count for it: it can stop them.
+            own.is_worker = !tables.is_mute(me);
+        }
+        self.nodes.update(clock.now_ms(), nodes);
         self.failed = view::failed(tables, &self.nodes.all, standing == Standing::Current);
-        let changed = self.known.update(now_ms, me, own, tables, &self.nodes);
-        let passed_over = self.turns.passed_over(now_ms, &std::mem::take(&mut self.known.arrivals.begun));
-        self.nodes.all.iter_mut().for_each(|(id, node)| node.is_passed_over = passed_over.contains(id));
-        self.departures.update(now_ms, &self.nodes.all, &self.known.arrivals.tasks, tables.settings().silence_ms);
+
+        let mut changed = self.known.update(clock.now_ms(), me, own, tables, &self.nodes);
+        let passed_over = self.turns.passed_over(clock, &std::mem::take(&mut self.known.arrivals.begun));
+        for (id, node) in &mut self.nodes.all {
+            node.is_passed_over = passed_over.contains(id);
+        }
+        self.departures.update(clock, &self.nodes.all, &self.known.arrivals.tasks, tables.settings().silence_ms);
+        if changed.is_general || !self.stacks.growing.is_empty() {
+            let services = tables.services.all();
+            self.stacks.update(
+                clock,
+                services.filter_map(|service| Some((&service.id, service.spec.membership.stack.as_ref()?))),
+            );
+        }
+
+        changed.is_general |= self.agenda.set_circumstances(Circumstances {
+            standing,
+            informed_since_ms: self.informed_since_ms,
+            nodes: self.nodes.all.clone(),
+            growing_stacks: self.stacks.growing.clone(),
+            ending: self.ending(),
+        });
+        if changed.is_general {
+            self.storage = view::storage(tables, &self.nodes.all, self.ending());
+            self.storage.informed_since_ms = self.informed_since_ms;
+            self.problems.set_old();
+        }
         changed
     }
 
     /// What this node does next.
     pub(super) fn next(&mut self, me: NodeId, own: &OwnTasks, tables: &Tables, node: &OwnNode) -> Decided {
-        let now_ms = self.now_ms();
-        self.observe(now_ms, me, own, tables);
-        let growing = self.growing_stacks(now_ms, tables);
-        let mut storage = view::storage(tables, &self.nodes.all, self.ending());
-        storage.informed_since_ms = self.informed_since_ms;
-        let tasks = &self.known.arrivals.tasks;
+        let clock = &Clock::at(self.now_ms());
+        let changed = self.observe(clock, me, own, tables);
+        let due = self.agenda.take_due(clock.now_ms(), &changed, tables);
+        let mut decided = self.plan(clock, (me, own, node), tables, &due);
+        self.turns.wait_for(clock, decided.turns.iter().cloned());
+
+        if self.standing == Standing::Current {
+            if changed.is_general {
+                let exists =
+                    |id: &str| tables.services.with_id(id).is_some() || tables.services.unreadable().next().is_some();
+                self.memory.retain(exists);
+                self.rollbacks.retain(exists);
+            }
+            self.registers.clean_up(tables, tables.decides(me), changed.is_general);
+        }
+        self.memory.store();
+        decided.registers.append(&mut self.registers.due);
+
+        let of_rules =
+            self.begun.checked_add(Duration::from_millis(clock.deadline_ms().min(self.agenda.deadline_ms())));
+        decided.deadline = of_rules.into_iter().chain(self.memory.deadline()).min();
+        decided
+    }
+
+    /// Plans the services with these ids, and the tasks without a service.
+    fn plan(
+        &mut self,
+        clock: &Clock,
+        (me, own, node): (NodeId, &OwnTasks, &OwnNode),
+        tables: &Tables,
+        due: &BTreeSet<String>,
+    ) -> Decided {
         let view = View {
             me,
-            now_ms,
+            clock,
             nodes: &self.nodes.all,
             membership_changed_ms: self.nodes.changed_ms,
             suspects_changed_ms: self.nodes.suspects_changed_ms,
             is_complete: self.standing == Standing::Current,
             has_never_synced: self.standing == Standing::NotSynced,
-            tasks,
+            tasks: &self.known.arrivals.tasks,
             silence_ms: tables.settings().silence_ms,
-            storage: &storage,
+            storage: &self.storage,
         };
-        let mut problems = std::mem::take(&mut self.are_problems_old).then(Problems::default);
-        let (mut decided, mut turns, turn) = (Decided::default(), Vec::new(), tables.turn(me));
-        let (decides, mut assigned) = (turn == Some(0), Assigned::new());
-        let members = || tables.members.iter().filter(|member| member.status != Status::Left);
-        let needs_plan = |document: &&Arc<Document>| {
-            document.spec.mode != Mode::Replicated(0) || tasks.of_service(&document.id).next().is_some()
-        };
-        for document in tables.services.by_id().filter(needs_plan).filter(|document| is_valid(document)) {
-            let (id, mut service) = (&document.id, tables.planned(document, members()));
-            service.is_stack_growing =
-                document.spec.membership.stack.as_ref().is_some_and(|stack| growing.contains(stack));
-            let is_outdated = |own: &OwnTask| own.service.id == *id && own.record.version < document.version;
-            if own.iter().any(|(_, own)| own.record.state.is_live() && is_outdated(own)) {
-                service.runs = Some(tables.fingerprint(document));
-            }
-            self.memory.recall(document, &mut service.past);
-            service.past = past(view, &service);
+        let sources = Sources { view, tables, own, stacks: &self.stacks };
+        let turn = tables.turn(me);
+        let writer = (turn == Some(0) && view.is_complete).then_some(me);
+        let mut decided = Decided::default();
+        let mut assigned = Assigned::new();
+
+        for document in due.iter().filter_map(|id| tables.services.with_id(id)) {
+            let Some(mut service) = sources.service(document, &self.memory) else { continue };
+            let id = &document.id;
+            let view = View { clock: &Clock::at(clock.now_ms()), ..view };
             if document.version > document.created_ms && service.job.is_none() && ends_update(view, &service) {
                 service.past.updated_ms = Some(now_unix_ms().max(1));
             }
-            let noted = self.memory.keep(tables, document, &service.past, (decides && view.is_complete).then_some(me));
+            let noted = self.memory.keep(tables, document, &service.past, writer);
             decided.registers.extend(noted.into_iter().map(|(name, value)| (name, Some(value))));
-            decided
-                .rollbacks
-                .extend(self.rollbacks.is_due(view, &service, document, turn).then(|| Arc::clone(document)));
-            problems.iter_mut().for_each(|problems| problems.add(view, &service, &document.name));
-            let Plan { actions, delays, turns: nodes } = decide(view, node, &service, &mut assigned);
+            if self.rollbacks.is_due(view, &service, document, turn) {
+                decided.rollbacks.push(Arc::clone(document));
+            }
+            if service.volumes.is_some() {
+                self.problems.set_old();
+            }
+
+            let Plan { actions, delays, turns, is_busy } = decide(view, node, &service, &mut assigned);
             decided.delays.extend(delays);
             decided.actions.extend(actions.into_iter().map(|action| (Some(Arc::clone(document)), action)));
-            turns.extend(nodes.into_iter().filter(|_| view.is_complete).map(|node| (node, id.clone())));
+            if view.is_complete {
+                decided.turns.extend(turns.into_iter().map(|node| (node, id.clone())));
+            }
+            let is_busy = is_busy || self.memory.is_unnoted(id) || self.rollbacks.is_open(id);
+            self.agenda.note(id, is_busy, view.clock.deadline_ms());
+            #[cfg(test)]
+            super::audit::count_plan(id);
         }
-        self.turns.wait_for(now_ms, turns);
-        if let Some(Problems { waiting, remarks, .. }) = problems {
-            let sealed = advice::of_seals(&storage.machines, now_unix_ms());
-            let outdated = advice::of_outdated_agents(&storage.outdated_agents);
-            self.problems = outdated.into_iter().chain(sealed).chain(waiting).chain(remarks).collect();
-        }
+
         if view.is_complete {
-            let exists =
-                |id: &str| tables.services.with_id(id).is_some() || tables.services.unreadable().next().is_some();
-            self.memory.retain(exists);
-            self.rollbacks.retain(exists);
-            self.registers.clean_up(tables, decides);
-            let services = own.removed_services(tables);
-            decided
-                .actions
-                .extend(node.admit(orphans(view, &services)).actions.into_iter().map(|action| (None, action)));
+            let stops = node.admit(orphans(view, &own.removed_services(tables))).actions;
+            decided.actions.extend(stops.into_iter().map(|action| (None, action)));
         }
-        self.memory.store();
-        decided.registers.append(&mut self.registers.due);
+        let with_mounts = tables.services.by_id().filter(|document| !document.spec.mounts.is_empty());
+        let named =
+            with_mounts.filter_map(|document| Some((document.name.as_str(), sources.service(document, &self.memory)?)));
+        self.problems.refresh(view, named);
         decided
+    }
+
+    /// Makes the next pass read all tasks, and plan all services.
+    #[cfg(test)]
+    pub(super) fn forget_plans(&mut self) {
+        self.known.forget();
     }
 }
 
-/// What is wrong with the volumes of all services.
-#[derive(Debug, Default)]
-struct Problems {
-    /// `status` has room for a few findings, and these come first.
-    waiting: Vec<Problem>,
-    remarks: Vec<Problem>,
-    /// The other copies that a remark has named.
-    copies: BTreeSet<Place>,
+/// Where the planner's form of a service comes from.
+struct Sources<'a> {
+    view: View<'a>,
+    tables: &'a Tables,
+    own: &'a OwnTasks,
+    stacks: &'a Stacks,
 }
 
-impl Problems {
-    fn add(&mut self, view: View<'_>, service: &Service, name: &str) {
-        let machines = &view.storage.machines;
-        for (slot, obstacle) in obstacles(view, service).into_iter().filter(|_| !service.is_stack_growing) {
-            let Obstacle::Home(wait) = obstacle else { continue };
-            let problem = Advice { machines, service: name, slot }.of_wait(&wait);
-            self.waiting.push(Problem { what: format!("task {name}.{slot} {}", problem.what), ..problem });
+impl Sources<'_> {
+    /// None: the service needs no plan.
+    fn service(&self, document: &Document, memory: &Memory) -> Option<Service> {
+        let Self { view, tables, own, stacks } = *self;
+        let is_empty =
+            document.spec.mode == Mode::Replicated(0) && view.tasks.of_service(&document.id).next().is_none();
+        if is_empty || !is_valid(document) {
+            return None;
         }
-        for found @ (_, copy, remark) in &remarks(view, service) {
-            if !matches!(remark, Remark::OtherCopy { .. }) || self.copies.insert(copy.clone()) {
-                self.remarks.push(advice::of_remark(machines, name, found));
-            }
+
+        let mut service =
+            tables.planned(document, tables.members.iter().filter(|member| member.status != Status::Left));
+        service.is_stack_growing =
+            document.spec.membership.stack.as_ref().is_some_and(|stack| stacks.growing.contains(stack));
+        let is_outdated = |own: &OwnTask| own.record.version < document.version && own.service.id == document.id;
+        if own.iter().any(|(_, own)| own.record.state.is_live() && is_outdated(own)) {
+            service.runs = Some(tables.fingerprint(document));
         }
+        memory.recall(document, &mut service.past);
+        service.past = past(view, &service);
+        Some(service)
     }
 }
 

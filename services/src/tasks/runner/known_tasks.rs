@@ -69,6 +69,13 @@ impl KnownTasks {
         changed
     }
 
+    /// Makes the next update read all tasks.
+    #[cfg(test)]
+    pub(super) fn forget(&mut self) {
+        self.nodes = None;
+        self.own.clear();
+    }
+
     fn compare_own(&mut self, own: &OwnTasks) -> Changed {
         let mut changed = Changed::default();
         let mut note = |service: &String, record: &TaskRecord| {

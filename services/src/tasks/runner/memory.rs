@@ -121,6 +121,24 @@ impl Memory {
         pasts::registers(id, past, &lacking).into_iter().chain(of_job).collect()
     }
 
+    #[cfg(test)]
+    pub(super) const fn known(&self) -> &BTreeMap<String, Past> {
+        &self.known.services
+    }
+
+    /// Whether the registers lack something of a service.
+    pub(super) fn is_unnoted(&self, service: &str) -> bool {
+        self.unnoted.contains_key(service)
+    }
+
+    /// When [`Self::keep`] or [`Self::store`] has further work.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let store = if self.is_unstored { self.next_store } else { None };
+        let announce = self.unnoted.values().map(|unnoted| unnoted.oldest.1 + NOTE_GRACE);
+        let write = self.unnoted.values().filter_map(|unnoted| Some(unnoted.written? + INTERVAL));
+        announce.chain(write).chain(store).filter(|at| *at > Instant::now()).min()
+    }
+
     /// Forgets the services that are gone.
     pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.known.services.retain(|id, _| exists(id));

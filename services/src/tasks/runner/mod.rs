@@ -3,6 +3,8 @@
 //! One loop, the runner, owns the tasks of this node. Each pass asks the planner what to do, and starts a step for each request to the Docker
 //! Engine. So the loop never waits for it: a container that cannot be removed, or a request that hangs, harms no other task.
 //!
+//! A pass follows each event, each poll, and the planner's deadline. It plans only the services that are on its [`agenda`].
+//!
 //! | module | its state |
 //! |---|---|
 //! | [`own_tasks`] | the tasks of this node, and their endpoints |
@@ -16,6 +18,8 @@
 //! | [`facts`] | none: it tells the planner what only this node knows |
 //! | [`decisions`] | what the planner needs from one pass to the next |
 //! | [`known_tasks`] | the tasks of all nodes, and which of them have changed |
+//! | [`agenda`] | which services rest, and until when |
+//! | [`volume_problems`] | the findings about volumes |
 //! | [`memory`] | what has happened to each service |
 //! | [`rollbacks`] | the updates that are under way |
 //! | [`registers`] | which registers are due |
@@ -39,7 +43,7 @@ use anyhow::Result;
 use gossipd::client::Standing;
 use gossipd::record::NodeId;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use self::containers::Containers;
 use self::decisions::{Decided, Decisions};
@@ -64,6 +68,9 @@ use crate::model::task::State;
 use crate::planner::plan::{Action, Reason};
 use crate::planner::service::runs_once;
 
+mod agenda;
+#[cfg(test)]
+pub(crate) mod audit;
 #[cfg(feature = "bench")]
 pub(crate) mod bench;
 mod containers;
@@ -81,12 +88,9 @@ mod rollbacks;
 mod steps;
 mod survey;
 mod uses;
+mod volume_problems;
 mod worker_lease;
 
-/// Interval of passes while something changes: the planner waits for times, too.
-pub(crate) const TICK: Duration = Duration::from_millis(100);
-/// How long after the last change a pass each [`POLL_INTERVAL`] is enough.
-const CALM_AFTER: Duration = Duration::from_secs(5);
 /// Interval of asking the daemon whether it runs, and the Docker Engine for its containers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After a longer time between two answers of the daemon, one of the two programs has stood still.
@@ -113,43 +117,46 @@ struct Runner {
     answered: Instant,
     /// Since when the daemon is in no cluster.
     left_since: Option<Instant>,
+    /// See [`Decided::deadline`].
+    deadline: Option<Instant>,
+    #[cfg(test)]
+    audit: audit::Audit,
 }
 
-/// Runs the tasks of this node until the future is dropped. `state_dir`: where the agent stores what it has heard. `tick`: see [`TICK`].
-pub(crate) async fn run(access: Access, state_dir: &Path, tick: Duration) -> Infallible {
-    let (mut changes, engine) = (access.tables.changes(), Arc::clone(&access.engine));
+/// Runs the tasks of this node until the future is dropped. `state_dir`: where the agent stores what it has heard.
+pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
+    let engine = Arc::clone(&access.engine);
+    let mut changes = access.tables.changes();
     let mut holds = access.local.holds.changes();
     let (results, mut done) = mpsc::channel(RESULTS_MAX);
     let mut runner = Runner::new(access, state_dir, results);
-    let (mut polled, mut last_error) = (Instant::now(), LastError::default());
-    let mut changed_at = Instant::now();
+    let mut poll_due = Instant::now();
+    let mut last_error = LastError::default();
     loop {
-        let interval = if changed_at.elapsed() < CALM_AFTER { tick } else { POLL_INTERVAL };
-        let is_changed = tokio::select! {
+        let due = runner.deadline.take().map_or(poll_due, |deadline| deadline.min(poll_due));
+        #[cfg(test)]
+        let (needed, due, mut is_needless) = (due, due.min(runner.audit.due), false);
+        tokio::select! {
             // Each branch leads to a pass, so their order delays nothing. It makes the simulation deterministic.
             biased;
-            Some(done) = done.recv() => {
-                runner.finished(done).await;
-                true
+            Some(done) = done.recv() => runner.finished(done).await,
+            () = engine.happened().tasks.notified() => runner.containers.set_old(),
+            () = engine.happened().volumes.notified() => runner.volumes.set_old(),
+            Ok(()) = changes.changed() => {}
+            Ok(()) = holds.changed() => {}
+            () = sleep_until(due) => {
+                #[cfg(test)]
+                {
+                    is_needless = Instant::now() < needed;
+                }
             }
-            () = engine.happened().tasks.notified() => {
-                runner.containers.set_old();
-                true
-            }
-            () = engine.happened().volumes.notified() => {
-                runner.volumes.set_old();
-                true
-            }
-            Ok(()) = changes.changed() => true,
-            Ok(()) = holds.changed() => true,
-            () = sleep(interval) => false,
-        };
-        if is_changed {
-            changed_at = Instant::now();
         }
+        #[cfg(test)]
+        runner.audit.wake(is_needless);
+
         let mut result = Ok(());
-        if polled <= Instant::now() {
-            polled = Instant::now() + POLL_INTERVAL;
+        if poll_due <= Instant::now() {
+            poll_due = Instant::now() + POLL_INTERVAL;
             result = runner.poll().await;
         }
         if result.is_ok() {
@@ -174,6 +181,9 @@ impl Runner {
             unpublished: LastError::default(),
             answered: Instant::now(),
             left_since: None,
+            deadline: None,
+            #[cfg(test)]
+            audit: audit::Audit::new(),
         }
     }
 
@@ -222,7 +232,7 @@ impl Runner {
         let of_tasks = self.containers.problem().into_iter().chain(self.start_failures.problem(is_present));
         let own =
             of_tasks.chain(self.decisions.memory.problem()).chain(self.volumes.problem(self.containers.are_known()));
-        let problems: Vec<_> = own.chain(self.decisions.problems().iter().cloned()).collect();
+        let problems: Vec<_> = own.chain(self.decisions.problems()).collect();
         self.own.access.local.volume_troubles.send_replace(Some(volume_troubles(&problems)));
         self.reporter.tell(&*self.own.access.daemon, problems).await;
         Ok(())
@@ -278,7 +288,13 @@ impl Runner {
         // All decisions of a pass follow from this snapshot.
         let tables = self.own.access.tables.snapshot();
         let node = self.own_node(&tables, me);
-        let Decided { actions, delays, rollbacks, registers } = self.decisions.next(me, &self.own, &tables, &node);
+        #[cfg(test)]
+        self.audit.prepare(&mut self.decisions);
+        let decided = self.decisions.next(me, &self.own, &tables, &node);
+        #[cfg(test)]
+        self.audit.compare(&self.own, &self.decisions, &decided);
+        let Decided { actions, delays, rollbacks, registers, deadline, .. } = decided;
+        self.deadline = deadline;
         // While a snapshot is held, the next change has to copy the tables.
         drop(tables);
         self.own.explain(&delays);

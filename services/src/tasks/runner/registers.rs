@@ -20,13 +20,19 @@ pub(super) struct Registers {
     with_address: BTreeSet<String>,
     /// When this node has last looked for such registers.
     searched: Option<Instant>,
+    /// Something has changed since then.
+    is_old: bool,
     /// Registers to write, with their values. What fails is due again later.
     pub(super) due: Vec<(String, Option<String>)>,
 }
 
 impl Registers {
-    /// Forgets services that are gone. `decides`: this node deletes their registers, too.
-    pub(super) fn clean_up(&mut self, tables: &Tables, decides: bool) {
+    /// Forgets services that are gone. `decides`: this node deletes their registers, too. `is_changed`: registers or members may have changed.
+    pub(super) fn clean_up(&mut self, tables: &Tables, decides: bool, is_changed: bool) {
+        self.is_old |= is_changed;
+        if !self.is_old && self.orphans.is_empty() {
+            return;
+        }
         let exists = |id: &str| tables.services.with_id(id).is_some();
         self.with_address.retain(|service| tables.virtual_addresses.of(service).is_some());
         self.with_address.extend(tables.virtual_addresses.unmarked().filter(|id| exists(id)).map(str::to_owned));
@@ -34,6 +40,7 @@ impl Registers {
             return;
         }
         self.searched = Some(Instant::now());
+        self.is_old = false;
         // A service that this version cannot read may be one of them.
         let may_delete = decides && tables.services.unreadable().next().is_none();
         let mut orphans = BTreeMap::<_, Vec<_>>::new();

@@ -31,10 +31,15 @@ impl Rollbacks {
             service.on_failure == OnFailure::Rollback && !document.is_rollback && service.past.updated_ms.is_none();
         let Some(turn) = turn.filter(|_| is_open && is_updating(view, service, before.is_some())) else { return false };
         let may_act = (turn == 0 || view.is_complete) && has_failed(view, service);
-        let failed_ms = may_act.then(|| before.flatten().unwrap_or(view.now_ms));
+        let failed_ms = may_act.then(|| before.flatten().unwrap_or(view.clock.now_ms()));
         self.updating.insert(id.clone(), failed_ms);
-        failed_ms.is_some_and(|since_ms| view.now_ms.saturating_sub(since_ms) >= TURN_MS.saturating_mul(turn as u64))
+        failed_ms.is_some_and(|since_ms| view.clock.has_lasted(since_ms, TURN_MS.saturating_mul(turn as u64)))
             && self.begun.insert(id.clone(), index) != Some(index)
+    }
+
+    /// Whether the update of a service has failed, and its spec is still there.
+    pub(super) fn is_open(&self, service: &str) -> bool {
+        self.updating.get(service).is_some_and(Option::is_some)
     }
 
     /// The rollback of a service was not written, so it is due again.
