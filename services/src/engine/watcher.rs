@@ -96,6 +96,8 @@ impl Happened {
 
     fn tell(&self, Event { r#type, action, actor }: &Event) {
         match (r#type.as_str(), action.as_str()) {
+            // Each health check has three such events. Its result has the event `health_status`.
+            ("container", action) if action.starts_with("exec_") => return,
             ("volume", _) if is_anonymous(&actor.id) => {}
             ("volume", "destroy") => self.remove_volume(&actor.id),
             ("volume", "create" | "mount" | "unmount") => self.volumes.notify_one(),
