@@ -4,7 +4,8 @@
 //! Events of the cluster are the difference between two states of the tables. The agent keeps the latest of them, as Docker does, for clients
 //! that ask for past ones (`since`). A client that reads slowly misses those that are gone.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,6 +23,7 @@ use super::exchange::Exchange;
 use super::http::{Filters, Request};
 use crate::cluster::Tables;
 use crate::cluster::documents::Documents;
+use crate::cluster::stamps::Stamp;
 use crate::engine::read_status;
 use crate::model::document::{Document, Spec, is_login_name};
 use crate::model::json::{self, field, labels, path};
@@ -67,46 +69,50 @@ fn node(member: &Member) -> Subject {
     Subject { name, index: 0, attributes, labels: member.labels.clone() }
 }
 
-/// The documents of one kind. `attributes`: what events tell of each.
-fn subjects<T: Spec>(
-    kind: &'static str,
-    documents: &Documents<T>,
-    attributes: impl Fn(&Document<T>) -> BTreeMap<&'static str, String>,
-) -> State {
-    let subject = |document: &Arc<Document<T>>| {
-        let (name, labels) = (document.name.clone(), labels(&document.content));
-        ((kind, document.id.clone()), Subject { name, index: document.index, attributes: attributes(document), labels })
-    };
-    documents.all().filter(|document| !is_login_name(&document.name)).map(subject).collect()
+fn subject<T>(document: &Document<T>, attributes: BTreeMap<&'static str, String>) -> Subject {
+    Subject { name: document.name.clone(), index: document.index, attributes, labels: labels(&document.content) }
 }
 
-/// What this node can tell. None: it is no manager, which can tell nothing, as in a Swarm.
-fn state(api: &Api) -> Option<State> {
-    let tables = api.tables.snapshot();
-    if tables.own().and_then(|own| own.role) != Some(Role::Manager) {
-        return None;
-    }
-    let listing = Listing::new(Arc::clone(&tables));
-    let members = tables.members.iter().filter(|member| member.status != Status::Left);
-    let mut state: State = members.map(|member| (("node", member.id.to_string()), node(member))).collect();
-    state.extend(subjects("service", &tables.services, |service| {
+/// The documents of a kind that has no attributes.
+fn subjects<T: Spec>(kind: &'static str, documents: &Documents<T>) -> State {
+    let told = documents.all().filter(|document| !is_login_name(&document.name));
+    told.map(|document| ((kind, document.id.clone()), subject(document, BTreeMap::new()))).collect()
+}
+
+/// The services for whose ids a condition holds.
+fn services(tables: &Arc<Tables>, is_meant: impl Fn(&String) -> bool) -> State {
+    let listing = LazyCell::new(|| Listing::new(Arc::clone(tables)));
+    let mut state = State::new();
+    for service in tables.services.all().filter(|service| is_meant(&service.id)) {
         let update = listing.service(service).update.map(|update| update.state).unwrap_or_default();
         let mut attributes = BTreeMap::from([("image", service.spec.image.clone()), (UPDATE_STATE, update)]);
         if let (Mode::Replicated(replicas), false) = (service.spec.mode, service.spec.is_job()) {
             attributes.insert("replicas", replicas.to_string());
         }
-        attributes
-    }));
-    state.extend(subjects("network", &tables.overlays, |_| BTreeMap::new()));
-    state.extend(subjects("config", &tables.configs, |_| BTreeMap::new()));
-    state.extend(subjects("secret", &tables.secrets, |_| BTreeMap::new()));
+        state.insert(("service", service.id.clone()), subject(service, attributes));
+    }
+    state
+}
+
+/// What this node can tell. None: it is no manager, which can tell nothing, as in a Swarm.
+fn state(tables: &Arc<Tables>) -> Option<State> {
+    if tables.own().and_then(|own| own.role) != Some(Role::Manager) {
+        return None;
+    }
+    let members = tables.members.iter().filter(|member| member.status != Status::Left);
+    let mut state: State = members.map(|member| (("node", member.id.to_string()), node(member))).collect();
+    state.extend(services(tables, |_| true));
+    state.extend(subjects("network", &tables.overlays));
+    state.extend(subjects("config", &tables.configs));
+    state.extend(subjects("secret", &tables.secrets));
     Some(state)
 }
 
-/// Whether an update ends without a change of the tables: its tasks only have to run for a while.
-fn is_updating(state: &State) -> bool {
-    let states = state.values().filter_map(|subject| subject.attributes.get(UPDATE_STATE));
-    states.into_iter().any(|state| ["updating", "rollback_started"].contains(&state.as_str()))
+/// The ids of the services whose updates end without a change of the tables: their tasks only have to run for a while.
+fn updating(state: &State) -> BTreeSet<&String> {
+    let is_open = |state: &String| ["updating", "rollback_started"].contains(&state.as_str());
+    let open = state.iter().filter(|(_, subject)| subject.attributes.get(UPDATE_STATE).is_some_and(is_open));
+    open.map(|((_, id), _)| id).collect()
 }
 
 /// An event of the cluster.
@@ -169,18 +175,36 @@ impl Events {
 /// Keeps the events of the cluster until the program ends.
 pub(crate) async fn record(api: Api) -> Infallible {
     let mut changes = api.tables.changes();
-    let mut known = state(&api);
+    let mut known = None;
+    let mut read = Stamp::default();
     loop {
-        wait_for_change(&mut changes, known.as_ref().is_some_and(is_updating)).await;
-        let present = state(&api);
-        // A node that has become a manager, or is none any more, has seen no change.
-        if let Some((known, present)) = known.as_ref().zip(present.as_ref()) {
-            let events = difference(known, present);
-            if !events.is_empty() {
-                api.events.add(events);
-            }
+        let tables = api.tables.snapshot();
+        let events = catch_up(&mut known, &tables, read);
+        read = tables.stamps.latest;
+        drop(tables);
+        if !events.is_empty() {
+            api.events.add(events);
         }
-        known = present;
+        wait_for_change(&mut changes, known.as_ref().is_some_and(|known| !updating(known).is_empty())).await;
+    }
+}
+
+/// Brings the state of an earlier look up to date, and returns the events.
+fn catch_up(known: &mut Option<State>, tables: &Arc<Tables>, read: Stamp) -> Vec<(Value, Subject)> {
+    if let Some(known) = known
+        && tables.stamps.all_services <= read
+    {
+        let updating = updating(known);
+        let present = services(tables, |id| tables.has_changed(id, read) || updating.contains(id));
+        let before = present.keys().filter_map(|key| known.remove_entry(key)).collect();
+        let events = difference(&before, &present);
+        known.extend(present);
+        return events;
+    }
+    match (std::mem::replace(known, state(tables)), known) {
+        (Some(before), Some(present)) => difference(&before, present),
+        // A node that has become a manager, or is none any more, has seen no change.
+        _ => Vec::new(),
     }
 }
 

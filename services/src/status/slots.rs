@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::Listing;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::report::Reporter;
+use crate::cluster::stamps::Stamp;
 use crate::cluster::{ListedTask, SharedTables, Tables};
 use crate::model::document::Document;
 use crate::model::past::Run;
@@ -37,10 +38,16 @@ type Trouble = (String, Duration, Problem);
 /// Reports the problems that last, until the future is dropped.
 pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infallible {
     let (mut reporter, mut since, mut changes) = (Reporter::new(&[Kind::Slots]), BTreeMap::new(), tables.changes());
+    let mut untroubled = Stamp::default();
     loop {
         sleep(INTERVAL).await;
         changes.mark_unchanged();
-        let troubles = troubles(tables.snapshot());
+        let present = tables.snapshot();
+        let latest = present.stamps.latest;
+        let troubles = troubles(present, untroubled);
+        if troubles.is_empty() {
+            untroubled = latest;
+        }
         let mut before = std::mem::take(&mut since);
         let mut lasts = |(key, limit, _): &Trouble| {
             let begun: Instant = before.remove(key).unwrap_or_else(Instant::now);
@@ -56,10 +63,14 @@ pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infall
     }
 }
 
-/// Managers look at all slots, and other nodes only while they may be a survivor.
-fn troubles(tables: Arc<Tables>) -> Vec<Trouble> {
+/// Managers look at all slots, and other nodes only while they may be a survivor. `untroubled`: the last look that has found nothing.
+fn troubles(tables: Arc<Tables>, untroubled: Stamp) -> Vec<Trouble> {
     let is_manager = tables.own().is_some_and(|own| own.role == Some(Role::Manager));
-    if is_manager || tables.standing() == Standing::NotSynced { Listing::new(tables).troubles() } else { Vec::new() }
+    if is_manager || tables.standing() == Standing::NotSynced {
+        Listing::new(tables).troubles(untroubled)
+    } else {
+        Vec::new()
+    }
 }
 
 fn some_of(names: impl ExactSizeIterator<Item = String>) -> String {
@@ -68,7 +79,7 @@ fn some_of(names: impl ExactSizeIterator<Item = String>) -> String {
 }
 
 impl Listing {
-    fn troubles(&self) -> Vec<Trouble> {
+    fn troubles(&self, untroubled: Stamp) -> Vec<Trouble> {
         let services = || self.tables.services.all().filter(|service| service.spec.problem.is_none());
         if let Some(other) = self.unheard_node() {
             let waits = |document: &Document| {
@@ -79,7 +90,10 @@ impl Listing {
                 services().filter(|service| waits(service)).map(|service| service.name.clone()).collect();
             return Vec::from_iter((!waiting.is_empty()).then(|| of_survivor(&other, waiting)));
         }
-        let services = services().filter(|_| self.tables.standing() == Standing::Current);
+        if self.tables.standing() != Standing::Current {
+            return Vec::new();
+        }
+        let services = services().filter(|service| self.tables.has_changed(&service.id, untroubled));
         services.flat_map(|service| self.of_lost_run(service).into_iter().chain(self.of_pending(service))).collect()
     }
 

@@ -4,6 +4,7 @@ use gossipd::client::{Standing, Update};
 
 use super::Judge;
 use crate::cluster::SharedTables;
+use crate::cluster::stamps::Stamp;
 
 /// The judge of a manager.
 #[derive(Debug)]
@@ -18,8 +19,9 @@ impl Judging {
         Self(Judge::default(), tables)
     }
 
-    /// What the judge does every two seconds.
+    /// What the judge does every two seconds. `is_changed`: all services have changed.
     pub fn look(&self, is_changed: bool) {
+        self.0.memory().read = Stamp::default();
         self.0.look(self.1.snapshot(), is_changed, 0);
     }
 

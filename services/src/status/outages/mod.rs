@@ -8,7 +8,7 @@
 //! | [`service`] | the verdict on a service and on its update, and its rows |
 //! | [`series`] | the verdicts as metrics |
 //!
-//! Each manager judges alone, in memory, and by its own clock. It reads the tables only after a change: verdicts follow from stored times.
+//! Each manager judges alone, in memory, and by its own clock. It reads a service only after a change: verdicts follow from stored times.
 
 #[cfg(feature = "bench")]
 pub(crate) mod bench;
@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 
 use self::service::{Verdict, Watched};
 use super::Listing;
+use crate::cluster::stamps::Stamp;
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 
@@ -58,6 +59,7 @@ struct Memory {
     /// When the tables were last current, and when they were last read.
     now_ms: u64,
     read_ms: Option<u64>,
+    read: Stamp,
     /// By their ids.
     services: BTreeMap<String, Watched>,
     has_updates: bool,
@@ -83,8 +85,12 @@ impl Memory {
         let services = &listing.tables.services;
         self.services.retain(|id, _| services.with_id(id).is_some());
         for document in services.all() {
-            self.services.entry(document.id.clone()).or_default().take(listing.facts(document), moment);
+            let is_known = self.services.get(&document.id).is_some_and(|known| !known.is_updating());
+            if is_first || !is_known || listing.tables.has_changed(&document.id, self.read) {
+                self.services.entry(document.id.clone()).or_default().take(listing.facts(document), moment);
+            }
         }
+        self.read = listing.tables.stamps.latest;
         self.has_updates = self.services.values().any(Watched::is_updating);
         (self.unreadable, self.read_ms) = (services.unreadable().count(), Some(now_ms));
     }
