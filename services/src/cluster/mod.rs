@@ -187,6 +187,11 @@ impl Tables {
         self.index.endpoints(&self.network, group)
     }
 
+    /// When an endpoint of this node has changed last.
+    pub(crate) fn own_stamp(&self) -> Option<Stamp> {
+        self.index.changed(&Group::Node(self.own()?.id))
+    }
+
     /// Whether the status of a service may be another than at an earlier look, apart from the time that has passed.
     pub(crate) fn has_changed(&self, service: &str, since: Stamp) -> bool {
         self.stamps.all_services > since

@@ -186,6 +186,20 @@ impl NetworkConfig {
             && self.mtu_max == other.mtu_max
     }
 
+    /// This configuration without the ports, services and addresses of tasks that another configuration has, too.
+    pub(super) fn without_tasks_of(&self, other: &Self) -> Self {
+        let mut rest = self.clone();
+        rest.published = differing(&self.published, &other.published);
+        rest.services = differing(&self.services, &other.services);
+        rest.separation.separated = &self.separation.separated - &other.separation.separated;
+        for (network, members) in &mut rest.separation.networks {
+            if let Some(others) = other.separation.networks.get(network) {
+                *members = &*members - others;
+            }
+        }
+        rest
+    }
+
     /// The devices through which packets of other nodes come. Routes move to the first one that has them.
     pub(super) const fn tunnels(&self) -> &'static [&'static str] {
         match (self.is_encrypted, self.has_secure_link) {
@@ -220,4 +234,9 @@ impl NetworkConfig {
     pub(super) fn subnet(&self) -> Option<Subnet> {
         self.own.map(|own| own.subnet)
     }
+}
+
+/// The entries of a map that another map lacks, or has with another value.
+fn differing<K: Ord + Copy, V: Eq + Clone>(map: &BTreeMap<K, V>, other: &BTreeMap<K, V>) -> BTreeMap<K, V> {
+    map.iter().filter(|(key, value)| other.get(key) != Some(value)).map(|(key, value)| (*key, value.clone())).collect()
 }

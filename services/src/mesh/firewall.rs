@@ -147,6 +147,11 @@ fn part_clients(config: &NetworkConfig, table: &mut Table) {
     table.hook("clients", "filter hook prerouting priority -90", &rules);
 }
 
+/// See [`Table::change`]. The tasks that both configurations have are not even put into words.
+pub(super) fn change(before: &NetworkConfig, after: &NetworkConfig) -> Option<String> {
+    table(&after.without_tasks_of(before)).change(&table(&before.without_tasks_of(after)))
+}
+
 /// The table for published ports and virtual addresses.
 pub(super) fn table(config: &NetworkConfig) -> Table {
     let mut table = Table::new("inet", TABLE, &other_firewalls::COUNTERS);
@@ -218,11 +223,15 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
+    use std::collections::BTreeSet;
+    use std::net::Ipv4Addr;
+
     use gossipd::api::publish_subnets;
 
     use super::*;
     use crate::mesh::config::Place;
     use crate::model::net::Pool;
+    use crate::random::numbers;
 
     const RULES: &str = "\
 table inet gossipd_services {}
@@ -368,6 +377,28 @@ table inet gossipd_services {
  }
 }
 ";
+
+    #[test]
+    fn change_of_any_two_configurations_is_that_of_their_whole_tables() {
+        let mut random = numbers(1);
+        let mut config = || {
+            let mut config = NetworkConfig::default();
+            for n in 1..5 {
+                let addresses = BTreeSet::from_iter((0..random(3)).map(|_| Ipv4Addr::from_bits(random(3))));
+                let near = addresses.iter().map(|address| ((*address, 80).into(), 1)).collect();
+                let backends = Backends { near, ..Backends::default() };
+                config.published.extend((random(4) > 0).then(|| ((Protocol::Tcp, n.into()), backends.clone())));
+                config.services.extend((random(4) > 0).then_some(([10, 211, 0, n].into(), backends)));
+                config.separation.separated.extend(&addresses);
+                config.separation.networks.extend((random(4) > 0).then(|| (n.to_string(), addresses)));
+            }
+            config
+        };
+        for _ in 0..200 {
+            let [before, after] = [config(), config()];
+            assert_eq!(change(&before, &after), table(&after).change(&table(&before)));
+        }
+    }
 
     #[test]
     fn rules_of_a_published_port() {

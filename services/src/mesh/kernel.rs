@@ -10,10 +10,10 @@ use super::config::{self, NetworkConfig, Place, SECURE, TUNNEL};
 use super::lost_tasks::LostTasks;
 use super::other_firewalls::OtherFirewalls;
 use super::return_path::{self, ReturnPaths};
-use super::ruleset::Ruleset;
+use super::ruleset::{Ruleset, Written};
 use super::underlay::{Daemon, Underlay};
 use super::veths::{self, Veths};
-use super::{CHECK_INTERVAL, RETRY, firewall, flows, generation, iptables, links, notices, separation, wireguard};
+use super::{CHECK_INTERVAL, RETRY, flows, generation, iptables, links, notices, separation, wireguard};
 use crate::host::local::Local;
 use crate::host::names_link;
 use crate::host::tools::{batch, run_line};
@@ -146,13 +146,14 @@ impl Kernel {
         let is_lost = is_changed && self.ruleset.request_check();
         let is_whole = is_lost || is_due && self.ruleset.needs_check();
         let bridge = separation::bridge(&config.separation, &self.veths.borrow_and_update(), &self.hardware);
-        let tables = vec![firewall::table(&config), return_path::table(&config), bridge];
+        let before = if is_whole { None } else { self.applied.as_ref() };
+        let others = vec![return_path::table(&config), bridge];
         // Without the bridge, `nft` refuses the tables. The first error names the cause.
-        let is_written = match self.ruleset.write(tables, is_whole) {
-            Ok(is_written) => is_written,
+        let written = match self.ruleset.write(before, &config, others) {
+            Ok(written) => written,
             Err(error) => return done.and(Err(error)),
         };
-        if is_written {
+        if written != Written::Nothing {
             // Then no other program has changed anything, and there is no reason to look.
             let with_own = generation.map(|before| before.wrapping_add(1));
             if generation::generation() == with_own {

@@ -7,6 +7,7 @@
 //! | module | part |
 //! |---|---|
 //! | [`wanted`], [`config`] | the configuration that this machine should have (pure), and its data |
+//! | [`targets`] | the parts of it that the next pass need not compute again |
 //! | [`surroundings`], [`silent_nodes`] | what gossipd does not tell: this machine, and machines without a daemon |
 //! | [`kernel`] | compares the configuration with the kernel, through the modules below |
 //! | [`links`], [`vxlan`], [`wireguard`], [`underlay`] | bridge, tunnel devices, routes |
@@ -60,6 +61,7 @@ mod separation;
 mod silent_nodes;
 mod surroundings;
 mod table;
+mod targets;
 mod underlay;
 mod unpublished;
 mod veths;
@@ -78,7 +80,7 @@ use gossipd::record::NodeId;
 use gossipd::record::network::EndpointState;
 use gossipd_core::reserved::{ADDRESSES_LABEL, GATEWAY, KEY_LABEL};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 use self::config::{NetworkConfig, TUNNEL};
 use self::kernel::Kernel;
@@ -86,6 +88,7 @@ use self::probes::Probes;
 use self::secure_link::SecureLink;
 use self::silent_nodes::SilentNodes;
 use self::surroundings::Surroundings;
+use self::targets::Targets;
 use self::underlay::Daemon;
 use self::veths::Veths;
 use self::wanted::{Inputs, Settings};
@@ -135,6 +138,9 @@ struct Agent {
     silent_nodes: SilentNodes,
     secure_link: SecureLink,
     kernel: Kernel,
+    targets: Targets,
+    /// The tables of the last pass, if that pass has put all into force.
+    in_force: Option<Stamp>,
     probes: Probes,
     /// See [`NetworkConfig::keeps_former_names_address`]. The firewall is read at the start.
     keeps_former_names_address: bool,
@@ -170,19 +176,27 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
     let guard = shared.docker.as_ref().map(|docker| Arc::clone(&docker.guard)).unwrap_or_default();
     let mut guard_changes = guard.is_needed.subscribe();
     let mut agent = Agent::new(shared, args);
-    let mut due = Instant::now() + CHECK_INTERVAL;
+    let mut end = std::pin::pin!(end);
     let mut last_error = LastError::default();
-    let (mut end, mut checked) = (std::pin::pin!(end), (Instant::now(), Stamp::default()));
+    let mut due = Instant::now() + CHECK_INTERVAL;
+    let mut poll_due = Instant::now() + POLL_INTERVAL;
+    // When the changes of the tables are looked at, and the time and the tables of the last look.
+    let mut news_due: Option<Instant> = None;
+    let mut looked = (Instant::now(), Stamp::default());
     loop {
+        if news_due.take_if(|at| *at <= Instant::now()).is_some() {
+            looked = (Instant::now(), changes.borrow_and_update().stamps.latest);
+            if !agent.skip_news().await {
+                due = Instant::now();
+            }
+        }
         let is_due = due <= Instant::now();
         if is_due {
             due = Instant::now() + CHECK_INTERVAL;
         }
         // Without a snapshot, this node is in no cluster yet.
         if is_due && agent.shared.tables.snapshot().is_synced() {
-            let other_changes = agent.shared.tables.snapshot().stamps.beside_registers;
             let done = agent.check().await;
-            checked = (Instant::now(), other_changes);
             MESH_PASSES.count(if done.is_ok() { "done" } else { "failed" });
             if last_error.record(&done) {
                 due = Instant::now() + RETRY;
@@ -192,28 +206,24 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
             due = soon.copied().filter(|at| *at > Instant::now()).fold(due, Instant::min);
         }
         agent.report().await;
-        let changed = tokio::select! {
-            changed = timeout_at(due, changes.changed()) => changed,
-            () = sleep(POLL_INTERVAL) => {
+
+        tokio::select! {
+            Ok(()) = changes.changed() => {
+                let soon = Instant::now() + BATCH_DELAY;
+                let is_urgent = changes.borrow().stamps.beside_registers > looked.1;
+                let at = if is_urgent { soon } else { soon.max(looked.0 + REGISTERS_DELAY) };
+                news_due = Some(news_due.map_or(at, |earlier| earlier.min(at)));
+            }
+            () = sleep_until(news_due.map_or(due, |at| at.min(due))) => {}
+            () = sleep_until(poll_due) => {
+                poll_due = Instant::now() + POLL_INTERVAL;
                 if agent.needs_pass() {
                     due = Instant::now();
                 }
-                continue;
             }
-            Ok(()) = agent.kernel.veths_changed() => {
-                due = Instant::now();
-                continue;
-            }
-            Ok(()) = guard_changes.changed() => {
-                due = Instant::now();
-                continue;
-            }
+            Ok(()) = agent.kernel.veths_changed() => due = Instant::now(),
+            Ok(()) = guard_changes.changed() => due = Instant::now(),
             ended = &mut end => return ended,
-        };
-        if changed.is_ok() {
-            let (soon, (at, other_changes)) = (Instant::now() + BATCH_DELAY, checked);
-            let is_urgent = agent.shared.tables.snapshot().stamps.beside_registers != other_changes;
-            due = due.min(if is_urgent { soon } else { soon.max(at + REGISTERS_DELAY) });
         }
     }
 }
@@ -224,9 +234,9 @@ impl Shared {
         self.docker.is_some() || self.has_ports()
     }
 
-    /// Whether any endpoint publishes a port.
+    /// Whether any enabled endpoint publishes a port.
     fn has_ports(&self) -> bool {
-        self.tables.snapshot().network.endpoints().any(|endpoint| !endpoint.ports.is_empty())
+        self.tables.snapshot().index.ports().next().is_some()
     }
 }
 
@@ -242,6 +252,8 @@ impl Agent {
             silent_nodes: SilentNodes::default(),
             secure_link: SecureLink::new(args.encrypted),
             kernel: Kernel::new(args.vxlan_id, shared.local.clone(), veths),
+            targets: Targets::default(),
+            in_force: None,
             probes: Probes::default(),
             keeps_former_names_address: shared.docker.is_some() && names::is_former_address_named(),
             has_guarded_ports: shared.docker.is_some() && unpublished::is_in_kernel(),
@@ -262,8 +274,20 @@ impl Agent {
             || has_other_listeners
     }
 
+    /// Tells gossipd that the news is applied, if it does not concern the mesh, such as the claim of another node. Returns whether it has done so.
+    async fn skip_news(&self) -> bool {
+        let tables = self.shared.tables.snapshot();
+        // The addresses and the interfaces of this node's containers change with their records.
+        let is_harmless =
+            self.in_force.is_some_and(|read| tables.stamps.mesh <= read && tables.own_stamp() <= Some(read));
+        let revision = tables.network.revision();
+        drop(tables);
+        is_harmless && self.shared.client.report_applied_by_agent(revision, AGENT_NUMBER).await.is_ok()
+    }
+
     /// One pass.
     async fn check(&mut self) -> Result<()> {
+        self.in_force = None;
         let standing = self.shared.tables.snapshot().standing();
         self.sync_due =
             (standing == Standing::NotSynced).then(|| self.sync_due.unwrap_or_else(|| Instant::now() + SYNC_PATIENCE));
@@ -291,7 +315,12 @@ impl Agent {
         if tables.standing() != standing || !has_ports && self.shared.has_ports() {
             return Ok(());
         }
-        match self.step(&tables, me, &labels) {
+        let step = self.step(&tables, me, &labels);
+        let revision = tables.network.revision();
+        let read = tables.stamps.latest;
+        // While a snapshot is held, the next change has to copy the tables.
+        drop(tables);
+        match step {
             Step::Attach => {
                 self.shared.client.attach(NETWORK, &AttachRequest::default(), None).await?;
                 self.claim_due = Some(Instant::now() + CLAIM_DELAY);
@@ -314,7 +343,8 @@ impl Agent {
                     guard.is_in_force.send_replace(self.kernel.applied().is_some_and(|applied| applied.guards_ports));
                 }
                 // Other nodes that wait for a change now learn that new connections follow it.
-                self.shared.client.report_applied_by_agent(tables.network.revision(), AGENT_NUMBER).await?;
+                self.shared.client.report_applied_by_agent(revision, AGENT_NUMBER).await?;
+                self.in_force = failed.is_none().then_some(read);
                 failed.map_or(Ok(()), Err)
             }
         }
@@ -330,6 +360,8 @@ impl Agent {
             is_isolated: tables.standing() == Standing::Isolated,
             listening: &self.surroundings.listening,
             table: &tables.network,
+            index: &tables.index,
+            all_traffic: tables.stamps.all_traffic,
             members: &tables.members,
             machines: &self.silent_nodes.machines(),
             services: &tables.virtual_services().map(|(address, service)| (address, service.id.clone())).collect(),
@@ -344,15 +376,17 @@ impl Agent {
             return Step::Claim(subnets);
         }
         self.secure_link.find_answers(&inputs.remotes(&subnets));
-        let is_container = |address| subnets.values().any(|subnet| subnet.contains(address));
-        Step::Apply(Box::new(inputs.config(Settings {
+        let taken: BTreeSet<_> = subnets.values().copied().collect();
+        let is_container = |address| inputs.pool.subnet_of(address).is_some_and(|subnet| taken.contains(&subnet));
+        let settings = Settings {
             data_path_port: self.args.data_path_port,
             has_containers: self.shared.docker.is_some(),
             keeps_former_names_address: self.keeps_former_names_address,
             mtu_max: tables.overlays.all().filter_map(|network| network.spec.mtu).min(),
             secured: self.secure_link.answered.clone(),
             separation: separation::separate(tables, &self.shared.local.addresses, me, is_container),
-        })))
+        };
+        Step::Apply(Box::new(inputs.config(settings, &mut self.targets)))
     }
 
     /// What the endpoint that claims this node's subnet says of the node.

@@ -5,13 +5,26 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use serde_json::Value;
 
+use super::config::NetworkConfig;
+use super::firewall;
 use super::table::Table;
 use crate::host::tools::field;
 use crate::host::tools::{run, run_line};
 
+/// What [`Ruleset::write`] has written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Written {
+    Nothing,
+    Change,
+    Whole,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Ruleset {
-    tables: Vec<Table>,
+    /// The tables beside that of the [`firewall`].
+    others: Vec<Table>,
+    /// The names of all tables.
+    names: Vec<String>,
     /// Another program may have changed them since they were written as a whole.
     needs_check: bool,
     /// Their numbers: another program may have put old ones in their place.
@@ -31,8 +44,7 @@ fn numbers() -> Option<BTreeMap<String, u64>> {
 impl Ruleset {
     /// The numbers of this agent's tables.
     fn own_numbers(&self) -> BTreeMap<String, u64> {
-        let is_own = |name: &String| self.tables.iter().any(|table| table.name() == name);
-        numbers().unwrap_or_default().into_iter().filter(|(name, _)| is_own(name)).collect()
+        numbers().unwrap_or_default().into_iter().filter(|(name, _)| self.names.contains(name)).collect()
     }
 
     /// Another program has changed nftables. Returns whether it has deleted or replaced a table of this agent.
@@ -45,25 +57,36 @@ impl Ruleset {
         self.needs_check
     }
 
-    /// Writes what differs, or all. Returns whether there was anything to write.
+    /// Writes what differs from the configuration of the last call. Without that configuration, it writes all.
     ///
     /// # Errors
     /// `nft` refuses the tables.
-    pub(super) fn write(&mut self, tables: Vec<Table>, is_whole: bool) -> Result<bool> {
-        if !is_whole && tables == self.tables {
-            return Ok(false);
-        }
-        let is_comparable = !is_whole && tables.len() == self.tables.len();
-        let change = || tables.iter().zip(&self.tables).map(|(new, old)| new.change(old)).collect::<Option<String>>();
-        // A change is refused if another program has deleted a part.
-        if !is_comparable || change().is_none_or(|change| run("nft", &["-f", "-"], &change).is_err()) {
-            run("nft", &["-f", "-"], &tables.iter().map(Table::whole).collect::<String>())?;
-            self.needs_check = false;
-            self.tables = tables;
-            self.numbers = self.own_numbers();
-        } else {
-            self.tables = tables;
-        }
-        Ok(true)
+    pub(super) fn write(
+        &mut self,
+        before: Option<&NetworkConfig>,
+        after: &NetworkConfig,
+        others: Vec<Table>,
+    ) -> Result<Written> {
+        let change = before.and_then(|before| {
+            let of_firewall = (before != after).then(|| firewall::change(before, after));
+            let of_others = others.iter().zip(&self.others).map(|(new, old)| new.change(old));
+            of_firewall.into_iter().chain(of_others).collect::<Option<String>>()
+        });
+        let written = match change {
+            Some(change) if change.is_empty() => Written::Nothing,
+            // A change is refused if another program has deleted a part.
+            Some(change) if run("nft", &["-f", "-"], &change).is_ok() => Written::Change,
+            _ => {
+                let firewall = firewall::table(after);
+                let all = || std::iter::once(&firewall).chain(&others);
+                run("nft", &["-f", "-"], &all().map(Table::whole).collect::<String>())?;
+                self.needs_check = false;
+                self.names = all().map(|table| table.name().to_owned()).collect();
+                self.numbers = self.own_numbers();
+                Written::Whole
+            }
+        };
+        self.others = others;
+        Ok(written)
     }
 }

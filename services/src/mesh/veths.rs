@@ -21,7 +21,7 @@ use crate::model::network::DOCKER_NETWORK;
 /// Interfaces on the bridge, each with the address of its container.
 pub(super) type Veths = BTreeMap<String, Ipv4Addr>;
 
-/// Interval of looking whether there are other interfaces, unless something changes in the cluster: the start of a task does.
+/// Interval of looking whether there are other interfaces, unless an endpoint of this node changes: the start of a task does.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long the agent looks for the containers of new interfaces. They may be those of another program.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -64,7 +64,7 @@ async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
     Ok(known.len() == ends.len())
 }
 
-/// Whether the agent looks for containers. Time counts, not the number of looks: each change in the cluster leads to one.
+/// Whether the agent looks for containers. Time counts, not the number of looks: each change of an endpoint here leads to one.
 #[derive(Default)]
 struct Search {
     /// The interfaces at the last look.
@@ -87,7 +87,7 @@ pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::S
     let mut changes = tables.changes();
     let (mut search, mut known) = (Search::default(), Veths::new());
     loop {
-        let seen = tables.snapshot().stamps.beside_registers;
+        let seen = tables.snapshot().own_stamp();
         if search.is_due(interfaces(), Instant::now()) {
             // The engine may not answer.
             if find(&docker, &mut known).await.unwrap_or_default() {
@@ -100,7 +100,7 @@ pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::S
             });
         }
         tokio::select! {
-            () = async { drop(changes.wait_for(|tables| tables.stamps.beside_registers != seen).await) } => {}
+            () = async { drop(changes.wait_for(|tables| tables.own_stamp() != seen).await) } => {}
             () = sleep(INTERVAL) => {}
         }
     }

@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use gossipd::api::{
-    Endpoint, Nearness, PREFER_LABEL, PUBLISH_ADDRESS_LABEL, Preference, nearness, publish_subnets, weight,
+    Endpoint, Nearness, PREFER_LABEL, PUBLISH_ADDRESS_LABEL, Port, Preference, nearness, publish_subnets, weight,
 };
 use gossipd::client::{MemberTable, NetworkTable};
-use gossipd::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
+use gossipd::record::network::{NetworkId, Protocol, PublishMode};
 use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{
     ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL, TASK_LABEL,
@@ -31,7 +31,10 @@ use gossipd_core::reserved::{
 use gossipd_core::traffic::{Announced, Machine, Observed, Traffic};
 
 use super::config::{Backends, NetworkConfig, Place, Remote, Separation, Unpublished};
+use super::targets::{Basis, Target, Targets};
 use super::wireguard;
+use crate::cluster::index::{Group, Index};
+use crate::cluster::stamps::Stamp;
 use crate::host::listeners::Listening;
 use crate::model::net::{Pool, PublishedPort, RESERVED, Subnet, only_v4};
 use crate::model::placement;
@@ -99,6 +102,9 @@ pub(crate) struct Inputs<'a> {
     /// Where processes of this machine listen.
     pub(crate) listening: &'a Listening,
     pub(crate) table: &'a NetworkTable,
+    pub(crate) index: &'a Index,
+    /// See [`Stamps::all_traffic`](crate::cluster::stamps::Stamps::all_traffic).
+    pub(crate) all_traffic: Stamp,
     pub(crate) members: &'a MemberTable,
     /// The machines of silent nodes, as far as they are known.
     pub(crate) machines: &'a BTreeMap<NodeId, Machine>,
@@ -122,12 +128,15 @@ impl Inputs<'_> {
     /// The endpoints that claim subnets.
     fn gateways(&self) -> impl Iterator<Item = &Endpoint> {
         let ingress = self.ingress();
-        self.table.endpoints().filter(move |endpoint| Some(endpoint.network) == ingress && is_gateway(endpoint))
+        self.index
+            .endpoints(self.table, &Group::Named(GATEWAY))
+            .filter(move |endpoint| Some(endpoint.network) == ingress)
     }
 
     /// The endpoint that claims the subnet of a node.
     pub(crate) fn gateway(&self, node: NodeId) -> Option<&Endpoint> {
-        self.gateways().find(|gateway| gateway.node == node)
+        let is_ingress = |network| self.table.attachment(network, self.me).is_some_and(|own| own.name == NETWORK);
+        self.index.gateways_of(self.table, node).find(|gateway| is_ingress(gateway.network))
     }
 
     /// The public key of a node's WireGuard device.
@@ -195,100 +204,98 @@ impl Inputs<'_> {
         status == Status::Suspect && machine == Machine::Unknown && announced != Announced::Shutdown
     }
 
-    /// Notes the addresses of a task whose machine does not answer.
-    fn note_silence(&self, config: &mut NetworkConfig, node: NodeId, sockets: &[SocketAddr]) {
-        if self.is_lost(node) {
-            config.lost.extend(sockets);
-        } else if self.is_silent(node) {
-            config.silent.extend(sockets);
+    /// The ports of an endpoint to which a published port leads from this node. `addresses`: those that this node reaches.
+    fn target_ports(&self, endpoint: &Endpoint, published: PublishedPort, addresses: &[IpAddr]) -> Vec<u16> {
+        let service = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
+        if service.is_some_and(|id| self.lost_ports.contains(&(id, published))) {
+            return Vec::new();
         }
+
+        let host = self.table.attachment(endpoint.network, endpoint.node).map(|attachment| attachment.data_path_addr);
+        let has_nodes_address = addresses.iter().all(|address| Some(*address) == host);
+        let is_led = |port: &&Port| {
+            // A process with the address of its node listens on the published port itself.
+            let is_direct = port.target == port.published && has_nodes_address;
+            port.mode == PublishMode::Ingress || endpoint.node == self.me && !is_direct
+        };
+        let ports = endpoint.ports.iter().filter(|port| (port.protocol, port.published) == published);
+        ports.filter(is_led).map(|port| port.target).collect()
     }
 
-    /// The tasks that get the connections.
-    fn choose(&self, tiers: Tiers<'_>, nearness: &Nearness) -> Backends {
-        let tier = tiers.into_values().next().unwrap_or_default();
-        backends(&tier, self.me, nearness)
+    /// The tasks behind a published port, or behind the virtual address of a service.
+    fn target(&self, group: &Group, subnets: &BTreeMap<NodeId, Subnet>, nearness: &Nearness) -> Target {
+        let mut target = Target::default();
+        let mut tiers = Tiers::new();
+        for endpoint in self.index.endpoints(self.table, group) {
+            let addresses = self.reachable(endpoint, subnets);
+            let ports = match group {
+                _ if addresses.is_empty() => continue,
+                Group::Port(published) => self.target_ports(endpoint, *published, &addresses),
+                _ => vec![0],
+            };
+            for port in ports {
+                let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, port)).collect();
+                if self.is_lost(endpoint.node) {
+                    target.lost.extend(&sockets);
+                } else if self.is_silent(endpoint.node) {
+                    target.silent.extend(&sockets);
+                }
+                tiers.entry(self.traffic(endpoint)).or_default().push(Candidate { endpoint, sockets });
+            }
+        }
+        target.backends = tiers.into_values().next().map(|tier| backends(&tier, self.me, nearness));
+        target
     }
 
     /// Adds the tasks behind each virtual address.
-    fn add_services(&self, config: &mut NetworkConfig, subnets: &BTreeMap<NodeId, Subnet>, nearness: &Nearness) {
-        let mut tasks = BTreeMap::<&str, Tiers<'_>>::new();
-        let known: BTreeSet<_> = self.services.values().map(String::as_str).collect();
-        for endpoint in self.table.endpoints().filter(|endpoint| endpoint.state == EndpointState::Enabled) {
-            let id = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
-            let Some(id) = id.filter(|id| known.contains(id)) else { continue };
-            let addresses = self.reachable(endpoint, subnets);
-            if !addresses.is_empty() {
-                let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, 0)).collect();
-                self.note_silence(config, endpoint.node, &sockets);
-                tasks
-                    .entry(id)
-                    .or_default()
-                    .entry(self.traffic(endpoint))
-                    .or_default()
-                    .push(Candidate { endpoint, sockets });
+    fn add_services(
+        &self,
+        config: &mut NetworkConfig,
+        targets: &mut Targets,
+        find: &impl Fn(&Group) -> Target,
+        subnets: &BTreeMap<NodeId, Subnet>,
+    ) {
+        for (address, id) in self.services {
+            let target = targets.get(Group::Service(id.clone()), self.index, find);
+            config.lost.extend(&target.lost);
+            config.silent.extend(&target.silent);
+            // A node may have claimed its subnet later.
+            if !subnets.values().any(|subnet| subnet.contains(*address)) {
+                config.services.insert(*address, target.backends.clone().unwrap_or_default());
             }
         }
-        let backends: BTreeMap<_, _> =
-            tasks.into_iter().map(|(id, tiers)| (id, self.choose(tiers, nearness))).collect();
-        let of = |id: &String| backends.get(id.as_str()).cloned().unwrap_or_default();
-        // A node may have claimed its subnet later.
-        let is_of_tasks = |address: Ipv4Addr| subnets.values().any(|subnet| subnet.contains(address));
-        let services = self.services.iter().filter(|(address, _)| !is_of_tasks(**address));
-        config.services = services.map(|(address, id)| (*address, of(id))).collect();
     }
 
     /// Adds the tasks behind each published port.
-    fn add_tasks(&self, config: &mut NetworkConfig, subnets: &BTreeMap<NodeId, Subnet>, nearness: &Nearness) {
-        let mut published: BTreeMap<PublishedPort, Tiers<'_>> = BTreeMap::new();
-        let enabled = self
-            .table
-            .endpoints()
-            .filter(|endpoint| endpoint.state == EndpointState::Enabled && !endpoint.ports.is_empty());
-        for endpoint in enabled {
-            let is_local = endpoint.node == self.me;
-            let service = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
-            let host =
-                self.table.attachment(endpoint.network, endpoint.node).map(|attachment| attachment.data_path_addr);
-            let addresses = self.reachable(endpoint, subnets);
-            let tier = self.traffic(endpoint);
-            for port in endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress || is_local) {
-                let key = (port.protocol, port.published);
-                // A process with the address of its node listens on the published port itself.
-                let has_nodes_address = addresses.iter().all(|address| Some(*address) == host);
-                let is_direct = port.mode == PublishMode::Host && port.target == port.published && has_nodes_address;
-                let has_lost = service.is_some_and(|id| self.lost_ports.contains(&(id, key)));
-                if is_direct || has_lost || addresses.is_empty() {
-                    continue;
-                }
-                if RESERVED.contains(&key) {
-                    config.unpublished.insert(key, Unpublished::Reserved);
-                    continue;
-                }
-                let tier = published.entry(key).or_default().entry(tier).or_default();
-                let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, port.target)).collect();
-                self.note_silence(config, endpoint.node, &sockets);
-                tier.push(Candidate { endpoint, sockets });
-            }
-        }
+    fn add_ports(&self, config: &mut NetworkConfig, targets: &mut Targets, find: &impl Fn(&Group) -> Target) {
         // Tasks ask the agent for names, also while it starts.
         let gateway = config.subnet().map(Subnet::gateway);
         let name_servers = gateway.into_iter().flat_map(|own| NAME_SERVER.map(|port| (own, port)));
         let listening: BTreeSet<_> = self.listening.addresses.iter().copied().chain(name_servers).collect();
-        for (port, backends) in published {
-            let is_own = self.is_own_process(port);
-            if self.listening.ports.contains(&port) && !is_own {
+
+        for port in self.index.ports() {
+            let Target { backends: Some(backends), lost, silent } = targets.get(Group::Port(port), self.index, find)
+            else {
+                continue;
+            };
+            if RESERVED.contains(&port) {
+                config.unpublished.insert(port, Unpublished::Reserved);
+                continue;
+            }
+            config.lost.extend(lost);
+            config.silent.extend(silent);
+            if self.listening.ports.contains(&port) && !self.is_own_process(port) {
                 config.unpublished.insert(port, Unpublished::InUse);
             } else {
-                config.published.insert(port, self.choose(backends, nearness));
-                config.kept.extend(listening.iter().filter(|(_, other)| *other == port && !is_own));
+                config.published.insert(port, backends.clone());
+                config.kept.extend(listening.iter().filter(|(_, other)| *other == port && !self.is_own_process(port)));
             }
         }
     }
 
     /// Whether the process that listens on a published port is a task itself, enabled or not, in the network `host`.
     fn is_own_process(&self, (protocol, port): PublishedPort) -> bool {
-        let mut own = self.table.endpoints().filter(|endpoint| endpoint.node == self.me);
+        let mut own = self.index.endpoints(self.table, &Group::Node(self.me));
         own.any(|endpoint| {
             let host = self.table.attachment(endpoint.network, self.me).map(|attachment| attachment.data_path_addr);
             endpoint
@@ -335,8 +342,8 @@ impl Inputs<'_> {
         self.places(subnets).1.into_iter().filter(|(node, _)| self.is_matched(*node)).map(remote).collect()
     }
 
-    /// The network configuration of this machine.
-    pub(crate) fn config(&self, settings: Settings) -> NetworkConfig {
+    /// The network configuration of this machine. `targets`: those of the last call, which only save work.
+    pub(super) fn config(&self, settings: Settings, targets: &mut Targets) -> NetworkConfig {
         let Settings { data_path_port, has_containers, keeps_former_names_address, mtu_max, secured, separation } =
             settings;
         let subnets = self.subnets();
@@ -364,8 +371,12 @@ impl Inputs<'_> {
             ..NetworkConfig::default()
         };
         let nearness = nearness(self.members.iter());
-        self.add_tasks(&mut config, &subnets, &nearness);
-        self.add_services(&mut config, &subnets, &nearness);
+        let lost_ports = self.lost_ports.iter().map(|(service, port)| ((*service).to_owned(), *port)).collect();
+        let basis = Basis { me: self.me, all_traffic: self.all_traffic, machines: self.machines.clone(), lost_ports };
+        targets.refresh(basis, self.index);
+        let find = |group: &Group| self.target(group, &subnets, &nearness);
+        self.add_ports(&mut config, targets, &find);
+        self.add_services(&mut config, targets, &find, &subnets);
         config
     }
 }
@@ -374,16 +385,13 @@ fn is_set(endpoint: &Endpoint, label: &str) -> bool {
     endpoint.labels.get(label).is_some_and(|value| value == "true")
 }
 
-fn is_gateway(endpoint: &Endpoint) -> bool {
-    endpoint.task.as_deref() == Some(GATEWAY)
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
     use gossipd::api::{Conflict, EndpointRef};
     use gossipd::client::{Update, WatchOptions};
+    use gossipd::record::network::EndpointState;
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
 
@@ -458,6 +466,8 @@ mod tests {
                 conflicts: self.conflicts.clone(),
             };
             let (mut table, mut members) = (NetworkTable::default(), MemberTable::of(&WatchOptions::default()));
+            let mut index = Index::default();
+            index.apply(&snapshot, &table, Stamp::default());
             table.apply(&snapshot);
             members.apply(&snapshot);
             let pool = "10.210.0.0/16".parse().unwrap();
@@ -473,13 +483,15 @@ mod tests {
                 is_isolated,
                 listening,
                 table,
+                index: &index,
+                all_traffic: Stamp::default(),
                 members,
                 machines,
                 services,
                 workers: &self.workers,
                 lost_ports: &self.lost_ports,
             }
-            .config(Settings::default())
+            .config(Settings::default(), &mut Targets::default())
         }
 
         /// The tasks behind port 8080 in the configuration of node 1.
