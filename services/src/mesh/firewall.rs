@@ -30,7 +30,9 @@ use super::{names, other_firewalls, separation, unpublished};
 pub(crate) const MARK: &str = "0x08000000";
 /// Another one, for those to published ports only: they are open to all containers. And both bits.
 const PUBLISHED: &str = "0x04000000";
-const BOTH_MARKS: &str = "0x0c000000";
+pub(super) const BOTH_MARKS: &str = "0x0c000000";
+/// The set in which the kernel notes the virtual addresses that have got UDP from this node: see [`flows`](super::flows).
+pub(super) const WITH_UDP: &str = "with_udp";
 /// All nodes and versions hash the address of a client alike. Without a seed, the kernel draws one whenever the rule is written.
 const SEED: &str = " seed 0x676f7373";
 
@@ -87,8 +89,9 @@ fn add_tasks(config: &NetworkConfig, table: &mut Table) {
     table.map("published", "inet_proto . inet_service : verdict", published);
     let (idle, used): (Vec<_>, Vec<_>) = config.services.iter().partition(|(_, backends)| backends.near.is_empty());
     table.set("idle", "ipv4_addr", idle.iter().map(|(address, _)| address));
+    table.set(WITH_UDP, "ipv4_addr; size 65535; flags dynamic", [""; 0]);
     for (address, Backends { near, is_sticky, .. }) in &used {
-        let mut rules = format!("ct mark set ct mark or {MARK}\n");
+        let mut rules = format!("ct mark set ct mark or {MARK}\nmeta l4proto udp add @{WITH_UDP} {{ ip daddr }}\n");
         choose(near, *is_sticky, "", &mut rules);
         table.chain(&format!("vip-{address}"), &rules);
     }
@@ -259,6 +262,7 @@ table inet gossipd_services {
  set separated { type ipv4_addr; }
  map services { type ipv4_addr : verdict; elements = { 10.211.0.7 : goto vip-10.211.0.7 }; }
  set subnets { type ipv4_addr; flags interval; elements = { 10.210.1.0/24 }; }
+ set with_udp { type ipv4_addr; size 65535; flags dynamic; }
  chain entering {
   type filter hook forward priority -149;
   oifname { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"entered\"
@@ -373,6 +377,7 @@ table inet gossipd_services {
  }
  chain vip-10.211.0.7 {
   ct mark set ct mark or 0x08000000
+  meta l4proto udp add @with_udp { ip daddr }
   dnat ip to numgen random mod 2 map { 0 : 10.210.1.2, 1 : 10.210.2.2 }
  }
 }

@@ -1,42 +1,69 @@
 //! UDP flows that the kernel tracks, and that lead to tasks that are gone. A client that sends all the time would keep its flow for ever.
+//!
+//! A list of flows walks through all tracked connections, and any service may take UDP without publishing a port. So the rules note which
+//! virtual addresses get UDP, and only the end of a task of these services leads to a list.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use gossipd::record::network::Protocol;
 
-use super::config::{Backends, NetworkConfig};
-use super::firewall::is_to_virtual_address;
+use super::config::{Backends, NetworkConfig, TABLE};
+use super::firewall::{BOTH_MARKS, MARK, WITH_UDP, is_to_virtual_address};
 use super::flow::Flow;
+use super::netlink;
 use crate::host::names_link;
 use crate::host::tools::run_line;
 use crate::model::net::{PublishedPort, only_v4};
 
-/// Deletes UDP flows that lead elsewhere than new flows, so that the next packet of a client reaches a task. `before`: none if the agent
-/// does not know what the kernel had.
-pub(super) fn forget_stale(before: Option<&NetworkConfig>, after: &NetworkConfig) {
-    for ((protocol, port), backends) in &after.published {
-        let old = before.and_then(|config| config.published.get(&(*protocol, *port)));
-        if *protocol == Protocol::Udp && old != Some(backends) {
-            forget_flows(*port, backends, &after.kept);
-        }
+#[derive(Debug, Default)]
+pub(super) struct Flows {
+    /// The virtual addresses with flows in the last list. The set [`WITH_UDP`] has those of all later flows. None: the set is younger than the list.
+    listed: Option<BTreeSet<IpAddr>>,
+}
+
+impl Flows {
+    /// The table was written anew, with an empty set.
+    pub(super) fn reset(&mut self) {
+        self.listed = None;
     }
-    if let Some(subnet) = after.subnet()
-        && before.is_none_or(|before| may_have_stale_flows(before, after))
-    {
-        let listed = run_line(&format!("conntrack -L -p udp --orig-src {subnet}")).unwrap_or_default();
+
+    /// Deletes UDP flows that lead elsewhere than new flows, so that the next packet of a client reaches a task. `before`: none if the agent
+    /// does not know what the kernel had.
+    pub(super) fn forget_stale(&mut self, before: Option<&NetworkConfig>, after: &NetworkConfig) {
+        for ((protocol, port), backends) in &after.published {
+            let old = before.and_then(|config| config.published.get(&(*protocol, *port)));
+            if *protocol == Protocol::Udp && old != Some(backends) {
+                forget_flows(*port, backends, &after.kept);
+            }
+        }
+
+        let Some(subnet) = after.subnet() else { return };
+        let filter = match before.filter(|before| before.services.keys().eq(after.services.keys())) {
+            // A flow from before its address had a rule has no mark.
+            None => String::new(),
+            // The kernel applies this filter itself.
+            Some(before) if self.may_have_lost_task(before, after) => format!(" --mark {MARK}/{BOTH_MARKS}"),
+            Some(_) => return,
+        };
+        let Ok(listed) = run_line(&format!("conntrack -L -p udp --orig-src {subnet}{filter}")) else { return };
+        let flows = listed.lines().filter_map(Flow::parse).filter(|flow| is_to_virtual_address(flow.mark));
+        self.listed = Some(flows.map(|flow| flow.asked).collect());
         for (asked, target) in stale_flows_of_services(&listed, after) {
             // Fails if there is no such flow any more.
             let _ = run_line(&format!("conntrack -D -p udp --orig-dst {asked} --reply-src {target}"));
         }
     }
-}
 
-/// Whether a virtual address is new or gone, or has lost a task.
-fn may_have_stale_flows(before: &NetworkConfig, after: &NetworkConfig) -> bool {
-    let has_lost = |(old, new): (&Backends, &Backends)| !old.all.is_subset(&new.all);
-    !before.services.keys().eq(after.services.keys())
-        || before.services.values().zip(after.services.values()).any(has_lost)
+    /// Whether a flow may have lost its task. Both configurations have the same virtual addresses.
+    fn may_have_lost_task(&self, before: &NetworkConfig, after: &NetworkConfig) -> bool {
+        let may_have_flows = |address: Ipv4Addr| {
+            self.listed.as_ref().is_none_or(|listed| listed.contains(&address.into()))
+                || !netlink::lacks(TABLE, WITH_UDP, address)
+        };
+        let mut services = before.services.iter().zip(after.services.values());
+        services.any(|((address, old), new)| old != new && !old.all.is_subset(&new.all) && may_have_flows(*address))
+    }
 }
 
 /// The listed flows to a virtual address that lead to none of its tasks: that address, and their target.

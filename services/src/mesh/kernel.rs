@@ -7,13 +7,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::config::{self, NetworkConfig, Place, SECURE, TUNNEL};
+use super::flows::Flows;
 use super::lost_tasks::LostTasks;
 use super::other_firewalls::OtherFirewalls;
 use super::return_path::{self, ReturnPaths};
 use super::ruleset::{Ruleset, Written};
 use super::underlay::{Daemon, Underlay};
 use super::veths::{self, Veths};
-use super::{CHECK_INTERVAL, RETRY, flows, generation, iptables, links, notices, separation, wireguard};
+use super::{CHECK_INTERVAL, RETRY, iptables, links, netlink, notices, separation, wireguard};
 use crate::host::local::Local;
 use crate::host::names_link;
 use crate::host::tools::{batch, run_line};
@@ -28,6 +29,7 @@ pub(super) struct Kernel {
     /// The last applied configuration.
     applied: Option<NetworkConfig>,
     ruleset: Ruleset,
+    flows: Flows,
     lost_tasks: LostTasks,
     veths: watch::Receiver<Veths>,
     /// The interfaces of this machine when all ports of the bridge last had the mode hairpin.
@@ -50,6 +52,7 @@ impl Kernel {
             local,
             applied: None,
             ruleset: Ruleset::default(),
+            flows: Flows::default(),
             lost_tasks: LostTasks::default(),
             veths,
             with_hairpin: None,
@@ -115,7 +118,7 @@ impl Kernel {
         self.lost_tasks.is_due()
             || self.other_firewalls.is_due()
             || !forwards_packets()
-            || generation::generation() != self.generation
+            || netlink::generation() != self.generation
     }
 
     /// Changes what differs from the configuration. Compares it with the kernel's links and routes every [`CHECK_INTERVAL`], and otherwise
@@ -127,7 +130,7 @@ impl Kernel {
         let Some(own) = config.own else { return Ok(None) };
         let is_due = self.is_comparison_due();
         // Read before the rules: a change that comes meanwhile leads to another pass.
-        let mut generation = generation::generation();
+        let mut generation = netlink::generation();
         let is_changed = generation != self.generation;
         let are_links_due = is_due || !self.applied.as_ref().is_some_and(|before| before.has_links_of(&config));
         let mut done = forward_packets();
@@ -153,10 +156,13 @@ impl Kernel {
             Ok(written) => written,
             Err(error) => return done.and(Err(error)),
         };
+        if written == Written::Whole {
+            self.flows.reset();
+        }
         if written != Written::Nothing {
             // Then no other program has changed anything, and there is no reason to look.
             let with_own = generation.map(|before| before.wrapping_add(1));
-            if generation::generation() == with_own {
+            if netlink::generation() == with_own {
                 generation = with_own;
             }
         }
@@ -164,7 +170,7 @@ impl Kernel {
             // Without the table, packets went elsewhere.
             let before = self.applied.as_ref().filter(|_| !is_lost);
             self.lost_tasks.update(before, &config);
-            flows::forget_stale(before, &config);
+            self.flows.forget_stale(before, &config);
             notices::log(self.applied.as_ref(), &config);
             self.applied = Some(config);
         }

@@ -24,7 +24,7 @@
 //! | [`pool`] | the address pool beside other networks and other pools |
 //! | [`probes`] | tests the tunnels |
 //! | [`notices`] | the log, and findings of the configuration |
-//! | [`generation`] | tells when another program changes the firewall |
+//! | [`netlink`] | asks nftables without a program: whether the firewall has changed, and what a set has |
 //!
 //! # A machine that goes silent
 //! Its tasks leave the table at once, and open connections to them end later ([`lost_tasks`]).
@@ -44,12 +44,12 @@ mod firewall;
 pub(crate) mod flow;
 mod flows;
 mod forward_rules;
-mod generation;
 mod iptables;
 mod kernel;
 mod links;
 mod lost_tasks;
 mod names;
+mod netlink;
 mod notices;
 mod other_firewalls;
 mod pool;
@@ -137,6 +137,7 @@ struct Agent {
     surroundings: Surroundings,
     silent_nodes: SilentNodes,
     secure_link: SecureLink,
+    keys: wireguard::Keys,
     kernel: Kernel,
     targets: Targets,
     /// The tables of the last pass, if that pass has put all into force.
@@ -231,12 +232,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
 impl Shared {
     /// Whether it matters where processes of this machine listen: one may be a name server, or have a published port.
     fn listeners_matter(&self) -> bool {
-        self.docker.is_some() || self.has_ports()
-    }
-
-    /// Whether any enabled endpoint publishes a port.
-    fn has_ports(&self) -> bool {
-        self.tables.snapshot().index.ports().next().is_some()
+        self.docker.is_some() || self.tables.snapshot().index.ports().next().is_some()
     }
 }
 
@@ -251,6 +247,7 @@ impl Agent {
             surroundings: Surroundings::default(),
             silent_nodes: SilentNodes::default(),
             secure_link: SecureLink::new(args.encrypted),
+            keys: wireguard::Keys::default(),
             kernel: Kernel::new(args.vxlan_id, shared.local.clone(), veths),
             targets: Targets::default(),
             in_force: None,
@@ -300,20 +297,20 @@ impl Agent {
         let daemon = cluster
             .map(|cluster| Daemon { advertised: cluster.advertise_addr.ip(), listening: cluster.listen_addr.ip() });
         self.silent_nodes.ask(&self.shared.tables.snapshot().members).await;
-        let has_ports = self.shared.has_ports();
-        // For a name server of the machine, the first pass and `needs_pass` read the sockets often enough.
-        if has_ports || self.kernel.applied().is_none() && self.shared.listeners_matter() {
-            self.surroundings.read_listeners();
-        }
         if self.kernel.is_comparison_due() {
             self.surroundings.read_routes(self.args.default_addr_pool);
         }
-        self.secure_link.update(&self.shared.tables);
+        self.keys.refresh(self.kernel.is_comparison_due());
+        self.secure_link.update(&self.shared.tables, &mut self.keys);
         let labels = self.labels(me)?;
         let tables = self.shared.tables.snapshot();
-        // The lists may be incomplete again, or have their first port. The next pass follows at once.
-        if tables.standing() != standing || !has_ports && self.shared.has_ports() {
+        // The lists may be incomplete again. The next pass follows at once.
+        if tables.standing() != standing {
             return Ok(());
+        }
+        // For a name server of the machine, the first pass and `needs_pass` read the sockets often enough.
+        if self.surroundings.note_ports(&tables) || self.kernel.applied().is_none() && self.shared.listeners_matter() {
+            self.surroundings.read_listeners();
         }
         let step = self.step(&tables, me, &labels);
         let revision = tables.network.revision();
@@ -390,12 +387,12 @@ impl Agent {
     }
 
     /// What the endpoint that claims this node's subnet says of the node.
-    fn labels(&self, me: NodeId) -> Result<BTreeMap<String, String>> {
+    fn labels(&mut self, me: NodeId) -> Result<BTreeMap<String, String>> {
         let has_all = self.kernel.applied().is_some_and(|before| before.has_secure_link && !before.waits_for_answers());
         let mut labels = self.secure_link.labels(&self.shared.tables, me, has_all);
         labels.insert(ADDRESSES_LABEL.to_owned(), self.surroundings.addresses.clone());
         if self.args.encrypted {
-            labels.insert(KEY_LABEL.to_owned(), wireguard::ensure(TUNNEL)?);
+            labels.insert(KEY_LABEL.to_owned(), self.keys.ensure(TUNNEL)?);
         }
         Ok(labels)
     }

@@ -40,14 +40,14 @@ impl SecureLink {
     }
 
     /// Creates the device if a network wants encryption, and again if it was deleted.
-    pub(super) fn update(&mut self, tables: &SharedTables) {
+    pub(super) fn update(&mut self, tables: &SharedTables, keys: &mut wireguard::Keys) {
         let is_wanted = || {
             let tables = tables.snapshot();
             let of_services = tables.services.all().flat_map(|service| service.spec.membership.networks());
             tables.are_encrypted(tables.overlays.all().map(|network| network.id.as_str()).chain(of_services))
         };
         if self.is_possible && (self.exists() || is_wanted()) {
-            let created = wireguard::ensure(SECURE).map(|key| self.key = Some(key));
+            let created = keys.ensure(SECURE).map(|key| self.key = Some(key));
             // Published ports do not depend on it.
             self.last_error.record(&created);
         }

@@ -6,13 +6,14 @@
 //!
 //! On a kernel without WireGuard the program `wireguard-go` provides the device, if it is installed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result};
 
 use super::config::{NetworkConfig, SECURE};
+use super::veths;
 use crate::host::tools::{run, run_line};
 
 /// A device that exists for a moment only.
@@ -46,6 +47,27 @@ pub(crate) fn is_possible() -> bool {
         run_line(&format!("ip link del {TRIAL}"))
     };
     run_line("wg --version").is_ok() && (run_line("wireguard-go --version").is_ok() || add().is_ok())
+}
+
+/// The public keys of this machine's devices, so that not each pass runs `wg`.
+#[derive(Debug, Default)]
+pub(super) struct Keys(BTreeMap<&'static str, String>);
+
+impl Keys {
+    /// Forgets the keys of devices that are gone, or all keys.
+    pub(super) fn refresh(&mut self, forgets_all: bool) {
+        self.0.retain(|link, _| !forgets_all && veths::interfaces().contains(*link));
+    }
+
+    /// See [`ensure`].
+    pub(super) fn ensure(&mut self, link: &'static str) -> Result<String> {
+        if let Some(key) = self.0.get(link) {
+            return Ok(key.clone());
+        }
+        let key = ensure(link)?;
+        self.0.insert(link, key.clone());
+        Ok(key)
+    }
 }
 
 /// Creates the device, if it does not exist. Returns its public key.
