@@ -68,6 +68,8 @@ pub(crate) enum Mutant {
     ForgetsDeadlines,
     /// The change of a task leaves the plan of its service as it is.
     KeepsOldPlans,
+    /// The history limit also removes the tasks on which decisions depend.
+    HistoryDropsFacts,
     /// A one-shot task that was stopped or lost gets a successor.
     ReplacesOnlyRun,
 }

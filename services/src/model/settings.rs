@@ -24,7 +24,7 @@ const HISTORY_MAX: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// Tasks of a slot that a node keeps, with the task that runs.
+    /// Tasks that a slot keeps, with the task that runs.
     pub(crate) history: usize,
     /// How long tasks stay with a silent node: three heartbeats. None: the period is the default, and they move as soon as they can.
     pub(crate) silence_ms: Option<u64>,

@@ -17,6 +17,7 @@
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
 //! | [`spread`] | lives and stories about the number of tasks on each node; rule 12 |
+//! | [`history`] | stories about the ended tasks that stay |
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
 //! | [`suspects`] | stories about nodes that are silent, and not down yet |
 //! | [`once`] | stories about tasks that run once, or until their first success |
@@ -65,6 +66,7 @@ mod databases;
 mod enduring;
 mod engine;
 mod gossip;
+mod history;
 mod homes;
 mod jobs;
 mod life;

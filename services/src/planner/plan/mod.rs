@@ -41,6 +41,7 @@
 //! 14. **An action waits** while this node cannot carry it out safely ([`own_node`]), for example before it has announced its volumes.
 //! 15. **A move of a volume** begins with claims on its target. Then the tasks on its source stop, but keep their slots. If the volume stays,
 //!     new tasks take their places, also on a drained node.
+//! 16. **The [history](mod@history) of a slot** has a limit in the whole cluster. The ended tasks on which another rule depends stay.
 //!
 //! # Versions
 //! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
@@ -70,6 +71,7 @@ use crate::model::task::State;
 mod actions;
 mod fill;
 mod groups;
+mod history;
 mod inputs;
 mod own_node;
 mod own_tasks;
@@ -86,6 +88,7 @@ mod view;
 
 pub(crate) use self::actions::{Action, Reason};
 pub(crate) use self::fill::Assigned;
+pub(crate) use self::history::{History, history};
 pub(crate) use self::inputs::{Job, Node, Service, Task};
 pub(crate) use self::own_node::{Delay, EngineState, MoveStep, OwnNode, TaskFacts, VolumeAccess};
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};

@@ -22,7 +22,7 @@ pub(crate) fn past(view: View<'_>, service: &Service) -> Past {
 
 impl Service {
     /// What the record of a task says about the run of its slot, if that ends further tasks.
-    fn run_of(&self, task: &Task) -> Option<Run> {
+    pub(super) fn run_of(&self, task: &Task) -> Option<Run> {
         let is_present = task.version == self.version && self.cuts.spare(task.slot, task.cut) && !task.is_move;
         match task.state {
             _ if !is_present => None,

@@ -76,6 +76,7 @@ impl Audit {
         }
         all.extend(decided.rollbacks.iter().map(|service| format!("the rollback of {}", service.name)));
         all.extend(decided.turns.iter().map(|(node, service)| format!("the turn of {node} for {service}")));
+        all.insert(format!("{:?}", decisions.histories));
         all.insert(format!("{:?}", decisions.news()));
         all.insert(format!("{:?}", decisions.memory.known()));
 

@@ -28,7 +28,9 @@ use crate::planner::arrivals::{Nodes, Stacks};
 use crate::planner::clock::Clock;
 use crate::planner::departures::Departures;
 use crate::planner::homes::Storage;
-use crate::planner::plan::{Action, Assigned, Delay, OwnNode, Plan, Service, View, decide, ends_update, orphans, past};
+use crate::planner::plan::{
+    Action, Assigned, Delay, History, OwnNode, Plan, Service, View, decide, ends_update, history, orphans, past,
+};
 use crate::planner::turns::{Turn, Turns};
 
 /// What the runner does after one pass.
@@ -70,6 +72,8 @@ pub(super) struct Decisions {
     informed_since_ms: u64,
     departures: Departures,
     agenda: Agenda,
+    /// By the ids of the services with ended tasks on this node.
+    pub(super) histories: BTreeMap<String, History>,
     storage: Storage,
     problems: VolumeProblems,
     pub(super) rollbacks: Rollbacks,
@@ -92,6 +96,7 @@ impl Decisions {
             informed_since_ms: 0,
             departures: Departures::default(),
             agenda: Agenda::default(),
+            histories: BTreeMap::new(),
             storage: Storage::default(),
             problems: VolumeProblems::default(),
             rollbacks: Rollbacks::default(),
@@ -185,6 +190,7 @@ impl Decisions {
         let clock = &Clock::at(self.now_ms());
         let changed = self.observe(clock, me, own, tables);
         let due = self.agenda.take_due(clock.now_ms(), &changed, tables);
+        self.histories.retain(|id, _| !changed.is_general && !due.contains(id));
         let mut decided = self.plan(clock, (me, own, node), tables, &due);
         self.turns.wait_for(clock, decided.turns.iter().cloned());
 
@@ -243,6 +249,10 @@ impl Decisions {
             decided.registers.extend(noted.into_iter().map(|(name, value)| (name, Some(value))));
             if self.rollbacks.is_due(view, &service, document, turn) {
                 decided.rollbacks.push(Arc::clone(document));
+            }
+            let history = history(view, &service, tables.settings().history, document.failed_version);
+            if history != History::default() {
+                self.histories.insert(id.clone(), history);
             }
             if service.volumes.is_some() {
                 self.problems.set_old();

@@ -314,7 +314,9 @@ impl Runner {
             self.answer_holds().await?;
         }
         if self.containers.are_known() {
-            self.own.outdated(is_complete).iter().for_each(|id| self.containers.remove(id, false));
+            for id in self.own.outdated(is_complete, &self.decisions.histories) {
+                self.containers.remove(&id, false);
+            }
         }
         published
     }

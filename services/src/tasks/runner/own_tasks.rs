@@ -27,7 +27,7 @@ use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
 use crate::model::volumes::move_seal::Slot;
 use crate::planner::advice;
-use crate::planner::plan::Delay;
+use crate::planner::plan::{Delay, History};
 use crate::planner::service::{Version, is_pinned, runs_once};
 use crate::tasks::access::Access;
 use crate::tasks::container::{Stopped, TaskContainer};
@@ -244,12 +244,18 @@ impl OwnTasks {
 
     /// The ended tasks that are no longer kept: those of services that are gone, and all but the last ones. `is_complete`: the tables
     /// have all services.
-    pub(super) fn outdated(&self, is_complete: bool) -> Vec<String> {
+    pub(super) fn outdated(&self, is_complete: bool, histories: &BTreeMap<String, History>) -> Vec<String> {
         let tables = self.access.tables.snapshot();
         let removed = self.removed_services(&tables);
         let idle = self.tasks.iter().filter(|(_, own)| !own.is_busy || own.record.state.is_live());
         let tasks = idle.map(|(id, own)| (own.service.id.as_str(), &own.record, id.as_str()));
-        outdated(tasks, |service| !removed.contains(service) || !is_complete, tables.settings().history)
+        let mut outdated =
+            outdated(tasks, |service| !removed.contains(service) || !is_complete, tables.settings().history);
+
+        outdated.retain(|id| !histories.values().any(|history| history.needed.contains(id)));
+        let surplus = histories.values().flat_map(|history| &history.surplus);
+        outdated.extend(surplus.filter(|id| self.get(id).is_some_and(|task| !task.is_busy)).cloned());
+        outdated
     }
 
     // ---- changes -----------------------------------------------------------------------------------------------------
