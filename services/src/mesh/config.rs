@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use gossipd::record::NodeId;
 use gossipd::record::network::Cidr;
@@ -128,10 +129,10 @@ pub(crate) struct NetworkConfig {
     pub(crate) nodes: BTreeSet<IpAddr>,
     /// All IPv4 addresses of all nodes.
     pub(crate) hosts: BTreeSet<Ipv4Addr>,
-    /// The tasks behind each published port.
-    pub(crate) published: BTreeMap<PublishedPort, Backends>,
+    /// The tasks behind each published port. Configurations share those that stay, which makes copies and comparisons cheap.
+    pub(crate) published: BTreeMap<PublishedPort, Arc<Backends>>,
     /// The tasks behind each virtual address. There may be none.
-    pub(crate) services: BTreeMap<Ipv4Addr, Backends>,
+    pub(crate) services: BTreeMap<Ipv4Addr, Arc<Backends>>,
     /// Which containers reach each other.
     pub(crate) separation: Separation,
     /// Whether a Docker Engine has tasks of this node.
@@ -238,5 +239,10 @@ impl NetworkConfig {
 
 /// The entries of a map that another map lacks, or has with another value.
 fn differing<K: Ord + Copy, V: Eq + Clone>(map: &BTreeMap<K, V>, other: &BTreeMap<K, V>) -> BTreeMap<K, V> {
-    map.iter().filter(|(key, value)| other.get(key) != Some(value)).map(|(key, value)| (*key, value.clone())).collect()
+    let mut others = other.iter().peekable();
+    let differs = |entry: &(&K, &V)| {
+        while others.next_if(|(key, _)| *key < entry.0).is_some() {}
+        others.peek() != Some(entry)
+    };
+    map.iter().filter(differs).map(|(key, value)| (*key, value.clone())).collect()
 }

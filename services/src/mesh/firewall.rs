@@ -90,9 +90,9 @@ fn add_tasks(config: &NetworkConfig, table: &mut Table) {
     let (idle, used): (Vec<_>, Vec<_>) = config.services.iter().partition(|(_, backends)| backends.near.is_empty());
     table.set("idle", "ipv4_addr", idle.iter().map(|(address, _)| address));
     table.set(WITH_UDP, "ipv4_addr; size 65535; flags dynamic", [""; 0]);
-    for (address, Backends { near, is_sticky, .. }) in &used {
+    for (address, backends) in &used {
         let mut rules = format!("ct mark set ct mark or {MARK}\nmeta l4proto udp add @{WITH_UDP} {{ ip daddr }}\n");
-        choose(near, *is_sticky, "", &mut rules);
+        choose(&backends.near, backends.is_sticky, "", &mut rules);
         table.chain(&format!("vip-{address}"), &rules);
     }
     let verdicts = used.iter().map(|(address, _)| (address, format!("goto vip-{address}")));
@@ -392,8 +392,8 @@ table inet gossipd_services {
                 let addresses = BTreeSet::from_iter((0..random(3)).map(|_| Ipv4Addr::from_bits(random(3))));
                 let near = addresses.iter().map(|address| ((*address, 80).into(), 1)).collect();
                 let backends = Backends { near, ..Backends::default() };
-                config.published.extend((random(4) > 0).then(|| ((Protocol::Tcp, n.into()), backends.clone())));
-                config.services.extend((random(4) > 0).then_some(([10, 211, 0, n].into(), backends)));
+                config.published.extend((random(4) > 0).then(|| ((Protocol::Tcp, n.into()), backends.clone().into())));
+                config.services.extend((random(4) > 0).then_some(([10, 211, 0, n].into(), backends.into())));
                 config.separation.separated.extend(&addresses);
                 config.separation.networks.extend((random(4) > 0).then(|| (n.to_string(), addresses)));
             }
@@ -427,10 +427,10 @@ table inet gossipd_services {
             ([10, 211, 0, 8].into(), Backends::default()),
         ];
         let config = NetworkConfig {
-            services: services.into(),
+            services: services.map(|(address, backends)| (address, backends.into())).into(),
             own: Some(Place { subnet, address: [10, 130, 0, 1].into() }),
             nodes: [[10, 130, 0, 1].into(), [10, 130, 0, 2].into()].into(),
-            published: [((Protocol::Tcp, 8080), web), ((Protocol::Udp, 53), dns)].into(),
+            published: [((Protocol::Tcp, 8080), web.into()), ((Protocol::Udp, 53), dns.into())].into(),
             kept: [([127, 0, 0, 53].into(), (Protocol::Udp, 53))].into(),
             has_containers: true,
             data_path_port: 4789,

@@ -116,7 +116,7 @@ mod tests {
     fn flows_of_a_virtual_address_to_none_of_its_tasks_are_stale() {
         let backends = Backends { all: ["10.210.2.2:0".parse().unwrap()].into(), ..Backends::default() };
         let config =
-            NetworkConfig { services: [([10, 211, 0, 7].into(), backends)].into(), ..NetworkConfig::default() };
+            NetworkConfig { services: [([10, 211, 0, 7].into(), backends.into())].into(), ..NetworkConfig::default() };
         for (asked, target, mark, is_stale) in [
             ("10.211.0.7", "10.210.2.2", 0x0800_0000, false),
             ("10.211.0.7", "10.210.2.3", 0x0800_0000, true),

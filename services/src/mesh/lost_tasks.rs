@@ -49,6 +49,9 @@ impl LostTasks {
         };
         // A task that is no longer lost is back, unless its node was removed.
         self.0.retain(|address, _| lost.contains(address) || !has_node(address));
+        if after.lost.is_empty() && after.silent.is_empty() {
+            return BTreeSet::new();
+        }
 
         let in_use = before.map_or_else(|| &after.lost | &after.silent, backends);
         let was_silent = |task: &SocketAddr| before.is_some_and(|before| before.silent.contains(task));
@@ -90,7 +93,7 @@ mod tests {
         let task: SocketAddr = "10.130.0.2:80".parse().unwrap();
         let backends = Backends { all: [task].into(), ..Backends::default() };
         let without_task = NetworkConfig { nodes: [task.ip()].into(), ..NetworkConfig::default() };
-        let up = NetworkConfig { published: [((Protocol::Tcp, 8080), backends)].into(), ..without_task.clone() };
+        let up = NetworkConfig { published: [((Protocol::Tcp, 8080), backends.into())].into(), ..without_task.clone() };
         let down = NetworkConfig { lost: [task].into(), ..without_task.clone() };
         let removed = NetworkConfig::default();
         let (begin, later) = (Instant::now(), PATIENCE / 2);
@@ -111,7 +114,7 @@ mod tests {
         let task: SocketAddr = "10.130.0.2:80".parse().unwrap();
         let backends = Backends { all: [task].into(), ..Backends::default() };
         let without_task = NetworkConfig { nodes: [task.ip()].into(), ..NetworkConfig::default() };
-        let up = NetworkConfig { published: [((Protocol::Tcp, 8080), backends)].into(), ..without_task.clone() };
+        let up = NetworkConfig { published: [((Protocol::Tcp, 8080), backends.into())].into(), ..without_task.clone() };
         let suspect = NetworkConfig { silent: [task].into(), ..without_task.clone() };
         let down = NetworkConfig { lost: [task].into(), ..without_task };
         let (mut lost, begin) = (LostTasks::default(), Instant::now());

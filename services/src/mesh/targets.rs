@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use gossipd::record::NodeId;
 use gossipd_core::traffic::Machine;
@@ -16,7 +17,7 @@ use crate::model::net::PublishedPort;
 #[derive(Debug, Default)]
 pub(super) struct Target {
     /// None: this node reaches none of the endpoints.
-    pub(super) backends: Option<Backends>,
+    pub(super) backends: Option<Arc<Backends>>,
     /// See [`NetworkConfig::lost`](super::config::NetworkConfig::lost), and the field after it.
     pub(super) lost: BTreeSet<SocketAddr>,
     pub(super) silent: BTreeSet<SocketAddr>,

@@ -18,6 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use gossipd::api::{
     Endpoint, Nearness, PREFER_LABEL, PUBLISH_ADDRESS_LABEL, Port, Preference, nearness, publish_subnets, weight,
@@ -243,7 +244,7 @@ impl Inputs<'_> {
                 tiers.entry(self.traffic(endpoint)).or_default().push(Candidate { endpoint, sockets });
             }
         }
-        target.backends = tiers.into_values().next().map(|tier| backends(&tier, self.me, nearness));
+        target.backends = tiers.into_values().next().map(|tier| Arc::new(backends(&tier, self.me, nearness)));
         target
     }
 
@@ -287,7 +288,7 @@ impl Inputs<'_> {
             if self.listening.ports.contains(&port) && !self.is_own_process(port) {
                 config.unpublished.insert(port, Unpublished::InUse);
             } else {
-                config.published.insert(port, backends.clone());
+                config.published.insert(port, Arc::clone(backends));
                 config.kept.extend(listening.iter().filter(|(_, other)| *other == port && !self.is_own_process(port)));
             }
         }
@@ -528,7 +529,7 @@ mod tests {
         }
         let tasks = |cluster: &Cluster| {
             let services = cluster.config().services;
-            assert_eq!((&services[&idle], services.len()), (&Backends::default(), 2));
+            assert_eq!((&*services[&idle], services.len()), (&Backends::default(), 2));
             services[&used].near.keys().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(tasks(&cluster), ["10.210.1.2:0", "10.210.2.2:0", "10.210.3.2:0"]);
@@ -689,7 +690,10 @@ mod tests {
         use gossipd::api::{REACH_KEY, SHUTDOWN_KEY};
         let used = |cluster: &Cluster| {
             let published = cluster.config().published.into_values();
-            published.flat_map(|backends| backends.near).map(|(socket, _)| socket.to_string()).collect::<Vec<_>>()
+            published
+                .flat_map(|backends| backends.near.clone())
+                .map(|(socket, _)| socket.to_string())
+                .collect::<Vec<_>>()
         };
         for (case, status, second, is_used) in [
             ("restarts", "ready", (None, Some(10)), true),
