@@ -5,6 +5,7 @@
 //! | `cluster` | the programs under test. `testkit::services` has the hosts, Docker Engines and load |
 //! | `mesh` | published ports while hosts, daemons, agents and tasks end |
 //! | `real_hosts` | the mesh beside old tools, systemd-networkd, firewalls and a NAT |
+//! | `costs` | the programs and requests that a restart and a health check cause |
 //! | `near` | the nearest tasks of a service first |
 //! | `docker` | containers, beside the firewall rules of Docker and ufw |
 //! | `article` | the stock Docker client runs the commands of a tutorial about Swarm mode |
@@ -46,6 +47,7 @@ mod attached;
 mod autoscaling;
 mod beside_swarm;
 mod cluster;
+mod costs;
 mod disks;
 mod docker;
 mod documents;
