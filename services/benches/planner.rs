@@ -124,7 +124,7 @@ async fn main() {
     let _listener = UnixListener::bind(&socket).unwrap();
     let client = Client::connect(&socket).await.unwrap();
     println!(
-        "| nodes | tasks | services | a pass at rest | after the failure of a node | claims |\n|---|---|---|---|---|---|"
+        "| nodes | tasks | services | a pass after the change of a task | after the failure of a node | claims |\n|---|---|---|---|---|---|"
     );
     for [nodes, services, replicas] in [[25, 20, 20], [256, 100, 250]] {
         let mut planning = Planning::new(client.clone(), folder.path(), id(0), &snapshot(nodes, services, replicas));

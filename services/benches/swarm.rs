@@ -117,30 +117,41 @@ impl Side {
         vec![("create, until the first task runs", alone), ("the same in a new overlay network", in_network)]
     }
 
-    fn round(&self, round: usize) -> Vec<(&'static str, f64)> {
-        let name = &format!("web{round}");
+    fn changes(&self, network: Option<&str>, name: &str) -> Vec<(&'static str, f64)> {
         let kill = |running: &BTreeSet<String>| {
             call(&self.engine, "POST", &format!("/containers/{}/kill", running.first().unwrap()), &Value::Null);
         };
-        self.measure(1, |_| self.create(name, 1));
+        self.measure(1, |_| self.create_in(network, name, 1));
         let restart = self.measure(1, kill);
         let scale = self.measure(9, |_| self.update(name, |spec| spec["Mode"]["Replicated"]["Replicas"] = 10.into()));
         let update = self.measure(10, |_| self.update(name, |spec| spec["TaskTemplate"]["ForceUpdate"] = 1.into()));
         self.remove_with_tasks(name);
-        let names = || (0..BATCH).map(|n| format!("empty{round}-{n}"));
         vec![
             ("a task is killed, until the next task runs", restart),
             ("scale from 1 to 10", scale),
             ("rolling update of 10 tasks", update),
+        ]
+    }
+
+    /// As the services of a stack are. Only then do the tasks of both sides get a name server.
+    fn round_in_overlay(&self, round: usize) -> Vec<(&'static str, f64)> {
+        let name = &format!("stack{round}");
+        call(&self.api, "POST", "/networks/create", &json!({ "Name": name, "Driver": "overlay" }));
+        self.changes(Some(name), name)
+    }
+
+    fn requests(&self, round: usize) -> Vec<(&'static str, f64)> {
+        let names = || (0..BATCH).map(|n| format!("empty{round}-{n}"));
+        vec![
             ("create 100 services without tasks", self.measure(0, |_| names().for_each(|name| self.create(&name, 0)))),
             ("remove them", self.measure(0, |_| names().for_each(|name| self.remove(&name)))),
         ]
     }
 }
 
-fn compare(sides: [&Side; 2], count: usize, measure: fn(&Side, usize) -> Vec<(&'static str, f64)>) {
+fn compare(title: &str, sides: [&Side; 2], count: usize, measure: fn(&Side, usize) -> Vec<(&'static str, f64)>) {
     let rounds: Vec<_> = (0..count).map(|round| sides.map(|side| measure(side, round))).collect();
-    println!("| seconds, medians of {count} | Swarm | gossipd | ratio |\n|---|---|---|---|");
+    println!("| {title}: seconds, medians of {count} | Swarm | gossipd | ratio |\n|---|---|---|---|");
     for (row, (name, _)) in rounds[0][0].iter().enumerate() {
         let [swarm, ours] = [0, 1].map(|side| {
             let mut times: Vec<_> = rounds.iter().map(|round| round[side][row].1).collect();
@@ -197,8 +208,10 @@ fn main() {
     let ours = Side { api: first.join("api"), engine: first.join("docker/sock"), node: "swarm1" };
     let is_asked = |name: &str| std::env::args().any(|argument| argument == name);
     if !is_asked("costs") {
-        compare([&swarm, &ours], FIRST_TASK_ROUNDS, Side::first_tasks);
-        compare([&swarm, &ours], ROUNDS, Side::round);
+        compare("a new service", [&swarm, &ours], FIRST_TASK_ROUNDS, Side::first_tasks);
+        compare("in an overlay network", [&swarm, &ours], ROUNDS, Side::round_in_overlay);
+        compare("without a network", [&swarm, &ours], ROUNDS, |side, round| side.changes(None, &format!("web{round}")));
+        compare("requests", [&swarm, &ours], ROUNDS, Side::requests);
     }
     if !is_asked("times") {
         print_costs(&ours, agents[0].agent.as_ref().unwrap().0.id());
