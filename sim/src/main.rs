@@ -9,9 +9,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 use clap::{Parser, Subcommand, ValueEnum};
-use gossip_sim::results::outcome::{Protocol, Verdict};
+use gossip_sim::results::outcome::{Outcome, Protocol, Verdict};
 use gossip_sim::run::run_logged;
-use gossip_sim::scenario::catalogue;
+use gossip_sim::scenario::catalogue::{self, PLAIN_NAMES, PlainName};
 use gossip_sim::shrink::shrink;
 use gossip_sim::world::Logs;
 use gossip_sim::{Plan, report};
@@ -26,7 +26,7 @@ Exit codes, the worst of all runs:
   5  your program was not judged, because the machine was too busy";
 
 /// The argument of most commands.
-pub(crate) const SCENARIO: &str = "Your file (mine.toml), a plan, or a scenario of the catalogue by number or name (S10, one-way-deaf); @VARIANT selects a \
+pub(crate) const SCENARIO: &str = "Your file (mine.toml), a plan, or a scenario of the catalogue by number or name (partition, S10, one-way-deaf); @VARIANT selects a \
      variant (S10@64)";
 pub(crate) const REAL: &str =
     "Afterwards run the same events on real daemons, each in its own network namespace (Linux, root)";
@@ -143,7 +143,7 @@ struct How {
     /// Log each event to standard error
     #[arg(long)]
     logs: bool,
-    /// List the checks that were never made
+    /// List the checks that were never made, and all figures for a plain name such as `partition`
     #[arg(long)]
     verbose: bool,
 }
@@ -191,15 +191,15 @@ fn write_json<T: serde::Serialize>(path: Option<&Path>, what: &T) -> anyhow::Res
     std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn run(plan: &Plan, real: bool, how: &How, out: &mut impl Write) -> anyhow::Result<u8> {
+fn run(plan: &Plan, real: bool, how: &How, text: fn(&Outcome) -> String, out: &mut impl Write) -> anyhow::Result<u8> {
     if real {
         commands::real::prepare(plan)?;
     }
     let outcome = run_logged(plan, if how.logs { Logs::Stderr } else { Logs::Off });
-    write!(out, "{}", report::text(&outcome))?;
+    write!(out, "{}", text(&outcome))?;
     if real {
         let of_daemons = commands::real::run(plan)?;
-        write!(out, "\n{}", report::text(&of_daemons))?;
+        write!(out, "\n{}", text(&of_daemons))?;
         write_json(how.json.as_deref(), &[&outcome, &of_daemons])?;
         return Ok(code(outcome.verdict.max(of_daemons.verdict)));
     }
@@ -218,6 +218,12 @@ fn list(out: &mut impl Write) -> anyhow::Result<u8> {
         if !shown.is_empty() {
             writeln!(out, "{:<27} {shown}", "")?;
         }
+    }
+
+    // At the end, where they stay on the screen.
+    writeln!(out, "\nTo begin with: gossip-sim run NAME")?;
+    for PlainName { name, number, variant, about } in PLAIN_NAMES {
+        writeln!(out, "     {name:<22} {about} ({number}@{variant})")?;
     }
     Ok(0)
 }
@@ -258,7 +264,9 @@ fn main_inner(cli: Cli, out: &mut impl Write) -> anyhow::Result<u8> {
             if real && plan.program.is_some() {
                 return commands::real::program::run(&plan, allow_program, how.json.as_deref(), out);
             }
-            run(&plan.simulated().map_err(|error| anyhow!(error))?, real, &how, out)
+            let is_brief = catalogue::plain_name(&scenario).is_some() && !how.verbose;
+            let text = if is_brief { report::brief_text } else { report::text };
+            run(&plan.simulated().map_err(|error| anyhow!(error))?, real, &how, text, out)
         }
         Command::Supervise { job } => commands::real::program::supervisor::supervise(&job, out),
         Command::Download { host, kilobits_per_s, queue_us } => {

@@ -15,6 +15,7 @@ mod page;
 pub(crate) mod sample;
 mod spreads;
 mod style;
+mod summary;
 mod svg;
 mod text;
 pub(crate) mod units;
@@ -22,7 +23,7 @@ pub(crate) mod units;
 pub use self::figures::argument;
 pub use self::outage::{DownReport, down_reports};
 pub use self::page::html;
-pub use self::text::{down_rows, idle_checks, request_rows, table, text};
+pub use self::text::{brief_text, down_rows, idle_checks, request_rows, table, text};
 pub use self::units::round_span;
 use crate::results::outcome::Outcome;
 

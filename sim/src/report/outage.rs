@@ -128,7 +128,7 @@ pub(super) fn node_states() -> [(&'static str, &'static str); 5] {
     NodeState::ALL.map(|state| (state.class(), state.word()))
 }
 
-fn stops(kind: &str) -> bool {
+pub(super) fn stops(kind: &str) -> bool {
     matches!(kind, "crash" | "kill" | "leave" | "restart-announced")
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::figures::{self, Alarms, Latencies};
 use super::grid::grid;
 use super::outage::{self, DownReport};
-use super::units;
+use super::{summary, units};
 use crate::results::outcome::{Expectation, FaultLane, Outcome, Protocol, Region, Verdict};
 use crate::results::percentile::percentile;
 
@@ -14,23 +14,36 @@ const LANES_MAX: usize = 12;
 
 /// One run in full.
 pub fn text(outcome: &Outcome) -> String {
-    let mut out = headline(outcome);
-    let parts = [
-        ("events", faults(&outcome.faults)),
-        ("requests", grid(&request_rows(outcome), &[], 2)),
-        ("listed as down", downs(outcome)),
-        ("expected", expected(&outcome.expectations)),
-        ("checks", checks(outcome)),
-    ];
     // Files with regions are about a user's cluster. Figures about the protocol are in their HTML report.
+    if !outcome.regions.is_empty() {
+        return brief_text(outcome);
+    }
+
     let of_protocol = [
         ("detection", detection(outcome)),
         ("healthy nodes", false_alarms(outcome)),
         ("traffic", traffic(outcome)),
         ("figures", other_figures(outcome)),
     ];
-    let of_protocol = if outcome.regions.is_empty() { &of_protocol[..] } else { &[] };
-    for (title, body) in parts.iter().chain(of_protocol).filter(|(_, body)| !body.is_empty()) {
+    text_with(outcome, &of_protocol)
+}
+
+/// One run, without the figures about the protocol.
+pub fn brief_text(outcome: &Outcome) -> String {
+    text_with(outcome, &[])
+}
+
+/// `further`: the titles and bodies of the last parts.
+fn text_with(outcome: &Outcome, further: &[(&str, String)]) -> String {
+    let mut out = headline(outcome);
+    let parts = [
+        ("events", faults(outcome)),
+        ("requests", grid(&request_rows(outcome), &[], 2)),
+        ("listed as down", downs(outcome)),
+        ("expected", expected(&outcome.expectations)),
+        ("checks", checks(outcome)),
+    ];
+    for (title, body) in parts.iter().chain(further).filter(|(_, body)| !body.is_empty()) {
         out.push_str(&format!("\n{title}\n{body}"));
     }
     if !outcome.is_real {
@@ -44,19 +57,21 @@ fn headline(outcome: &Outcome) -> String {
     let Outcome { scenario, about, seed, protocol, nodes, span_us, .. } = outcome;
     let (protocol, span) = (units::protocol(*protocol), units::round_span(*span_us));
     let nodes = units::thousands(*nodes as u64);
+    let summary = summary::sentences(outcome).join("\n  ");
     if outcome.is_real {
-        return format!("{mark} {scenario}, on real daemons: {word}\n  {nodes} nodes, {span}\n");
+        return format!("{mark} {scenario}, on real daemons: {word}\n  {summary}\n\n  {nodes} nodes, {span}\n");
     }
     let about = if about.is_empty() { String::new() } else { format!("  {about}\n") };
     let profile = figures::profile(outcome).map(|profile| format!("  {profile}\n")).unwrap_or_default();
     format!(
-        "{mark} {scenario}: {word}\n{about}  {protocol}, {nodes} nodes, seed {seed}, {span} of virtual time\n{profile}"
+        "{mark} {scenario}: {word}\n  {summary}\n\n{about}  {protocol}, {nodes} nodes, seed {seed}, {span} of virtual time\n{profile}"
     )
 }
 
-fn faults(lanes: &[FaultLane]) -> String {
+fn faults(outcome: &Outcome) -> String {
+    let lanes = &outcome.faults;
     let row = |lane: &FaultLane| {
-        let FaultLane { kind: _, hosts: _, target, from_us, to_us, hits } = lane;
+        let FaultLane { kind, hosts: _, target, from_us, to_us, hits } = lane;
         let to = match to_us {
             Some(to_us) if to_us == from_us => String::new(),
             Some(to_us) => format!("– {}", units::round_span(*to_us)),
@@ -65,7 +80,9 @@ fn faults(lanes: &[FaultLane]) -> String {
         let hits = match hits {
             0 => "no effect".to_owned(),
             _ if !target.is_empty() => String::new(),
-            _ => units::hits(*hits),
+            // Real runs count no packets.
+            _ if outcome.is_real || outage::stops(kind) => String::new(),
+            _ => units::effect(kind, *hits),
         };
         vec![units::fault(lane), units::round_span(*from_us), to, hits]
     };
@@ -112,10 +129,12 @@ fn expected(expectations: &[Expectation]) -> String {
     let row = |expectation: &Expectation| {
         let mark = if expectation.holds { "✓" } else { "✗" };
         let actual = units::maybe(&expectation.unit, expectation.actual);
-        vec![mark.to_owned(), expectation.name.clone(), units::bound(expectation), actual]
+        let name = &expectation.name;
+        let figure = units::meaning(name).map_or_else(|| name.clone(), |meaning| format!("{meaning} ({name})"));
+        vec![mark.to_owned(), figure, actual, format!("wanted {}", units::bound(expectation))]
     };
     let rows: Vec<_> = expectations.iter().map(row).collect();
-    grid(&rows, &[2, 3], 2)
+    grid(&rows, &[2], 2)
 }
 
 fn checks(outcome: &Outcome) -> String {
@@ -142,7 +161,7 @@ fn detection(outcome: &Outcome) -> String {
     let first = units::maybe("us", all_us.first().copied());
     let (crashes, seen) = (outcome.detections.len(), units::thousands(all_us.len() as u64));
     format!(
-        "  {crashes} crashes, {seen} detections: first {first}, p50 {}, p90 {}, p99 {}, max {}; missed {}\n",
+        "  {crashes} crashed or killed, {seen} detections: first {first}, p50 {}, p90 {}, p99 {}, max {}; missed {}\n",
         at(500),
         at(900),
         at(990),

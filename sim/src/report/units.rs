@@ -65,6 +65,11 @@ pub fn round_span(us: u64) -> String {
     trimmed(&span(us))
 }
 
+/// A time on the clock of a run, to a hundredth of a second however late it is: `140.25 s`.
+pub(super) fn moment(us: u64) -> String {
+    trimmed(&format!("{} s", fraction(us, 1_000_000, 2)))
+}
+
 /// Removes trailing zeros after the decimal point.
 fn trimmed(text: &str) -> String {
     match text.split_once(' ') {
@@ -87,7 +92,27 @@ pub(crate) fn percent(ppm: u64) -> String {
 
 /// The name of a figure as words, without its unit.
 pub(crate) fn name(figure: &str) -> String {
-    figure.strip_suffix("_us").unwrap_or(figure).replace('_', " ")
+    let bare = ["_us", "_ppm", "_bytes_per_s"].iter().find_map(|unit| figure.strip_suffix(unit));
+    bare.unwrap_or(figure).replace("busy_", "CPU_use_").replace('_', " ")
+}
+
+/// What a figure measures, for the figures that the manual and the scenarios with plain names set bounds for.
+pub(super) fn meaning(figure: &str) -> Option<&'static str> {
+    Some(match figure {
+        "heal_us" => "time until the nodes agreed",
+        "detect_max_us" => "longest time to mark a failed node down",
+        "detect_full_max_us" => "time until all marked a failed node down",
+        "leave_max_us" => "longest time to learn of a leave",
+        "leave_missed" => "nodes that missed a leave",
+        "suspected_while_leaving" => "suspicions of a leaving node",
+        "false_downs" => "times a node marked a running node down",
+        "healthy_downs" => "times a node marked a healthy node down",
+        "collateral_downs" => "times healthy nodes marked each other down",
+        "collateral_new_generations" => "times a healthy node had to rejoin",
+        "requests_disturbed_us" => "time with failing requests",
+        "requests_lowest_ppm" => "lowest share of successful requests",
+        _ => return None,
+    })
 }
 
 /// A value with its unit.
@@ -176,7 +201,20 @@ pub(crate) fn fault(lane: &FaultLane) -> String {
 
 /// The number of hits: `1 hit`, `24,117 hits`.
 pub(crate) fn hits(hits: u64) -> String {
-    format!("{} {}", thousands(hits), if hits == 1 { "hit" } else { "hits" })
+    counted(hits, "hit")
+}
+
+/// The hits of an event of this kind, in words.
+pub(super) fn effect(kind: &str, hits: u64) -> String {
+    match kind {
+        "cut" | "loss" | "burst" => format!("{} lost", counted(hits, "packet")),
+        _ => format!("took effect {}", counted(hits, "time")),
+    }
+}
+
+/// A number with its noun: `1 node`, `1,000 nodes`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", thousands(count), if count == 1 { "" } else { "s" })
 }
 
 /// The name of a protocol.

@@ -77,6 +77,33 @@ const FILES: &[&str] = files![
     "S50-replay-across-restart",
 ];
 
+/// A name for a variant that a newcomer wants to see first: a small cluster with the daemon's default profile.
+#[derive(Debug, Clone, Copy)]
+pub struct PlainName {
+    /// The name, such as `partition`.
+    pub name: &'static str,
+    /// The number of its scenario.
+    pub number: &'static str,
+    /// The variant.
+    pub variant: &'static str,
+    /// What happens.
+    pub about: &'static str,
+}
+
+/// All plain names.
+pub const PLAIN_NAMES: &[PlainName] = &[
+    PlainName { name: "partition", number: "S4", variant: "16-patient", about: "The network splits in halves" },
+    PlainName { name: "crash", number: "S2", variant: "machine-25-patient", about: "A machine vanishes" },
+    PlainName { name: "kill", number: "S2", variant: "25-patient", about: "A daemon is killed" },
+    PlainName { name: "leave", number: "S3", variant: "25-patient", about: "A node leaves the cluster" },
+    PlainName { name: "loss", number: "S17", variant: "8-patient", about: "All links lose 20 % of their packets" },
+];
+
+/// The entry of [`PLAIN_NAMES`] with this name.
+pub fn plain_name(name: &str) -> Option<&'static PlainName> {
+    PLAIN_NAMES.iter().find(|plain| plain.name.eq_ignore_ascii_case(name))
+}
+
 /// All scenarios, in order.
 ///
 /// # Errors
@@ -85,7 +112,7 @@ pub fn all() -> Result<Vec<Scenario>, String> {
     FILES.iter().map(|text| Scenario::parse(text)).collect()
 }
 
-/// Finds a scenario and a variant: `S10`, `s10@64`, `one-way-deaf@64`, or a file such as `mine.toml`.
+/// Finds a scenario and a variant: `S10`, `s10@64`, `one-way-deaf@64`, `partition`, or a file such as `mine.toml`.
 ///
 /// # Errors
 /// There is no such scenario or variant.
@@ -94,6 +121,20 @@ pub fn find(argument: &str) -> Result<(Scenario, Option<String>), String> {
         Some((name, variant)) if !Path::new(argument).exists() => (name, Some(variant.to_owned())),
         _ => (argument, None),
     };
+    // A file comes before a plain name, but a folder such as /var/crash does not.
+    if let Some(plain) = plain_name(name)
+        && !Path::new(name).is_file()
+    {
+        let PlainName { name, number, .. } = plain;
+        if variant.is_some() {
+            // Another variant can have another fault or profile than the name promises.
+            return Err(format!(
+                "{name} is one variant of {number}; `gossip-sim list` shows the others, for {number}@VARIANT"
+            ));
+        }
+        return Ok((in_catalogue(number)?, Some(plain.variant.to_owned())));
+    }
+
     let found = if is_file(name) { Scenario::read(Path::new(name))? } else { in_catalogue(name)? };
     if let Some(variant) = &variant
         && !found.variants().contains(variant)
@@ -120,7 +161,8 @@ fn in_catalogue(name: &str) -> Result<Scenario, String> {
     {
         return Ok(found.clone());
     }
-    let known: Vec<_> = all.iter().flat_map(names).collect();
+    let known: Vec<_> =
+        all.iter().flat_map(names).chain(PLAIN_NAMES.iter().map(|plain| plain.name.to_owned())).collect();
     let near = nearest(name, known.iter().map(String::as_str)).map(|near| format!("did you mean {near}? "));
     let near = near.unwrap_or_default();
     Err(format!("there is no scenario {name}; {near}`gossip-sim list` shows all, and a file is named with its .toml"))
