@@ -79,7 +79,7 @@ install_linters() {
 # Hosts in namespaces, with firewalls, systemd and Docker Engines, and the programs that run in their containers.
 install_lab() {
   step "tools: namespaces, firewalls and Docker"
-  from_debian util-linux mount procps curl iproute2 ufw iptables nftables conntrack iputils-ping hostname tcpdump wireguard-tools wireguard-go \
+  from_debian util-linux mount procps curl jq iproute2 ufw iptables nftables conntrack iputils-ping hostname tcpdump wireguard-tools wireguard-go \
     systemd dbus bind9-dnsutils dnsmasq-base python3 python3-venv faketime bsdutils gzip binutils dpkg-dev attr e2fsprogs xfsprogs \
     docker.io docker-compose docker-registry busybox-static redis-server postgresql-15 etcd-server etcd-client prometheus nginx-light haproxy
   # Debian's client lacks options that the tests use. The test of the article runs both clients.

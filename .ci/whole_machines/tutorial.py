@@ -102,8 +102,10 @@ def upgrade(machines: list[Machine], released: Path, version: str) -> None:
 
 
 def readme(source: Path) -> list[Command]:
-    """The README's commands, the installation first."""
-    return sorted(commands((source / "README.md").read_text()), key=lambda command: "install.sh" not in command.line)
+    """The README's commands for whole machines, with a look at the members after the installation."""
+    init, join, *others = commands((source / "README.md").read_text())
+    rows = ["swarm1 10.130.0.1:7946 Ready Active Reachable", "swarm2 10.130.0.2:7946 Ready Active"]
+    return [init, join, Command("swarm1", "gossipctl members", rows), *others]
 
 
 def beside_nginx(machines: list[Machine], source: Path, packages: Path) -> None:

@@ -73,8 +73,8 @@ def for_release(page: Path, text: str, url: str) -> str:
     text = re.sub(r"<!-- release: (.*?) -->", r"\1", text, flags=re.DOTALL)
     if page == README:
         text = text.replace("sh packages/install.sh", "curl -fsSL $SITE/install.sh | sh -s -- \\\n   ")
-        start = "**[Try it in the playground](../playground/index.html)** · **[Install it](#try-it-and-install-it)**"
-        text = text.replace("\n```", f"\n{start}\n\n```", 1)
+        start = "**[Try it in the playground](../playground/index.html)** · **[Install it](#install-it)**"
+        text = text.replace("\n## ", f"\n{start}\n\n## ", 1)
     return text.replace("$SITE", url)
 
 

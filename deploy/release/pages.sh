@@ -11,5 +11,5 @@ cat >"$2/index.html" <<'END'
 <meta charset="utf-8">
 <title>gossipd</title>
 <meta http-equiv="refresh" content="0; url=manual/index.html">
-<a href="manual/index.html">manual</a> <a href="manual/index.html#try-it-and-install-it">install</a> <a href="playground/index.html">playground</a>
+<a href="manual/index.html">manual</a> <a href="manual/index.html#install-it">install</a> <a href="playground/index.html">playground</a>
 END

@@ -16,7 +16,7 @@ use crate::harness::{GOSSIPCTL, GOSSIPD, Output, command, wait_for};
 use crate::sandbox::has_programs;
 use crate::web::http;
 
-struct Dev {
+pub(crate) struct Dev {
     child: Child,
     output: Arc<Mutex<String>>,
     reader: Option<JoinHandle<()>>,
@@ -24,7 +24,7 @@ struct Dev {
 
 impl Dev {
     /// Starts `gossipd dev` with `TMPDIR` set to `tmp`.
-    fn start(tmp: &Path, args: &[&str]) -> Self {
+    pub(crate) fn start(tmp: &Path, args: &[&str]) -> Self {
         let mut command = command(GOSSIPD);
         command.arg("dev").args(args).env("TMPDIR", tmp).stdin(Stdio::null()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
@@ -43,7 +43,7 @@ impl Dev {
         self.output.lock().unwrap().clone()
     }
 
-    fn wait_for_output(&self, text: &str) -> String {
+    pub(crate) fn wait_for_output(&self, text: &str) -> String {
         wait_for(&format!("gossipd dev to print {text:?}"), || {
             let output = self.output();
             if output.contains(text) { Ok(output) } else { Err(output) }

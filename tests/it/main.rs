@@ -52,6 +52,7 @@ mod page;
 mod power_cuts;
 mod pressure;
 mod proxies;
+mod readme;
 mod recording_proxy;
 mod refusals;
 mod release;

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use gossip_sim::scenario::catalogue::{self, PLAIN_NAMES};
 use gossip_sim::scenario::kinds::KINDS;
+use gossip_sim::scenario::plan::Profile;
 
 /// Runs `gossip-sim` in a directory. Returns exit code, standard output and standard error.
 pub(crate) fn sim(dir: &Path, arguments: &[&str]) -> (i32, String, String) {
@@ -226,6 +228,80 @@ fn clients_that_prefer_their_zone_notice_nothing_when_another_zone_fails_and_the
 /// Else `healthy_downs` could not count the nodes behind the link.
 #[test]
 fn cut_of_a_link_beside_a_third_region_leaves_all_nodes_healthy() {
-    let faulty = |name| gossip_sim::scenario::catalogue::plan(name, 1).unwrap().faults[0].hosts.len();
+    let faulty = |name| catalogue::plan(name, 1).unwrap().faults[0].hosts.len();
     assert_eq!(["S2e@cut", "S2e@after-partition", "S2d@pair", "S2d@own-region"].map(faulty), [0, 6, 0, 1]);
+}
+
+#[test]
+fn documented_variants_give_their_parameter_to_the_event() {
+    let mut blocks =
+        include_str!("../../../docs/simulator.md").split("```").filter_map(|part| part.strip_prefix("toml\n"));
+    let file = File::new("variants", blocks.find(|block| block.contains("[params]")).unwrap());
+    for (variant, end) in [("mine.toml@brief", "to 7.000 s"), ("mine.toml@long", "to 11.000 s")] {
+        let (code, shown, stderr) = sim(file.dir(), &["show", variant]);
+        assert!(code == 0 && shown.contains(end), "{shown}{stderr}");
+    }
+}
+
+#[test]
+fn plain_name_is_listed_has_the_default_profile_and_hides_no_scenario() {
+    let (_, list, _) = sim(Path::new("."), &["list"]);
+    let scenarios = catalogue::all().unwrap();
+    for plain in PLAIN_NAMES {
+        let numbered = format!("{}@{}", plain.number, plain.variant);
+        let plan = catalogue::plan(plain.name, 1).unwrap();
+        assert_eq!(plan, catalogue::plan(&numbered, 1).unwrap());
+        assert_eq!(plan.profile, Profile::Patient);
+        assert!(list.lines().any(|line| line.contains(plain.name) && line.contains(&numbered)), "{list}");
+        assert!(scenarios.iter().all(|scenario| scenario.name() != plain.name));
+    }
+}
+
+#[test]
+fn plain_name_with_a_slip_or_a_variant_is_refused_with_advice() {
+    assert!(catalogue::plan("partiton", 1).unwrap_err().contains("did you mean partition?"));
+    assert!(catalogue::plan("crash@100", 1).unwrap_err().contains("S2@VARIANT"));
+}
+
+#[test]
+fn plain_name_yields_to_a_file_and_not_to_a_folder() {
+    let file = File::new("plain", "");
+    std::fs::write(file.dir().join("kill"), "nodes = 2").unwrap();
+    std::fs::create_dir(file.dir().join("crash")).unwrap();
+    assert!(sim(file.dir(), &["show", "kill"]).1.contains("\n2 nodes"));
+    assert!(sim(file.dir(), &["show", "crash"]).1.contains("\n25 nodes"));
+}
+
+#[test]
+#[ignore = "long"]
+fn run_by_a_plain_name_passes_and_fits_on_a_screen_unless_it_is_verbose() {
+    for plain in PLAIN_NAMES {
+        let (code, text, _) = sim(Path::new("."), &["run", plain.name]);
+        assert!(code == 0 && text.lines().count() <= 25, "{text}");
+    }
+    assert!(sim(Path::new("."), &["run", "kill", "--verbose"]).1.contains("\nfigures\n"));
+}
+
+/// The words of a text without its times, which each change of the protocol moves.
+fn without_times(text: &str) -> Vec<&str> {
+    let mut words = Vec::new();
+    for word in text.split_whitespace() {
+        if matches!(word.trim_end_matches(['.', ',']), "s" | "ms") {
+            words.pop();
+        } else {
+            words.push(word);
+        }
+    }
+    words
+}
+
+#[test]
+#[ignore = "long"]
+fn command_of_the_readme_prints_what_the_readme_shows() {
+    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md")).unwrap();
+    let (_, example) = readme.split_once("\n$ gossip-sim ").unwrap();
+    let (arguments, shown) = example.split_once("…\n```").unwrap().0.split_once('\n').unwrap();
+    let (code, text, stderr) = sim(Path::new("."), &Vec::from_iter(arguments.split(' ')));
+    assert_eq!(code, 0, "{text}{stderr}");
+    assert_eq!(without_times(text.split_once("\n\n").unwrap().0), without_times(shown));
 }
