@@ -1,4 +1,4 @@
-//! What one pass of the planner costs in a large cluster, and what the judge of outages costs. Prints the figures of `docs/benchmarks.md`:
+//! What one pass of the planner costs in a large cluster, and what the judge of outages costs.
 //!
 //! ```console
 //! $ cargo bench -p gossipd-services --features bench --bench planner

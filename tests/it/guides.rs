@@ -17,9 +17,9 @@ fn blocks(page: &str, language: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "needs curl and jq"]
 fn requests_of_the_guide_for_schedulers_work() {
-    if !has_programs(&["curl"]) {
+    if !has_programs(&["curl", "jq"]) {
         return;
     }
     let node = Node::started("one");
@@ -28,9 +28,24 @@ fn requests_of_the_guide_for_schedulers_work() {
     let output = Output::of(command("sh").args(["-ec", &script]).env("GOSSIPD_SOCKET", node.socket()));
     assert_eq!(output.code, 0, "{output:?}");
     assert!(output.stdout.contains(r#""seen":{"#) && output.stdout.contains(r#""unconfirmed":[]"#), "{output:?}");
+    assert!(output.stdout.contains(&format!("tcp://{}:8000", node.ip)), "{output:?}");
     assert_eq!(node.get("/v1/registers/wanted.shop").json()["value"], "replicas=3");
     let tasks = node.ctl(&["endpoint", "ls"]).ok();
     assert!(!tasks.contains("shop.1") && tasks.contains("shop.2"), "{tasks}");
+}
+
+#[test]
+fn own_template_of_the_guide_prints_what_the_guide_shows() {
+    let node = Node::started("swarm2");
+    node.init();
+    node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    let template = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&template, blocks("discovery.md", "jinja")).unwrap();
+
+    let printed =
+        node.ctl(&["render", "--template", template.path().to_str().unwrap(), "--output", "-", "--once"]).ok();
+    let example = format!("--output - --once\n{}```", printed.replace(&node.ip.to_string(), "10.130.0.2"));
+    assert!(include_str!("../../docs/discovery.md").contains(&example), "{printed}");
 }
 
 /// Runs the guide for users without root as such a user, and another command before its last line. Returns the last line of the output,
