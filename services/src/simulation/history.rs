@@ -101,7 +101,7 @@ fn paused_update_stays_paused_with_each_limit_while_its_slot_crashes_again() {
                 wait(10).await;
             }
             world.restart_all_agents().await;
-            let is_paused = first.inspect("canary").await["UpdateStatus"]["State"] == "paused";
+            let is_paused = world.operator(0).unwrap().inspect("canary").await["UpdateStatus"]["State"] == "paused";
             assert_eq!(is_paused && updated(world).len() == 1, mutant.is_none(), "limit {limit}");
         });
     }

@@ -43,8 +43,14 @@ impl Planner<'_> {
     /// Whether an empty slot gets a task now. `ended`: the tasks that have ended there.
     pub(super) fn is_due<'b>(&self, ended: impl Iterator<Item = &'b Task>) -> bool {
         let Restart { delay_ms, attempts_max, .. } = self.service.restart;
-        let ended = ended.filter(|task| task.version == self.service.version && !task.is_move);
-        let Some(last) = ended.max_by_key(|task| task.since_ms) else { return true };
+        let ended: Vec<_> = ended.filter(|task| task.version == self.service.version && !task.is_move).collect();
+        let Some(last) = ended.iter().max_by_key(|task| (task.since_ms, task.created_ms)) else { return true };
+        // After a restart of this node, old records arrive in any order.
+        let youngest = ended.iter().max_by_key(|task| task.created_ms);
+        if youngest.zip(attempts_max).is_some_and(|(task, max)| task.failures > max) {
+            return false;
+        }
+
         let doublings = last.failures.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
         let delay_ms = if doublings > 0 { delay_ms.max(BACKOFF_MS_MIN) } else { delay_ms };
         // A program may fail as long as its database is away. Growing pauses let counted attempts last.
