@@ -62,8 +62,10 @@ impl Shared {
         let forgotten_before = self.lock().forgotten.len();
         let rows_before = self.lock().rows.clone();
         self.lock().choosing += 1;
+        self.lock().disk_of(target).marker = Some(row.clone());
         let printed = choose::run(&*api.writes.daemon, &api.tables, args).await;
         self.lock().choosing -= 1;
+        self.lock().disk_of(target).marker = None;
         // A command that fails may have stored its choices, too.
         let mut stored = self.lock().machines[machine].gossipd.choices();
         stored.retain(|choice| choice.node == node_id(target) && !before.contains(choice));

@@ -7,13 +7,14 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::advice::command_in;
-use super::gossip::Finding;
+use super::gossip::{Finding, node_id};
 use super::life::Fault;
 use super::meetings::holds;
 use super::operator::{Operator, spec};
 use super::story::tell;
 use super::{MACHINES, Shared};
 use crate::model::protocol::AGENT_NUMBER;
+use crate::model::volumes::state::OnDisk;
 
 /// A service with these volumes. It only reads those that end with `:ro`.
 pub(super) fn service(name: &str, replicas: usize, volumes: &[&str]) -> Value {
@@ -408,5 +409,35 @@ fn volume_of_a_global_plugin_fails_over_to_the_nodes_that_list_it() {
         off.await.unwrap();
         world.assert_no_finding().await;
         assert!(world.lock().disk_of(0).volumes.is_empty());
+    });
+}
+
+/// A task is about to create its volume on a disk that the engine then exchanges.
+#[test]
+#[ignore = "long"]
+fn operator_can_choose_the_namesake_of_a_volume_that_was_only_planned() {
+    tell([3, 1], async |world, first| {
+        let known = || first.api.tables.snapshot().volumes.machines.volume(node_id(1), "volume").cloned();
+        first.deploy(&on(1, service("volume", 1, &["volume"]))).await.unwrap();
+        let planned = async {
+            while known().is_none() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), planned).await.unwrap();
+        assert!(world.lock().disk_of(1).volumes.is_empty(), "the engine has created the volume");
+        world.begin(1, Fault::PowerCut);
+        world.begin(1, Fault::Availability(Availability::Pause));
+        world.change_disk(1, None);
+        world.lock().write_by_hand(1, "volume", []);
+        world.end(1, Fault::PowerCut);
+        pause(10).await;
+        let on_disk = known().unwrap().on_disk();
+        assert!(matches!(on_disk, OnDisk::Missing { has_namesake: true, .. }), "{on_disk:?}");
+
+        world.run_command(0, "gossipctl service volume use --node node1 volume --slot volume.1").await.unwrap();
+        world.end(1, Fault::Availability(Availability::Pause));
+        assert_eq!(world.place("volume").await, 1);
+        world.assert_no_finding().await;
     });
 }

@@ -31,6 +31,8 @@ pub(super) struct Disk {
     pub(super) volumes: BTreeMap<String, Files>,
     /// How often the devices of the machine have got other names.
     pub(super) renamings: u64,
+    /// The row with which the checker marks a copy while `volume use` runs. It must not look like a restore.
+    pub(super) marker: Option<String>,
 }
 
 impl Disk {
@@ -46,7 +48,8 @@ impl Disk {
             mount: mount * 1_000 + self.renamings,
             has_engine: *mount == 0,
         };
-        (!is_global).then_some(Root { path, disk, has_files: !rows.is_empty(), ..Root::default() })
+        let has_files = rows.iter().any(|row| Some(row) != self.marker.as_ref());
+        (!is_global).then_some(Root { path, disk, has_files, ..Root::default() })
     }
 
     /// Adds rows to a volume, which is created if it does not exist.

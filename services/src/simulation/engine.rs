@@ -220,6 +220,8 @@ impl Dockerd {
     fn signal(&mut self, reference: &str) -> bool {
         let Some(one) = self.find(reference).ok().filter(|program| program.phase.lives()) else { return true };
         one.ends_at.get_or_insert(Instant::now() + if one.spec.mounts.is_empty() { INTERVAL } else { FLUSH });
+        // The program gives up its work. No agent could tell a success in the grace period from a clean stop.
+        one.done_at = None;
         false
     }
 }

@@ -413,15 +413,6 @@ fn lives_keep_the_rules() {
     });
 }
 
-/// In this life, a task is about to create its volumes on a disk that the engine then exchanges.
-#[test]
-#[ignore = "long"]
-fn operator_can_choose_the_namesake_of_a_volume_that_was_only_planned() {
-    let (trace, broken) = live(1_376_886, 10);
-    assert!(trace.iter().any(|line| line.contains("or create it there empty")), "the life has changed: {trace:#?}");
-    assert_eq!(broken, None);
-}
-
 #[test]
 #[ignore = "long"]
 fn same_seed_gives_the_same_life() {
