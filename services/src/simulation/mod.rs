@@ -437,12 +437,12 @@ fn assert_found(mutant: Mutant, rule: &str, first: u64, story: impl AsyncFn(&Sha
 #[ignore = "long"]
 fn lives_find_the_former_faults_about_data() {
     for (mutant, rule, first) in [
-        (Mutant::NoHomes, "lost data", 3),
-        (Mutant::SilentEngineEndsWriters, "two writers", 32),
+        (Mutant::NoHomes, "lost data", 6),
+        (Mutant::SilentEngineEndsWriters, "two writers", 45),
         (Mutant::IgnoresRemovedWriters, "two writers", 5),
         (Mutant::NeverWaits, "lost data", 3),
-        (Mutant::IgnoresDiskMark, "lost data", 3),
-        (Mutant::ReadsAnywhere, "unread data", 1),
+        (Mutant::IgnoresDiskMark, "lost data", 62),
+        (Mutant::ReadsAnywhere, "unread data", 7),
     ] {
         let objects: &[&str] =
             if rule == "two writers" { &["folder", "folder2", "volume"] } else { &life::WITH_VOLUMES };

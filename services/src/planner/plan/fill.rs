@@ -162,6 +162,7 @@ impl Planner<'_> {
         earlier.sort_by_key(|task| task.slot);
         let has_lost_nodes = view.nodes.values().any(|node| node.down_since_ms.is_some())
             || view.tasks.nodes_with_live_tasks().any(|node| view.is_unmanaged(node));
+        let unfit = if spreads { self.unfit_nodes() } else { BTreeSet::new() };
         let mut turns = BTreeSet::new();
         for slot in open {
             let home = self.home(slot);
@@ -179,7 +180,7 @@ impl Planner<'_> {
                 // To agents of 0.6.0, each failure outranks the spread.
                 let failures = if spreads { 0 } else { load.failures };
                 (
-                    (view.is_passed_over(**node), failures, setbacks.against(**node)),
+                    (view.is_passed_over(**node), failures, setbacks.against(**node), unfit.contains(node)),
                     (!is_preferred, groups.loads(**node), load.of_service),
                     (load.failures, setbacks.turn(*place, count), load.all),
                     tie_breaker(&service.id, slot, **node),

@@ -54,6 +54,16 @@ impl Planner<'_> {
         self.live.iter().filter(has_outlived).map(|task| task.node)
     }
 
+    /// The nodes whose last task was a move that could not start. The other tasks ran meanwhile, so the fault is that of the node.
+    pub(super) fn unfit_nodes(&self) -> BTreeSet<NodeId> {
+        let all = self.view.tasks.of_service(&self.service.id);
+        let is_disproved = |failed: &Task| {
+            all.clone().any(|later| later.node == failed.node && later.created_ms > failed.created_ms && !later.is_move)
+        };
+        let failed = all.clone().filter(|task| task.is_move && self.is_setback(task));
+        failed.filter(|task| !is_disproved(task)).map(|task| task.node).collect()
+    }
+
     /// `earlier`: the tasks of a slot that are not live.
     pub(super) fn setbacks(&self, earlier: &[&Task]) -> Setbacks {
         let own = || earlier.iter().filter(|task| !task.is_move);
