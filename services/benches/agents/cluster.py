@@ -13,7 +13,7 @@ from host import Host, Settings
 
 SECOND = 10**9
 POLL_SECONDS = 0.25
-HOSTS_AT_ONCE, WRITES_AT_ONCE = 10, 4
+HOSTS_AT_ONCE = 10
 PORT_PATIENCE = 20
 
 
@@ -107,16 +107,12 @@ class Cluster:
         return added
 
     async def create(self, *services: Service) -> None:
-        turns = asyncio.Semaphore(WRITES_AT_ONCE)
-
-        async def write(path: str, body: object) -> None:
-            async with turns:
-                await self.manager.docker(path, body)
-
-        networks = {service.network for service in services} - self.networks
-        self.networks |= networks
-        await asyncio.gather(*(write("/networks/create", {"Name": name, "Driver": "overlay"}) for name in networks))
-        await asyncio.gather(*(write("/services/create", service.spec()) for service in services))
+        """Writes one by one, as `docker stack deploy` does."""
+        for name in sorted({service.network for service in services} - self.networks):
+            await self.manager.docker("/networks/create", {"Name": name, "Driver": "overlay"})
+            self.networks.add(name)
+        for service in services:
+            await self.manager.docker("/services/create", service.spec())
 
     async def deploy(self, *services: Service) -> None:
         """Creates services, and expects containers for them from now on."""
