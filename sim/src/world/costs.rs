@@ -1,5 +1,5 @@
 //! What work and bytes cost, in a world with [`Costs`]. The times are constants, so runs stay deterministic. They are rounded from
-//! `docs/benchmarks.md`.
+//! the benchmarks of `gossipd-core`.
 //!
 //! A process does one thing at a time: its inputs, its timers and what it sends wait until its earlier work is done. All of its datagrams and
 //! connections share one uplink.
