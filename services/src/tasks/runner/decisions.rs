@@ -201,7 +201,7 @@ impl Decisions {
                 self.memory.retain(exists);
                 self.rollbacks.retain(exists);
             }
-            self.registers.clean_up(tables, tables.decides(me), changed.is_general);
+            self.registers.clean_up(tables, me, changed.is_general);
         }
         self.memory.store();
         decided.registers.append(&mut self.registers.due);

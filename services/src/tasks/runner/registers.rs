@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gossipd::record::NodeId;
 use tokio::time::Instant;
 
 use crate::cluster::Tables;
@@ -27,8 +28,8 @@ pub(super) struct Registers {
 }
 
 impl Registers {
-    /// Forgets services that are gone. `decides`: this node deletes their registers, too. `is_changed`: registers or members may have changed.
-    pub(super) fn clean_up(&mut self, tables: &Tables, decides: bool, is_changed: bool) {
+    /// Forgets services that are gone. The deciding manager deletes their registers, too. `is_changed`: registers or members may have changed.
+    pub(super) fn clean_up(&mut self, tables: &Tables, me: NodeId, is_changed: bool) {
         self.is_old |= is_changed;
         if !self.is_old && self.orphans.is_empty() {
             return;
@@ -42,7 +43,7 @@ impl Registers {
         self.searched = Some(Instant::now());
         self.is_old = false;
         // A service that this version cannot read may be one of them.
-        let may_delete = decides && tables.services.unreadable().next().is_none();
+        let may_delete = tables.decides(me) && tables.services.unreadable().next().is_none();
         let mut orphans = BTreeMap::<_, Vec<_>>::new();
         if may_delete {
             let addresses = tables.virtual_addresses.orphans(exists, &self.with_address);
