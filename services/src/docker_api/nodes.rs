@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::api::{Api, check_version, role};
 use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
+use crate::cluster::index::Group;
 use crate::model::document::version_index;
 use crate::model::fields::check_init;
 use crate::model::json::{field, labels, path, path_mut};
@@ -190,7 +191,7 @@ impl Api {
     /// The version of each node's Docker Engine.
     fn engine_versions(&self) -> BTreeMap<NodeId, String> {
         let tables = self.tables.snapshot();
-        let workers = tables.network.endpoints().filter(|endpoint| endpoint.task.as_deref() == Some(WORKER));
+        let workers = tables.endpoints(&Group::Named(WORKER));
         workers.filter_map(|endpoint| Some((endpoint.node, endpoint.labels.get(ENGINE_LABEL)?.clone()))).collect()
     }
 

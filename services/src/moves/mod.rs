@@ -70,7 +70,7 @@ pub(crate) async fn serve(mut link: Link, docker: Docker, tables: SharedTables, 
 pub(crate) async fn keep_pins<P>(tables: SharedTables, pins: BTreeMap<String, P>) {
     let (mut changes, Some(me)) = (tables.changes(), tables.snapshot().own().map(|own| own.id)) else { return };
     let is_safe = |tables: &Tables, name: &String| {
-        let mut running = tables.tasks().iter().filter(|task| task.node == me && task.is_enabled);
+        let mut running = tables.tasks_on(me).filter(|task| task.is_enabled);
         tables.volumes.machines.slots_at_home(me, name).is_empty()
             || running.any(|task| task.record.data.volumes.contains(name))
     };

@@ -57,8 +57,7 @@ fn has_finished_task(tables: &Tables, service: &Service) -> bool {
     if service.restart.after_success {
         return false;
     }
-    let own =
-        || tables.tasks().iter().filter(|task| task.service_id == service.id && task.record.version == service.version);
+    let own = || tables.tasks().of_service(&service.id).filter(|task| task.record.version == service.version);
     let has_run = |ListedTask { record, .. }: &ListedTask| {
         record.state == State::Complete || service.runs_once && (record.state.has_begun() || record.container.is_some())
     };

@@ -44,9 +44,7 @@ pub(crate) struct Created {
 /// they would run again.
 fn keeps_runs(tables: &Tables, document: &Document, contents: [&Value; 2], next: &ServiceSpec) -> bool {
     let [before, after] = contents.map(|content| equality::fingerprint(content, &|name| tables.network_id(name)));
-    let own = || {
-        tables.tasks().iter().filter(|task| task.service_id == document.id && task.record.version == document.version)
-    };
+    let own = || tables.tasks().of_service(&document.id).filter(|task| task.record.version == document.version);
     let has_run = own().any(|task| task.record.state == State::Complete) || !tables.past(document).runs.0.is_empty();
     let mut counted =
         own().filter(|task| task.record.state != State::Shutdown).filter_map(|task| tables.members.get(task.node));

@@ -11,7 +11,7 @@ use crate::model::volumes::known::{Presence, register_name};
 fn register(tables: &Tables, reference: &str, volume: &str) -> Result<(String, String)> {
     let machines = &tables.volumes.machines;
     let node = find(machines, reference, volume)?;
-    let mut live = tables.tasks().iter().filter(|task| task.node == node && task.record.state.is_live());
+    let mut live = tables.tasks_on(node).filter(|task| task.record.state.is_live());
     if let Some(task) = live.find(|task| task.record.data.volumes.iter().any(|name| name == volume)) {
         let service = &task.service_name;
         ensure!(

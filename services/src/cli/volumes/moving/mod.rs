@@ -122,8 +122,7 @@ impl<'a, A: Agents> Move<'a, A> {
     /// `lacking`: the volumes that are copied.
     async fn hold(&mut self, running: &[Slot], lacking: impl Iterator<Item = String>) -> Result<()> {
         let (tables, [source, target]) = (self.shared.snapshot(), self.nodes());
-        let grace_s =
-            tables.tasks().iter().filter(|task| task.node == self.plan.from).map(|task| task.record.data.grace_s);
+        let grace_s = tables.tasks_on(self.plan.from).map(|task| task.record.data.grace_s);
         let limit_s = STOP_WAIT_S.saturating_add(grace_s.max().unwrap_or(0));
         let volumes = Vec::from_iter(BTreeSet::from_iter(lacking.chain(self.plan.held())));
         // The target first: if it refuses, no task has stopped.

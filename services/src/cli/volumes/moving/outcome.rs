@@ -49,7 +49,7 @@ pub(super) async fn wait_for_tasks(shared: &SharedTables, plan: &Plan, slots: &[
 
 fn way_back([before, tables]: [&Tables; 2], plan: &Plan) -> String {
     let (names, [from, to]) = (plan.held(), [plan.from, plan.to].map(|node| tables.host_name(node)));
-    let started = tables.tasks().iter().filter(|task| task.node == plan.to && task.record.container.is_some());
+    let started = tables.tasks_on(plan.to).filter(|task| task.record.container.is_some());
     // The target may have been the home once before.
     let started =
         started.filter(|task| !before.tasks().iter().any(|old| old.name == task.name && !old.record.state.is_live()));

@@ -77,7 +77,7 @@ fn users(tables: &Tables, data: &ViewData, from: NodeId) -> Vec<User> {
 }
 
 fn live_tasks(tables: &Tables, node: NodeId) -> impl Iterator<Item = &ListedTask> {
-    tables.tasks().iter().filter(move |task| task.node == node && task.record.state.has_begun())
+    tables.tasks_on(node).filter(|task| task.record.state.has_begun())
 }
 
 /// Whether a slot gets a task when its volumes are there. A job, and a task that runs once, may have done their work.
