@@ -44,7 +44,7 @@ Samples = dict[Host, list[Usage]]
 
 def own_cpu_ms(pid: int) -> float:
     clock = ctypes.c_int()
-    if system.LIBRARY.clock_getcpuclockid(pid, ctypes.byref(clock)) != 0:
+    if system.LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)) != 0:
         raise ProcessLookupError(pid)
     return time.clock_gettime(clock.value) * 1000
 

@@ -14,13 +14,13 @@ from typing import NoReturn, TypeVar
 STATE = Path("/run/bench")
 CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWNET = 0x20000, 0x20000000, 0x40000000
 PR_SET_PDEATHSIG = 1
-LIBRARY = ctypes.CDLL(None, use_errno=True)
+LIBC = ctypes.CDLL(None, use_errno=True)
 
 Result = TypeVar("Result")
 
 
 def libc(function: str, *arguments: int | bytes) -> None:
-    if getattr(LIBRARY, function)(*arguments) != 0:
+    if getattr(LIBC, function)(*arguments) != 0:
         error = ctypes.get_errno()
         raise OSError(error, f"{function}: {os.strerror(error)}")
 
