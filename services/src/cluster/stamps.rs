@@ -1,5 +1,5 @@
-//! What has changed when. A reader keeps the [`Stamp`] of its last look, and leaves out what is not newer. So the restart of one task costs
-//! as much as its service has tasks, however large the cluster is.
+//! What has changed when. A reader keeps the [`Stamp`] of its last look, and leaves out what is not newer. For example, after the
+//! restart of a web server, the runner plans only the service of that task.
 
 use gossipd::api::Endpoint;
 use gossipd::api::watch::Values;

@@ -21,7 +21,7 @@ use crate::model::network::DOCKER_NETWORK;
 /// Interfaces on the bridge, each with the address of its container.
 pub(super) type Veths = BTreeMap<String, Ipv4Addr>;
 
-/// Interval of looking whether there are other interfaces, unless an endpoint of this node changes: the start of a task does.
+/// How often the agent looks for new interfaces. It also looks when an endpoint of this node changes, as at the start of a task.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long the agent looks for the containers of new interfaces. They may be those of another program.
 const PATIENCE: Duration = Duration::from_secs(10);

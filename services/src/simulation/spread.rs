@@ -120,7 +120,7 @@ fn single_replicas_of_a_drained_node_go_to_all_other_nodes() {
             world.place(name).await;
         }
         let names = Vec::from_iter(names.iter().map(String::as_str));
-        // With one task more on the second machine, each service alone would choose the third.
+        // With two tasks more on the second machine, each service alone would choose the third.
         world.begin(0, Fault::Availability(Availability::Pause));
         world.begin(2, Fault::Availability(Availability::Pause));
         first.deploy(&unbalanced("canary", 2)).await.unwrap();

@@ -55,7 +55,8 @@
 //! While a cluster is split in half, both sides run all tasks. After that, one task of each slot stays.
 //!
 //! # Clocks
-//! All times are those at which this node learned of something, on its own [clock](crate::planner::clock). A restart of the agent delays decisions only.
+//! Waits count from when this node learned of something, on its own [clock](crate::planner::clock). A restart of the agent delays decisions only.
+//! The order of tasks, as in the history of a slot, comes from `created_ms` in their records, which all nodes read alike.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
