@@ -40,7 +40,9 @@ const ANNOUNCED_MAX: usize = 16_384;
 const ANNOUNCED_AT_ONCE: usize = 20;
 /// Time before an announced version is asked for. The delta may be on its way.
 const WANT_DELAY: Duration = Duration::from_millis(4);
-/// Time before it is asked for again.
+/// Time before an owner is asked for the version of its new start. Mostly its first sync has brought the version to an announcer by then.
+const OWNER_DELAY: Duration = Duration::from_millis(100);
+/// Time before a version is asked for again.
 const RETRY: Duration = Duration::from_millis(25);
 /// Requests for one announced version.
 const TRIES: u32 = 4;
@@ -72,8 +74,16 @@ struct Missing {
     asked: Option<NodeId>,
     due: Instant,
     tries: u32,
+    /// No member has announced it: `from` is its owner, which has started again.
+    is_expected: bool,
     /// Ranges that this node has to cover when the delta is here.
     ranges: Vec<RingRange>,
+}
+
+impl Missing {
+    const fn new(version: VersionRef, from: NodeId, due: Instant) -> Self {
+        Self { version, from, is_large: false, asked: None, due, tries: 0, is_expected: false, ranges: Vec::new() }
+    }
 }
 
 /// Announcements that are due, and missing deltas.
@@ -198,18 +208,28 @@ impl LazyRepair {
                     asked: None,
                     due: if is_late { due } else { missing.due },
                     tries: if is_large { 0 } else { missing.tries.min(TRIES - 1) },
+                    is_expected: false,
                     ranges: std::mem::take(&mut missing.ranges),
                 };
                 missing.due
             }
             None if !is_full => {
-                let missing = Missing { version, from, is_large, asked: None, due, tries: 0, ranges: Vec::new() };
-                self.missing.insert(table, missing);
+                self.missing.insert(table, Missing { is_large, ..Missing::new(version, from, due) });
                 due
             }
             None => return,
         };
         core.timers.set_by(due, Alarm::IWant);
+    }
+
+    /// An owner has started again, so it has that version. All members learn that together, and the owner cannot open their datagrams before
+    /// its first sync. So it is asked late, and once.
+    pub(super) fn expect(&mut self, core: &mut Context, now: Now, version: VersionRef) {
+        let (table, due) = (TableId::from(version), now.mono + OWNER_DELAY);
+        if self.missing.len() < MISSING_MAX && self.missing.get(&table).is_none_or(|known| known.version < version) {
+            self.missing.insert(table, Missing { is_expected: true, ..Missing::new(version, version.owner, due) });
+            core.timers.set_by(due, Alarm::IWant);
+        }
     }
 
     /// This node has to cover a range when the missing delta is here.
@@ -229,7 +249,7 @@ impl LazyRepair {
         });
         let (mut small, mut large): (BTreeMap<NodeId, Vec<IWant>>, BTreeMap<NodeId, Vec<IWant>>) = Default::default();
         for (TableId { scope, owner }, one) in missing.iter_mut().filter(|(_, repair)| repair.due <= now.mono) {
-            one.tries += 1;
+            one.tries = if one.is_expected { TRIES } else { one.tries + 1 };
             one.asked = one.is_large.then_some(one.from);
             one.due = now.mono + if one.is_large { FETCH_TIMEOUT } else { RETRY };
             let wants = if one.is_large { &mut large } else { &mut small };

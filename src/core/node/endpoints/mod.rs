@@ -241,8 +241,10 @@ impl Endpoints {
     /// again, this node asks it for its new tables.
     pub(super) fn follow_return(&mut self, core: &mut Context, now: Now, old: Member, new: &Member) -> Member {
         let is_new_start = returns::is_new_start(&old, new);
+        let is_returning = |core: &Context| core.returns.contains_key(&new.swim.identity.id);
+        let was_returning = is_returning(core);
         let shown = returns::member_changed(core, &self.store, now, old, new);
-        if is_new_start || core.returns.contains_key(&new.swim.identity.id) {
+        if is_new_start || is_returning(core) && !was_returning {
             self.want_tables(core, now, new);
         }
         shown
@@ -250,7 +252,7 @@ impl Endpoints {
 
     fn want_tables(&mut self, core: &mut Context, now: Now, member: &Member) {
         for version in returns::missing_versions(&self.store, member) {
-            self.want(core, now, version.owner, version, false);
+            self.repair.expect(core, now, version);
         }
     }
 
