@@ -11,6 +11,7 @@ use gossipd::record::Status;
 
 use crate::cluster;
 use crate::files::{File, sim};
+use crate::tables::set;
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
@@ -124,6 +125,33 @@ fn traffic_leaves_dead_machines_as_soon_as_with_lan() {
             }
             crash(world, &hosts[1..2])
         });
+        for (case, pause_ms) in [("one that has just started", 0), ("one that has paused just after its start", 1_000)]
+        {
+            assert_as_fast_as_lan(case, nodes, |world, hosts| {
+                world.announce_maintenance(hosts[1], 30);
+                world.run_for(SECOND);
+                world.restart(hosts[1]);
+                world.run_for(SECOND);
+                world.freeze(&hosts[1..2], 0);
+                world.run_for(pause_ms * MS);
+                world.thaw(&hosts[1..2], 0);
+                world.run_for(3 * SECOND);
+                crash(world, &hosts[1..2])
+            });
+        }
+        assert_as_fast_as_lan("one while another starts", nodes, |world, hosts| {
+            world.announce_maintenance(hosts[2], 30);
+            world.run_for(SECOND);
+            world.restart(hosts[2]);
+            world.run_for(20 * MS);
+            crash(world, &hosts[1..2])
+        });
+        assert_as_fast_as_lan("one while the queue of another is full", nodes, |world, hosts| {
+            let kilobits_per_s = NonZeroU64::new(20_000).unwrap();
+            world.shape(hosts[2], 0, Link { kilobits_per_s, queue_us: 300 * MS, download: true });
+            world.run_for(2 * SECOND);
+            crash(world, &hosts[1..2])
+        });
     }
 
     assert_as_fast_as_lan("a third at once", 36, |world, hosts| crash(world, &hosts[24..]));
@@ -174,28 +202,69 @@ fn stalls_of_all_daemons_under_200_ms_cause_no_suspicion() {
     }
 }
 
+/// What was before a start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Before {
+    Nothing,
+    AnnouncedRestart,
+    KilledProcess,
+}
+
+/// 25 hosts with an endpoint each. The last host does not run.
+fn cluster_before_start(before: Before, seed: u64) -> (World, HostId) {
+    let mut world = World::new(Setup { node: Config::patient(), ..Setup::new(seed) });
+    let hosts: Vec<_> = (0..25).map(|_| world.add(0)).collect();
+    let last = hosts[24];
+    for host in &hosts {
+        world.set_contacts(*host, &hosts);
+        world.attach_before_start(*host);
+        if *host != last || before != Before::Nothing {
+            world.start(*host);
+        }
+        world.run_for(MS);
+    }
+    world.run_for(2 * SECOND);
+    world.running().collect::<Vec<_>>().into_iter().for_each(|host| set(&mut world, host, &[0], true));
+    world.run_for(12 * SECOND + seed * 37 * MS);
+
+    match before {
+        Before::Nothing => {}
+        Before::AnnouncedRestart => world.announce_maintenance(last, 30),
+        Before::KilledProcess => world.kill(last),
+    }
+    world.run_for(2 * SECOND);
+    (world, last)
+}
+
 #[test]
 #[ignore = "long"]
 fn first_sync_at_128_kbit_ends_within_15_s_and_no_node_is_down() {
-    for (queue_ms, seed) in [100, 300, 1_000].into_iter().flat_map(|ms| (1..=4).map(move |seed| (ms, seed))) {
-        let (mut world, hosts) = settled(Config::patient(), 24, seed);
-        let slow = world.add(0);
+    let starts = [Before::Nothing, Before::AnnouncedRestart, Before::KilledProcess];
+    let cases = starts.into_iter().flat_map(|before| [100, 300, 1_000].map(|queue_ms| (before, queue_ms)));
+    let mut failed = Vec::new();
+    for ((before, queue_ms), seed) in cases.flat_map(|case| (1..=3).map(move |seed| (case, seed))) {
+        let (mut world, slow) = cluster_before_start(before, seed);
         let kilobits_per_s = NonZeroU64::new(128).unwrap();
         world.shape(slow, 1, Link { kilobits_per_s, queue_us: queue_ms * MS, download: false });
-        world.set_contacts(slow, &hosts);
 
         let began_us = world.now_us();
-        world.start(slow);
-        let joined_us = world.run_until(began_us + 60 * SECOND, |world| world.node(slow).unwrap().is_joined());
+        if before == Before::Nothing {
+            world.start(slow)
+        } else {
+            world.restart(slow)
+        }
+        let joined_us = world.run_until(began_us + 15 * SECOND, |world| world.node(slow).unwrap().is_joined());
         world.run_for(20 * SECOND);
-        let (took_us, counts) = (joined_us.map(|us| us - began_us), world.observations().counts());
-        println!(
-            "{queue_ms} ms, seed {seed}: {took_us:?} µs, {} suspicions, {} downs",
-            counts.suspicions, counts.false_downs
-        );
-        assert!(took_us.is_some_and(|us| us <= 15 * SECOND), "queue of {queue_ms} ms, seed {seed}: {took_us:?} µs");
-        assert!(world.has_converged() && counts.false_downs == 0, "queue of {queue_ms} ms, seed {seed}: {counts:?}");
+        let converged_us = world.run_until(world.now_us() + 10 * SECOND, World::has_converged);
+
+        let changes = world.observations().changes().iter();
+        let downs = changes.filter(|change| change.at_us > began_us && change.new == Some(Status::Down)).count();
+        let took_us = joined_us.map(|us| us - began_us);
+        let row = format!("{before:?}, queue of {queue_ms} ms, seed {seed}: {took_us:?} µs, {downs} downs");
+        println!("{row}");
+        failed.extend((took_us.is_none() || converged_us.is_none() || downs > 0).then_some(row));
     }
+    assert!(failed.is_empty(), "{failed:#?}");
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn orders(steps: &[Step]) -> Vec<Vec<Step>> {
     all
 }
 
-fn set(world: &mut World, host: HostId, slots: &[u32], is_there: bool) {
+pub(crate) fn set(world: &mut World, host: HostId, slots: &[u32], is_there: bool) {
     let mut rng = RngStreams::new(world.now_us()).stream(Purpose::Writes);
     let endpoints = slots.iter().map(|slot| (endpoint_id(*slot), is_there.then(|| endpoint(&mut rng, host, *slot, 0))));
     let endpoints = endpoints.collect();

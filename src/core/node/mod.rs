@@ -476,6 +476,9 @@ impl Node {
     fn handle_state_reply(&mut self, now: Now, purpose: RpcPurpose, peer: Peer, reply: Reply) {
         let Self { core, members, detector, spec, endpoints, acks, .. } = self;
         let parts = &mut Parts { core, detector, spec, endpoints };
+        if purpose == RpcPurpose::FirstSync {
+            members.first_sync_answered(now);
+        }
         match (purpose, reply) {
             (RpcPurpose::Sync | RpcPurpose::FirstSync, Reply::State { members: entries, specs, endpoints }) => {
                 members.list_received(parts, now, Responder { peer, specs, endpoints }, entries);

@@ -182,7 +182,11 @@ impl Detector {
             changes.extend((is_unreached != was_unreached).then_some((*id, is_unreached)));
             !is_over
         });
-        self.paths.send_probes(core, members, now);
+        if !self.spares_link(core, now) {
+            self.paths.send_probes(core, members, now);
+        } else if !self.paths.checks.is_empty() {
+            core.timers.set(now.mono + SLOW_PAUSE, Alarm::DirectPaths);
+        }
         changes
     }
 }

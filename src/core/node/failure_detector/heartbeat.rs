@@ -279,7 +279,7 @@ impl Detector {
         let period = core.config.probe_period;
         let pause = period.saturating_mul(SEARCH_PERIODS);
         let has_searched = self.heartbeats.searched.is_some_and(|at| now.mono < at + pause);
-        if !members.has_far() || has_searched {
+        if !members.has_far() || has_searched || self.spares_link(core, now) {
             return;
         }
         self.heartbeats.searched = Some(now.mono);

@@ -20,6 +20,8 @@ const REFUSALS_IGNORED: Duration = Duration::from_secs(1);
 struct Record {
     false_alarms: u32,
     last: Instant,
+    /// The member was silent for long at its last false alarm.
+    was_silent: bool,
     relay: Option<NodeId>,
     /// When that relay reached it last.
     relayed: Instant,
@@ -48,6 +50,7 @@ impl History {
     pub(super) fn false_suspicion(&mut self, id: NodeId, now: Instant, was_silent: bool) {
         let count = self.false_alarms(id, now);
         self.count(id, now, if was_silent { count + 1 } else { 2 * count }.clamp(1, FALSE_ALARMS_MAX));
+        self.records.entry(id).or_default().was_silent = was_silent;
     }
 
     /// The member was declared down while its process was running.
@@ -61,6 +64,11 @@ impl History {
         let Record { false_alarms, last, .. } = self.get(id);
         let halvings = (now - last).as_secs() / HALF_LIFE.as_secs();
         false_alarms.checked_shr(u32::try_from(halvings).unwrap_or(u32::MAX)).unwrap_or(0)
+    }
+
+    /// The same, if the member needs time rather than other paths: it has refuted the last suspicion late.
+    pub(super) fn late_alarms(&self, id: NodeId, now: Instant) -> u32 {
+        if self.get(id).was_silent { self.false_alarms(id, now) } else { 0 }
     }
 
     /// The member answered although an ICMP message said that its port is closed.

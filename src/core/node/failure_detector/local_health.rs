@@ -1,13 +1,13 @@
 //! Local health (Lifeguard): does this node itself work well enough to judge others?
 //!
 //! Inputs: round trips and missed acks of probes, late timers, authentic datagrams, wall clocks of other members.
-//! Outputs: the probe time-out, whether this node's reports are reliable, and [`Health`] for the operator.
+//! Outputs: the probe time-out, whether this node's reports are reliable, whether its link is full, and [`Health`] for the operator.
 //!
 //! The local health multiplier (0 to [`Health::SCORE_MAX`]) rises when this node misses acks that others get, and falls
 //! with each ack. It multiplies the probe time-out. Clock differences only cause a warning ([`Degraded::ClockSkew`]):
 //! a compromised member can lie about its own.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::node::config::Config;
@@ -21,6 +21,8 @@ pub(in crate::node) const LATE: Duration = Duration::from_millis(200);
 const SLOW: Duration = Duration::from_secs(2);
 /// Consecutive probes that were answered over TCP only. Then UDP is blocked here.
 const TCP_ONLY_MAX: u32 = 6;
+/// If the acks of so many members are late in a row, the cause is this node's link.
+pub(super) const LATE_MEMBERS: usize = 3;
 /// Members whose clocks are remembered.
 const CLOCKS_MAX: usize = 9;
 /// Difference between two wall clocks that matters, in seconds.
@@ -32,6 +34,9 @@ pub(in crate::node) struct LocalHealth {
     score: u32,
     /// Smoothed round trip and its deviation, in microseconds (RFC 6298, in integers).
     rtt_us: Option<(u64, u64)>,
+    /// The members whose acks were late, since the last ack that was not.
+    late_members: BTreeSet<NodeId>,
+    congested_until: Instant,
     heard: Instant,
     isolated: bool,
     /// When it was isolated last.
@@ -77,7 +82,7 @@ impl LocalHealth {
     }
 
     /// This node was suspected by others.
-    pub(in crate::node) fn suspected(&mut self) {
+    pub(super) fn suspected(&mut self) {
         self.worsen(1);
     }
 
@@ -97,9 +102,26 @@ impl LocalHealth {
         is_late
     }
 
-    /// The link of this node is full.
-    pub(in crate::node) fn congested(&mut self, now: Now) {
-        self.slow_until = now.mono + SLOW;
+    /// The ack of a heartbeat has taken `excess` longer than the usual way to its member.
+    pub(in crate::node) fn heartbeat_acked(&mut self, now: Now, from: NodeId, excess: Duration) {
+        if excess <= LATE {
+            return self.late_members.clear();
+        }
+        self.late_members.insert(from);
+        if self.late_members.len() >= LATE_MEMBERS {
+            self.congested(now);
+        }
+    }
+
+    /// Packets wait in the queues of this node's link.
+    pub(super) fn congested(&mut self, now: Now) {
+        self.late_members.clear();
+        self.congested_until = now.mono + SLOW;
+    }
+
+    /// Whether that was so a moment ago.
+    pub(super) fn is_congested(&self, now: Now) -> bool {
+        now.mono < self.congested_until
     }
 
     /// An authentic message has arrived. Returns whether this node was isolated until now.
@@ -228,6 +250,21 @@ mod tests {
         assert!(health.is_reliable(later));
         health.refresh(later, |_| true);
         assert_eq!(health.report().reasons, []);
+    }
+
+    #[test]
+    fn link_is_congested_after_late_acks_of_three_members_in_a_row() {
+        let is_congested = |acks: &[(u8, u64)]| {
+            let mut health = LocalHealth::default();
+            for (member, excess_ms) in acks {
+                health.heartbeat_acked(NOW, NodeId::from_bytes([*member; 16]), Duration::from_millis(*excess_ms));
+            }
+            assert!(health.is_reliable(NOW) && !health.is_congested(Now { mono: NOW.mono + SLOW, ..NOW }));
+            health.is_congested(NOW)
+        };
+        assert!(is_congested(&[(1, 300), (2, 300), (3, 300)]));
+        assert!(!is_congested(&[(1, 300), (2, 300), (1, 300)]), "these two may be slow themselves");
+        assert!(!is_congested(&[(1, 300), (2, 300), (4, 0), (3, 300)]));
     }
 
     #[test]

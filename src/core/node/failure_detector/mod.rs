@@ -54,6 +54,7 @@
 //! |---|---|
 //! | `heartbeat` | sends and expects heartbeats |
 //! | `probers` | chooses the members that make indirect probes for this node |
+//! | `quiet` | probes that send only a few pings, so that the queue of a slow link can drain |
 //! | `detours` | far members that probe a far target: the neighbours of this node are one witness |
 //! | `direct_paths` | far members that are ready, but that this node does not reach itself |
 //! | `restarts` | watches the machine of a member that has announced a restart |
@@ -73,6 +74,7 @@ pub(in crate::node) mod indirect_probe;
 pub(in crate::node) mod local_health;
 mod preferred_relay;
 mod probers;
+mod quiet;
 mod restarts;
 mod timeouts;
 
@@ -186,6 +188,8 @@ struct Probe {
     is_away: bool,
     /// The preferred relay has failed in this probe.
     has_relay_failed: bool,
+    /// The probe only pings for now: see [`quiet`].
+    is_quiet: bool,
     /// This node waits until it is reliable again. Until then it probes nothing.
     is_deferred: bool,
     deferrals: u32,
@@ -217,6 +221,7 @@ impl Probe {
             is_relayed: false,
             is_away: false,
             has_relay_failed: false,
+            is_quiet: false,
             is_deferred: false,
             deferrals: 0,
         }
@@ -264,6 +269,8 @@ pub(super) struct Detector {
     relay: PreferredRelay,
     history: History,
     health: LocalHealth,
+    /// When members got their last ack, while this node [spares its link](Detector::spares_link).
+    acked: BTreeMap<NodeId, Instant>,
     /// The reasons that listeners know.
     reported: Vec<Degraded>,
 }
@@ -353,12 +360,24 @@ impl Detector {
         self.history.remove(id);
     }
 
-    /// A member that was suspect or down is alive. `old`: how it was listed.
-    pub(super) fn false_suspicion(&mut self, core: &Context, members: &MemberList, now: Now, old: &Member) {
+    /// A member that was suspect or down is alive. `old`: how it was listed. `is_starting`: its process has begun a moment ago, and is the
+    /// same as before.
+    pub(super) fn false_suspicion(
+        &mut self,
+        core: &Context,
+        members: &MemberList,
+        now: Now,
+        old: &Member,
+        is_starting: bool,
+    ) {
         let id = old.swim.identity.id;
         // A suspect that needs so long was silent indeed. A few pauses must not delay its next suspicion by seconds.
         let is_late = now.since(old.since_ms) > timeouts::refutation(&core.config, members.trip(id));
         let was_silent = old.swim.liveness == Liveness::Down || is_late && !core.config.late_answer.is_zero();
+        if was_silent && is_starting {
+            // Its first sync probably fills its link. It gets the rounds that its false `down` would give it with `lan`.
+            self.history.false_down(id, now.mono);
+        }
         self.history.false_suspicion(id, now.mono, was_silent);
     }
 
@@ -441,9 +460,14 @@ impl Detector {
             probe.foca_probe = foca_probe.or(probe.foca_probe);
             let hurries = icmp_refused && !probe.icmp_refused && probe.request_nonce == 0 && !probe.is_deferred;
             probe.icmp_refused |= icmp_refused;
+            let was_quiet = probe.is_quiet;
+            probe.is_quiet &= !hurries;
             if hurries {
                 self.choose_probers(core, members, now, target);
                 self.connect(core, members, target);
+            }
+            if was_quiet && hurries {
+                self.set_alarm(core, members, now, target);
             }
             return;
         }
@@ -457,7 +481,8 @@ impl Detector {
         let is_silent = |other: &Probe| other.trips > Duration::ZERO && now.mono >= other.started + other.trips;
         let is_second = trips > Duration::ZERO && self.probes.values().any(is_silent);
         self.probes.insert(target, Probe { foca_probe, icmp_refused, is_relayed, trips, ..probe });
-        if is_second {
+        let is_quiet = self.stays_quiet(core, members, now, target);
+        if is_second && !is_quiet {
             self.search_far_members(core, members, now);
         }
         if !self.health.is_reliable(now) {
@@ -466,6 +491,9 @@ impl Detector {
         let is_lost = trigger == Trigger::LateHeartbeatAck;
         if !is_lost || self.announce(core, members, now, target).is_none() {
             self.ping(core, members, target);
+        }
+        if is_quiet {
+            return;
         }
         let is_searched = self.searched_lately(core, now).is_some();
         if icmp_refused || is_searched {
@@ -532,6 +560,12 @@ impl Detector {
         }
         probe.tick += 1;
         probe.is_away &= members.maintenance_until(target) > now.mono;
+        if self.stays_quiet(core, members, now, target) {
+            self.ping(core, members, target);
+            return None;
+        }
+
+        let probe = self.probes.get(&target)?;
         let (tick, stage, has_probers) = (probe.tick, probe.stage, probe.request_nonce != 0);
         let is_early =
             probe.trips > Duration::ZERO && now.mono < probe.started + probe.pace().probers_due(&core.config);

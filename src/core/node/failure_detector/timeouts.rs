@@ -79,6 +79,11 @@ impl Pace {
         self.near_round(config) + self.trips * if self.awaits_detour() { 8 } else { 4 } / 3
     }
 
+    /// The least time that the first `count` rounds of a probe take if they fail.
+    pub(super) fn rounds(&self, config: &Config, count: u32) -> Duration {
+        (0..count).map(|failed_rounds| answers_due(Self { failed_rounds, ..*self }.round(config))).sum()
+    }
+
     /// The age of a probe at which probers are asked: the target could have answered the first ping.
     pub(super) fn probers_due(&self, config: &Config) -> Duration {
         self.near_round(config) / PINGS_PER_ROUND + self.trips
@@ -139,6 +144,14 @@ pub(super) fn connection(config: &Config, trip: Duration, rtt: Duration, needs_a
         return near.max(rtt.saturating_mul(5).min(config.alone_timeout));
     }
     near + (trip * if needs_answer { 4 } else { 1 }).min(config.alone_timeout)
+}
+
+/// Time from a ping of a quiet probe to the next ping, after so many steps.
+pub(super) fn quiet_pause(config: &Config, stage: Stage, tick: u64) -> Duration {
+    let most = u64::from(STRETCH_MAX.ilog2());
+    // The accuser pings a suspect, too.
+    let doublings = if stage == Stage::Suspected { most } else { most.min(tick + 1) };
+    config.indirect_probe_timeout.saturating_mul(1 << doublings)
 }
 
 /// The longest random delay of a probe that was deferred so many times before.

@@ -1,19 +1,20 @@
 //! The first sync of a node, whose link may be slow.
 //!
-//! A node that starts asks several members at once, as some may be gone. One of them sends the whole list. On a slow link that takes
-//! seconds, and each further request delays it. The time of the other members' short replies shows how slow the link is. So while the
-//! list is on its way, the node is patient in proportion to that time, and asks for little else.
+//! A node that starts asks several members at once, as some may be gone. One of them sends the whole list, and then spec entries and
+//! endpoints. On a slow link that takes seconds, and each further request delays it. The times of the first replies and of acks
+//! show how slow the link is. So the node is patient in proportion to these times, and asks for little else.
 
 use std::time::Duration;
 
 use super::list_merge::TIMEOUT;
 use crate::node::context::{Context, RpcPurpose};
+use crate::node::members::member_list::MemberList;
 use crate::node::time::{Instant, Now};
 
-/// A list gets so many times as long as the first short reply has taken.
+/// The next step gets so many times as long as the measured step has taken.
 const PATIENCE: u32 = 4;
-/// A reply that takes longer has waited in a queue: three round trips around the world take less.
-const CONGESTED: Duration = Duration::from_secs(1);
+/// An ack that takes longer has waited in a queue: the way around the world takes less.
+const QUEUED: Duration = Duration::from_millis(350);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -21,6 +22,8 @@ pub(super) struct FirstSync {
     asked: Option<Instant>,
     /// The time of the first short reply that has come before the list.
     short_reply: Option<Duration>,
+    /// When the reply to the first request has come.
+    answered: Option<Instant>,
 }
 
 impl FirstSync {
@@ -31,20 +34,31 @@ impl FirstSync {
         is_first
     }
 
+    pub(super) const fn has_begun(&self) -> bool {
+        self.asked.is_some()
+    }
+
     /// Whether this node has not joined, and its first request has not ended.
     pub(super) fn is_under_way(core: &Context) -> bool {
         !core.phase.is_joined() && core.rpcs().any(|purpose| *purpose == RpcPurpose::FirstSync)
     }
 
-    /// Another member has replied with its buckets. Returns whether the link is congested.
-    pub(super) fn short_reply_received(&mut self, core: &Context, now: Now) -> bool {
-        let Some(asked) = self.asked.filter(|_| Self::is_under_way(core)) else { return false };
-        *self.short_reply.get_or_insert(now.mono - asked) > CONGESTED
+    /// Another member has replied with its buckets.
+    pub(super) fn short_reply_received(&mut self, core: &Context, now: Now) {
+        if let Some(asked) = self.asked.filter(|_| Self::is_under_way(core)) {
+            self.short_reply.get_or_insert(now.mono - asked);
+        }
     }
 
-    /// How long a list may take on this link, if that is longer than usual.
+    /// The reply to the first request has come.
+    pub(super) const fn answered(&mut self, now: Now) {
+        self.answered = Some(now.mono);
+    }
+
+    /// How long the next step may take on this link, if that is longer than usual.
     pub(super) fn patience(&self, core: &Context) -> Duration {
-        let measured = self.short_reply.filter(|_| !core.phase.is_joined());
+        let of_list = self.asked.zip(self.answered).map(|(asked, answered)| answered - asked);
+        let measured = of_list.or(self.short_reply).filter(|_| !core.phase.is_joined());
         measured.map_or(Duration::ZERO, |took| (took * PATIENCE).min(TIMEOUT))
     }
 
@@ -54,5 +68,14 @@ impl FirstSync {
             Some(asked) if Self::is_under_way(core) => asked + self.patience(core),
             _ => Instant::ZERO,
         }
+    }
+
+    /// Whether spec entries or endpoints are on their way over a slow link. A further sync would fetch them once more.
+    pub(super) fn awaits_rest(&self, core: &Context, members: &MemberList, now: Now) -> bool {
+        let is_rest =
+            |purpose: &RpcPurpose| matches!(purpose, RpcPurpose::CompareSpecs(_) | RpcPurpose::CompareEndpoints(_));
+        let is_slow =
+            members.farthest() > QUEUED || self.answered.is_some_and(|at| now.mono < at + self.patience(core));
+        !core.phase.is_joined() && is_slow && core.rpcs().any(is_rest)
     }
 }

@@ -9,6 +9,7 @@ use rand::seq::SliceRandom as _;
 
 use super::Members;
 use super::foca_adapter::{Foca, Outbox, kind_of};
+use super::updates::should_be_known;
 use crate::node::cause::Cause;
 use crate::node::context::Context;
 use crate::node::counters::PacketKind;
@@ -71,7 +72,8 @@ impl Members {
             return;
         }
         if let Some(old) = old.filter(|old| old.swim.liveness != Liveness::Alive && new.liveness == Liveness::Alive) {
-            parts.detector.false_suspicion(parts.core, &self.list, now, old);
+            let is_starting = old.swim.identity == new.identity && !should_be_known(now, new.identity.generation);
+            parts.detector.false_suspicion(parts.core, &self.list, now, old, is_starting);
         }
         self.foca.gossip_soon(parts.core, now);
         if new.liveness == Liveness::Suspect {
@@ -133,7 +135,7 @@ impl Members {
         let Header { src_incarnation, message, .. } = &packet.header;
         if *src_incarnation > parts.core.incarnation {
             parts.core.stats.refutations += 1;
-            parts.detector.health_mut().suspected();
+            parts.detector.suspected(&self.list, now);
             self.generations.refuted(now);
         }
         parts.core.incarnation = *src_incarnation;

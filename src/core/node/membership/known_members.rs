@@ -16,6 +16,7 @@ use std::time::Duration;
 use rand::seq::IndexedRandom as _;
 
 use super::Members;
+use super::first_sync::FirstSync;
 use super::meta_exchange::FETCHES_MAX;
 use super::sync_schedule::is_usable;
 use crate::node::cause::Cause;
@@ -112,6 +113,11 @@ impl Members {
 
     /// Lists as down the known members that this node has not heard of since its start.
     pub(in crate::node) fn list_known_members(&mut self, parts: &mut Parts<'_>, now: Now) {
+        // A member has answered, and its list is on the way.
+        if self.list.active_count() > 0 && (FirstSync::is_under_way(parts.core) || self.lists.is_partial()) {
+            return parts.core.timers.set(now.mono + parts.core.config.rejoin_interval, Alarm::KnownMembers);
+        }
+
         let missing: Vec<_> = self.not_heard_of(parts.core, parts.spec).cloned().collect();
         for KnownMember { meta, down_since_ms } in missing {
             let Head { owner: id, addr, .. } = meta.head;

@@ -205,10 +205,7 @@ impl Members {
             return;
         }
         let Some(mut sync) = self.begin_sync(parts.core, responder, &members, buckets.count as usize) else { return };
-        if self.first_sync.short_reply_received(parts.core, now) {
-            // Acks come late, and probes would fill the link.
-            parts.detector.health_mut().congested(now);
-        }
+        self.first_sync.short_reply_received(parts.core, now);
         let (revision, peer) = (parts.core.revision, sync.responder.peer.id);
         for entry in members.into_iter().take(2) {
             self.merge(parts, now, entry, parts.core.phase.is_joined());
@@ -393,7 +390,8 @@ impl Members {
             (lists.awaited, parts.core.lacks_members) = (0, false);
         }
         if !parts.core.phase.is_joined() && self.list.len() > MANY_MEMBERS {
-            if parts.core.lacks_members || now.mono < lists.joining_until {
+            let is_served = now.mono < lists.joining_until || self.first_sync.awaits_rest(parts.core, &self.list, now);
+            if parts.core.lacks_members || is_served {
                 return;
             }
             lists.joining_until = now.mono + STALLED_AFTER;

@@ -265,8 +265,12 @@ impl Members {
         suspicion: Option<Suspicion>,
         challenge: Option<u64>,
     ) {
+        let before = parts.core.incarnation();
         let Answer { generation, incarnation, signature } = self.answer_probe(parts, now, suspicion, challenge);
-        if let Some(to) = self.list.identity(sender) {
+        let has_refuted = parts.core.incarnation() != before;
+        if let Some(to) = self.list.identity(sender)
+            && parts.detector.takes_ack(parts.core, now, sender, has_refuted)
+        {
             let ack = ProbeMessage::Ack { nonce, generation, incarnation, signature };
             failure_detector::send(parts.core, to, &ack);
         }
@@ -277,6 +281,7 @@ impl Members {
         parts.detector.path_acked(parts.core, &self.list, now, sender);
         if let Some((rtt, is_in_time)) = parts.detector.heartbeat_acked(parts.core, now, sender, nonce) {
             let is_new = self.list.measured_rtt(sender).is_none();
+            parts.detector.health_mut().heartbeat_acked(now, sender, rtt.saturating_sub(self.list.patience(sender)));
             if is_in_time {
                 self.note_round_trip(parts, sender, rtt);
             } else {

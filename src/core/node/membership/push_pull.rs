@@ -56,6 +56,8 @@ const JOIN_CONTACTS_MAX: usize = 64;
 const SYNCED_AFTER: Duration = Duration::from_secs(1);
 /// Addresses tried at once while no member is reached.
 const REJOIN_FANOUT: usize = 8;
+/// The same for the first try of a node whose link may be slow. Each connection sends 4 KB.
+const FIRST_FANOUT: usize = 3;
 
 /// The digests in one datagram.
 #[derive(Debug, Clone, Copy)]
@@ -116,6 +118,7 @@ impl Members {
         let is_udp_blocked = parts.detector.health().is_udp_blocked();
         if self.sync.schedule_sync(parts.core, now, is_udp_blocked)
             && now.mono >= self.first_sync.awaited_until(parts.core)
+            && !self.first_sync.awaits_rest(parts.core, &self.list, now)
             && let Some(Identity { id, addr, .. }) = suspects::choose(parts.core, &self.list, 1).first().copied()
         {
             self.start_sync(parts, now, addr, Some(id));
@@ -145,6 +148,9 @@ impl Members {
         }
         let count = if now.mono < self.first_sync.awaited_until(parts.core) {
             0
+        } else if let Some(likely) = self.first_contacts(parts, now, &candidates).filter(|_| is_alone) {
+            candidates = likely;
+            FIRST_FANOUT
         } else if is_alone && !FirstSync::is_under_way(parts.core) {
             REJOIN_FANOUT
         } else {
@@ -154,6 +160,25 @@ impl Members {
         for addr in chosen {
             self.start_sync_within(parts, now, *addr, None, REJOIN_TIMEOUT);
         }
+    }
+
+    /// The addresses of which a node that starts asks only [`FIRST_FANOUT`]: those that were not down when its last process ended. None: it
+    /// has asked before, too few are left, or the list is so long that many members share the work.
+    fn first_contacts(&self, parts: &Parts<'_>, now: Now, candidates: &[SocketAddr]) -> Option<Vec<SocketAddr>> {
+        let is_first = !self.first_sync.has_begun() && !parts.core.phase.is_joined();
+        if !is_first || !parts.detector.spares_link(parts.core, now) {
+            return None;
+        }
+
+        let down = self.known.iter().filter(|member| member.down_since_ms.is_some());
+        let down: BTreeSet<_> = down.map(|member| member.meta.head.addr).collect();
+        let likely: Vec<_> = candidates.iter().copied().filter(|addr| !down.contains(addr)).collect();
+        (FIRST_FANOUT..JOIN_CONTACTS_MAX).contains(&likely.len()).then_some(likely)
+    }
+
+    /// The reply to the first request for a list has come.
+    pub(in crate::node) const fn first_sync_answered(&mut self, now: Now) {
+        self.first_sync.answered(now);
     }
 
     /// `peer` has answered over TCP, but not over UDP. Either UDP is blocked, or one of the two nodes does not know the
@@ -258,7 +283,7 @@ impl Members {
     ) {
         let members = if parts.core.phase.is_joined() {
             Some(self.digest(parts.core).to_be_bytes())
-        } else if !FirstSync::is_under_way(parts.core) && self.lists.takes_whole_list(now) {
+        } else if !FirstSync::is_under_way(parts.core) && !self.has_whole_list() && self.lists.takes_whole_list(now) {
             None
         } else {
             // No list has that digest. Members that are down are in no digest, and this node needs them, too.
@@ -271,6 +296,11 @@ impl Members {
         } else {
             parts.core.rpc(to, peer, RpcPurpose::Sync, &request, timeout);
         }
+    }
+
+    /// Whether a node that has not joined has got a list already. Then a comparison costs less than another list.
+    fn has_whole_list(&self) -> bool {
+        self.list.active_count() >= WHOLE_LIST_MAX
     }
 
     fn sync_request(&self, core: &Context, spec: &Spec, members: Option<Digest>) -> Request {

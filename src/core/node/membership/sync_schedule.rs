@@ -174,8 +174,10 @@ impl SyncSchedule {
         core.timers.set(now.mono + interval, Alarm::Sync);
         let longest = core.config.sync_interval;
         let is_compared = self.sync_interval >= longest && self.backoff.last_equal() + longest > now.mono;
+        // A node that has not joined sends no digests, so only this timer ends its wait.
+        let limit = if core.phase.is_joined() { longest } else { longest / 4 };
         self.sync_interval =
-            if is_udp_blocked { SYNC_INTERVAL_MIN } else { self.sync_interval.saturating_mul(2).min(longest) };
+            if is_udp_blocked { SYNC_INTERVAL_MIN } else { self.sync_interval.saturating_mul(2).min(limit) };
         !is_compared
     }
 
