@@ -166,7 +166,6 @@ class Cluster:
 
     async def check_ports(self) -> int:
         """Each published port must lead to its service through each node. Returns how many attempts were in vain."""
-        await asyncio.gather(*(host.engine.renew_neighbours() for host in self.nodes))
         published = [service for service in self.services.values() if service.port]
         misses = 0
 

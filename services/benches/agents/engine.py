@@ -87,10 +87,6 @@ class Engine:
             self.publish(container, "kill")
         return await self.end(container, 0)
 
-    async def renew_neighbours(self) -> None:
-        """The kernel drops even permanent entries when the agent sets the address of the bridge."""
-        await wiring.ip(self.host_pid, (one.interface.as_neighbour(BRIDGE) for one in self.running()))
-
     def check_health(self, container: Container) -> None:
         if container.runs:
             self.health_checks += 1

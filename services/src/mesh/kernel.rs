@@ -90,7 +90,7 @@ impl Kernel {
 
     /// Sets up links and routes. A step that fails holds back no other step.
     fn apply_links(&mut self, config: &NetworkConfig, own: Place, daemon: Option<Daemon>) -> Result<()> {
-        let mut done = links::ensure_bridge(own.subnet).map(|hardware| self.hardware = hardware);
+        let mut done = links::ensure_bridge(own.subnet, &self.hardware).map(|hardware| self.hardware = hardware);
         let underlay = Underlay::find(own.address, daemon);
         let tunnels = underlay.and_then(|found| links::ensure_tunnels(config, self.vxlan_id, own.subnet, found));
         done = done.and(tunnels.map(|mtu| self.local.set_tunnel_mtu(mtu)));

@@ -182,19 +182,21 @@ const fn tunnel_mtu(underlay: Underlay, is_encrypted: bool) -> u64 {
     underlay.mtu.saturating_sub(overhead)
 }
 
-/// Creates or updates the bridge. Returns its hardware address.
+/// Creates or updates the bridge. Returns its hardware address. `fixed`: the result of the last call.
 ///
 /// # Errors
 /// `ip` fails.
-pub(crate) fn ensure_bridge(subnet: Subnet) -> Result<String> {
+pub(crate) fn ensure_bridge(subnet: Subnet, fixed: &str) -> Result<String> {
     let show = format!("ip -j link show dev {BRIDGE}");
     if rows(&show).is_err() {
         run_line(&format!("ip link add {BRIDGE} type bridge"))?;
     }
     let hardware = rows(&show)?.first().and_then(|link| field(link, "address")).unwrap_or_default().to_owned();
     set_address(BRIDGE, &format!("{}/24", subnet.gateway()))?;
-    // Unless it was set, a bridge takes the lowest one of its interfaces, and changes it as they come and go.
-    run_line(&format!("ip link set {BRIDGE} address {hardware} up"))?;
+    // Unless it was set, a bridge takes the lowest one of its interfaces, and changes it as they come and go. To set it again
+    // would flush the neighbours.
+    let address = if hardware == fixed { String::new() } else { format!(" address {hardware}") };
+    run_line(&format!("ip link set {BRIDGE}{address} up"))?;
     set_option(BRIDGE, "route_localnet", "1")?;
     Ok(hardware)
 }
