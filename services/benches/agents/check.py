@@ -3,14 +3,13 @@
 import asyncio
 import math
 import time
-from collections import Counter
 
 import report
 from cluster import CheckFailed, Cluster, Service
 from host import Host
 from meter import Meter
 
-PROGRAMS_MAX = 3
+PROGRAMS_MAX = 0
 # Seconds between the periodic lists of containers: of the runner, and for attached containers.
 LIST_INTERVALS = 1, 5
 WATCH_SECONDS = 9.5
@@ -47,11 +46,10 @@ async def run(cluster: Cluster, restart_count: int) -> None:
     results = [await lists_are_periodic(worker)]
     restarts = await meter.restarts(restart_count)
     for host in manager, worker:
-        # The fewest, as periodic tools fall into some restarts. Without any program, the node has not reacted yet.
-        reactions = [one.programs for one in restarts[host] if one.programs]
-        if not reactions:
-            raise CheckFailed(f"no program of {host.name} was counted")
-        programs = min(reactions, key=Counter.total)
+        if not meter.read()[host].programs:
+            raise CheckFailed(f"no program of {host.name} was counted, not even at its start")
+        # The median, as periodic tools fall into some restarts. The ports below show that the node has reacted.
+        programs = report.median_programs(restarts[host])
         what = f"{host.name}: programs for a restart elsewhere ({report.by_name(programs)})"
         results.append(judge(what, programs.total(), PROGRAMS_MAX))
     await cluster.check_ports()

@@ -187,6 +187,41 @@ impl NetworkConfig {
             && self.mtu_max == other.mtu_max
     }
 
+    /// Whether the tables of nftables differ at most in the tasks behind ports and services, and in the members of networks.
+    pub(super) fn differs_only_in_tasks(&self, other: &Self) -> bool {
+        let Self {
+            published: _,
+            services: _,
+            lost: _,
+            silent: _,
+            unpublished: _,
+            separation: Separation { own: containers, networks, separated: _ },
+            own,
+            is_encrypted,
+            has_secure_link,
+            securable,
+            secured,
+            data_path_port,
+            mtu_max,
+            remotes,
+            mismatched,
+            nodes,
+            hosts,
+            has_containers,
+            has_names_for_host,
+            keeps_former_names_address,
+            guards_ports,
+            kept,
+        } = self;
+        (*containers == other.separation.own && networks.keys().eq(other.separation.networks.keys()))
+            && (*own, *data_path_port, *mtu_max) == (other.own, other.data_path_port, other.mtu_max)
+            && (*is_encrypted, *has_secure_link) == (other.is_encrypted, other.has_secure_link)
+            && (securable, secured, remotes) == (&other.securable, &other.secured, &other.remotes)
+            && (mismatched, nodes, hosts, kept) == (&other.mismatched, &other.nodes, &other.hosts, &other.kept)
+            && (*has_containers, *has_names_for_host) == (other.has_containers, other.has_names_for_host)
+            && (*keeps_former_names_address, *guards_ports) == (other.keeps_former_names_address, other.guards_ports)
+    }
+
     /// This configuration without the ports, services and addresses of tasks that another configuration has, too.
     pub(super) fn without_tasks_of(&self, other: &Self) -> Self {
         let mut rest = self.clone();
@@ -238,7 +273,7 @@ impl NetworkConfig {
 }
 
 /// The entries of a map that another map lacks, or has with another value.
-fn differing<K: Ord + Copy, V: Eq + Clone>(map: &BTreeMap<K, V>, other: &BTreeMap<K, V>) -> BTreeMap<K, V> {
+pub(super) fn differing<K: Ord + Copy, V: Eq + Clone>(map: &BTreeMap<K, V>, other: &BTreeMap<K, V>) -> BTreeMap<K, V> {
     let mut others = other.iter().peekable();
     let differs = |entry: &(&K, &V)| {
         while others.next_if(|(key, _)| *key < entry.0).is_some() {}

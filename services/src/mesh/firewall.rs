@@ -1,7 +1,8 @@
 //! The rules for published ports: one nftables table of this agent's own.
 //!
 //! A map leads from a published port to a chain, which chooses one of its tasks for each new connection. Connection tracking
-//! keeps open connections on their task. Only what differs is written ([`Table`]).
+//! keeps open connections on their task. Only what differs is written ([`Table`]). [`task_changes`](super::task_changes) writes the rules
+//! of these chains, too, and its test compares both.
 //!
 //! * A connection from another node goes to a local task if there is one. Otherwise two nodes whose tasks use the published
 //!   port itself could pass a connection to and fro.
@@ -17,7 +18,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use gossipd::record::network::Protocol;
 
@@ -25,12 +26,16 @@ use super::config::{BRIDGE, Backends, NetworkConfig, OWN_LINKS, SECURE, TABLE, T
 use super::return_path;
 use super::table::{SUBNETS, Table};
 use super::{names, other_firewalls, separation, unpublished};
+use crate::model::net::PublishedPort;
 
 /// Bit of the connection mark for connections to published ports and virtual addresses.
 pub(crate) const MARK: &str = "0x08000000";
 /// Another one, for those to published ports only: they are open to all containers. And both bits.
 const PUBLISHED: &str = "0x04000000";
 pub(super) const BOTH_MARKS: &str = "0x0c000000";
+/// [`MARK`] and [`BOTH_MARKS`] as numbers.
+pub(super) const MARK_BITS: u32 = 0x0800_0000;
+pub(super) const BOTH_MARK_BITS: u32 = 0x0c00_0000;
 /// The set in which the kernel notes the virtual addresses that have got UDP from this node: see [`flows`](super::flows).
 pub(super) const WITH_UDP: &str = "with_udp";
 /// All nodes and versions hash the address of a client alike. Without a seed, the kernel draws one whenever the rule is written.
@@ -38,7 +43,15 @@ const SEED: &str = " seed 0x676f7373";
 
 /// Whether a connection with this mark goes to a virtual address: it has [`MARK`] without [`PUBLISHED`].
 pub(super) const fn is_to_virtual_address(mark: u32) -> bool {
-    mark & 0x0c00_0000 == 0x0800_0000
+    mark & BOTH_MARK_BITS == MARK_BITS
+}
+
+pub(super) fn chain_of_port((protocol, port): PublishedPort) -> String {
+    format!("{protocol}-{port}")
+}
+
+pub(super) fn chain_of_service(address: Ipv4Addr) -> String {
+    format!("vip-{address}")
 }
 
 /// The statement that sends a connection to one of these tasks, to each as often as its share says.
@@ -82,7 +95,7 @@ fn publish(protocol: Protocol, backends: &Backends) -> String {
 fn add_tasks(config: &NetworkConfig, table: &mut Table) {
     let mut published = Vec::new();
     for ((protocol, port), backends) in config.published.iter().filter(|(_, backends)| !backends.near.is_empty()) {
-        let name = format!("{protocol}-{port}");
+        let name = chain_of_port((*protocol, *port));
         table.chain(&name, &publish(*protocol, backends));
         published.push((format!("{protocol} . {port}"), format!("goto {name}")));
     }
@@ -93,9 +106,9 @@ fn add_tasks(config: &NetworkConfig, table: &mut Table) {
     for (address, backends) in &used {
         let mut rules = format!("ct mark set ct mark or {MARK}\nmeta l4proto udp add @{WITH_UDP} {{ ip daddr }}\n");
         choose(&backends.near, backends.is_sticky, "", &mut rules);
-        table.chain(&format!("vip-{address}"), &rules);
+        table.chain(&chain_of_service(**address), &rules);
     }
-    let verdicts = used.iter().map(|(address, _)| (address, format!("goto vip-{address}")));
+    let verdicts = used.iter().map(|(address, _)| (address, format!("goto {}", chain_of_service(**address))));
     table.map("services", "ipv4_addr : verdict", verdicts);
 }
 
@@ -227,7 +240,6 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
     use std::collections::BTreeSet;
-    use std::net::Ipv4Addr;
 
     use gossipd::api::publish_subnets;
 

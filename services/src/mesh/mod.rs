@@ -19,12 +19,13 @@
 //! | [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
 //! | [`return_path`] | replies to clients that have asked another node |
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
+//! | [`task_changes`], [`transaction`] | tasks that start and end, written without `nft` |
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
 //! | [`other_firewalls`] | finds firewalls of other programs that drop packets of the mesh |
 //! | [`pool`] | the address pool beside other networks and other pools |
 //! | [`probes`] | tests the tunnels |
 //! | [`notices`] | the log, and findings of the configuration |
-//! | [`netlink`] | asks nftables without a program: whether the firewall has changed, and what a set has |
+//! | [`netlink`] | talks to nftables without a program: whether the firewall has changed, what a set has, and transactions |
 //!
 //! # A machine that goes silent
 //! Its tasks leave the table at once, and open connections to them end later ([`lost_tasks`]).
@@ -62,6 +63,8 @@ mod silent_nodes;
 mod surroundings;
 mod table;
 mod targets;
+mod task_changes;
+mod transaction;
 mod underlay;
 mod unpublished;
 mod veths;

@@ -1,20 +1,26 @@
-//! Two questions to nftables that cost some microseconds, where `nft` takes milliseconds.
+//! Talks to nftables without a program: that costs some microseconds, where `nft` takes milliseconds.
 
 use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
 
 use rustix::io::{Errno, Result};
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, connect, recv, send, socket_with};
 
-/// `NFT_MSG_NEWGEN` and `NFT_MSG_GETGEN`, with the number of nftables.
-const NEW_GENERATION: u16 = 10 << 8 | 15;
-const GET_GENERATION: u16 = 10 << 8 | 16;
+/// `NFNL_SUBSYS_NFTABLES`
+const NFTABLES: u8 = 10;
+/// `NFT_MSG_NEWGEN` and `NFT_MSG_GETGEN`
+const NEW_GENERATION: u16 = of_nftables(15);
+const GET_GENERATION: u16 = of_nftables(16);
 /// `NFT_MSG_GETSETELEM`
-const GET_ELEMENT: u16 = 10 << 8 | 13;
+const GET_ELEMENT: u16 = of_nftables(13);
+/// `NFNL_MSG_BATCH_BEGIN` and `NFNL_MSG_BATCH_END`
+const BATCH_BEGIN: u16 = 16;
+const BATCH_END: u16 = 17;
 /// `NLMSG_ERROR`
 const ERROR: u16 = 2;
 /// `NFPROTO_INET`
-const INET: u8 = 1;
+pub(super) const INET: u8 = 1;
 /// `NLA_F_NESTED`
 const NESTED: u16 = 1 << 15;
 /// The header of a netlink message, and that of netfilter.
@@ -32,36 +38,68 @@ pub(super) fn generation() -> Option<u32> {
 
 /// Whether a set in a table of the family `inet` is known to lack an address.
 pub(super) fn lacks(table: &str, set: &str, address: Ipv4Addr) -> bool {
-    let name = |kind, name: &str| attribute(kind, &[name.as_bytes(), &[0]].concat());
     // The numbers are those of `NFTA_DATA_VALUE`, `NFTA_SET_ELEM_KEY`, `NFTA_LIST_ELEM`, and `NFTA_SET_ELEM_LIST_*`.
-    let key = attribute(NESTED | 1, &attribute(1, &address.octets()));
-    let elements = attribute(NESTED | 3, &attribute(NESTED | 1, &key));
-    let Ok(answer) = ask(GET_ELEMENT, INET, &[name(1, table), name(2, set), elements].concat()) else { return false };
+    let key = nested(1, &[attribute(1, &address.octets())]);
+    let elements = nested(3, &[nested(1, &[key])]);
+    let Ok(answer) = ask(GET_ELEMENT, INET, &[text(1, table), text(2, set), elements].concat()) else { return false };
 
     let no_entry = -Errno::NOENT.raw_os_error();
     answer.get(4..6) == Some(&ERROR.to_ne_bytes()) && answer.get(16..20) == Some(&no_entry.to_ne_bytes())
 }
 
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+/// Sends these messages as one transaction. Returns whether the kernel has applied it. One above some 200 KB is too large for the socket.
+pub(super) fn commit(messages: &[u8]) -> bool {
+    let batch = [&message(BATCH_BEGIN, 0, 0, &[]), messages, &message(BATCH_END, 0, 0, &[])].concat();
+    // The kernel answers only to report an error.
+    sent(&batch).is_ok_and(|socket| answer(&socket) == Err(Errno::AGAIN))
+}
+
+/// The type of a message to nftables.
+pub(super) const fn of_nftables(kind: u8) -> u16 {
+    u16::from_be_bytes([NFTABLES, kind])
+}
+
+pub(super) fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(HEADERS_BYTES + attributes.len()).unwrap_or(u32::MAX);
+    let kind = [kind, REQUEST | flags].map(u16::to_ne_bytes).concat();
+    // The last field says for whom a batch is. Other messages ignore it.
+    [&length.to_ne_bytes()[..], &kind, &[0; 8], &[family, 0, 0, NFTABLES], attributes].concat()
+}
+
+pub(super) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
     let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
     bytes.resize(bytes.len().next_multiple_of(4), 0);
     bytes
 }
 
+pub(super) fn nested(kind: u16, attributes: &[Vec<u8>]) -> Vec<u8> {
+    attribute(NESTED | kind, &attributes.concat())
+}
+
+pub(super) fn number(kind: u16, value: u32) -> Vec<u8> {
+    attribute(kind, &value.to_be_bytes())
+}
+
+pub(super) fn text(kind: u16, value: &str) -> Vec<u8> {
+    attribute(kind, &[value.as_bytes(), &[0]].concat())
+}
+
 fn ask(kind: u16, family: u8, attributes: &[u8]) -> Result<Vec<u8>> {
+    answer(&sent(&message(kind, 0, family, attributes))?)
+}
+
+/// Returns the socket. The kernel has handled the messages by then.
+fn sent(messages: &[u8]) -> Result<OwnedFd> {
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(NETFILTER))?;
     connect(&socket, &SocketAddrNetlink::new(0, 0))?;
-    let length = u32::try_from(HEADERS_BYTES + attributes.len()).map_err(|_| Errno::MSGSIZE)?;
-    let kind = [kind, REQUEST].map(u16::to_ne_bytes).concat();
-    send(
-        &socket,
-        &[&length.to_ne_bytes()[..], &kind, &[0; 8], &[family, 0, 0, 0], attributes].concat(),
-        SendFlags::empty(),
-    )?;
+    send(&socket, messages, SendFlags::empty())?;
+    Ok(socket)
+}
+
+fn answer(socket: &OwnedFd) -> Result<Vec<u8>> {
     let mut answer = vec![0; 256];
-    // The kernel has answered by now.
-    let (length, _) = recv(&socket, &mut answer[..], RecvFlags::DONTWAIT)?;
+    let (length, _) = recv(socket, &mut answer[..], RecvFlags::DONTWAIT)?;
     answer.truncate(length);
     Ok(answer)
 }

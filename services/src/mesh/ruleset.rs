@@ -6,8 +6,8 @@ use anyhow::Result;
 use serde_json::Value;
 
 use super::config::NetworkConfig;
-use super::firewall;
 use super::table::Table;
+use super::{firewall, task_changes};
 use crate::host::tools::field;
 use crate::host::tools::{run, run_line};
 
@@ -41,6 +41,12 @@ fn numbers() -> Option<BTreeMap<String, u64>> {
     Some(tables.filter_map(number).collect())
 }
 
+/// Writes a change of tasks without a program. None: it has written nothing, and `nft` has to.
+fn write_tasks(before: &NetworkConfig, after: &NetworkConfig) -> Option<Written> {
+    let transaction = task_changes::between(before, after)?;
+    if transaction.is_empty() { Some(Written::Nothing) } else { transaction.commit().then_some(Written::Change) }
+}
+
 impl Ruleset {
     /// The numbers of this agent's tables.
     fn own_numbers(&self) -> BTreeMap<String, u64> {
@@ -67,6 +73,10 @@ impl Ruleset {
         after: &NetworkConfig,
         others: Vec<Table>,
     ) -> Result<Written> {
+        if let Some(written) = before.filter(|_| others == self.others).and_then(|before| write_tasks(before, after)) {
+            return Ok(written);
+        }
+
         let change = before.and_then(|before| {
             let of_firewall = (before != after).then(|| firewall::change(before, after));
             let of_others = others.iter().zip(&self.others).map(|(new, old)| new.change(old));

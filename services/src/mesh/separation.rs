@@ -120,11 +120,16 @@ fn name(kind: &str, ids: &BTreeSet<String>) -> String {
     format!("{kind}-{:016x}", fnv1a(text.join(" ").bytes()))
 }
 
+/// The name of the set with the containers of a network.
+pub(super) fn set_of_network(id: &str) -> String {
+    name("network", &[id.to_owned()].into())
+}
+
 /// What containers of a group reach.
 fn allow(group: &Group) -> String {
     let mut rules = String::new();
     for network in &group.networks {
-        let _ = writeln!(rules, "ip daddr @{} accept", name("network", &[network.clone()].into()));
+        let _ = writeln!(rules, "ip daddr @{} accept", set_of_network(network));
     }
     rules
         + match group {
@@ -137,7 +142,7 @@ fn allow(group: &Group) -> String {
 /// Adds the rules for connections of this node's containers: the chain `from_container`, and what it refers to.
 pub(super) fn add_rules(separation: &Separation, table: &mut Table) {
     for (network, members) in &separation.networks {
-        table.set(&name("network", &[network.clone()].into()), "ipv4_addr", members);
+        table.set(&set_of_network(network), "ipv4_addr", members);
     }
     table.set("separated", "ipv4_addr", &separation.separated);
     table.set("guarded", "ipv4_addr", separation.guarded().map(|(address, _)| address));

@@ -6,7 +6,7 @@ use crate::cluster::{present_programs, unmet_requirement};
 use crate::skip::skip;
 
 #[test]
-fn restart_on_another_node_takes_three_programs_and_a_health_check_no_list() {
+fn restart_on_another_node_takes_no_program_and_a_health_check_no_list() {
     if let Some(reason) = unmet_requirement(&["python3 --version"]) {
         return skip(&reason);
     }
