@@ -2,7 +2,8 @@
 
 After each step, each slot must have one task, and each published port must answer through each node; during the
 partition, on the side of the majority. A step's seconds end when the slots are right for good. A miss is a connection
-that had to be tried again after that. A false down: a node that was never cut off has learned that it was down.
+that had to be tried again after that. A false down: a node that was never cut off has learned that it was down; after
+the partition, the minority tells each node so. Without --profile and --config, the daemons probe ten times as slowly.
 """
 
 import asyncio
@@ -19,6 +20,19 @@ from meter import Meter
 
 # Longer than the agents wait before they rebalance.
 CALM_SECONDS = 6
+# All nodes share the processors of one machine. With the usual time-outs, each late ack would start a probe with TLS.
+CONFIG = """
+profile = "patient"
+[protocol]
+probe_period_ms = 2000
+probe_rtt_min_ms = 1000
+probe_rtt_ms = 1500
+indirect_probe_timeout_ms = 2000
+suspect_timeout_ms = 2000
+alone_timeout_ms = 10000
+isolated_after_ms = 8000
+unresponsive_timeout_ms = 15000
+"""
 
 
 def mix(tasks: int) -> list[Service]:

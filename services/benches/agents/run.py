@@ -65,6 +65,8 @@ async def run_command(options: argparse.Namespace) -> None:
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(32))
     config = f'profile = "{options.profile}"\n' if options.profile else ""
     config += options.config.read_text() if options.config else ""
+    if not config and options.command == "life":
+        config = life.CONFIG
     logs = options.logs or system.STATE / "logs"
     logs.mkdir(parents=True, exist_ok=True)
     cluster = Cluster(Settings(options.programs, config, logs), options.patience)
