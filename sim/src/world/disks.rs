@@ -10,7 +10,7 @@
 //! What waits is lost with the process. A generation that waits is sent when the clock has passed it. Until then, the node stands
 //! still and sends nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use gossipd::node::{Command, Effect};
 
@@ -28,7 +28,7 @@ const DISK_DEADLINE_MS: u64 = 2_000;
 pub(super) struct Disks {
     /// With the id of the fault.
     troubles: BTreeMap<HostId, (u64, DiskTrouble)>,
-    writes: BTreeMap<HostId, Vec<Effect>>,
+    writes: BTreeMap<HostId, VecDeque<Effect>>,
     messages: BTreeMap<HostId, Vec<Effect>>,
 }
 
@@ -66,15 +66,18 @@ impl World {
         if !self.disks.takes_writes(host) || self.host(host).is_paused() {
             return;
         }
-        let Some(writes) = self.disks.writes.remove(&host) else { return };
-
-        // Programs have asked for the endpoints earlier.
-        self.oracle.endpoints.set_writer(Some(host));
-        for write in writes {
+        while let Some(mut waiting) = self.disks.writes.remove(&host)
+            && let Some(write) = waiting.pop_front()
+        {
+            // Programs have asked for the endpoints earlier.
+            self.oracle.endpoints.set_writer(Some(host));
             self.carry_out(host, write);
+            self.oracle.endpoints.set_writer(None);
+
+            // The checkers see the events of a write before the next write is on the disk. New writes come after the waiting writes.
+            self.disks.writes.insert(host, waiting);
+            self.with_node(host, |_, _| ());
         }
-        self.oracle.endpoints.set_writer(None);
-        self.with_node(host, |_, _| ());
     }
 
     /// Returns the effect, unless it fails or has to wait.
@@ -97,7 +100,7 @@ impl World {
         let Some((fault, trouble)) = self.disks.troubles.get(&host).copied() else {
             // A process that goes on has its earlier writes to finish first.
             let Some(earlier) = self.disks.writes.get_mut(&host) else { return Some(effect) };
-            earlier.push(effect);
+            earlier.push_back(effect);
             return None;
         };
         self.count_hit(fault);
@@ -107,7 +110,7 @@ impl World {
         if trouble == DiskTrouble::Full && matches!(effect, Effect::StoreDelta { .. }) {
             self.acknowledge(host, Command::DeltaStoreFailed);
         } else {
-            self.disks.writes.entry(host).or_default().push(effect);
+            self.disks.writes.entry(host).or_default().push_back(effect);
         }
         None
     }
