@@ -29,7 +29,7 @@ pub(crate) fn volume_troubles(problems: &[Problem]) -> Vec<VolumeTrouble> {
 #[derive(Debug)]
 pub(crate) struct Reporter {
     kinds: &'static [Kind],
-    /// What the daemon knows under each name, and since when. Without an entry, it may have the report of an earlier process.
+    /// What the daemon knows under each name, and since when. Without an entry, it may have any earlier report.
     told: BTreeMap<&'static str, (Option<Problem>, Instant)>,
 }
 
@@ -61,8 +61,50 @@ impl Reporter {
         }
         let what = problem.as_ref().map(|problem| printable(&problem.what, TEXT_CHARS_MAX));
         let remedy = problem.as_ref().map(|problem| printable(&problem.remedy, TEXT_CHARS_MAX)).unwrap_or_default();
+        // The daemon may take a report whose answer does not come.
+        self.told.remove(name);
         if daemon.report(name, ProgramReport { what, remedy, for_s: HOLDS_S }).await.is_ok() {
             self.told.insert(name, (problem, Instant::now()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use gossipd::client::Client;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::UnixListener;
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn report_whose_answer_was_lost_is_withdrawn_with_its_problem() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("daemon");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let (received, mut reports) = mpsc::channel(64);
+        tokio::spawn(async move {
+            loop {
+                let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+                while !request.ends_with(b"}") && stream.read_buf(&mut request).await.unwrap() > 0 {}
+                let request = String::from_utf8(request).unwrap();
+                let Some((_, body)) = request.split_once("\r\n\r\n") else { continue };
+                let has_problem = body.contains("a passing problem");
+                received.send(has_problem).await.unwrap();
+                if !has_problem {
+                    let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+                    stream.write_all(answer.as_bytes()).await.unwrap();
+                }
+            }
+        });
+
+        let (client, mut reporter) = (Client::connect(&socket).await.unwrap(), Reporter::new(&[Kind::Mesh]));
+        for problems in [vec![], vec![], vec![Problem::new(Kind::Mesh, "a passing problem", "wait")], vec![]] {
+            reporter.tell(&client, problems).await;
+        }
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| reports.try_recv().ok())), [false, true, false]);
     }
 }
