@@ -3,6 +3,8 @@
 import asyncio
 import math
 import time
+from collections import Counter
+from statistics import median_high
 
 import report
 from cluster import CheckFailed, Cluster, Service
@@ -48,10 +50,13 @@ async def run(cluster: Cluster, restart_count: int) -> None:
     for host in manager, worker:
         if not meter.read()[host].programs:
             raise CheckFailed(f"no program of {host.name} was counted, not even at its start")
-        # The median, as periodic tools fall into some restarts. The ports below show that the node has reacted.
-        programs = report.median_programs(restarts[host])
+        # The fewest, as periodic tools fall into most restarts. The ports below show that the node has reacted.
+        programs = min((one.programs for one in restarts[host]), key=Counter.total)
         what = f"{host.name}: programs for a restart elsewhere ({report.by_name(programs)})"
         results.append(judge(what, programs.total(), PROGRAMS_MAX))
+        # A slow node may react after the end of some samples.
+        usual = median_high(one.programs["nft"] for one in restarts[host])
+        results.append(judge(f"{host.name}: runs of nft, median", usual, PROGRAMS_MAX))
     await cluster.check_ports()
     if not all(results):
         raise CheckFailed("an agent does more than it needs to")
