@@ -34,16 +34,16 @@ fn node_at_its_generation_limit_causes_no_message_storm() {
         let (mut world, hosts) = cluster(Setup::new(seed), 8);
         let (few, many) = hosts.split_at(2);
         // A flapping link forces one new generation after the other, until the limit per minute is reached. Beyond that, a node
-        // may return once in 4.5 s, so the link flaps faster.
+        // may return once in 4.5 s, so the last cut is shorter.
         let mut most = 0;
-        for _ in 0..11 {
+        for cut_s in [5, 5, 5, 5, 5, 5, 5, 5, 3] {
             let cut = world.split(few, many);
-            most = most.max(busiest(&mut world, 3 * SECOND));
+            most = most.max(busiest(&mut world, cut_s * SECOND));
             world.heal(cut);
             most = most.max(busiest(&mut world, SECOND / 2));
         }
         let new_generations = few.iter().map(|host| world.totals(*host).new_generations).max().unwrap();
-        assert!((8..11).contains(&new_generations), "seed {seed}: {new_generations} new generations, so no limit held");
+        assert_eq!(new_generations, 8, "seed {seed}: the limit of new generations was not reached");
         assert!(most <= 8 * PER_NODE_MAX, "seed {seed}: {most} datagrams and RPCs");
         // A new generation that was not allowed then is taken as soon as possible.
         world.run_for(61 * SECOND);
