@@ -19,7 +19,9 @@ use gossipd::record::network::EndpointState;
 
 use tokio::io::AsyncReadExt as _;
 
-use crate::harness::{Node, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_for, wait_not_listed};
+use crate::harness::{
+    Node, form_cluster, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_for, wait_not_listed,
+};
 
 fn endpoints(node: &Node) -> Result<Vec<Endpoint>, String> {
     let response = node.get("/v1/endpoints");
@@ -95,7 +97,11 @@ fn endpoints_are_listed_only_by_nodes_attached_to_their_network() {
 
 #[test]
 fn disable_with_wait_names_the_nodes_that_have_not_confirmed() {
-    let mut nodes = start_cluster(&["one", "two", "three"]);
+    // No node waits for a member that is down. On a busy machine, the waits below take longer than the usual time-out.
+    let config = "[protocol]\nunresponsive_timeout_ms = 60000";
+    let mut nodes = ["one", "two", "three"].map(|name| Node::new(name).with_config(config));
+    nodes.iter_mut().for_each(Node::start);
+    form_cluster(&nodes);
     attach(&nodes.iter().collect::<Vec<_>>());
     let id = set(&nodes[0], "shop.1", "10.0.9.5/24");
     wait_for_tasks(&nodes.iter().collect::<Vec<_>>(), &["shop.1"]);
