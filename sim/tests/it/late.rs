@@ -202,6 +202,30 @@ fn stalls_of_all_daemons_under_200_ms_cause_no_suspicion() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn first_sync_at_128_kbit_ends_within_15_s_and_no_node_is_down() {
+    for (queue_ms, seed) in [100, 300, 1_000].into_iter().flat_map(|ms| (1..=4).map(move |seed| (ms, seed))) {
+        let (mut world, hosts) = settled(Config::patient(), 24, seed);
+        let slow = world.add(0);
+        let kilobits_per_s = NonZeroU64::new(128).unwrap();
+        world.shape(slow, 1, Link { kilobits_per_s, queue_us: queue_ms * MS, download: false });
+        world.set_contacts(slow, &hosts);
+
+        let began_us = world.now_us();
+        world.start(slow);
+        let joined_us = world.run_until(began_us + 60 * SECOND, |world| world.node(slow).unwrap().is_joined());
+        world.run_for(20 * SECOND);
+        let (took_us, counts) = (joined_us.map(|us| us - began_us), world.observations().counts());
+        println!(
+            "{queue_ms} ms, seed {seed}: {took_us:?} µs, {} suspicions, {} downs",
+            counts.suspicions, counts.false_downs
+        );
+        assert!(took_us.is_some_and(|us| us <= 15 * SECOND), "queue of {queue_ms} ms, seed {seed}: {took_us:?} µs");
+        assert!(world.has_converged() && counts.false_downs == 0, "queue of {queue_ms} ms, seed {seed}: {counts:?}");
+    }
+}
+
 /// What was before a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Before {
@@ -238,11 +262,11 @@ fn cluster_before_start(before: Before, seed: u64) -> (World, HostId) {
 
 #[test]
 #[ignore = "long"]
-fn first_sync_at_128_kbit_ends_within_15_s_and_no_node_is_down() {
+fn first_sync_with_endpoints_at_128_kbit_ends_within_15_s_after_each_kind_of_start_and_no_node_is_down() {
     let starts = [Before::Nothing, Before::AnnouncedRestart, Before::KilledProcess];
     let cases = starts.into_iter().flat_map(|before| [100, 300, 1_000].map(|queue_ms| (before, queue_ms)));
     let mut failed = Vec::new();
-    for ((before, queue_ms), seed) in cases.flat_map(|case| (1..=3).map(move |seed| (case, seed))) {
+    for ((before, queue_ms), seed) in cases.flat_map(|case| (1..=4).map(move |seed| (case, seed))) {
         let (mut world, slow) = cluster_before_start(before, seed);
         let kilobits_per_s = NonZeroU64::new(128).unwrap();
         world.shape(slow, 1, Link { kilobits_per_s, queue_us: queue_ms * MS, download: false });
@@ -255,14 +279,13 @@ fn first_sync_at_128_kbit_ends_within_15_s_and_no_node_is_down() {
         }
         let joined_us = world.run_until(began_us + 15 * SECOND, |world| world.node(slow).unwrap().is_joined());
         world.run_for(20 * SECOND);
-        let converged_us = world.run_until(world.now_us() + 10 * SECOND, World::has_converged);
 
         let changes = world.observations().changes().iter();
         let downs = changes.filter(|change| change.at_us > began_us && change.new == Some(Status::Down)).count();
         let took_us = joined_us.map(|us| us - began_us);
         let row = format!("{before:?}, queue of {queue_ms} ms, seed {seed}: {took_us:?} µs, {downs} downs");
         println!("{row}");
-        failed.extend((took_us.is_none() || converged_us.is_none() || downs > 0).then_some(row));
+        failed.extend((took_us.is_none() || !world.has_converged() || downs > 0).then_some(row));
     }
     assert!(failed.is_empty(), "{failed:#?}");
 }

@@ -13,6 +13,8 @@ use crate::node::time::{Instant, Now};
 
 /// The next step gets so many times as long as the measured step has taken.
 const PATIENCE: u32 = 4;
+/// A list that takes longer has come over a slow link: three round trips around the world take less.
+const SLOW_LIST: Duration = Duration::from_secs(1);
 /// An ack that takes longer has waited in a queue: the way around the world takes less.
 const QUEUED: Duration = Duration::from_millis(350);
 
@@ -55,10 +57,18 @@ impl FirstSync {
         self.answered = Some(now.mono);
     }
 
+    fn time_of_list(&self) -> Option<Duration> {
+        Some(self.answered? - self.asked?)
+    }
+
+    /// Whether the first list has shown that this node's link is slow.
+    pub(super) fn was_slow(&self) -> bool {
+        self.time_of_list().is_some_and(|took| took > SLOW_LIST)
+    }
+
     /// How long the next step may take on this link, if that is longer than usual.
     pub(super) fn patience(&self, core: &Context) -> Duration {
-        let of_list = self.asked.zip(self.answered).map(|(asked, answered)| answered - asked);
-        let measured = of_list.or(self.short_reply).filter(|_| !core.phase.is_joined());
+        let measured = self.time_of_list().or(self.short_reply).filter(|_| !core.phase.is_joined());
         measured.map_or(Duration::ZERO, |took| (took * PATIENCE).min(TIMEOUT))
     }
 

@@ -56,7 +56,7 @@ const JOIN_CONTACTS_MAX: usize = 64;
 const SYNCED_AFTER: Duration = Duration::from_secs(1);
 /// Addresses tried at once while no member is reached.
 const REJOIN_FANOUT: usize = 8;
-/// The same for the first try of a node whose link may be slow. Each connection sends 4 KB.
+/// Addresses in the first try of a node whose link may be slow. Each connection sends 4 KB.
 const FIRST_FANOUT: usize = 3;
 
 /// The digests in one datagram.
@@ -116,7 +116,7 @@ impl Members {
     /// Syncs with a random member, unless digests have shown that others know the same.
     pub(in crate::node) fn sync_timer(&mut self, parts: &mut Parts<'_>, now: Now) {
         let is_udp_blocked = parts.detector.health().is_udp_blocked();
-        if self.sync.schedule_sync(parts.core, now, is_udp_blocked)
+        if self.sync.schedule_sync(parts.core, now, is_udp_blocked, self.first_sync.was_slow())
             && now.mono >= self.first_sync.awaited_until(parts.core)
             && !self.first_sync.awaits_rest(parts.core, &self.list, now)
             && let Some(Identity { id, addr, .. }) = suspects::choose(parts.core, &self.list, 1).first().copied()

@@ -168,12 +168,19 @@ impl SyncSchedule {
     // ---- syncs ---------------------------------------------------------------------------------------------------
 
     /// Sets the time of the next sync. Returns whether one is needed now: equal digests by datagram may have shown that
-    /// others know the same.
-    pub(super) fn schedule_sync(&mut self, core: &mut Context, now: Now, is_udp_blocked: bool) -> bool {
+    /// others know the same. A node with a slow link relies on digests from the start, as each sync fills its link.
+    pub(super) fn schedule_sync(
+        &mut self,
+        core: &mut Context,
+        now: Now,
+        is_udp_blocked: bool,
+        has_slow_link: bool,
+    ) -> bool {
         let interval = core.jittered(self.sync_interval);
         core.timers.set(now.mono + interval, Alarm::Sync);
         let longest = core.config.sync_interval;
-        let is_compared = self.sync_interval >= longest && self.backoff.last_equal() + longest > now.mono;
+        let relies_on_digests = self.sync_interval >= longest || has_slow_link && core.phase.is_joined();
+        let is_compared = relies_on_digests && self.backoff.last_equal() + self.sync_interval.min(longest) > now.mono;
         // A node that has not joined sends no digests, so only this timer ends its wait.
         let limit = if core.phase.is_joined() { longest } else { longest / 4 };
         self.sync_interval =
