@@ -251,7 +251,8 @@ impl Endpoints {
     }
 
     fn want_tables(&mut self, core: &mut Context, now: Now, member: &Member) {
-        for version in returns::missing_versions(&self.store, member) {
+        let missing = returns::missing_versions(&self.store, member).into_iter();
+        for version in missing.filter(|version| is_credible(now, version.version)) {
             self.repair.expect(core, now, version);
         }
     }
