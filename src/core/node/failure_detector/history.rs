@@ -66,7 +66,7 @@ impl History {
         false_alarms.checked_shr(u32::try_from(halvings).unwrap_or(u32::MAX)).unwrap_or(0)
     }
 
-    /// The same, if the member needs time rather than other paths: it has refuted the last suspicion late.
+    /// Recent false alarms about a member that has refuted its last suspicion late, and so needs time rather than other paths. Else zero.
     pub(super) fn late_alarms(&self, id: NodeId, now: Instant) -> u32 {
         if self.get(id).was_silent { self.false_alarms(id, now) } else { 0 }
     }

@@ -119,7 +119,7 @@ impl LocalHealth {
         self.congested_until = now.mono + SLOW;
     }
 
-    /// Whether that was so a moment ago.
+    /// Whether this node's link was full a moment ago.
     pub(super) fn is_congested(&self, now: Now) -> bool {
         now.mono < self.congested_until
     }

@@ -250,6 +250,11 @@ impl Probe {
         Some((probers.iter_mut().find(|prober| prober.id == id)?, challenge))
     }
 
+    /// When the last period of a suspect's time to answer begins.
+    fn last_period(&self, core: &Context, members: &MemberList) -> Instant {
+        self.silent_since + late_answer(core, members, self.target.id) - core.config.probe_period
+    }
+
     const fn pace(&self) -> Pace {
         let Self { stage, rounds_without_quorum, is_relayed, trips, .. } = *self;
         // The second round of a machine is no sign of a partial path.
@@ -460,14 +465,13 @@ impl Detector {
             probe.foca_probe = foca_probe.or(probe.foca_probe);
             let hurries = icmp_refused && !probe.icmp_refused && probe.request_nonce == 0 && !probe.is_deferred;
             probe.icmp_refused |= icmp_refused;
-            let was_quiet = probe.is_quiet;
-            probe.is_quiet &= !hurries;
             if hurries {
+                let was_quiet = std::mem::take(&mut probe.is_quiet);
                 self.choose_probers(core, members, now, target);
                 self.connect(core, members, target);
-            }
-            if was_quiet && hurries {
-                self.set_alarm(core, members, now, target);
+                if was_quiet {
+                    self.set_alarm(core, members, now, target);
+                }
             }
             return;
         }
@@ -708,7 +712,7 @@ impl Detector {
         if core.config.late_answer.is_zero() || probe.stage != Stage::Suspected || probe.tcp == Tcp::Refused {
             return false;
         }
-        let last_period = probe.silent_since + late_answer(core, members, probe.target.id) - core.config.probe_period;
+        let last_period = probe.last_period(core, members);
         probe.round_started < last_period && now.mono >= last_period
     }
 

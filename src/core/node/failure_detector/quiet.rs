@@ -17,7 +17,7 @@
 use super::decision::Stage;
 use super::history::History;
 use super::local_health::LATE_MEMBERS;
-use super::{Detector, PROBES_MAX, Probe, late_answer, timeouts};
+use super::{Detector, PROBES_MAX, Probe, timeouts};
 use crate::node::context::Context;
 use crate::node::members::member_list::MemberList;
 use crate::node::time::{Instant, Now};
@@ -101,7 +101,7 @@ impl Detector {
             return for_link;
         }
         if members.suspicion(probe.target).is_some() {
-            return Some(probe.silent_since + late_answer(core, members, target) - core.config.probe_period);
+            return Some(probe.last_period(core, members));
         }
         let rounds = probe.pace().rounds(&core.config, probe.quiet_rounds(&self.history, now));
         for_link.max(Some(probe.started + rounds))
