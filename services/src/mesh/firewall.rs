@@ -17,7 +17,7 @@
 //! * Containers of this node reach other machines with its address. Docker has the same rule, until another program deletes it.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::fmt::{self, Display, Formatter, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 
 use gossipd::record::network::Protocol;
@@ -28,14 +28,21 @@ use super::table::{SUBNETS, Table};
 use super::{names, other_firewalls, separation, unpublished};
 use crate::model::net::PublishedPort;
 
+/// Bits of a connection mark. Rules and arguments of programs have them in hexadecimal.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Mark(pub(super) u32);
+
+impl Display for Mark {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{:#010x}", self.0)
+    }
+}
+
 /// Bit of the connection mark for connections to published ports and virtual addresses.
-pub(crate) const MARK: &str = "0x08000000";
+pub(crate) const MARK: Mark = Mark(0x0800_0000);
 /// Another one, for those to published ports only: they are open to all containers. And both bits.
-const PUBLISHED: &str = "0x04000000";
-pub(super) const BOTH_MARKS: &str = "0x0c000000";
-/// [`MARK`] and [`BOTH_MARKS`] as numbers.
-pub(super) const MARK_BITS: u32 = 0x0800_0000;
-pub(super) const BOTH_MARK_BITS: u32 = 0x0c00_0000;
+const PUBLISHED: Mark = Mark(0x0400_0000);
+pub(super) const BOTH_MARKS: Mark = Mark(MARK.0 | PUBLISHED.0);
 /// The set in which the kernel notes the virtual addresses that have got UDP from this node: see [`flows`](super::flows).
 pub(super) const WITH_UDP: &str = "with_udp";
 /// All nodes and versions hash the address of a client alike. Without a seed, the kernel draws one whenever the rule is written.
@@ -43,7 +50,7 @@ const SEED: &str = " seed 0x676f7373";
 
 /// Whether a connection with this mark goes to a virtual address: it has [`MARK`] without [`PUBLISHED`].
 pub(super) const fn is_to_virtual_address(mark: u32) -> bool {
-    mark & BOTH_MARK_BITS == MARK_BITS
+    mark & BOTH_MARKS.0 == MARK.0
 }
 
 pub(super) fn chain_of_port((protocol, port): PublishedPort) -> String {
@@ -54,13 +61,17 @@ pub(super) fn chain_of_service(address: Ipv4Addr) -> String {
     format!("vip-{address}")
 }
 
+pub(super) fn have_equal_shares(tasks: &BTreeMap<SocketAddr, u16>) -> bool {
+    tasks.values().all(|share| Some(share) == tasks.values().next())
+}
+
 /// The statement that sends a connection to one of these tasks, to each as often as its share says.
 fn choose(among: &BTreeMap<SocketAddr, u16>, is_sticky: bool, condition: &str, out: &mut String) {
     if among.is_empty() {
         return;
     }
     let (number, seed) = if is_sticky { ("jhash ip saddr", SEED) } else { ("numgen random", "") };
-    let are_equal = among.values().all(|share| Some(share) == among.values().next());
+    let are_equal = have_equal_shares(among);
     let mut count = 0;
     let numbers = |(task, share): (&SocketAddr, &u16)| {
         let share = if are_equal { 1 } else { u32::from(*share) };

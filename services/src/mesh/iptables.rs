@@ -85,7 +85,7 @@ fn forward_changes(saved: &str, config: &NetworkConfig) -> Vec<String> {
     for tunnel in links(config) {
         ahead.extend([accept(&format!("-i {tunnel} -o {BRIDGE}")), accept(&format!("-i {BRIDGE} -o {tunnel}"))]);
     }
-    let mark = MARK.replacen("0x0", "0x", 1);
+    let mark = format!("{:#x}", MARK.0);
     let mut behind = vec![accept(&format!("-m connmark --mark {mark}/{mark}"))];
     if config.has_containers && !has_rules_of_docker(&present) {
         // Tasks reach everything, and get the answers.

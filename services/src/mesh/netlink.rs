@@ -1,4 +1,4 @@
-//! Talks to nftables without a program: that costs some microseconds, where `nft` takes milliseconds.
+//! The agent talks to nftables without a program: that costs some microseconds, where `nft` takes milliseconds.
 
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
@@ -39,7 +39,7 @@ pub(super) fn generation() -> Option<u32> {
 /// Whether a set in a table of the family `inet` is known to lack an address.
 pub(super) fn lacks(table: &str, set: &str, address: Ipv4Addr) -> bool {
     // The numbers are those of `NFTA_DATA_VALUE`, `NFTA_SET_ELEM_KEY`, `NFTA_LIST_ELEM`, and `NFTA_SET_ELEM_LIST_*`.
-    let key = nested(1, &[attribute(1, &address.octets())]);
+    let key = value(1, &address.octets());
     let elements = nested(3, &[nested(1, &[key])]);
     let Ok(answer) = ask(GET_ELEMENT, INET, &[text(1, table), text(2, set), elements].concat()) else { return false };
 
@@ -47,7 +47,7 @@ pub(super) fn lacks(table: &str, set: &str, address: Ipv4Addr) -> bool {
     answer.get(4..6) == Some(&ERROR.to_ne_bytes()) && answer.get(16..20) == Some(&no_entry.to_ne_bytes())
 }
 
-/// Sends these messages as one transaction. Returns whether the kernel has applied it. One above some 200 KB is too large for the socket.
+/// Sends these messages as one transaction. Returns whether the kernel has applied it. A transaction above some 200 KB is too large for the socket.
 pub(super) fn commit(messages: &[u8]) -> bool {
     let batch = [&message(BATCH_BEGIN, 0, 0, &[]), messages, &message(BATCH_END, 0, 0, &[])].concat();
     // The kernel answers only to report an error.
@@ -62,7 +62,7 @@ pub(super) const fn of_nftables(kind: u8) -> u16 {
 pub(super) fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(HEADERS_BYTES + attributes.len()).unwrap_or(u32::MAX);
     let kind = [kind, REQUEST | flags].map(u16::to_ne_bytes).concat();
-    // The last field says for whom a batch is. Other messages ignore it.
+    // The kernel passes a batch to the subsystem in the last byte of the header. It ignores that byte in other messages.
     [&length.to_ne_bytes()[..], &kind, &[0; 8], &[family, 0, 0, NFTABLES], attributes].concat()
 }
 
@@ -75,6 +75,11 @@ pub(super) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
 
 pub(super) fn nested(kind: u16, attributes: &[Vec<u8>]) -> Vec<u8> {
     attribute(NESTED | kind, &attributes.concat())
+}
+
+/// An attribute with a key, a mask or other data that nftables compares or stores.
+pub(super) fn value(kind: u16, bytes: &[u8]) -> Vec<u8> {
+    nested(kind, &[attribute(1, bytes)])
 }
 
 pub(super) fn number(kind: u16, value: u32) -> Vec<u8> {

@@ -41,7 +41,7 @@ fn numbers() -> Option<BTreeMap<String, u64>> {
     Some(tables.filter_map(number).collect())
 }
 
-/// Writes a change of tasks without a program. None: it has written nothing, and `nft` has to.
+/// Writes a change of tasks without a program. None: the kernel has not got the change, and `nft` has to write it.
 fn write_tasks(before: &NetworkConfig, after: &NetworkConfig) -> Option<Written> {
     let transaction = task_changes::between(before, after)?;
     if transaction.is_empty() { Some(Written::Nothing) } else { transaction.commit().then_some(Written::Change) }

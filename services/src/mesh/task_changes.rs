@@ -10,7 +10,7 @@ use std::sync::Arc;
 use gossipd::record::network::Protocol;
 
 use super::config::{Backends, NetworkConfig, differing};
-use super::firewall::{self, BOTH_MARK_BITS, MARK_BITS, WITH_UDP};
+use super::firewall::{self, BOTH_MARKS, MARK, WITH_UDP};
 use super::separation;
 use super::transaction::{Element, Rule, Transaction, protocol_number};
 
@@ -32,7 +32,7 @@ pub(super) fn between(before: &NetworkConfig, after: &NetworkConfig) -> Option<T
     for (address, old, new) in changed(&before.services, &after.services) {
         let (chain, key) = (firewall::chain_of_service(address), address.octets());
         if let Some(backends) = prepare_chain(&mut transaction, ("services", &key), &chain, old, new) {
-            transaction.add_rule(&chain, &Rule::default().mark(MARK_BITS));
+            transaction.add_rule(&chain, &Rule::default().mark(MARK.0));
             transaction.add_rule(&chain, &Rule::default().if_protocol(Protocol::Udp).add_destination_to(WITH_UDP));
             transaction.add_choice(&chain, Rule::default(), &equal_tasks(backends)?)?;
         }
@@ -85,7 +85,7 @@ fn prepare_chain<'a>(
 
 fn publish(transaction: &mut Transaction, chain: &str, protocol: Protocol, backends: &Backends) -> Option<()> {
     let tasks = equal_tasks(backends).filter(|_| backends.subnets.is_empty())?;
-    transaction.add_rule(chain, &Rule::default().mark(BOTH_MARK_BITS));
+    transaction.add_rule(chain, &Rule::default().mark(BOTH_MARKS.0));
 
     let own: Vec<_> = tasks.iter().copied().filter(|task| backends.local.contains(task)).collect();
     if !own.is_empty() && own.len() < tasks.len() {
@@ -96,8 +96,7 @@ fn publish(transaction: &mut Transaction, chain: &str, protocol: Protocol, backe
 
 /// The tasks that get connections, if each connection goes to any of them with the same probability.
 fn equal_tasks(Backends { near, is_sticky, .. }: &Backends) -> Option<Vec<SocketAddr>> {
-    let are_equal = near.values().all(|share| Some(share) == near.values().next());
-    (are_equal && !is_sticky).then(|| near.keys().copied().collect())
+    (firewall::have_equal_shares(near) && !is_sticky).then(|| near.keys().copied().collect())
 }
 
 fn change_set(transaction: &mut Transaction, set: &str, old: &BTreeSet<Ipv4Addr>, new: &BTreeSet<Ipv4Addr>) {
@@ -121,7 +120,7 @@ mod tests {
     fn random_config(random: &mut impl FnMut(u32) -> u32) -> NetworkConfig {
         let mut config = NetworkConfig { nodes: [[10, 130, 0, 1].into()].into(), ..NetworkConfig::default() };
         for (n, protocol) in (1..).zip([Protocol::Tcp, Protocol::Tcp, Protocol::Udp, Protocol::Sctp]) {
-            // Some need several messages.
+            // The map of 1,200 tasks needs several messages.
             let count = if random(30) == 0 { 1_200 } else { random(4) };
             let addresses: BTreeSet<_> =
                 (0..count).map(|_| Ipv4Addr::from_bits(0x0ad2_0000 + random(2 * count))).collect();

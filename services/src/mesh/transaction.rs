@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use gossipd::record::network::Protocol;
 
 use super::config::TABLE;
-use super::netlink::{self, INET, attribute, nested, number, text};
+use super::netlink::{self, INET, attribute, nested, number, text, value};
 
 /// `NFT_MSG_*`
 const NEW_CHAIN: u8 = 3;
@@ -97,10 +97,6 @@ pub(super) const fn protocol_number(protocol: Protocol) -> u8 {
     }
 }
 
-fn value(kind: u16, bytes: &[u8]) -> Vec<u8> {
-    nested(kind, &[attribute(1, bytes)])
-}
-
 /// Changes of the table [`TABLE`] of the family `inet`. The kernel applies all of them, or none.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
@@ -124,7 +120,7 @@ impl Transaction {
         self.messages.extend(netlink::message(netlink::of_nftables(kind), flags, INET, &attributes));
     }
 
-    /// `set`: the attributes that name it.
+    /// `set`: the attributes that name the set.
     fn push_elements(&mut self, kind: u8, flags: u16, set: &[u8], elements: &[Element]) {
         for some in elements.chunks(ELEMENTS_AT_ONCE) {
             let list: Vec<_> = some.iter().map(|element| nested(1, std::slice::from_ref(&element.0))).collect();
@@ -176,7 +172,7 @@ impl Transaction {
         let orders = [&[0, 4], &1_u32.to_ne_bytes()[..], &[1, 4], &data_order.to_ne_bytes()].concat();
         let map = [
             text(2, MAP_OF_RULE),
-            // Anonymous, constant, and a map.
+            // The flags of the set: anonymous, constant, and a map.
             number(3, 0xb),
             number(4, 4),
             number(5, 4),
