@@ -115,7 +115,7 @@ fn main() {
     }
     let (dns_ip, port) = (unique_ip(), free_port(unique_ip()));
     let (dns, metrics) = (SocketAddr::from((dns_ip, free_port(dns_ip))), SocketAddr::from((dns_ip, free_port(dns_ip))));
-    let mut nodes: Vec<_> = NAMES.map(|name| with_fixed_port(Node::new(name).with_profile("lan"))).into();
+    let mut nodes: Vec<_> = NAMES.map(|name| with_fixed_port(Node::new(name).with_profile("patient"))).into();
     let first = nodes.remove(0).with_flags(&["--dns-listen", &dns.to_string()]);
     nodes.insert(0, first.with_config(&format!("[metrics]\nlisten = \"{metrics}\"\n")));
     nodes.iter_mut().for_each(Node::start);
