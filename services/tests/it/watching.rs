@@ -44,15 +44,35 @@ fn slot_that_no_node_takes_names_the_limit_and_status_names_a_program_that_keeps
     assert!(swarm.docker("service logs --tail 20 shop 2>&1").contains("/private"));
 }
 
+/// Whether a page of metrics has what a line of a recorded page has. The page has the service `web` in place of the recorded services.
+fn has_series(metrics: &str, recorded: &str) -> bool {
+    let find = |beginning: &str| metrics.lines().find(|line| line.starts_with(beginning));
+    if recorded.starts_with("# TYPE") {
+        return find(recorded).is_some();
+    }
+    let series = recorded.split_inclusive(' ').next().unwrap();
+    let Some((name, labels)) = series.split_once("{service=") else { return find(series).is_some() };
+    let Some((_, state)) = labels.split_once(",state=") else {
+        return find(&format!("{name}{{service=\"web\"}} ")).is_some();
+    };
+    // Only the present state has a series, and the help text lists all states.
+    let state = format!("`{}`", state.split('"').nth(1).unwrap());
+    find(&format!("{name}{{service=\"web\",state=")).is_some()
+        && find(&format!("# HELP {name} ")).is_some_and(|help| help.contains(&state))
+}
+
 #[test]
 fn agent_serves_metrics_and_logs_json_if_options_ask_for_it() {
-    if let Some(reason) = unmet_requirement(&["curl --version"]) {
+    if let Some(reason) = unmet_requirement(&["curl --version", "dockerd --version"]) {
         return skip(&reason);
     }
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::of(dir.path(), present_programs(), 1);
     let host = &cluster.hosts[0];
-    let (program, socket, log) = (host.program("gossipctl-service"), host.socket(), host.log("agent.log"));
+    let engine = Engine::start(host);
+    Swarm::start(&engine).docker("service create --detach --no-resolve-image --name web --replicas 0 small");
+
+    let (program, socket, log) = (host.program("gossipctl-service"), host.socket(), host.log("json-agent.log"));
     let options = ["agent", "--metrics-listen", "127.0.0.1:9947", "--log-format", "json"];
     let _agent = Running::start(&host.namespace, &log, &[&[&program, "--socket", &socket], &options[..]].concat(), &[]);
     wait_for("a pass of the mesh", || {
@@ -61,11 +81,13 @@ fn agent_serves_metrics_and_logs_json_if_options_ask_for_it() {
             |line: &str| line.strip_prefix("gossipd_services_mesh_passes_total{result=\"done\"} ")?.parse().ok();
         metrics.lines().find_map(passes).filter(|passes: &u32| *passes > 0).ok_or(metrics.clone())
     });
-    let metrics = host.namespace.sh("curl --silent --fail http://127.0.0.1:9947/metrics").unwrap();
+    let metrics = wait_for("the verdict on the service", || {
+        let metrics = host.namespace.sh("curl --silent --fail http://127.0.0.1:9947/metrics")?;
+        if metrics.contains("\ngossipd_services_known 1\n") { Ok(metrics) } else { Err(metrics) }
+    });
     for version in versions().iter().filter(|version| !is_before(version, "0.4.0")) {
         for line in read(version, "agent-metrics.txt").lines().filter(|line| !line.starts_with("# HELP")) {
-            let series = line.split_inclusive('}').next().unwrap();
-            assert!(metrics.lines().any(|found| found.starts_with(series)), "the released {series} is gone");
+            assert!(has_series(&metrics, line), "the released {line} is gone: {metrics}");
         }
     }
     let first = wait_for("a line of the log", || {
