@@ -4,7 +4,6 @@ import asyncio
 import math
 import time
 from collections import Counter
-from statistics import median_high
 
 import report
 from cluster import CheckFailed, Cluster, Service
@@ -12,6 +11,8 @@ from host import Host
 from meter import Meter
 
 PROGRAMS_MAX = 0
+# It runs every 10 s, so on a slow machine it falls into most restarts.
+SOCKET_LISTER = "ss"
 # Seconds between the periodic lists of containers: of the runner, and for attached containers.
 LIST_INTERVALS = 1, 5
 WATCH_SECONDS = 9.5
@@ -21,6 +22,10 @@ def judge(what: str, count: int, limit: int) -> bool:
     holds = count <= limit
     report.row(what, count, limit, "ok" if holds else "FAILED")
     return holds
+
+
+def without_sockets(programs: Counter[str]) -> Counter[str]:
+    return Counter({name: count for name, count in programs.items() if name != SOCKET_LISTER})
 
 
 async def lists_are_periodic(host: Host) -> bool:
@@ -50,13 +55,13 @@ async def run(cluster: Cluster, restart_count: int) -> None:
     for host in manager, worker:
         if not meter.read()[host].programs:
             raise CheckFailed(f"no program of {host.name} was counted, not even at its start")
-        # The fewest, as periodic tools fall into most restarts. The ports below show that the node has reacted.
-        programs = min((one.programs for one in restarts[host]), key=Counter.total)
-        what = f"{host.name}: programs for a restart elsewhere ({report.by_name(programs)})"
-        results.append(judge(what, programs.total(), PROGRAMS_MAX))
-        # A slow node may react after the end of some samples.
-        usual = median_high(one.programs["nft"] for one in restarts[host])
-        results.append(judge(f"{host.name}: runs of nft, median", usual, PROGRAMS_MAX))
+        # The ports below show that the node has reacted.
+        programs = sorted((without_sockets(one.programs) for one in restarts[host]), key=Counter.total)
+        usual = programs[len(programs) // 2]
+        what = f"{host.name}: programs for a restart elsewhere, median ({report.by_name(usual)})"
+        results.append(judge(what, usual.total(), PROGRAMS_MAX))
+        fewest = min(one.programs[SOCKET_LISTER] for one in restarts[host])
+        results.append(judge(f"{host.name}: runs of {SOCKET_LISTER}, fewest", fewest, PROGRAMS_MAX))
     await cluster.check_ports()
     if not all(results):
         raise CheckFailed("an agent does more than it needs to")
