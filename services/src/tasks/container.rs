@@ -477,8 +477,6 @@ impl TaskContainer {
                     if healthy_since.get_or_insert_with(Instant::now).elapsed() >= PORT_WAIT {
                         return Ok(None);
                     }
-                    // Until its ports accept connections, its peers already need its address.
-                    is_published = is_published || self.publish_address(address).await;
                     while let Some(port) = closed.last()
                         && self.access.engine.accepts(*port).await
                     {
@@ -487,6 +485,8 @@ impl TaskContainer {
                     if closed.is_empty() {
                         return Ok(None);
                     }
+                    // Until its ports accept connections, its peers already need its address.
+                    is_published = is_published || self.publish_address(address).await;
                 }
             }
             sleep(READY_INTERVAL).await;
