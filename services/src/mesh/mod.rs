@@ -41,6 +41,7 @@
 //!   ([`surroundings`]).
 
 mod config;
+mod containers;
 mod firewall;
 pub(crate) mod flow;
 mod flows;
@@ -384,7 +385,7 @@ impl Agent {
             keeps_former_names_address: self.keeps_former_names_address,
             mtu_max: tables.overlays.all().filter_map(|network| network.spec.mtu).min(),
             secured: self.secure_link.answered.clone(),
-            separation: separation::separate(tables, &self.shared.local.addresses, me, is_container),
+            separation: containers::separate(tables, &self.shared.local.addresses, me, is_container),
         };
         Step::Apply(Box::new(inputs.config(settings, &mut self.targets)))
     }
