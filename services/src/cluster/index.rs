@@ -10,7 +10,7 @@ use gossipd::record::NodeId;
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
 use gossipd_core::reserved::{CONTAINER_LABEL, GATEWAY, NEEDS, WORKER};
 
-use super::stamps::Stamp;
+use super::stamps::{Recent, Stamp};
 use crate::model::net::PublishedPort;
 
 pub(super) type Key = (NetworkId, NodeId, EndpointId);
@@ -55,17 +55,21 @@ struct Keys {
 
 /// The groups that have endpoints. It follows the same updates as its [`NetworkTable`].
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Index(BTreeMap<Group, Keys>);
+pub(crate) struct Index {
+    groups: BTreeMap<Group, Keys>,
+    recent: Recent<Group>,
+}
 
 impl Index {
     /// `before`: the table without this update.
     pub(crate) fn apply(&mut self, update: &Update, before: &NetworkTable, now: Stamp) {
         match update {
             Update::Snapshot { endpoints, .. } => {
-                self.0.clear();
+                self.groups.clear();
                 for endpoint in endpoints {
                     self.insert(endpoint, now);
                 }
+                self.recent = Recent::after(now);
             }
             Update::Change(change) => {
                 let Values::Endpoints { old, new } = &change.values else { return };
@@ -84,7 +88,8 @@ impl Index {
 
     fn insert(&mut self, endpoint: &Endpoint, now: Stamp) {
         for group in groups_of(endpoint) {
-            let keys = self.0.entry(group).or_default();
+            self.recent.note(now, group.clone());
+            let keys = self.groups.entry(group).or_default();
             Arc::make_mut(&mut keys.all).insert(key(endpoint));
             keys.changed = now;
         }
@@ -92,27 +97,33 @@ impl Index {
 
     fn remove(&mut self, endpoint: &Endpoint, now: Stamp) {
         for group in groups_of(endpoint) {
-            let Some(keys) = self.0.get_mut(&group) else { continue };
+            self.recent.note(now, group.clone());
+            let Some(keys) = self.groups.get_mut(&group) else { continue };
             Arc::make_mut(&mut keys.all).remove(&key(endpoint));
             keys.changed = now;
             if keys.all.is_empty() {
-                self.0.remove(&group);
+                self.groups.remove(&group);
             }
         }
     }
 
     /// When an endpoint of a group has changed last. None: the group is empty.
     pub(crate) fn changed(&self, group: &Group) -> Option<Stamp> {
-        self.0.get(group).map(|keys| keys.changed)
+        self.groups.get(group).map(|keys| keys.changed)
+    }
+
+    /// The groups that have changed after a look, also those that are empty now. None: the look is too long ago.
+    pub(crate) fn changed_since(&self, read: Stamp) -> Option<BTreeSet<&Group>> {
+        self.recent.since(read)
     }
 
     /// The ports that enabled endpoints publish.
     pub(crate) fn ports(&self) -> impl Iterator<Item = PublishedPort> {
-        self.0.keys().filter_map(|group| if let Group::Port(port) = group { Some(*port) } else { None })
+        self.groups.keys().filter_map(|group| if let Group::Port(port) = group { Some(*port) } else { None })
     }
 
     pub(super) fn keys<'a>(&'a self, group: &Group) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.0.get(group).into_iter().flat_map(|keys| keys.all.iter())
+        self.groups.get(group).into_iter().flat_map(|keys| keys.all.iter())
     }
 
     /// The endpoints of a group, in the order of the table.

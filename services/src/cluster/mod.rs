@@ -43,8 +43,8 @@ use self::documents::Documents;
 use self::index::{Group, Index};
 use self::pasts::Pasts;
 use self::stamps::{Stamp, Stamps};
-pub(crate) use self::tasks::ListedTask;
 use self::tasks::ListedTasks;
+pub(crate) use self::tasks::{ListedTask, TaskAddress};
 use self::virtual_addresses::VirtualAddresses;
 use crate::host::local::Local;
 use crate::model::attached::Attached;
@@ -192,10 +192,23 @@ impl Tables {
         self.index.changed(&Group::Node(self.own()?.id))
     }
 
+    /// Changes with the members, the registers and the endpoints of this node, but not with each task of another node.
+    pub(crate) fn stamps_here(&self) -> (Stamp, Option<Stamp>) {
+        (self.stamps.all_services, self.own_stamp())
+    }
+
     /// Whether the status of a service may be another than at an earlier look, apart from the time that has passed.
     pub(crate) fn has_changed(&self, service: &str, since: Stamp) -> bool {
         self.stamps.all_services > since
             || self.tasks.services().get(service).is_some_and(|tasks| tasks.changed > since)
+    }
+
+    /// The services for which [`Self::has_changed`] holds.
+    pub(crate) fn changed_services(&self, since: Stamp) -> Vec<&Arc<Document>> {
+        match self.tasks.changed_since(since).filter(|_| self.stamps.all_services <= since) {
+            Some(ids) => ids.into_iter().filter_map(|id| self.services.with_id(id)).collect(),
+            None => self.services.all().filter(|service| self.has_changed(&service.id, since)).collect(),
+        }
     }
 
     /// The running containers of all nodes that users have started in overlay networks.

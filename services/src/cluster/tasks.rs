@@ -1,8 +1,8 @@
 //! The tasks of all nodes. The record of a task is parsed once, when its endpoint changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use gossipd::api::Endpoint;
 use gossipd::api::watch::Values;
@@ -11,9 +11,9 @@ use gossipd::record::NodeId;
 use gossipd::record::network::{Cidr, EndpointState};
 
 use super::index::{Key, key};
-use super::stamps::{Stamp, Stamps};
+use super::stamps::{Recent, Stamp, Stamps};
 use crate::model::record::TaskRecord;
-use crate::planner::plan::{OfService, Task};
+use crate::planner::plan::{OfService, Task, Tasks};
 
 /// A task of any node.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ impl ListedTask {
 }
 
 /// An address that a task has, or keeps until its container has ended.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TaskAddress {
     pub(crate) node: NodeId,
     pub(crate) address: IpAddr,
@@ -96,7 +96,7 @@ impl ServiceTasks {
     }
 
     /// The tasks for a planner without times.
-    pub(crate) fn planned(&self) -> Arc<OfService> {
+    fn planned(&self) -> Arc<OfService> {
         let planned = |task: &ListedTask| Task::of(task.node, &task.name, &task.service_id, &task.record);
         Arc::clone(self.planned.get_or_init(|| Arc::new(self.iter().map(planned).collect())))
     }
@@ -120,6 +120,10 @@ pub(crate) struct ListedTasks {
     all: BTreeMap<Key, Arc<ListedTask>>,
     /// By their ids. Each has a task.
     services: BTreeMap<String, Arc<ServiceTasks>>,
+    /// The ids of the services whose tasks have changed.
+    recent: Recent<String>,
+    /// The last result of [`Self::planned`], in any copy, and the stamp of that copy.
+    planned: Arc<Mutex<(Stamp, Arc<Tasks>)>>,
 }
 
 impl ListedTasks {
@@ -130,6 +134,7 @@ impl ListedTasks {
                 for endpoint in endpoints {
                     self.set(key(endpoint), ListedTask::read(endpoint), stamps);
                 }
+                self.recent = Recent::after(stamps.latest);
             }
             Update::Change(change) => {
                 if let Values::Endpoints { old, new } = &change.values
@@ -144,6 +149,9 @@ impl ListedTasks {
 
     fn set(&mut self, key: Key, new: Option<ListedTask>, stamps: &mut Stamps) {
         let old = self.all.remove(&key);
+        for task in old.as_deref().into_iter().chain(&new) {
+            self.recent.note(stamps.latest, task.service_id.clone());
+        }
         if old.as_ref().and_then(|old| old.record.leaving) != new.as_ref().and_then(|new| new.record.leaving) {
             stamps.mesh = stamps.latest;
         }
@@ -168,6 +176,26 @@ impl ListedTasks {
     /// The services with tasks, by their ids.
     pub(crate) const fn services(&self) -> &BTreeMap<String, Arc<ServiceTasks>> {
         &self.services
+    }
+
+    /// The ids of the services whose tasks have changed after a look, also of those without tasks now. None: the look is too long ago.
+    pub(crate) fn changed_since(&self, read: Stamp) -> Option<BTreeSet<&String>> {
+        self.recent.since(read)
+    }
+
+    /// All tasks for a planner without times. `latest`: the stamp of these tables.
+    pub(super) fn planned(&self, latest: Stamp) -> Arc<Tasks> {
+        let mut known = self.planned.lock().unwrap_or_else(PoisonError::into_inner);
+        let (read, tasks) = &mut *known;
+        let changed = self.changed_since(*read).filter(|_| *read <= latest).unwrap_or_else(|| {
+            *tasks = Arc::default();
+            self.services.keys().collect()
+        });
+        for id in changed {
+            Arc::make_mut(tasks).set(id, self.services.get(id).map(|listed| listed.planned()).unwrap_or_default());
+        }
+        *read = latest;
+        Arc::clone(tasks)
     }
 
     pub(crate) fn of_service<'a>(&'a self, id: &str) -> impl Iterator<Item = &'a ListedTask> + use<'a> {

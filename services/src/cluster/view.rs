@@ -128,7 +128,7 @@ pub(crate) struct ViewData {
     clock: Clock,
     has_never_synced: bool,
     nodes: BTreeMap<NodeId, Node>,
-    tasks: Tasks,
+    tasks: Arc<Tasks>,
     silence_ms: Option<u64>,
     pub(crate) storage: Storage,
 }
@@ -138,10 +138,7 @@ impl ViewData {
         let clock = Clock::default();
         let nodes = nodes(tables, &tables.workers(), &clock);
         let storage = storage(tables, &nodes, Vec::new());
-        let mut tasks = Tasks::default();
-        for (service, listed) in tables.tasks().services() {
-            tasks.set(service, listed.planned());
-        }
+        let tasks = tables.tasks().planned(tables.stamps.latest);
         let me = tables.own().map_or(NodeId::from_bytes([0; 16]), |own| own.id);
         let has_never_synced = tables.standing() == Standing::NotSynced;
         Self { me, clock, has_never_synced, nodes, tasks, silence_ms: tables.settings().silence_ms, storage }

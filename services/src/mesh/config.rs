@@ -7,6 +7,7 @@ use std::sync::Arc;
 use gossipd::record::NodeId;
 use gossipd::record::network::Cidr;
 
+use super::addresses::Addresses;
 use crate::model::net::{PublishedPort, Subnet};
 
 /// The name of the nftables tables for containers.
@@ -92,9 +93,9 @@ pub(crate) struct Separation {
     /// The containers of this node.
     pub(super) own: BTreeMap<Ipv4Addr, Group>,
     /// The containers of all nodes, in each network that a container of this node is in.
-    pub(super) networks: BTreeMap<String, BTreeSet<Ipv4Addr>>,
+    pub(super) networks: BTreeMap<String, Addresses>,
     /// The containers of all nodes that only containers of their networks reach.
-    pub(super) separated: BTreeSet<Ipv4Addr>,
+    pub(super) separated: Addresses,
 }
 
 impl Separation {
@@ -227,10 +228,10 @@ impl NetworkConfig {
         let mut rest = self.clone();
         rest.published = differing(&self.published, &other.published);
         rest.services = differing(&self.services, &other.services);
-        rest.separation.separated = &self.separation.separated - &other.separation.separated;
+        rest.separation.separated = self.separation.separated.without(&other.separation.separated);
         for (network, members) in &mut rest.separation.networks {
             if let Some(others) = other.separation.networks.get(network) {
-                *members = &*members - others;
+                *members = members.without(others);
             }
         }
         rest

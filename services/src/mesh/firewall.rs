@@ -417,8 +417,9 @@ table inet gossipd_services {
                 let backends = Backends { near, ..Backends::default() };
                 config.published.extend((random(4) > 0).then(|| ((Protocol::Tcp, n.into()), backends.clone().into())));
                 config.services.extend((random(4) > 0).then_some(([10, 211, 0, n].into(), backends.into())));
-                config.separation.separated.extend(&addresses);
-                config.separation.networks.extend((random(4) > 0).then(|| (n.to_string(), addresses)));
+                let addresses = addresses.iter().copied();
+                config.separation.separated = config.separation.separated.iter().chain(addresses.clone()).collect();
+                config.separation.networks.extend((random(4) > 0).then(|| (n.to_string(), addresses.collect())));
             }
             config
         };

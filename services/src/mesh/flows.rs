@@ -32,8 +32,8 @@ impl Flows {
     /// does not know what the kernel had.
     pub(super) fn forget_stale(&mut self, before: Option<&NetworkConfig>, after: &NetworkConfig) {
         for ((protocol, port), backends) in &after.published {
-            let old = before.and_then(|config| config.published.get(&(*protocol, *port)));
-            if *protocol == Protocol::Udp && old != Some(backends) {
+            let old = || before.and_then(|config| config.published.get(&(*protocol, *port)));
+            if *protocol == Protocol::Udp && old() != Some(backends) {
                 forget_flows(*port, backends, &after.kept);
             }
         }

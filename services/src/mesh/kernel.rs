@@ -11,7 +11,7 @@ use super::flows::Flows;
 use super::lost_tasks::LostTasks;
 use super::other_firewalls::OtherFirewalls;
 use super::return_path::{self, ReturnPaths};
-use super::ruleset::{Ruleset, Written};
+use super::ruleset::{self, Ruleset, Written};
 use super::underlay::{Daemon, Underlay};
 use super::veths::{self, Veths};
 use super::{CHECK_INTERVAL, RETRY, iptables, links, netlink, notices, separation, wireguard};
@@ -167,12 +167,7 @@ impl Kernel {
             }
         }
         if is_lost || self.applied.as_ref() != Some(&config) {
-            // Without the table, packets went elsewhere.
-            let before = self.applied.as_ref().filter(|_| !is_lost);
-            self.lost_tasks.update(before, &config);
-            self.flows.forget_stale(before, &config);
-            notices::log(self.applied.as_ref(), &config);
-            self.applied = Some(config);
+            self.set_applied(config, is_lost);
         }
         self.lost_tasks.end_connections();
         self.generation = generation;
@@ -186,6 +181,28 @@ impl Kernel {
             done = done.and(allowed);
         }
         Ok(done.err())
+    }
+
+    /// Writes a configuration that differs from the last one only in tasks of other nodes. Returns whether it has done so: else that
+    /// needs [`Self::apply`].
+    pub(super) fn apply_tasks(&mut self, config: NetworkConfig) -> bool {
+        let before = self.applied.as_ref().filter(|_| netlink::generation() == self.generation);
+        let Some(written) = before.and_then(|before| ruleset::write_tasks(before, &config)) else { return false };
+        if written != Written::Nothing {
+            // If another program has written, too, the next look finds another number.
+            self.generation = self.generation.map(|before| before.wrapping_add(1));
+        }
+        self.set_applied(config, false);
+        true
+    }
+
+    /// Ends the connections that the rules of a new configuration have left behind. `was_lost`: the table was gone, so packets went elsewhere.
+    fn set_applied(&mut self, config: NetworkConfig, was_lost: bool) {
+        let before = self.applied.as_ref().filter(|_| !was_lost);
+        self.lost_tasks.update(before, &config);
+        self.flows.forget_stale(before, &config);
+        notices::log(self.applied.as_ref(), &config);
+        self.applied = Some(config);
     }
 }
 

@@ -7,11 +7,12 @@
 //! | module | part |
 //! |---|---|
 //! | [`wanted`], [`config`] | the configuration that this machine should have (pure), and its data |
-//! | [`targets`] | the parts of it that the next pass need not compute again |
+//! | [`computed`], [`targets`] | the parts of it that the next pass need not compute again |
 //! | [`surroundings`], [`silent_nodes`] | what gossipd does not tell: this machine, and machines without a daemon |
 //! | [`kernel`] | compares the configuration with the kernel, through the modules below |
 //! | [`links`], [`vxlan`], [`wireguard`], [`underlay`] | bridge, tunnel devices, routes |
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
+//! | [`containers`], [`addresses`] | the containers of all nodes, by network |
 //! | [`separation`], [`veths`] | which containers reach each other, and their interfaces |
 //! | [`unpublished`] | closes the other ports of containers, if Docker does not |
 //! | [`names`] | the way to the name server of containers |
@@ -40,6 +41,8 @@
 //! * A process of this machine may begin to listen on a published port. The port is its own from then on. The agent looks for such processes
 //!   ([`surroundings`]).
 
+mod addresses;
+mod computed;
 mod config;
 mod containers;
 mod firewall;
@@ -86,16 +89,16 @@ use gossipd_core::reserved::{ADDRESSES_LABEL, GATEWAY, KEY_LABEL};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use self::computed::{Computed, Own};
 use self::config::{NetworkConfig, TUNNEL};
 use self::kernel::Kernel;
 use self::probes::Probes;
 use self::secure_link::SecureLink;
 use self::silent_nodes::SilentNodes;
 use self::surroundings::Surroundings;
-use self::targets::Targets;
 use self::underlay::Daemon;
 use self::veths::Veths;
-use self::wanted::{Inputs, Settings};
+use self::wanted::Settings;
 use crate::args::AgentArgs;
 use crate::cluster::report::Reporter;
 use crate::cluster::stamps::Stamp;
@@ -143,9 +146,9 @@ struct Agent {
     secure_link: SecureLink,
     keys: wireguard::Keys,
     kernel: Kernel,
-    targets: Targets,
-    /// The tables of the last pass, if that pass has put all into force.
-    in_force: Option<Stamp>,
+    computed: Computed,
+    /// None: the last pass has not put all into force.
+    in_force: Option<InForce>,
     probes: Probes,
     /// See [`NetworkConfig::keeps_former_names_address`]. The firewall is read at the start.
     keeps_former_names_address: bool,
@@ -158,6 +161,13 @@ struct Agent {
     /// What the last pass has found.
     problem: Option<Problem>,
     reporter: Reporter,
+}
+
+/// What the configuration in the kernel follows from.
+#[derive(Clone, Copy)]
+struct InForce {
+    read: Stamp,
+    me: NodeId,
 }
 
 /// What follows from gossipd's tables at one time.
@@ -191,7 +201,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
     loop {
         if news_due.take_if(|at| *at <= Instant::now()).is_some() {
             looked = (Instant::now(), changes.borrow_and_update().stamps.latest);
-            if !agent.skip_news().await {
+            if !agent.follow_news().await {
                 due = Instant::now();
             }
         }
@@ -233,6 +243,23 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
     }
 }
 
+fn own<'a>(
+    me: NodeId,
+    args: &AgentArgs,
+    secure_link: &SecureLink,
+    surroundings: &'a Surroundings,
+    silent_nodes: &SilentNodes,
+) -> Own<'a> {
+    Own {
+        me,
+        pool: args.default_addr_pool,
+        is_encrypted: args.encrypted,
+        has_secure_link: secure_link.exists(),
+        listening: &surroundings.listening,
+        machines: silent_nodes.machines(),
+    }
+}
+
 impl Shared {
     /// Whether it matters where processes of this machine listen: one may be a name server, or have a published port.
     fn listeners_matter(&self) -> bool {
@@ -253,7 +280,7 @@ impl Agent {
             secure_link: SecureLink::new(args.encrypted),
             keys: wireguard::Keys::default(),
             kernel: Kernel::new(args.vxlan_id, shared.local.clone(), veths),
-            targets: Targets::default(),
+            computed: Computed::default(),
             in_force: None,
             probes: Probes::default(),
             keeps_former_names_address: shared.docker.is_some() && names::is_former_address_named(),
@@ -275,18 +302,41 @@ impl Agent {
             || has_other_listeners
     }
 
-    /// Tells gossipd that the news is applied, if it does not concern the mesh, such as the claim of another node. Returns whether it has done so.
-    async fn skip_news(&self) -> bool {
+    /// Applies news without a whole pass, if it concerns only tasks of other nodes. Returns whether it has done so, and has told gossipd.
+    async fn follow_news(&mut self) -> bool {
+        let Some(in_force) = self.in_force.take() else { return false };
         let tables = self.shared.tables.snapshot();
+        let (revision, read) = (tables.network.revision(), tables.stamps.latest);
         // The addresses and the interfaces of this node's containers change with their records.
-        let is_harmless =
-            self.in_force.is_some_and(|read| tables.stamps.mesh <= read && tables.own_stamp() <= Some(read));
-        let revision = tables.network.revision();
+        if tables.own_stamp() > Some(in_force.read) {
+            return false;
+        }
+
+        // Much news does not concern the mesh at all, such as the claim of another node.
+        let config = (tables.stamps.mesh > in_force.read).then(|| self.with_other_tasks(&tables, in_force));
         drop(tables);
-        is_harmless && self.shared.client.report_applied_by_agent(revision, AGENT_NUMBER).await.is_ok()
+        if let Some(config) = config {
+            if !config.is_some_and(|config| self.kernel.apply_tasks(config)) {
+                return false;
+            }
+            MESH_PASSES.count("done");
+            self.problem = self.problem_after(None);
+        }
+        self.in_force = Some(InForce { read, ..in_force });
+        self.shared.client.report_applied_by_agent(revision, AGENT_NUMBER).await.is_ok()
     }
 
-    /// One pass.
+    /// The configuration that is in force, with the present tasks of other nodes. None: that needs a whole pass.
+    fn with_other_tasks(&mut self, tables: &Tables, InForce { read, me }: InForce) -> Option<NetworkConfig> {
+        if self.surroundings.note_ports(tables) {
+            self.surroundings.read_listeners();
+            return None;
+        }
+        let own = own(me, &self.args, &self.secure_link, &self.surroundings, &self.silent_nodes);
+        self.computed.update(tables, own, (self.kernel.applied()?, read))
+    }
+
+    /// A whole pass.
     async fn check(&mut self) -> Result<()> {
         self.in_force = None;
         let standing = self.shared.tables.snapshot().standing();
@@ -345,7 +395,7 @@ impl Agent {
                 }
                 // Other nodes that wait for a change now learn that new connections follow it.
                 self.shared.client.report_applied_by_agent(revision, AGENT_NUMBER).await?;
-                self.in_force = failed.is_none().then_some(read);
+                self.in_force = failed.is_none().then_some(InForce { read, me });
                 failed.map_or(Ok(()), Err)
             }
         }
@@ -353,22 +403,7 @@ impl Agent {
 
     /// What this node has to do. `labels`: see [`Agent::labels`].
     fn step(&mut self, tables: &Tables, me: NodeId, labels: &BTreeMap<String, String>) -> Step {
-        let inputs = Inputs {
-            me,
-            pool: self.args.default_addr_pool,
-            is_encrypted: self.args.encrypted,
-            has_secure_link: self.secure_link.exists(),
-            is_isolated: tables.standing() == Standing::Isolated,
-            listening: &self.surroundings.listening,
-            table: &tables.network,
-            index: &tables.index,
-            all_traffic: tables.stamps.all_traffic,
-            members: &tables.members,
-            machines: &self.silent_nodes.machines(),
-            services: &tables.virtual_services().map(|(address, service)| (address, service.id.clone())).collect(),
-            workers: &tables.agents(),
-            lost_ports: &tables.lost_ports().into_iter().map(|lost| (lost.loser.id.as_str(), lost.port)).collect(),
-        };
+        let inputs = own(me, &self.args, &self.secure_link, &self.surroundings, &self.silent_nodes).inputs(tables);
         if inputs.ingress().is_none() {
             return Step::Attach;
         }
@@ -377,17 +412,14 @@ impl Agent {
             return Step::Claim(subnets);
         }
         self.secure_link.find_answers(&inputs.remotes(&subnets));
-        let taken: BTreeSet<_> = subnets.values().copied().collect();
-        let is_container = |address| inputs.pool.subnet_of(address).is_some_and(|subnet| taken.contains(&subnet));
         let settings = Settings {
             data_path_port: self.args.data_path_port,
             has_containers: self.shared.docker.is_some(),
             keeps_former_names_address: self.keeps_former_names_address,
             mtu_max: tables.overlays.all().filter_map(|network| network.spec.mtu).min(),
             secured: self.secure_link.answered.clone(),
-            separation: containers::separate(tables, &self.shared.local.addresses, me, is_container),
         };
-        Step::Apply(Box::new(inputs.config(settings, &mut self.targets)))
+        Step::Apply(Box::new(self.computed.whole(tables, &inputs, settings, &self.shared.local.addresses)))
     }
 
     /// What the endpoint that claims this node's subnet says of the node.

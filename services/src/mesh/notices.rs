@@ -1,8 +1,9 @@
 //! What the operator learns of a configuration: lines of the log, and findings of `gossipctl status`.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use super::config::{NetworkConfig, Unpublished};
+use super::config::{NetworkConfig, Unpublished, differing};
 use crate::model::net::PublishedPort;
 use crate::model::problem::{Kind, Problem};
 
@@ -25,8 +26,9 @@ pub(super) fn finding(config: &NetworkConfig) -> Option<Problem> {
 
 /// Logs what has changed.
 pub(super) fn log(before: Option<&NetworkConfig>, after: &NetworkConfig) {
-    let old = |port| before.and_then(|config| config.published.get(port));
-    for (port, backends) in after.published.iter().filter(|(port, backends)| old(port) != Some(backends)) {
+    let none = BTreeMap::new();
+    let published = before.map_or(&none, |config| &config.published);
+    for (port, backends) in differing(&after.published, published) {
         let tasks: Vec<_> = backends.near.keys().map(ToString::to_string).collect();
         tracing::info!("port {}/{} goes to {}", port.1, port.0, tasks.join(", "));
     }
@@ -53,9 +55,6 @@ pub(super) fn log(before: Option<&NetworkConfig>, after: &NetworkConfig) {
     for node in after.mismatched.iter().filter(|node| before.is_none_or(|config| !config.mismatched.contains(*node))) {
         tracing::warn!("no tunnel to node {node}: only one of both nodes has --encrypted");
     }
-    let gone = before
-        .into_iter()
-        .flat_map(|config| config.published.keys())
-        .filter(|port| !after.published.contains_key(port));
+    let gone = differing(published, &after.published).into_keys().filter(|port| !after.published.contains_key(port));
     gone.for_each(|(protocol, port)| tracing::info!("port {port}/{protocol} is not published any more"));
 }

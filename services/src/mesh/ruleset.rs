@@ -42,7 +42,7 @@ fn numbers() -> Option<BTreeMap<String, u64>> {
 }
 
 /// Writes a change of tasks without a program. None: the kernel has not got the change, and `nft` has to write it.
-fn write_tasks(before: &NetworkConfig, after: &NetworkConfig) -> Option<Written> {
+pub(super) fn write_tasks(before: &NetworkConfig, after: &NetworkConfig) -> Option<Written> {
     let transaction = task_changes::between(before, after)?;
     if transaction.is_empty() { Some(Written::Nothing) } else { transaction.commit().then_some(Written::Change) }
 }

@@ -49,9 +49,9 @@ fn allow(group: &Group) -> String {
 /// Adds the rules for connections of this node's containers: the chain `from_container`, and what it refers to.
 pub(super) fn add_rules(separation: &Separation, table: &mut Table) {
     for (network, members) in &separation.networks {
-        table.set(&set_of_network(network), "ipv4_addr", members);
+        table.set(&set_of_network(network), "ipv4_addr", members.iter());
     }
-    table.set("separated", "ipv4_addr", &separation.separated);
+    table.set("separated", "ipv4_addr", separation.separated.iter());
     table.set("guarded", "ipv4_addr", separation.guarded().map(|(address, _)| address));
     table.set(
         "itself",

@@ -23,13 +23,16 @@ pub(super) struct Target {
     pub(super) silent: BTreeSet<SocketAddr>,
 }
 
+/// Published ports, each with the ids of the services that have it although an older service does.
+pub(super) type LostPorts = BTreeMap<PublishedPort, BTreeSet<String>>;
+
 /// What a target depends on, beside its endpoints.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Basis {
     pub(super) me: NodeId,
     pub(super) all_traffic: Stamp,
     pub(super) machines: BTreeMap<NodeId, Machine>,
-    pub(super) lost_ports: Vec<(String, PublishedPort)>,
+    pub(super) lost_ports: LostPorts,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +48,16 @@ impl Targets {
             self.known.clear();
         }
         self.known.retain(|group, (stamp, _)| index.changed(group) == Some(*stamp));
+    }
+
+    /// Forgets one target, and returns it.
+    pub(super) fn take(&mut self, group: &Group) -> Option<Target> {
+        self.known.remove(group).map(|(_, target)| target)
+    }
+
+    /// Those of the last [`Self::refresh`].
+    pub(super) fn lost_ports(&self) -> LostPorts {
+        self.basis.as_ref().map(|basis| basis.lost_ports.clone()).unwrap_or_default()
     }
 
     pub(super) fn get(&mut self, group: Group, index: &Index, find: impl FnOnce(&Group) -> Target) -> &Target {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use gossipd::record::network::Protocol;
 
+use super::addresses::Addresses;
 use super::config::{Backends, NetworkConfig, differing};
 use super::firewall::{self, BOTH_MARKS, MARK, WITH_UDP};
 use super::separation;
@@ -99,10 +100,10 @@ fn equal_tasks(Backends { near, is_sticky, .. }: &Backends) -> Option<Vec<Socket
     (firewall::have_equal_shares(near) && !is_sticky).then(|| near.keys().copied().collect())
 }
 
-fn change_set(transaction: &mut Transaction, set: &str, old: &BTreeSet<Ipv4Addr>, new: &BTreeSet<Ipv4Addr>) {
-    let key = |address: &Ipv4Addr| Element::key(&address.octets());
-    transaction.delete_elements(set, &old.difference(new).map(key).collect::<Vec<_>>());
-    transaction.add_elements(set, &new.difference(old).map(key).collect::<Vec<_>>());
+fn change_set(transaction: &mut Transaction, set: &str, old: &Addresses, new: &Addresses) {
+    let key = |address: Ipv4Addr| Element::key(&address.octets());
+    transaction.delete_elements(set, &old.without(new).iter().map(key).collect::<Vec<_>>());
+    transaction.add_elements(set, &new.without(old).iter().map(key).collect::<Vec<_>>());
 }
 
 #[cfg(test)]
@@ -131,8 +132,9 @@ mod tests {
             };
             config.published.extend((random(4) > 0).then(|| ((protocol, 8_000 + u16::from(n)), backends(80))));
             config.services.extend((random(4) > 0).then(|| ([10, 211, 0, n].into(), backends(0))));
-            config.separation.separated.extend(&addresses);
-            config.separation.networks.insert(n.to_string(), addresses);
+            let addresses = addresses.iter().copied();
+            config.separation.separated = config.separation.separated.iter().chain(addresses.clone()).collect();
+            config.separation.networks.insert(n.to_string(), addresses.collect());
         }
         config
     }

@@ -31,8 +31,8 @@ use gossipd_core::reserved::{
 };
 use gossipd_core::traffic::{Announced, Machine, Observed, Traffic};
 
-use super::config::{Backends, NetworkConfig, Place, Remote, Separation, Unpublished};
-use super::targets::{Basis, Target, Targets};
+use super::config::{Backends, NetworkConfig, Place, Remote, Unpublished};
+use super::targets::{Basis, LostPorts, Target, Targets};
 use super::wireguard;
 use crate::cluster::index::{Group, Index};
 use crate::cluster::stamps::Stamp;
@@ -86,11 +86,10 @@ pub(crate) struct Settings {
     pub(crate) keeps_former_names_address: bool,
     pub(crate) mtu_max: Option<u64>,
     pub(crate) secured: BTreeSet<Subnet>,
-    pub(crate) separation: Separation,
 }
 
 /// What gossipd tells.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Inputs<'a> {
     pub(crate) me: NodeId,
     pub(crate) pool: Pool,
@@ -108,13 +107,12 @@ pub(crate) struct Inputs<'a> {
     pub(crate) all_traffic: Stamp,
     pub(crate) members: &'a MemberTable,
     /// The machines of silent nodes, as far as they are known.
-    pub(crate) machines: &'a BTreeMap<NodeId, Machine>,
+    pub(crate) machines: BTreeMap<NodeId, Machine>,
     /// Virtual addresses, each with the id of its service.
-    pub(crate) services: &'a BTreeMap<Ipv4Addr, String>,
+    pub(crate) services: BTreeMap<Ipv4Addr, String>,
     /// Nodes whose agents run tasks.
-    pub(crate) workers: &'a BTreeSet<NodeId>,
-    /// Ids of services, each with a published port that an older service has, too.
-    pub(crate) lost_ports: &'a BTreeSet<(&'a str, PublishedPort)>,
+    pub(crate) workers: BTreeSet<NodeId>,
+    pub(crate) lost_ports: LostPorts,
 }
 
 impl Inputs<'_> {
@@ -208,7 +206,7 @@ impl Inputs<'_> {
     /// The ports of an endpoint to which a published port leads from this node. `addresses`: those that this node reaches.
     fn target_ports(&self, endpoint: &Endpoint, published: PublishedPort, addresses: &[IpAddr]) -> Vec<u16> {
         let service = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
-        if service.is_some_and(|id| self.lost_ports.contains(&(id, published))) {
+        if service.is_some_and(|id| self.lost_ports.get(&published).is_some_and(|losers| losers.contains(id))) {
             return Vec::new();
         }
 
@@ -256,7 +254,7 @@ impl Inputs<'_> {
         find: &impl Fn(&Group) -> Target,
         subnets: &BTreeMap<NodeId, Subnet>,
     ) {
-        for (address, id) in self.services {
+        for (address, id) in &self.services {
             let target = targets.get(Group::Service(id.clone()), self.index, find);
             config.lost.extend(&target.lost);
             config.silent.extend(&target.silent);
@@ -267,14 +265,20 @@ impl Inputs<'_> {
         }
     }
 
-    /// Adds the tasks behind each published port.
-    fn add_ports(&self, config: &mut NetworkConfig, targets: &mut Targets, find: &impl Fn(&Group) -> Target) {
+    /// Adds the tasks behind these published ports.
+    fn add_ports(
+        &self,
+        config: &mut NetworkConfig,
+        ports: impl Iterator<Item = PublishedPort>,
+        targets: &mut Targets,
+        find: &impl Fn(&Group) -> Target,
+    ) {
         // Tasks ask the agent for names, also while it starts.
         let gateway = config.subnet().map(Subnet::gateway);
         let name_servers = gateway.into_iter().flat_map(|own| NAME_SERVER.map(|port| (own, port)));
         let listening: BTreeSet<_> = self.listening.addresses.iter().copied().chain(name_servers).collect();
 
-        for port in self.index.ports() {
+        for port in ports {
             let Target { backends: Some(backends), lost, silent } = targets.get(Group::Port(port), self.index, find)
             else {
                 continue;
@@ -343,10 +347,9 @@ impl Inputs<'_> {
         self.places(subnets).1.into_iter().filter(|(node, _)| self.is_matched(*node)).map(remote).collect()
     }
 
-    /// The network configuration of this machine. `targets`: those of the last call, which only save work.
+    /// The network configuration of this machine, without its separation. `targets`: those of the last call, which only save work.
     pub(super) fn config(&self, settings: Settings, targets: &mut Targets) -> NetworkConfig {
-        let Settings { data_path_port, has_containers, keeps_former_names_address, mtu_max, secured, separation } =
-            settings;
+        let Settings { data_path_port, has_containers, keeps_former_names_address, mtu_max, secured } = settings;
         let subnets = self.subnets();
         let (own, others) = self.places(&subnets);
         let can_encrypt =
@@ -361,7 +364,6 @@ impl Inputs<'_> {
             has_names_for_host: own.is_some_and(|own| !self.has_name_server_at(own.subnet.gateway())),
             mtu_max,
             secured,
-            separation,
             securable: securable.map(|(_, place)| place.subnet).collect(),
             is_encrypted: self.is_encrypted,
             has_secure_link: self.has_secure_link,
@@ -372,13 +374,33 @@ impl Inputs<'_> {
             ..NetworkConfig::default()
         };
         let nearness = nearness(self.members.iter());
-        let lost_ports = self.lost_ports.iter().map(|(service, port)| ((*service).to_owned(), *port)).collect();
+        let lost_ports = self.lost_ports.clone();
         let basis = Basis { me: self.me, all_traffic: self.all_traffic, machines: self.machines.clone(), lost_ports };
         targets.refresh(basis, self.index);
         let find = |group: &Group| self.target(group, &subnets, &nearness);
-        self.add_ports(&mut config, targets, &find);
+        self.add_ports(&mut config, self.index.ports(), targets, &find);
         self.add_services(&mut config, targets, &find, &subnets);
         config
+    }
+
+    /// Computes the tasks behind these ports and behind [`Self::services`] again. `targets` has forgotten them.
+    pub(super) fn update(
+        &self,
+        config: &mut NetworkConfig,
+        ports: &BTreeSet<PublishedPort>,
+        targets: &mut Targets,
+        subnets: &BTreeMap<NodeId, Subnet>,
+    ) {
+        for port in ports {
+            config.published.remove(port);
+            config.unpublished.remove(port);
+        }
+        config.kept.retain(|(_, port)| !ports.contains(port));
+
+        let nearness = nearness(self.members.iter());
+        let find = |group: &Group| self.target(group, subnets, &nearness);
+        self.add_ports(config, ports.iter().copied(), targets, &find);
+        self.add_services(config, targets, &find, subnets);
     }
 }
 
@@ -419,7 +441,7 @@ mod tests {
         listening: Listening,
         services: BTreeMap<Ipv4Addr, String>,
         workers: BTreeSet<NodeId>,
-        lost_ports: BTreeSet<(&'static str, PublishedPort)>,
+        lost_ports: LostPorts,
     }
 
     impl Cluster {
@@ -436,7 +458,7 @@ mod tests {
                 listening: Listening::default(),
                 services: BTreeMap::new(),
                 workers: BTreeSet::new(),
-                lost_ports: BTreeSet::new(),
+                lost_ports: LostPorts::new(),
             }
         }
 
@@ -474,8 +496,8 @@ mod tests {
             let pool = "10.210.0.0/16".parse().unwrap();
             let (is_encrypted, has_secure_link) = (false, false);
             let (is_isolated, listening) = (self.is_isolated, &self.listening);
-            let (table, members, machines) = (&table, &members, &self.machines);
-            let services = &self.services;
+            let (table, members, machines) = (&table, &members, self.machines.clone());
+            let services = self.services.clone();
             Inputs {
                 me: id(1),
                 pool,
@@ -489,8 +511,8 @@ mod tests {
                 members,
                 machines,
                 services,
-                workers: &self.workers,
-                lost_ports: &self.lost_ports,
+                workers: self.workers.clone(),
+                lost_ports: self.lost_ports.clone(),
             }
             .config(Settings::default(), &mut Targets::default())
         }
@@ -548,7 +570,7 @@ mod tests {
             let service = Some(parse(json!({ "id": id, "name": id })));
             cluster.endpoints.push(Endpoint { service, ..web(n, &format!("10.210.{n}.2/24")) });
         }
-        cluster.lost_ports.insert(("newer", (Protocol::Tcp, 8080)));
+        cluster.lost_ports.insert((Protocol::Tcp, 8080), ["newer".to_owned()].into());
         assert_eq!(cluster.tasks(), ["10.210.2.2:80"]);
     }
 

@@ -34,7 +34,7 @@ fn reserves(task: &Task) -> bool {
     task.state.is_live() && !task.reserved.is_none()
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Tasks {
     /// By their ids. Each has a task.
     services: BTreeMap<String, Arc<OfService>>,
