@@ -204,6 +204,7 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
     let (started, mut cleaned) = (Instant::now(), Instant::now());
     let (mut sending, mut busy) = (JoinSet::new(), BTreeSet::new());
     loop {
+        let (latest, read) = (tables.snapshot().stamps.latest, tables.snapshot().stamps_here());
         let (missing, needs) = {
             let tables = tables.snapshot();
             let (wanted, is_manager) = (wanted(&tables), tables.own().and_then(|own| own.role) == Some(Role::Manager));
@@ -236,9 +237,14 @@ pub(crate) async fn run(client: Client, tables: SharedTables, blobs: Blobs) -> R
                 node
             });
         }
+        // A new task of a node that asks may allow it to have a secret.
+        let is_news = |tables: &Arc<Tables>| {
+            tables.stamps_here() != read
+                || tables.stamps.latest > latest && tables.index.changed(&Group::Named(NEEDS)).is_some()
+        };
         let is_calm = is_published && missing.is_empty() && needs.is_empty();
         tokio::select! {
-            Ok(()) = changes.changed() => {}
+            () = async { drop(changes.wait_for(is_news).await) } => {}
             () = blobs.new_damage.notified() => {}
             Some(Ok(node)) = sending.join_next() => {
                 busy.remove(&node);

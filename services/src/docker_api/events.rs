@@ -80,10 +80,10 @@ fn subjects<T: Spec>(kind: &'static str, documents: &Documents<T>) -> State {
 }
 
 /// The services for whose ids a condition holds.
-fn services(tables: &Arc<Tables>, is_meant: impl Fn(&String) -> bool) -> State {
+fn services<'a>(tables: &Arc<Tables>, meant: impl Iterator<Item = &'a Arc<Document>>) -> State {
     let listing = LazyCell::new(|| Listing::new(Arc::clone(tables)));
     let mut state = State::new();
-    for service in tables.services.all().filter(|service| is_meant(&service.id)) {
+    for service in meant {
         let update = listing.service(service).update.map(|update| update.state).unwrap_or_default();
         let mut attributes = BTreeMap::from([("image", service.spec.image.clone()), (UPDATE_STATE, update)]);
         if let (Mode::Replicated(replicas), false) = (service.spec.mode, service.spec.is_job()) {
@@ -101,7 +101,7 @@ fn state(tables: &Arc<Tables>) -> Option<State> {
     }
     let members = tables.members.iter().filter(|member| member.status != Status::Left);
     let mut state: State = members.map(|member| (("node", member.id.to_string()), node(member))).collect();
-    state.extend(services(tables, |_| true));
+    state.extend(services(tables, tables.services.all()));
     state.extend(subjects("network", &tables.overlays));
     state.extend(subjects("config", &tables.configs));
     state.extend(subjects("secret", &tables.secrets));
@@ -109,10 +109,17 @@ fn state(tables: &Arc<Tables>) -> Option<State> {
 }
 
 /// The ids of the services whose updates end without a change of the tables: their tasks only have to run for a while.
-fn updating(state: &State) -> BTreeSet<&String> {
+fn updating(state: &State) -> BTreeSet<String> {
     let is_open = |state: &String| ["updating", "rollback_started"].contains(&state.as_str());
     let open = state.iter().filter(|(_, subject)| subject.attributes.get(UPDATE_STATE).is_some_and(is_open));
-    open.map(|((_, id), _)| id).collect()
+    open.map(|((_, id), _)| id.clone()).collect()
+}
+
+/// What a manager has seen at its last look.
+struct Known {
+    state: State,
+    /// See [`updating`].
+    updating: BTreeSet<String>,
 }
 
 /// An event of the cluster.
@@ -185,24 +192,30 @@ pub(crate) async fn record(api: Api) -> Infallible {
         if !events.is_empty() {
             api.events.add(events);
         }
-        wait_for_change(&mut changes, known.as_ref().is_some_and(|known| !updating(known).is_empty())).await;
+        match &known {
+            Some(known) => wait_for_change(&mut changes, !known.updating.is_empty()).await,
+            // No task makes a worker a manager.
+            None => drop(changes.wait_for(|tables| tables.stamps.all_services > read).await),
+        }
     }
 }
 
 /// Brings the state of an earlier look up to date, and returns the events.
-fn catch_up(known: &mut Option<State>, tables: &Arc<Tables>, read: Stamp) -> Vec<(Value, Subject)> {
+fn catch_up(known: &mut Option<Known>, tables: &Arc<Tables>, read: Stamp) -> Vec<(Value, Subject)> {
     if let Some(known) = known
         && tables.stamps.all_services <= read
     {
-        let updating = updating(known);
-        let present = services(tables, |id| tables.has_changed(id, read) || updating.contains(id));
-        let before = present.keys().filter_map(|key| known.remove_entry(key)).collect();
+        let open = known.updating.iter().filter_map(|id| tables.services.with_id(id));
+        let present = services(tables, tables.changed_services(read).into_iter().chain(open));
+        let before = present.keys().filter_map(|key| known.state.remove_entry(key)).collect();
         let events = difference(&before, &present);
-        known.extend(present);
+        known.updating = updating(&present);
+        known.state.extend(present);
         return events;
     }
-    match (std::mem::replace(known, state(tables)), known) {
-        (Some(before), Some(present)) => difference(&before, present),
+    let present = state(tables).map(|state| Known { updating: updating(&state), state });
+    match (std::mem::replace(known, present), known) {
+        (Some(before), Some(present)) => difference(&before.state, &present.state),
         // A node that has become a manager, or is none any more, has seen no change.
         _ => Vec::new(),
     }

@@ -42,6 +42,7 @@ pub(crate) async fn keep_hidden(daemon: &dyn Daemon, docker: &Docker, tables: &S
     let (mut report, mut last_error, mut failed_since) =
         (Reporter::new(&[Kind::HostNames]), LastError::default(), None);
     loop {
+        let seen = tables.snapshot().stamps_here();
         let done = pass(docker, &tables.snapshot(), &mut known).await;
         failed_since = last_error.record(&done).then(|| failed_since.unwrap_or_else(Instant::now));
         // A container that ends in the middle of a pass is no problem.
@@ -53,7 +54,7 @@ pub(crate) async fn keep_hidden(daemon: &dyn Daemon, docker: &Docker, tables: &S
             Problem::new(Kind::HostNames, what, remedy)
         };
         report.tell(daemon, Vec::from_iter(lasting.map(problem))).await;
-        let _ = timeout(INTERVAL, changes.changed()).await;
+        let _ = timeout(INTERVAL, changes.wait_for(|tables| tables.stamps_here() != seen)).await;
         sleep(PAUSE).await;
     }
 }

@@ -83,12 +83,19 @@ impl Memory {
         let is_first = self.read_ms.is_none() || now_ms.saturating_sub(self.now_ms) > BLIND_MS_MAX;
         let moment = Moment { now_ms, before_ms: self.now_ms, unix_ms: now_unix_ms(), is_first };
         let services = &listing.tables.services;
-        self.services.retain(|id, _| services.with_id(id).is_some());
-        for document in services.all() {
-            let is_known = self.services.get(&document.id).is_some_and(|known| !known.is_updating());
-            if is_first || !is_known || listing.tables.has_changed(&document.id, self.read) {
-                self.services.entry(document.id.clone()).or_default().take(listing.facts(document), moment);
-            }
+        let is_general = is_first || listing.tables.stamps.all_services > self.read;
+        let due = if is_general {
+            self.services.retain(|id, _| services.with_id(id).is_some());
+            services.all().collect()
+        } else {
+            let updating = self.services.iter().filter(|(_, known)| self.has_updates && known.is_updating());
+            let mut due = listing.tables.changed_services(self.read);
+            let unchanged = updating.filter(|(id, _)| !listing.tables.has_changed(id, self.read));
+            due.extend(unchanged.filter_map(|(id, _)| services.with_id(id)));
+            due
+        };
+        for document in due {
+            self.services.entry(document.id.clone()).or_default().take(listing.facts(document), moment);
         }
         self.read = listing.tables.stamps.latest;
         self.has_updates = self.services.values().any(Watched::is_updating);

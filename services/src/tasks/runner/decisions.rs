@@ -17,6 +17,7 @@ use super::own_tasks::{OwnTask, OwnTasks};
 use super::registers::Registers;
 use super::rollbacks::Rollbacks;
 use super::volume_problems::VolumeProblems;
+use crate::cluster::stamps::Stamp;
 use crate::cluster::{Tables, view};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
@@ -64,6 +65,8 @@ pub(super) struct Decisions {
     pub(super) begun: Instant,
     known: KnownTasks,
     nodes: Nodes,
+    /// This node and the tables, when the nodes were read.
+    nodes_read: Option<(NodeId, Stamp)>,
     /// The last answer of gossipd was that of the node whose tables these are.
     pub(super) has_answer: bool,
     /// Whether the tables can be trusted.
@@ -91,6 +94,7 @@ impl Decisions {
             begun: Instant::now(),
             known: KnownTasks::default(),
             nodes: Nodes::default(),
+            nodes_read: None,
             has_answer: false,
             standing: Standing::Disconnected,
             informed_since_ms: 0,
@@ -138,12 +142,12 @@ impl Decisions {
         self.departures.ending().cloned().collect()
     }
 
-    /// Takes what the tables say about nodes, tasks and data.
-    fn observe(&mut self, clock: &Clock, me: NodeId, own: &OwnTasks, tables: &Tables) -> Changed {
-        let standing = if self.has_answer { tables.standing() } else { Standing::Disconnected };
-        let is_changed = std::mem::replace(&mut self.standing, standing) != standing;
-        if is_changed || !matches!(standing, Standing::Current | Standing::NotSynced) {
-            self.interrupt();
+    /// Takes what the tables say about nodes, if that can be news.
+    fn read_nodes(&mut self, clock: &Clock, me: NodeId, tables: &Tables) {
+        let is_known = self.nodes_read.replace((me, tables.stamps.all_services)) == self.nodes_read;
+        // Whether a node has failed alone also depends on the time.
+        if is_known && self.nodes.all.values().all(|node| node.down_since_ms.is_none()) {
+            return;
         }
 
         let mut workers = tables.workers();
@@ -154,6 +158,17 @@ impl Decisions {
             own.is_worker = !tables.is_mute(me);
         }
         self.nodes.update(clock.now_ms(), nodes);
+    }
+
+    /// Takes what the tables say about nodes, tasks and data.
+    fn observe(&mut self, clock: &Clock, me: NodeId, own: &OwnTasks, tables: &Tables) -> Changed {
+        let standing = if self.has_answer { tables.standing() } else { Standing::Disconnected };
+        let is_changed = std::mem::replace(&mut self.standing, standing) != standing;
+        if is_changed || !matches!(standing, Standing::Current | Standing::NotSynced) {
+            self.interrupt();
+        }
+
+        self.read_nodes(clock, me, tables);
         self.failed = view::failed(tables, &self.nodes.all, standing == Standing::Current);
 
         let mut changed = self.known.update(clock.now_ms(), me, own, tables, &self.nodes);
@@ -285,6 +300,7 @@ impl Decisions {
     #[cfg(test)]
     pub(super) fn forget_plans(&mut self) {
         self.known.forget();
+        self.nodes_read = None;
     }
 }
 

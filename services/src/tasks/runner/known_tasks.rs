@@ -49,7 +49,9 @@ impl KnownTasks {
         let mut changed = self.compare_own(own);
         changed.is_general |= has_other_nodes || tables.stamps.all_services > self.read;
         let listed = tables.tasks().services();
-        if has_other_nodes || tables.stamps.latest > self.read {
+        if let Some(recent) = tables.tasks().changed_since(self.read).filter(|_| !has_other_nodes) {
+            changed.services.extend(recent.into_iter().filter(|id| listed.contains_key(*id)).cloned());
+        } else {
             let newer = listed.iter().filter(|(_, tasks)| has_other_nodes || tasks.changed > self.read);
             changed.services.extend(newer.map(|(id, _)| id.clone()));
         }
