@@ -1,5 +1,5 @@
 //! The two ways to a configuration: from all tables, or from the last configuration and the tasks that have changed on other nodes. The
-//! work of the second way does not grow with the cluster. A test compares both, and the agent takes the first way twice a minute.
+//! second way computes nothing for other services. A test compares both, and the agent takes the first way twice a minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
