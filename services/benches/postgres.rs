@@ -183,7 +183,8 @@ fn move_there_and_back(machines: &mut [Machine<'_>], writers: &[Arc<Confirmed>])
     for round in 0..2 * MOVES {
         let from = wait_until_written(machines, writers, &[]);
         let (to, last) = (3 - from, containers(machines));
-        machines[to].sh(&format!("{} volume rm moving", machines[to].swarm.command()));
+        let removal = format!("{} volume rm --force moving 2>&1 && echo succeeded", machines[to].swarm.command());
+        machines[to].wait_for_text(&removal, "succeeded");
         let line = format!(
             "gossipctl service volume move --from {} --to {} moving",
             machines[from].name(),
