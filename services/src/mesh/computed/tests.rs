@@ -239,7 +239,8 @@ fn tasks_for_the_planner_are_those_of_each_snapshot() {
         agent.change_at_random(&mut random);
         snapshots.push(agent.tables.snapshot());
         // Readers of earlier snapshots come between.
-        let tables = snapshots.iter().nth_back(usize::from(random(5) == 0)).unwrap_or(snapshots.first().unwrap());
+        let tables =
+            snapshots.iter().nth_back(if random(5) == 0 { 3 } else { 0 }).unwrap_or(snapshots.first().unwrap());
         let data = ViewData::of(tables);
 
         let planned = data.view().tasks.services().flat_map(|id| data.view().tasks.of_service(id));
