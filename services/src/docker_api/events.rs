@@ -79,7 +79,7 @@ fn subjects<T: Spec>(kind: &'static str, documents: &Documents<T>) -> State {
     told.map(|document| ((kind, document.id.clone()), subject(document, BTreeMap::new()))).collect()
 }
 
-/// The services for whose ids a condition holds.
+/// The subjects of these services.
 fn services<'a>(tables: &Arc<Tables>, meant: impl Iterator<Item = &'a Arc<Document>>) -> State {
     let listing = LazyCell::new(|| Listing::new(Arc::clone(tables)));
     let mut state = State::new();

@@ -2,7 +2,8 @@
 //!
 //! The agent is a reconciliation loop. Each pass computes what this machine needs from gossipd's event stream ([`wanted`]), reads what
 //! the kernel has, and changes the difference. So it also repairs what it missed while it was not running, and changes by
-//! hand. Nothing is removed when it ends: connections go on. `--cleanup` removes everything.
+//! hand. Nothing is removed when it ends: connections go on. `--cleanup` removes everything. If only tasks of other nodes
+//! have changed, it writes just their rules ([`computed`]).
 //!
 //! | module | part |
 //! |---|---|
