@@ -32,7 +32,7 @@ impl Feature {
         match self {
             Self::PublishAddress => (0, [0, 0], 3),
             Self::Settings => (0, [0, 4], 4),
-            Self::Neighbour => (4, [0, 6], 5),
+            Self::Neighbour => (4, [0, 7], 7),
             Self::RenewedTables => (0, [0, 7], 0),
         }
     }
