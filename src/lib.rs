@@ -23,4 +23,4 @@ pub use gossipd_client::{api, record};
 #[cfg(feature = "ca")]
 pub use gossipd_core::ca;
 #[cfg(feature = "node")]
-pub use gossipd_core::{node, wire};
+pub use gossipd_core::{driver, node, wire};

@@ -12,7 +12,7 @@
 //! | `storage` | the state directory and the database in it |
 //! | `convert` | protocol core's types to API types |
 //! | `event_log` | recent changes, for the event stream |
-//! | `protocol_task` | the task that owns the `Node`; write-behind to the database |
+//! | `protocol_task` | the task that runs the `Driver` with its `Node`, on the sockets and the disk |
 //! | `security` | keys, certificates, join tokens, CA rotation; join and renewal between nodes |
 //! | `directory` | endpoints and nodes by name |
 //! | `leases` | endpoints that are tied to connections |
@@ -21,7 +21,7 @@
 //! | `programs` | calls between programs, their reports, and the data and the status that the services agent has |
 //! | `member_tasks` | the other tasks of a membership: TCP server, addresses, periodic jobs |
 //! | `history` | the files with what this node has seen |
-//! | `machine` | the boot of this machine, and its place at a provider |
+//! | `machine` | the place of this machine at a provider |
 //! | `daemon` | joins and leaves clusters |
 //! | `findings` | what is wrong with this node and its cluster |
 //! | `http` | the local API |

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! record <- wire <- node, ca
+//! node, streak <- driver
 //! record <- reserved, traffic
 //! dns, open_files, telemetry
 //! ```
@@ -14,11 +15,14 @@
 pub mod ca;
 pub mod dns;
 #[cfg(feature = "node")]
+pub mod driver;
+#[cfg(feature = "node")]
 pub mod node;
 #[cfg(feature = "open-files")]
 pub mod open_files;
 pub mod record;
 pub mod reserved;
+pub mod streak;
 #[cfg(feature = "telemetry")]
 pub mod telemetry;
 pub mod traffic;

@@ -35,6 +35,28 @@ impl Offer {
     }
 }
 
+/// What a node says when it is asked who serves a name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer<T> {
+    /// These do.
+    Found(T),
+    /// No endpoint does. Clients may keep this answer, and act on it.
+    Denied,
+    /// This node knows none, but its lists may be incomplete.
+    NotKnownYet,
+}
+
+impl<T> Answer<T> {
+    /// The answer of a node that has found this in its lists.
+    pub fn of(found: Option<T>, is_joined: bool) -> Self {
+        match found {
+            Some(found) => Self::Found(found),
+            None if is_joined => Self::Denied,
+            None => Self::NotKnownYet,
+        }
+    }
+}
+
 /// What a node has announced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Announced {

@@ -1,10 +1,9 @@
-//! Decides when the lists of this node are complete (`joined` in the API), if the first sync does not show that.
+//! Decides when the lists of a node in a new group are complete (`joined` in the API). For all other nodes, the driver decides.
 //!
 //! | node | its lists are complete |
 //! |---|---|
 //! | a new founder | when it has the state of a member with complete lists; when most of its seeds are in its group; or after [`FORMING`] |
 //! | a new member of such a group | when it has the state of a member with complete lists; or after [`FORMING`] and a sync |
-//! | a node whose other members have all left or were removed | without a sync |
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,67 +28,38 @@ const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// So many of the oldest members are asked.
 const ASKED_MAX: usize = 3;
-/// A node without members tries its former contacts for this time.
-const CONTACTS_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The task of one membership.
 pub(super) struct Completion {
     trust: Arc<Trust>,
     core: CoreHandle,
     surroundings: Arc<Surroundings>,
-    /// What is left of [`FORMING`], if the group is new.
-    forming: Option<Duration>,
+    /// What is left of [`FORMING`].
+    left: Duration,
     /// No other node has admitted this node.
     is_founder: bool,
-    /// An empty member list means that the other members are gone, and not that they are unknown.
-    knows_members: bool,
 }
 
 impl Completion {
-    pub(super) fn new(of: &Service, forming: Option<Duration>, is_founder: bool, knows_members: bool) -> Self {
+    pub(super) fn new(of: &Service, left: Duration, is_founder: bool) -> Self {
         let (trust, core, surroundings) = (Arc::clone(&of.trust), of.core.clone(), Arc::clone(&of.surroundings));
-        Self { trust, core, surroundings, forming, is_founder, knows_members }
+        Self { trust, core, surroundings, left, is_founder }
     }
 
-    /// Runs until the lists are complete, or until `stop`.
+    /// Runs until the group no longer waits for its seeds, or until `stop`.
     pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => {}
-            _ = self.core.wait(|progress| progress.is_complete) => {}
-            _ = async { self.core.complete(self.reason().await?).await } => {}
+            _ = self.decide() => {}
         }
     }
 
-    /// Returns why the lists are complete, as soon as they are.
-    async fn reason(&self) -> Result<&'static str, Stopped> {
-        if let Some(left) = self.forming {
-            match timeout(left, self.formed()).await {
-                Ok(reason) => return reason,
-                Err(_) if self.is_founder => return Ok("most seeds have not answered in time"),
-                Err(_) => {}
-            }
-        }
-        tokio::select! {
-            synced = self.core.wait(|progress| progress.joined) => synced.map(|_| "this node has synced"),
-            alone = self.only_member() => alone.map(|()| "this node is the only member"),
-        }
-    }
-
-    async fn only_member(&self) -> Result<(), Stopped> {
-        if !self.core.query(Node::contacts).await?.is_empty() {
-            sleep(CONTACTS_PATIENCE).await;
-        }
-        let mut knows_members = self.knows_members;
-        loop {
-            let before = self.core.progress();
-            let has_members = !self.core.query(Node::known_members).await?.is_empty();
-            if knows_members && !has_members {
-                return Ok(());
-            }
-            knows_members |= has_members;
-            self.core.wait(|now| now.changes + now.specs > before.changes + before.specs).await?;
-            sleep(PAUSE).await;
+    async fn decide(&self) -> Result<(), Stopped> {
+        match timeout(self.left, self.formed()).await {
+            Ok(reason) => self.core.complete(reason?).await,
+            Err(_) if self.is_founder => self.core.complete("most seeds have not answered in time").await,
+            Err(_) => self.core.stop_waiting_for_seeds().await,
         }
     }
 

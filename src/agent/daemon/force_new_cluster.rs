@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use gossipd_client::api::{ForceClusterRequest, ForceClusterResponse, Member, NamedNode, Problem, ProblemKind};
+use gossipd_core::driver::InSlot;
 use gossipd_core::node::{Command, Node, SpecChange};
 use gossipd_core::record::spec::{CaPhase, CaStep, SpecValue, Subject};
 use gossipd_core::record::{Role, Status};
@@ -29,7 +30,7 @@ use crate::agent::security::Trust;
 use crate::agent::security::autolock::LOCKED;
 use crate::agent::security::settings::{Registers, autolock_off, cert_expiry_change};
 use crate::agent::security::token_rotation::{TokenTerms, rotate_token};
-use crate::agent::storage::database::{DatabaseWrite, InSlot};
+use crate::agent::storage::database::DatabaseWrite;
 
 /// Addresses asked at once whether a manager answers there.
 const ASKED_AT_ONCE: usize = 256;

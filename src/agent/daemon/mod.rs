@@ -21,11 +21,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
+use gossipd_client::api::boot_id;
 use gossipd_client::api::watch::CloseReason;
 use gossipd_client::api::{
     InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveOptions, LeaveOutcome, NodeOptions, Problem, ProblemKind,
 };
 use gossipd_core::ca::{CERT_EXPIRY_DEFAULT, CERT_EXPIRY_MAX, CERT_EXPIRY_MIN, CaError, random};
+use gossipd_core::driver::{Boot, Company, Driver, Machine};
 use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, StoredTable, Write};
 use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
@@ -43,7 +45,6 @@ use super::endpoints::health_checks;
 use super::event_log::EventLog;
 use super::history;
 use super::leases::Leases;
-use super::machine::boot;
 use super::member_tasks::address_watch::{AddressConfig, AddressWatch};
 use super::member_tasks::maintenance::{SavedContacts, maintain, save_contacts};
 use super::member_tasks::rpc_server::{self, Service};
@@ -61,7 +62,7 @@ use super::programs::reports::ProgramReports;
 use super::programs::services_data;
 use super::protocol_task::clock::Clock;
 use super::protocol_task::handle::CoreHandle;
-use super::protocol_task::messages::CoreProgress;
+use super::protocol_task::messages::{Channels, CoreProgress};
 use super::protocol_task::{self, TaskEnv};
 use super::security::autolock::LOCKED;
 use super::security::founder::{self, Damaged, FounderToken};
@@ -565,8 +566,20 @@ impl Daemon {
     }
 
     /// Creates the protocol core, with the changes that each start makes.
-    fn node(&self, trust: &Trust, addresses: Addresses, contacts: Vec<SocketAddr>, start: StartState) -> Node {
+    fn driver(
+        &self,
+        trust: &Trust,
+        addresses: Addresses,
+        contacts: Vec<SocketAddr>,
+        start: StartState,
+        waits_for_seeds: bool,
+    ) -> Driver<Channels> {
         let StartState { clock, generation, seed, specs, collected, tables, leases, metadata, members, .. } = start;
+        let machine = Machine {
+            boot: boot_id().map(|id| Boot { id: id.to_owned(), is_new: self.state.read().has_rebooted() }),
+            leased: leases.iter().map(|lease| (lease.network, lease.key.endpoint())).collect(),
+            company: Company { has_had_members: start.had_contacts, knows_members: members.is_some(), waits_for_seeds },
+        };
         let stored = trust.stored();
         let start = Start {
             cluster: stored.cluster_id,
@@ -584,11 +597,10 @@ impl Daemon {
             known_members: members.unwrap_or_default(),
             config: self.settings.protocol.clone(),
         };
-        let withdrawals = boot::withdrawals(&leases, self.state.read().has_rebooted());
-        let mut node = Node::withdrawing(start, clock.now(), withdrawals);
-        attach_host_network(&mut node, clock.now(), addresses.data_path);
-        node.handle_command(clock.now(), Command::Applied(self.appliers.resume()));
-        node
+        let mut driver = Driver::start(start, machine, clock.now());
+        attach_host_network(driver.node_mut(), clock.now(), addresses.data_path);
+        driver.node_mut().handle_command(clock.now(), Command::Applied(self.appliers.resume()));
+        driver
     }
 
     /// What a starting member knows of its seeds, and how long its group still counts as new.
@@ -635,16 +647,13 @@ impl Daemon {
         let stored = trust.stored();
         metrics::certificate_expiry(stored.certificate_expires_at_ms);
         let (surroundings, forming) = self.surroundings(&stored, &start);
-        // Without another member, there is no full-state sync to wait for.
-        let is_complete = contacts.is_empty() && !start.had_contacts && forming.is_none();
-        let first = CoreProgress { is_complete, is_forming: forming.is_some(), ..CoreProgress::default() };
-        let (clock, generation, knows_members) = (start.clock, start.generation, start.members.is_some());
+        let (clock, generation) = (start.clock, start.generation);
         let leases = start.leases.clone();
-        let node = self.node(&trust, addresses, contacts, start);
+        let driver = self.driver(&trust, addresses, contacts, start, forming.is_some());
         let trust = Arc::new(trust);
         let Sockets { udp, tcp, addr } = sockets;
         let (stop, stopped) = watch::channel(false);
-        let event_log = Arc::new(EventLog::new(node.revision()));
+        let event_log = Arc::new(EventLog::new(driver.node().revision()));
         let env = TaskEnv {
             cluster: stored.cluster_id,
             clock,
@@ -654,7 +663,7 @@ impl Daemon {
             event_log: Arc::clone(&event_log),
             removed: self.removed.clone(),
         };
-        let (core, core_task) = protocol_task::spawn(node, env, first, stopped.clone());
+        let (core, core_task) = protocol_task::spawn(driver, env, forming.is_some(), stopped.clone());
         let shared: SharedAddresses = Arc::new(Mutex::new(addresses));
         let service = Arc::new(Service {
             trust: Arc::clone(&trust),
@@ -673,9 +682,9 @@ impl Daemon {
         let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
         tasks.push(tokio::spawn(Arc::clone(&self.appliers).expire(core.clone(), stopped.clone())));
         let system = interface_addrs();
-        let is_founder = self.is_lone_founder();
-        let completion = Completion::new(&service, forming, is_founder, knows_members);
-        tasks.push(tokio::spawn(completion.run(stopped.clone())));
+        if let Some(left) = forming {
+            tasks.push(tokio::spawn(Completion::new(&service, left, self.is_lone_founder()).run(stopped.clone())));
+        }
         let advertises_interface = self.watch_addresses(&service, listeners, stopped, &mut tasks);
         let must_have_address = advertises_interface || is_local(addresses.advertise.ip(), &system);
         if let Some(warning) = addresses.warning(&system) {

@@ -8,7 +8,6 @@ use gossipd_core::record::{NodeId, Status};
 
 use super::zone::Host;
 use crate::agent::directory::{Directory, Names, Watched};
-use crate::agent::endpoints::listing::offer;
 
 /// What the directory is asked for one name of the zone.
 #[derive(Debug, Default)]
@@ -77,7 +76,7 @@ impl Part {
     pub(super) fn of(node: &Node, directory: &Directory, relative: &str) -> Self {
         let (needs, me) = (Needs::of(relative), node.identity().id);
         let endpoints = needs.endpoints(&directory.endpoints, |name| {
-            node.endpoints().endpoint(name).filter(|endpoint| offer(node, name.owner, endpoint).is_some())
+            node.endpoints().endpoint(name).filter(|endpoint| node.offer(name.owner, endpoint).is_some())
         });
         let mut ids: Vec<_> = endpoints.keys().map(|name| name.owner).chain([me]).collect();
         if let Some(host) = needs.host {

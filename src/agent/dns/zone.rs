@@ -28,7 +28,7 @@ use gossipd_core::dns::{Answer, Code, Data, Query, Record, Transport, fail, is_t
 use gossipd_core::record::near::{self, Nearness, tags, weight};
 use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::{NodeId, Status};
-use gossipd_core::traffic::Offer;
+use gossipd_core::traffic::{self, Offer};
 
 /// Seconds for which a negative answer may be cached.
 const NEGATIVE_TTL_S: u32 = 1;
@@ -93,13 +93,11 @@ pub(super) struct Zone {
     empty: Box<[String]>,
 }
 
-/// The records that a name has.
+/// The records of a name that exists. One of the zone's own names has none.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Found {
-    /// The name does not exist.
-    Nothing,
-    /// The name exists, with these addresses and targets. One of the zone's own names has neither.
-    Records { addresses: Vec<Weighted>, targets: Vec<Place> },
+struct Records {
+    addresses: Vec<Weighted>,
+    targets: Vec<Place>,
 }
 
 impl Zone {
@@ -156,19 +154,19 @@ impl Zone {
         names * NAME_BYTES + self.services.iter().map(|(_, targets)| size_of_val(&**targets)).sum::<usize>()
     }
 
-    fn find(&self, relative: &str) -> Found {
+    fn find(&self, relative: &str) -> Option<Records> {
         match self.find_records(relative) {
-            Found::Nothing if self.empty.iter().any(|name| name == relative) => {
-                Found::Records { addresses: Vec::new(), targets: Vec::new() }
+            None if self.empty.iter().any(|name| name == relative) => {
+                Some(Records { addresses: Vec::new(), targets: Vec::new() })
             }
             found => found,
         }
     }
 
-    fn find_records(&self, relative: &str) -> Found {
+    fn find_records(&self, relative: &str) -> Option<Records> {
         let addresses = |addresses: &[IpAddr]| {
             let addresses = addresses.iter().map(|addr| (*addr, 1)).collect();
-            Found::Records { addresses, targets: Vec::new() }
+            Some(Records { addresses, targets: Vec::new() })
         };
         let is_protocol = |name: &str| name.strip_prefix('_').is_some_and(|word| word.parse::<Protocol>().is_ok());
         if matches!(relative, "" | "node" | "service" | "addr")
@@ -176,26 +174,26 @@ impl Zone {
         {
             return addresses(&[]);
         }
-        let Some((name, kind)) = relative.rsplit_once('.') else { return Found::Nothing };
+        let (name, kind) = relative.rsplit_once('.')?;
         match kind {
-            "node" => self.nodes.get(name).map_or(Found::Nothing, |found| addresses(found)),
-            "addr" => parse_hex(name).map_or(Found::Nothing, |addr| addresses(&[addr])),
+            "node" => self.nodes.get(name).and_then(|found| addresses(found)),
+            "addr" => parse_hex(name).and_then(|addr| addresses(&[addr])),
             "service" => self.find_service(name),
-            _ => Found::Nothing,
+            _ => None,
         }
     }
 
-    fn find_service(&self, name: &str) -> Found {
+    fn find_service(&self, name: &str) -> Option<Records> {
         let rfc2782 = name.strip_prefix('_').and_then(|name| name.rsplit_once("._"));
         let (name, protocol) = match rfc2782 {
             Some((name, protocol)) => match protocol.parse::<Protocol>() {
                 Ok(protocol) => (name, Some(protocol)),
-                Err(_) => return Found::Nothing,
+                Err(_) => return None,
             },
             None => (name, None),
         };
         let at = self.services.binary_search_by_key(&name, |(name, _)| name).ok();
-        let Some((_, endpoints)) = at.and_then(|at| self.services.get(at)) else { return Found::Nothing };
+        let (_, endpoints) = self.services.get(at?)?;
         let has_protocol =
             |target: &&Target| protocol.is_none_or(|wanted| target.port.is_some_and(|(of, _)| of == wanted));
         let endpoints = Offer::best(endpoints.iter().filter(has_protocol).collect(), |target| target.offer);
@@ -211,7 +209,7 @@ impl Zone {
             *share = (*share).max(*weight);
         }
         let addresses = addresses.into_iter().collect();
-        Found::Records { addresses, targets: endpoints.iter().filter_map(records).collect() }
+        Some(Records { addresses, targets: endpoints.iter().filter_map(records).collect() })
     }
 
     /// Answers a query. `random` decides the order of the records. Returns `None` for data that is no query.
@@ -228,10 +226,10 @@ impl Zone {
         let wants = |kind: u16| [kind, kind::ANY].contains(&question.kind);
         let record = |owner: &str, data: Data| Record { owner: owner.to_owned(), ttl_s: 0, data };
         let (mut answer, mut code) = (Answer::default(), Code::Ok);
-        match self.find(relative) {
-            Found::Nothing if self.is_partial => return Some(fail(&query, Code::ServerFailure)),
-            Found::Nothing => code = Code::NoName,
-            Found::Records { mut addresses, mut targets } => {
+        match traffic::Answer::of(self.find(relative), !self.is_partial) {
+            traffic::Answer::NotKnownYet => return Some(fail(&query, Code::ServerFailure)),
+            traffic::Answer::Denied => code = Code::NoName,
+            traffic::Answer::Found(Records { mut addresses, mut targets }) => {
                 targets.retain(|_| wants(kind::SRV));
                 let target = |addr| format!("{}.addr.{}", hex(addr), self.domain);
                 // Before the shuffle, so that the same addresses are left out each time.
@@ -760,8 +758,8 @@ mod tests {
                 let part = Needs::of(&name).endpoints(&names, |at| Some(endpoints[at].clone()));
                 let (found, expected) = (zone(part.values().collect()).find(&name), whole.find(&name));
                 // `b._udp` is above `_a.b._udp` for the tag `a` of `b`. The part may lack a service `a.b` that hides this tag.
-                let is_empty = found == Found::Records { addresses: Vec::new(), targets: Vec::new() };
-                let may_differ = is_empty && expected == Found::Nothing && name.ends_with("p.service");
+                let is_empty = found == Some(Records { addresses: Vec::new(), targets: Vec::new() });
+                let may_differ = is_empty && expected.is_none() && name.ends_with("p.service");
                 proptest::prop_assert!(found == expected || may_differ, "{name}: {found:?}, not {expected:?}");
             }
         }

@@ -6,8 +6,7 @@
 //! - A passing check enables the endpoint, a failing one makes it unhealthy. A disabled endpoint is not checked, and no
 //!   check enables it.
 //! - A new endpoint is unhealthy until its first check has passed. The first check runs at once.
-//! - Why a check fails is a label of the endpoint, so all nodes know it. It is written together with the state. While the
-//!   endpoint stays unhealthy, another reason is written once in [`REASON_INTERVAL`].
+//! - [`CheckResults`] decides what the results write.
 //! - At most [`CONCURRENT_MAX`] checks run at the same time.
 
 use std::collections::BTreeMap;
@@ -19,12 +18,13 @@ use std::time::Duration;
 use axum::body::Body;
 use gossipd_client::api::{
     CHECK_FALL_DEFAULT, CHECK_FALL_LABEL, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_INTERVAL_LABEL, CHECK_LABEL,
-    CHECK_RISE_DEFAULT, CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, Problem, ProblemKind, Streak,
-    shorten,
+    CHECK_RISE_DEFAULT, CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, Problem, ProblemKind, shorten,
 };
-use gossipd_core::node::{Node, Write};
+use gossipd_core::driver::CheckResults;
+use gossipd_core::node::Node;
 use gossipd_core::record::Version;
 use gossipd_core::record::network::{EndpointId, EndpointState, NetworkId};
+use gossipd_core::streak::Streak;
 use gossipd_core::wire::endpoint_delta::Scope;
 use hyper::client::conn::http1;
 use hyper::http::uri::Authority;
@@ -33,7 +33,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::{RwLock, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::agent::event_log::EventLog;
 use crate::agent::protocol_task::errors::{Stopped, WriteRefused};
@@ -43,8 +43,6 @@ use crate::agent::protocol_task::handle::CoreHandle;
 pub(in crate::agent) const CONCURRENT_MAX: usize = 32;
 /// Pause after a change in the cluster before this node's endpoints are read again.
 const SETTLE_TIME: Duration = Duration::from_millis(10);
-/// Shortest time between two writes that change only the reason.
-const REASON_INTERVAL: Duration = Duration::from_secs(60);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// Largest value of the two thresholds.
@@ -274,21 +272,6 @@ async fn follow(core: &CoreHandle, event_log: &EventLog, state_lock: &Arc<RwLock
     }
 }
 
-/// The reason that an endpoint has as its label.
-#[derive(Debug, Default)]
-struct Reason(Option<(String, Instant)>);
-
-impl Reason {
-    /// What to write for this result. A check that fails for several reasons in turn does not change the label each time.
-    fn after(&mut self, failure: Option<&String>, now: Instant) -> Option<String> {
-        if failure.is_none() || self.0.as_ref().is_some_and(|(_, at)| now.duration_since(*at) >= REASON_INTERVAL) {
-            self.0 = None;
-        }
-        let failure = failure?;
-        Some(self.0.get_or_insert_with(|| (shorten(failure.clone()), now)).0.clone())
-    }
-}
-
 /// Runs one check for ever, and writes the health of its endpoint.
 async fn repeat(
     core: CoreHandle,
@@ -297,21 +280,19 @@ async fn repeat(
     slots: Arc<Semaphore>,
     state_lock: Arc<RwLock<()>>,
 ) {
-    let mut streak = Streak::new(check.fall, check.rise);
+    let mut results = CheckResults::new(network, id, Streak::new(check.fall, check.rise));
     // A new endpoint is unhealthy already when its first checks fail. That is logged, too.
     let mut logged = None;
-    let mut reason = Reason::default();
     loop {
         let Ok(slot) = slots.acquire().await else { return };
         let result = check.run().await;
         drop(slot);
-        if let Some(is_healthy) = streak.add(result.is_ok()) {
-            let failure = reason.after(result.as_ref().err(), Instant::now());
+        if let Some(write) = results.add(core.clock.now().mono, result.clone().map_err(shorten)) {
             // A start loads services.d while the first checks end, and would write the former health again.
             let _held = state_lock.read().await;
-            match core.write(Write::SetHealth { network, id, failure }).await {
+            match core.write(write).await {
                 Ok(_) => {
-                    let is_new = logged.replace(is_healthy) != Some(is_healthy);
+                    let is_new = logged.replace(result.is_ok()) != Some(result.is_ok());
                     match result {
                         Ok(()) if is_new => tracing::info!(endpoint = %id, %check, "endpoint is healthy"),
                         Err(reason) if is_new => {
@@ -380,19 +361,6 @@ mod tests {
             assert!(with("http://h/", bad).unwrap_err().contains(&format!("{bad:?}")), "{bad}");
         }
         assert!(with("tcp://h:1", "www.example.org").unwrap_err().contains("Host header"));
-    }
-
-    #[test]
-    fn reason_is_written_with_the_state_and_seldom_without() {
-        let (mut reason, start) = (Reason::default(), Instant::now());
-        let mut at = |seconds: u64, failure: Option<&str>| {
-            reason.after(failure.map(str::to_owned).as_ref(), start + Duration::from_secs(seconds))
-        };
-        assert_eq!(at(0, Some("refused")).as_deref(), Some("refused"));
-        assert_eq!(at(30, Some("status 503")).as_deref(), Some("refused"), "not each output is a write");
-        assert_eq!(at(60, Some("status 503")).as_deref(), Some("status 503"));
-        assert_eq!(at(61, None), None);
-        assert_eq!(at(62, Some("refused")).as_deref(), Some("refused"), "the state is written anyway");
     }
 
     #[test]

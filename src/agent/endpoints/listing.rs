@@ -8,7 +8,7 @@ use gossipd_client::api::{Problem, ProblemKind, nearness};
 use gossipd_core::node::{Instant, Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState, Protocol, PublishedPort};
 use gossipd_core::record::{NodeId, RecordError};
-use gossipd_core::traffic::{Announced, Observed, Offer};
+use gossipd_core::traffic::Offer;
 
 use super::references::{find_network, not_attached};
 use crate::agent::convert::streamed_member;
@@ -126,22 +126,6 @@ pub(crate) async fn list(membership: &Membership, selection: Selection) -> Resul
     membership.core.query(move |node| select(node, &lock(&directory), &selection, now)).await?
 }
 
-/// Whether an endpoint of this owner is usable, or the last resort of its service.
-pub(crate) fn offer(node: &Node, owner: NodeId, endpoint: &Endpoint) -> Option<Offer> {
-    if endpoint.state != EndpointState::Enabled
-        || endpoint.addresses.is_empty()
-        || node.owner_down_since_ms(owner).is_some()
-    {
-        return None;
-    }
-    let owner = node.member(owner)?;
-    let announced = owner
-        .meta
-        .as_ref()
-        .map_or(Announced::Nothing, |meta| Announced::of(*meta.shuts_down, meta.maintenance_s > 0, *meta.cannot_store));
-    Observed { announced, ..Observed::new(owner.status, owner.availability()) }.offer()
-}
-
 /// An endpoint that may get traffic.
 struct Offered {
     name: EndpointName,
@@ -157,7 +141,7 @@ fn offered(
 ) -> Vec<Vec<Offered>> {
     let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (name, endpoint) in endpoints {
-        if let Some(offer) = offer(node, name.owner, &endpoint).filter(|offer| selection.accepts(*offer)) {
+        if let Some(offer) = node.offer(name.owner, &endpoint).filter(|offer| selection.accepts(*offer)) {
             let service = endpoint.service.as_ref().map(|service| service.name.clone());
             by_service.entry(service).or_default().push(Offered { name, endpoint, offer });
         }

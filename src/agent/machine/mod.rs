@@ -1,4 +1,3 @@
-//! What this machine tells about itself: its [`boot`], and its place at a provider ([`instance_data`]).
+//! What this machine tells about itself: its place at a provider ([`instance_data`]).
 
-pub(super) mod boot;
 pub(super) mod instance_data;

@@ -1,10 +1,9 @@
 //! Why the protocol task did not do what another task asked it for.
 
 use gossipd_client::api::{Problem, ProblemKind};
+use gossipd_core::driver::{Refusal, StoreError};
 use gossipd_core::node::endpoints::store::WriteError;
 use gossipd_core::node::{SpecChangeError, Superseded, WAITS_MAX};
-
-use super::write_behind::StoreError;
 
 /// The protocol task has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +28,15 @@ pub(crate) enum WriteRefused {
     /// The protocol task has ended.
     #[error(transparent)]
     Stopped(#[from] Stopped),
+}
+
+impl From<Refusal> for WriteRefused {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Write(error) => error.into(),
+            Refusal::Store(error) => error.into(),
+        }
+    }
 }
 
 impl From<WriteRefused> for Problem {

@@ -1,7 +1,6 @@
 //! Passes on the protocol core's events: to the log, to waiting tasks, and to the event stream.
 
-use std::time::Instant;
-
+use gossipd_core::driver::{Notice, View};
 use gossipd_core::node::endpoints::store::RecordChange;
 use gossipd_core::node::{Cause, Degraded, Event, Health, Member};
 use gossipd_core::record::Status;
@@ -55,18 +54,11 @@ impl Task {
             Event::Joined { with } => {
                 tracing::info!(%with, "first full-state sync succeeded");
                 self.progress.send_modify(|progress| progress.joined = true);
-                if !self.progress.borrow().is_forming {
-                    self.complete();
-                }
             }
             Event::LeaveDone { acknowledged } => {
                 self.progress.send_modify(|progress| progress.left = Some(acknowledged));
             }
-            Event::Health(health) => {
-                log_health(&health);
-                self.isolation.hears_nobody = health.reasons.contains(&Degraded::Isolated);
-                self.show_isolation();
-            }
+            Event::Health(health) => log_health(&health),
             Event::IdentityConflict { addr, generation, yields } => {
                 let shown = addr.map(tracing::field::display);
                 tracing::error!(
@@ -81,26 +73,21 @@ impl Task {
         }
     }
 
-    pub(super) fn show_isolation(&mut self) {
-        let is_held_down = self.node.is_held_down(self.clock.now()) || self.gate.is_overdue();
-        if is_held_down != self.isolation.is_held_down {
-            self.isolation.is_held_down = is_held_down;
-            self.progress.send_modify(|progress| progress.is_held_down = is_held_down);
+    pub(super) fn show_view(&self, View { is_joined, is_isolated, is_held_down }: View) {
+        if is_joined && !self.progress.borrow().is_complete {
+            tracing::info!("the lists of this node are complete");
         }
-        if let Some(is_isolated) = self.isolation.change(Instant::now(), self.node.is_muted()) {
-            self.event_log.change_view(|view| view.isolated = is_isolated);
-        }
-    }
-
-    /// The lists are complete from now on.
-    pub(super) fn complete(&self) {
-        self.event_log.change_view(|view| view.joined = true);
-        self.progress.send_modify(|progress| (progress.is_complete, progress.is_forming) = (true, false));
+        self.event_log.change_view(|view| (view.joined, view.isolated) = (is_joined, is_isolated));
+        self.progress.send_modify(|progress| {
+            progress.is_complete = is_joined;
+            progress.is_forming &= !is_joined;
+            progress.is_held_down = is_held_down;
+        });
     }
 
     fn member_changed(&self, revision: u64, cause: Cause, old: Option<Box<Member>>, new: Option<Box<Member>>) {
         let Some(member) = new.as_deref().or(old.as_deref()) else { return };
-        lock(&self.directory).member_changed(&self.node, old.as_deref(), new.as_deref());
+        lock(&self.directory).member_changed(self.driver.node(), old.as_deref(), new.as_deref());
         let hostname = member.meta.as_ref().map_or("-", |record| record.hostname.as_str());
         let place = |member: &Member| (member.status, member.swim.identity);
         if old.as_deref().map(place) != new.as_deref().map(place) {
@@ -119,12 +106,23 @@ impl Task {
         } else {
             tracing::info!(node = %id, hostname, %address, before, after, cause = word, "member status");
         }
-        if cause == Cause::Returned && self.node.owner_down_since_ms(id).is_some() && member.status.is_up() {
+        if cause == Cause::Returned && self.driver.node().owner_down_since_ms(id).is_some() && member.status.is_up() {
             tracing::warn!(node = %id, hostname, "member is back before its new endpoints: its former ones stay out of use");
         }
-        let (old, new, me) = (old.map(|old| *old), new.map(|new| *new), self.node.identity().id);
+        let (old, new, me) = (old.map(|old| *old), new.map(|new| *new), self.driver.node().identity().id);
         let head = ChangeHead { revision, time_ms: self.clock.now().unix_ms, cause };
         self.event_log.publish(convert::member_change(head, old, new, me));
+    }
+}
+
+pub(super) fn log(notice: Notice) {
+    match notice {
+        Notice::Withdrawn(name, state) => {
+            tracing::info!(endpoint = %name.id, %state, "an endpoint of an earlier boot is out of use");
+        }
+        Notice::UnstoredGeneration(generation) => {
+            tracing::warn!(generation, "this node uses a generation that is not stored yet");
+        }
     }
 }
 

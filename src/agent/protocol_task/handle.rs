@@ -141,8 +141,16 @@ impl CoreHandle {
     /// # Errors
     /// [`Stopped`].
     pub(crate) async fn complete(&self, reason: &str) -> Result<(), Stopped> {
-        tracing::info!(reason, "the lists of this node count as complete");
+        tracing::info!(reason, "this node no longer waits for its seeds");
         self.inputs.send(Input::Complete).await.map_err(|_| Stopped)
+    }
+
+    /// From now on, the lists are complete as those of any member.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub(crate) async fn stop_waiting_for_seeds(&self) -> Result<(), Stopped> {
+        self.inputs.send(Input::StopWaitingForSeeds).await.map_err(|_| Stopped)
     }
 
     /// The current progress.

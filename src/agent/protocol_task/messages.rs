@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use gossipd_core::driver::{Requesters, StoreError};
 use gossipd_core::node::{Command, Node, Peer, RpcError, RpcId, SpecChange, SpecChangeError, Write};
 use gossipd_core::wire::DecodeError;
 use gossipd_core::wire::certificate::Credential;
@@ -10,8 +11,16 @@ use gossipd_core::wire::signed_spec::{SignedSpec, SpecVersion};
 use tokio::sync::oneshot;
 
 use super::errors::WriteRefused;
-use super::write_behind::StoreError;
 use crate::agent::net::udp::Udp;
+
+/// Requesters wait on channels.
+pub(in crate::agent) struct Channels;
+
+impl Requesters for Channels {
+    type Peer = oneshot::Sender<Result<Vec<u8>, DecodeError>>;
+    type Writer = oneshot::Sender<Result<Option<VersionRef>, StoreError>>;
+    type Operator = oneshot::Sender<Result<Vec<SignedSpec>, StoreError>>;
+}
 
 /// A message to the task.
 pub(super) enum Input {
@@ -50,6 +59,7 @@ pub(super) enum Input {
     EndAckWait(u32),
     Rebind(Udp),
     Complete,
+    StopWaitingForSeeds,
 }
 
 /// What members are asked to acknowledge.

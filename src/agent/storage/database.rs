@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use gossipd_core::driver::InSlot;
 use gossipd_core::node::{LoadedSpec, StoredTable};
 use gossipd_core::record::Version;
 use gossipd_core::record::network::NetworkId;
@@ -71,17 +72,6 @@ pub(crate) enum DatabaseWrite {
         /// The table's version history after the delta, oldest first.
         history: Vec<Version>,
     },
-}
-
-/// What is in the slot of a spec entry.
-#[derive(Debug, Clone)]
-pub(crate) enum InSlot<T> {
-    /// An entry.
-    Entry(T),
-    /// Only the time of a deletion.
-    Deleted(Hlc),
-    /// Nothing.
-    Nothing,
 }
 
 /// A leased endpoint.

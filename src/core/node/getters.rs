@@ -16,8 +16,10 @@ use super::spec::Superseded;
 use super::spec::ca_rotation::Authorities;
 use super::spec::store::SPECS_MAX;
 use super::time::{Instant, Now};
+use crate::record::network::{Endpoint, EndpointState};
 use crate::record::spec::{Hlc, NodeSpec, SpecEntry, SpecKey};
 use crate::record::{NodeId, Role, Status};
+use crate::traffic::{Announced, Observed, Offer};
 use crate::wire::endpoint_delta::Delta;
 use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{MemberEntry, Reply, Request};
@@ -193,6 +195,11 @@ impl Node {
         self.members.known_members(&self.core, &self.spec)
     }
 
+    /// Whether [`Node::known_members`] has any.
+    pub fn knows_other_members(&self) -> bool {
+        self.members.knows_other_members(&self.core, &self.spec)
+    }
+
     /// Everything that this node tells a joining node about members.
     pub fn member_entries(&self, now: Now) -> Vec<MemberEntry> {
         self.members.member_entries(&self.core, now)
@@ -326,6 +333,21 @@ impl Node {
     /// start of the member, they do until its new tables are here.
     pub fn owner_down_since_ms(&self, id: NodeId) -> Option<u64> {
         Endpoints::owner_down_since_ms(&self.core, self.members.list(), id)
+    }
+
+    /// Whether an endpoint of this owner is usable, or the last resort of its service.
+    pub fn offer(&self, owner: NodeId, endpoint: &Endpoint) -> Option<Offer> {
+        if endpoint.state != EndpointState::Enabled
+            || endpoint.addresses.is_empty()
+            || self.owner_down_since_ms(owner).is_some()
+        {
+            return None;
+        }
+        let owner = self.member(owner)?;
+        let announced = owner.meta.as_ref().map_or(Announced::Nothing, |meta| {
+            Announced::of(*meta.shuts_down, meta.maintenance_s > 0, *meta.cannot_store)
+        });
+        Observed { announced, ..Observed::new(owner.status, owner.availability()) }.offer()
     }
 
     /// The deltas of this node's start that are not on the disk yet. Unlike other deltas, they are in force already.

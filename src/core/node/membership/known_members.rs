@@ -76,6 +76,10 @@ impl Members {
         known
     }
 
+    pub(in crate::node) fn knows_other_members(&self, core: &Context, spec: &Spec) -> bool {
+        self.list.iter().any(|member| member.status != Status::Left) || self.not_heard_of(core, spec).next().is_some()
+    }
+
     /// Known members that are not listed.
     fn not_heard_of(&self, core: &Context, spec: &Spec) -> impl Iterator<Item = &KnownMember> {
         let is_listed = |id| self.list.swim(id).is_some();

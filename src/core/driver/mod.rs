@@ -1,0 +1,324 @@
+//! The decisions of the daemon around its [`Node`], without I/O. The daemon and the simulator both run a [`Driver`].
+//!
+//! | module | decides |
+//! |---|---|
+//! | `view` | whether programs can trust the lists |
+//! | `write_queue`, `generation` | the order of storing, applying and sending, with a disk that is slow, full or gone |
+//! | `boot`, `checks` | the life of own endpoints |
+//!
+//! # How to drive it
+//! Pass inputs to the driver, or to [`Driver::node_mut`] if the driver has no method for them. Then carry out all that
+//! [`Driver::poll_action`] returns, and wait for the next input or [`Driver::next_timeout`]. While [`Driver::paused_until`] has a
+//! time, leave datagrams in the socket.
+#![deny(clippy::disallowed_types, clippy::disallowed_methods)]
+
+mod actions;
+mod boot;
+mod checks;
+mod generation;
+mod view;
+mod write_queue;
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+
+pub use self::actions::{Action, Batch, InSlot, Notice, Outgoing, Requesters, StoreError};
+pub use self::boot::Boot;
+pub use self::checks::CheckResults;
+use self::generation::{GenerationGate, Opened};
+use self::view::Judge;
+pub use self::view::{Company, View};
+use self::write_queue::{Changes, PendingSpecs, PendingWrite, WriteQueue};
+use crate::node::endpoints::store::WriteError;
+use crate::node::{Command, Degraded, Effect, Event, Instant, Node, Now, Peer, RpcError, Start, Write};
+use crate::record::network::{EndpointId, NetworkId};
+use crate::wire::signed_spec::SignedSpec;
+
+/// What a start knows of its machine, beside the [`Start`] of the node.
+#[derive(Debug, Clone, Default)]
+pub struct Machine {
+    /// Its boot; `None`: the system does not tell boots apart.
+    pub boot: Option<Boot>,
+    /// The stored endpoints that have a lease.
+    pub leased: BTreeSet<(NetworkId, EndpointId)>,
+    /// What it knows of other members.
+    pub company: Company,
+}
+
+/// A write was refused at once. Nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The write breaks a limit.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    /// The write cannot be stored.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Something to do when the effects of the node so far are carried out. So listeners learn of one change before the next is made.
+enum Step<R: Requesters> {
+    Command(Command),
+    Send(Outgoing<R::Peer>),
+    Tell(Action<R>),
+    /// The batch has ended.
+    Stored(Result<(), String>),
+}
+
+/// See the module.
+pub struct Driver<R: Requesters> {
+    node: Node,
+    judge: Judge,
+    queue: WriteQueue<R>,
+    gate: GenerationGate<Outgoing<R::Peer>>,
+    is_boot_stored: bool,
+    /// Each input adds a few, and a batch one for each of its changes. The caller takes all before it waits.
+    steps: VecDeque<Step<R>>,
+    actions: VecDeque<Action<R>>,
+}
+
+impl<R: Requesters> Driver<R> {
+    /// Starts a node. What has died with the machine is withdrawn from the first moment, even if that cannot be stored.
+    pub fn start(start: Start, machine: Machine, now: Now) -> Self {
+        let Machine { boot, leased, company } = machine;
+        let judge = Judge::new(now.mono, company, !start.contacts.is_empty());
+        let actions = RefCell::new(VecDeque::new());
+        let node = Node::withdrawing(start, now, |name, endpoint| {
+            let state = boot.as_ref()?.new_state(endpoint, leased.contains(&(name.network, name.id)))?;
+            actions.borrow_mut().push_back(Action::Log(Notice::Withdrawn(name, state)));
+            Some(state)
+        });
+        Self {
+            node,
+            judge,
+            queue: WriteQueue::new(),
+            gate: GenerationGate::new(),
+            is_boot_stored: false,
+            steps: VecDeque::new(),
+            actions: actions.into_inner(),
+        }
+    }
+
+    // ---- getters -------------------------------------------------------------------------------------------------
+
+    /// The node.
+    pub const fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The node, for datagrams, replies and commands.
+    pub const fn node_mut(&mut self) -> &mut Node {
+        &mut self.node
+    }
+
+    /// What the last [`Action::View`] has told.
+    pub const fn view(&self) -> View {
+        self.judge.shown()
+    }
+
+    /// A new generation waits for the disk, until then at most. The node must get no datagram meanwhile.
+    pub fn paused_until(&self) -> Option<Instant> {
+        self.gate.closed_until()
+    }
+
+    /// Whether the caller has a batch whose end it has not reported.
+    pub const fn is_storing(&self) -> bool {
+        self.queue.is_storing()
+    }
+
+    /// When [`Driver::handle_timeout`] and [`Driver::poll_action`] are due.
+    pub fn next_timeout(&self) -> Option<Instant> {
+        [self.node_timeout(), self.gate.due(), self.queue.due()].into_iter().flatten().min()
+    }
+
+    /// When a timer of the node is due.
+    pub fn node_timeout(&self) -> Option<Instant> {
+        self.node.next_timeout().filter(|_| self.paused_until().is_none())
+    }
+
+    // ---- inputs --------------------------------------------------------------------------------------------------
+
+    /// Fires the timers of the node that are due.
+    pub fn handle_timeout(&mut self, now: Now) {
+        if self.node_timeout().is_some_and(|due| due <= now.mono) {
+            self.node.handle_timeout(now);
+        }
+    }
+
+    /// Answers a request that `peer` has made over TLS.
+    pub fn handle_request(&mut self, now: Now, peer: Peer, request: &[u8], to: R::Peer) {
+        let answer = self.node.handle_request(now, peer, request);
+        // The answer may contain a new generation, whose effect closes the gate.
+        self.steps.push_back(Step::Send(Outgoing::Answer { to, answer }));
+    }
+
+    /// Writes into this node's own tables. [`Action::Written`] follows.
+    ///
+    /// # Errors
+    /// [`Refusal`]; then no action follows.
+    pub fn write(&mut self, now: Now, write: Write, writer: R::Writer) -> Result<(), Refusal> {
+        if !self.queue.has_room() {
+            return Err(StoreError::Busy.into());
+        }
+        let version = self.node.handle_write(now, write)?;
+        if let Some(PendingWrite { writer, version }) = self.queue.await_write(PendingWrite { writer, version }) {
+            self.steps.push_back(Step::Tell(Action::Written { writer, outcome: Ok(version) }));
+        }
+        Ok(())
+    }
+
+    /// Stores spec entries that this node has signed, and then puts them in force. [`Action::SpecsStored`] follows.
+    pub fn store_specs(&mut self, specs: Vec<SignedSpec>, operator: R::Operator) {
+        if let Some(PendingSpecs { operator, .. }) = self.queue.store_own_specs(PendingSpecs { operator, specs }) {
+            self.actions.push_back(Action::SpecsStored { operator, outcome: Err(StoreError::Busy) });
+        }
+    }
+
+    /// The batch of [`Action::Store`] is on the disk, or why it is not.
+    pub fn stored(&mut self, outcome: Result<(), String>) {
+        self.steps.push_back(Step::Stored(outcome));
+    }
+
+    /// The write of [`Action::StoreGeneration`] has ended.
+    pub fn generation_stored(&mut self, now: Now, is_stored: bool) {
+        self.gate.written(now.mono, is_stored);
+    }
+
+    /// The caller has a reason of its own to call the lists complete: see [`Company::waits_for_seeds`].
+    pub const fn set_joined(&mut self) {
+        self.judge.set_joined();
+    }
+
+    /// The seeds have not answered in time. From now on, this node is joined as any other.
+    pub const fn stop_waiting_for_seeds(&mut self) {
+        self.judge.stop_waiting_for_seeds();
+    }
+
+    /// The process ends. Returns what still has to be stored. The caller has reported the end of the last batch.
+    pub fn into_last_batch(mut self, now: Now) -> Option<Batch> {
+        while self.take_step(now) {}
+        self.queue.into_last_batch()
+    }
+
+    // ---- outputs -------------------------------------------------------------------------------------------------
+
+    /// The next thing that the caller has to do; `None` when there is nothing left.
+    pub fn poll_action(&mut self, now: Now) -> Option<Action<R>> {
+        loop {
+            if let Some(action) = self.actions.pop_front() {
+                return Some(action);
+            }
+            if !self.take_step(now) && !self.follow_up(now) {
+                return None;
+            }
+        }
+    }
+
+    /// Takes the next effect of the node, or else the next step. Returns whether there was any.
+    fn take_step(&mut self, now: Now) -> bool {
+        if let Some(effect) = self.node.poll_effect() {
+            self.take_effect(now, effect);
+            return true;
+        }
+        match self.steps.pop_front() {
+            Some(Step::Command(command)) => self.node.handle_command(now, command),
+            Some(Step::Send(message)) => self.send(now, message),
+            Some(Step::Tell(action)) => self.actions.push_back(action),
+            Some(Step::Stored(Ok(()))) => self.batch_succeeded(),
+            Some(Step::Stored(Err(error))) => self.batch_failed(now, &StoreError::Disk(error)),
+            None => return false,
+        }
+        true
+    }
+
+    fn take_effect(&mut self, now: Now, effect: Effect) {
+        match effect {
+            Effect::PersistGeneration(generation) => self.gate.close(now, generation),
+            Effect::Send { to, bytes } => self.send(now, Outgoing::Datagram { to, bytes }),
+            Effect::Rpc { id, to, peer, request, timeout } => {
+                self.send(now, Outgoing::Request { id, to, peer, request, timeout });
+            }
+            Effect::StoreSpec { slot, spec } => self.queue.store_spec(slot, InSlot::Entry(spec)),
+            Effect::DeleteSpec { slot, deleted_at } => {
+                self.queue.store_spec(slot, deleted_at.map_or(InSlot::Nothing, InSlot::Deleted));
+            }
+            Effect::StoreDelta { delta, history } => self.queue.store_delta(delta, history),
+            Effect::Event(Event::Health(health)) => {
+                self.judge.set_hears_nobody(health.reasons.contains(&Degraded::Isolated));
+                self.actions.push_back(Action::Event(Event::Health(health)));
+                self.show_view(now);
+            }
+            Effect::Event(event) => self.actions.push_back(Action::Event(event)),
+        }
+    }
+
+    fn send(&mut self, now: Now, message: Outgoing<R::Peer>) {
+        if self.paused_until().is_none() {
+            return self.actions.push_back(Action::Send(message));
+        }
+        // A datagram may be lost, and a requester without an answer retries.
+        if let Some(Outgoing::Request { id, .. }) = self.gate.hold(message) {
+            self.node.handle_reply(now, id, Err(RpcError::NotSent));
+        }
+    }
+
+    /// Puts in force what is on the disk by now, and then tells those who wait.
+    fn batch_succeeded(&mut self) {
+        let Changes { specs, own_specs, deltas, writes } = self.queue.succeeded();
+        for (slot, new) in specs {
+            if let InSlot::Entry(spec) = new {
+                self.steps.push_back(Step::Command(Command::SpecStored { slot, spec }));
+            }
+        }
+        for PendingSpecs { operator, specs } in own_specs {
+            self.steps.push_back(Step::Command(Command::OwnSpecsStored(specs.clone())));
+            self.steps.push_back(Step::Tell(Action::SpecsStored { operator, outcome: Ok(specs) }));
+        }
+        for (delta, _) in deltas {
+            self.steps.push_back(Step::Command(Command::DeltaStored(delta)));
+        }
+        for PendingWrite { writer, version } in writes {
+            self.steps.push_back(Step::Tell(Action::Written { writer, outcome: Ok(version) }));
+        }
+    }
+
+    fn batch_failed(&mut self, now: Now, error: &StoreError) {
+        let lost = self.queue.failed(now.mono);
+        if !lost.deltas.is_empty() {
+            self.node.handle_command(now, Command::DeltaStoreFailed);
+        }
+        for PendingSpecs { operator, .. } in lost.own_specs {
+            self.actions.push_back(Action::SpecsStored { operator, outcome: Err(error.clone()) });
+        }
+        for PendingWrite { writer, .. } in lost.writes {
+            self.actions.push_back(Action::Written { writer, outcome: Err(error.clone()) });
+        }
+    }
+
+    /// Does what follows from the time and from the state so far. Returns whether there was anything.
+    fn follow_up(&mut self, now: Now) -> bool {
+        if let Some(is_failing) = self.queue.take_news(now.mono) {
+            self.node.handle_command(now, Command::CannotStore(is_failing));
+            return true;
+        }
+        if let Some(Opened { held, unstored }) = self.gate.open(now.mono) {
+            self.actions.extend(unstored.map(|generation| Action::Log(Notice::UnstoredGeneration(generation))));
+            self.actions.extend(held.into_iter().map(Action::Send));
+        }
+
+        self.actions.extend(self.gate.next_write(now.mono).map(Action::StoreGeneration));
+        self.actions.extend(self.queue.next_batch(now.mono).map(Action::Store));
+        if !self.is_boot_stored && self.node.unstored_deltas().next().is_none() {
+            self.is_boot_stored = true;
+            self.actions.push_back(Action::StoreBoot);
+        }
+
+        self.judge.follow_lists(now.mono, &self.node);
+        self.show_view(now);
+        !self.actions.is_empty()
+    }
+
+    fn show_view(&mut self, now: Now) {
+        self.actions.extend(self.judge.change(now, &self.node, self.gate.is_overdue()).map(Action::View));
+    }
+}
