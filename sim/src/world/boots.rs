@@ -6,11 +6,22 @@ use gossipd::record::{Status, Version};
 use gossipd::wire::endpoint_delta::{Body, Scope};
 
 use super::World;
+use super::endpoint_writes::own_scopes;
 use super::host::HostId;
-use super::node_under_test::{NodeUnderTest, is_watched, withdrawn};
+use super::node_under_test::NodeUnderTest;
 use super::oracle::lives::{Owner, Revival, Sighting};
 use super::oracle::observed_endpoints::{RecordKey, TableId, hash_of};
 use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
+
+/// All endpoints of services have a check or a lease.
+const fn is_watched(endpoint: &Endpoint) -> bool {
+    endpoint.service.is_some()
+}
+
+/// The state that a stored endpoint must have after a start, if that is another state.
+fn withdrawn(has_booted: bool, endpoint: &Endpoint) -> Option<EndpointState> {
+    (has_booted && is_watched(endpoint) && endpoint.state == EndpointState::Enabled).then_some(EndpointState::Unhealthy)
+}
 
 impl World {
     /// The node on `host` starts: its own tables are those on its disk, without what a boot withdraws. The deltas of the start are in
@@ -33,6 +44,9 @@ impl World {
             self.checks.own_tables(host, is_same, table.scope);
         }
 
+        let versions =
+            own_scopes(node.endpoints()).map(|scope| (scope, node.endpoints().version(scope, node.identity().id)));
+        self.host_mut(host).own_writes.followed = versions.collect();
         self.oracle.endpoints.note_start(owner, node.identity().generation, has_booted);
         if !self.oracle.endpoints.is_ambiguous(owner) {
             for delta in node.unstored_deltas() {

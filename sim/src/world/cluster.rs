@@ -58,6 +58,6 @@ impl Cluster {
 
     /// Creates the node of a new process on `host`, in a cluster of `size` hosts.
     pub(super) fn new_node(&self, id: HostId, host: &Host, now: Now, size: usize) -> NodeUnderTest {
-        NodeUnderTest::new(self.protocol, host.start(id, now, self), host.has_booted(), size, &self.cache, now)
+        NodeUnderTest::new(self.protocol, host.start(id, now, self), host.machine(), size, &self.cache, now)
     }
 }

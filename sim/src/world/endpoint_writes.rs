@@ -2,11 +2,13 @@
 //!
 //! What was written is kept by `oracle::endpoints`; whole nodes are compared in `oracle::audit_endpoints`.
 
-use gossipd::node::endpoints::store::RecordChange;
+use gossipd::driver::StoreError;
+use gossipd::node::endpoints::store::{EndpointStore, RecordChange};
 use gossipd::node::{Node, Write};
 use gossipd::record::network::{Attachment, Endpoint};
 use gossipd::record::{NodeId, Status, Version};
-use gossipd::wire::endpoint_delta::{Body, Delta, Scope};
+use gossipd::wire::endpoint_delta::{Body, Delta, Scope, VersionRef};
+use gossipd_core::reserved::CHECK_LABEL;
 
 use super::World;
 use super::host::{HostId, Input};
@@ -48,17 +50,28 @@ impl World {
     }
 
     pub(super) fn handle_write(&mut self, host: HostId, load: u64, write: Write) {
-        self.oracle.endpoints.set_writer(Some(host));
-        let written = self.with_node(host, |node, now| Some(node.gossipd_mut()?.handle_write(now, write)));
-        self.oracle.endpoints.set_writer(None);
-        let Some(Ok(version)) = written.flatten() else { return self.oracle.endpoints.count_refused() };
-        if let Some(version) = version {
+        self.host_mut(host).own_writes.open += 1;
+        let write = with_checks(write);
+        let accepted = self.with_node(host, |node, now| Some(node.driver_mut()?.write(now, write, ())));
+        if let Some(Some(Ok(()))) = accepted {
+            self.count_hit(load);
+        } else {
+            self.host_mut(host).own_writes.open -= 1;
+            self.oracle.endpoints.count_refused();
+        }
+    }
+
+    /// The node on `host` tells a program the end of its write.
+    pub(super) fn write_ended(&mut self, host: HostId, outcome: &Result<Option<VersionRef>, StoreError>) {
+        self.follow_own_tables(host);
+        self.host_mut(host).own_writes.open -= 1;
+        if let Ok(Some(version)) = outcome {
+            self.follow_tables(host);
             // The only moment at which two nodes surely differ.
             let other = self.running().find(|other| *other != host);
             other.into_iter().for_each(|other| self.check_pair(host, other));
             self.log(host, || format!("writes {:?} {:?}", version.scope, version.version));
         }
-        self.count_hit(load);
     }
 
     /// `host` is attached to the first network before the start of time.
@@ -70,18 +83,29 @@ impl World {
         }
     }
 
-    /// `host` has persisted a delta of its own tables.
-    pub(super) fn note_stored_delta(&mut self, host: HostId, delta: &Delta) {
+    /// Tells the oracle what the node on `host` has put in force in its own tables.
+    pub(super) fn follow_own_tables(&mut self, host: HostId) {
+        let target = self.host(host);
+        let Some(tables) = self.node(host).map(Node::endpoints) else { return };
+        let since = |scope| target.own_writes.followed.get(&scope).copied().unwrap_or_default();
+        let deltas: Vec<_> =
+            own_scopes(tables).filter_map(|scope| tables.delta_since(scope, target.node_id(), since(scope))).collect();
+        for delta in deltas {
+            self.host_mut(host).own_writes.followed.insert(delta.scope, delta.version());
+            self.note_own_delta(host, &delta);
+        }
+    }
+
+    fn note_own_delta(&mut self, host: HostId, delta: &Delta) {
         let owner = self.owner(host);
         let table = (owner, scope_number(delta.scope));
-        let is_of_start = self.node(host).is_some_and(|node| node.unstored_deltas().any(|unstored| unstored == delta));
-        if self.oracle.endpoints.is_ambiguous(owner) || is_of_start {
+        if self.oracle.endpoints.is_ambiguous(owner) {
             return;
         }
         let follows = self.oracle.endpoints.apply(owner, delta);
         self.checks.delta_stored(host, follows, delta);
         // An owner with an intact disk writes only on request, unless others seem to have a later version.
-        let is_expected = self.oracle.endpoints.is_writing(host) || self.host(host).may_repeat_tables();
+        let is_expected = self.host(host).own_writes.open > 0 || self.host(host).may_repeat_tables();
         self.checks.not_repeated(host, is_expected, delta);
         self.oracle.endpoints.count_write();
         for change in delta.changes.iter().filter(|change| table.1 == ATTACHMENTS && change.body.is_none()) {
@@ -307,6 +331,22 @@ impl World {
         let is_resurrected = knew_deletion || !is_held && !was_held;
         self.checks.resurrected(observer, is_resurrected.then_some(lifetime.end), table, held);
     }
+}
+
+/// The scopes of the own tables.
+pub(super) fn own_scopes(tables: &EndpointStore) -> impl Iterator<Item = Scope> {
+    std::iter::once(Scope::Attachments).chain(tables.networks().map(Scope::Network))
+}
+
+/// Gives the endpoints of services the label of a health check, so that a boot withdraws them. Write loads stand for its results.
+fn with_checks(mut write: Write) -> Write {
+    if let Write::Set { endpoints, .. } = &mut write {
+        let present = endpoints.iter_mut().filter_map(|(_, endpoint)| endpoint.as_mut());
+        for endpoint in present.filter(|endpoint| endpoint.service.is_some()) {
+            endpoint.labels.insert(CHECK_LABEL.to_owned(), String::new());
+        }
+    }
+    write
 }
 
 /// Since when a member is down.

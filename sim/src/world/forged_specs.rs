@@ -32,7 +32,7 @@ impl World {
         let peer: Peer = self.host(sender).peer();
         let state = |world: &Self| world.node(host).map(|node| (node.specs(), node.members(), node.revision()));
         let before = state(self);
-        self.with_node(host, |node, now| node.handle_request(now, peer, &request));
+        self.with_node(host, |node, now| node.handle_request(now, peer, &request, None));
         let is_unchanged = state(self) == before;
         self.count_hit(fault);
         self.checks.forged(host, is_unchanged, what);

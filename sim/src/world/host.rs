@@ -7,18 +7,20 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use gossipd::driver::{Boot, Company, Driver, Machine};
 use gossipd::node::{
     Identity, Instant, KnownMember, LoadedSpec, Now, PacketKind, Peer, PersistedTables, RpcError, RpcId, Start, Stats,
     Write,
 };
 use gossipd::record::format::Since;
 use gossipd::record::spec::Hlc;
-use gossipd::record::{Availability, Details, NodeId, NodeMeta, Role};
-use gossipd::wire::endpoint_delta::Delta;
+use gossipd::record::{Availability, Details, NodeId, NodeMeta, Role, Version};
+use gossipd::wire::certificate::Certified;
+use gossipd::wire::endpoint_delta::{Delta, Scope};
 use gossipd::wire::signed_spec::SignedSpec;
 
 use super::cluster::Cluster;
-use super::node_under_test::NodeUnderTest;
+use super::node_under_test::{NodeUnderTest, Waiters};
 
 /// The wall clock at virtual time zero, in milliseconds since the Unix epoch.
 pub const EPOCH_UNIX_MS: u64 = 1_700_000_000_000;
@@ -256,6 +258,17 @@ struct Faults {
     healthy_from_us: u64,
 }
 
+/// The writes of one process.
+#[derive(Default)]
+pub(super) struct OwnWrites {
+    /// Writes of endpoints that have not ended.
+    pub(super) open: usize,
+    /// The versions of its tables that the oracle has.
+    pub(super) followed: BTreeMap<Scope, Version>,
+    /// Spec entries that wait for the disk, each with the certificate that has signed it.
+    pub(super) signed: Vec<(SignedSpec, Certified)>,
+}
+
 /// One host.
 pub(crate) struct Host {
     /// The index of its node id in the member oracle.
@@ -292,6 +305,8 @@ pub(crate) struct Host {
     uplink: Uplink,
     pub(super) spent: Spent,
     faults: Faults,
+    /// What the present process was asked to write, and what it has put in force.
+    pub(super) own_writes: OwnWrites,
     /// Counters of earlier processes.
     past: Totals,
     /// Copies of the datagrams delivered here, if asked for.
@@ -336,6 +351,7 @@ impl Host {
             uplink: Uplink::default(),
             spent: Spent::default(),
             faults: Faults::default(),
+            own_writes: OwnWrites::default(),
             past: Totals::default(),
             tap: None,
         }
@@ -537,6 +553,28 @@ impl Host {
         self.has_booted
     }
 
+    pub(super) const fn store_boot(&mut self) {
+        self.has_booted = false;
+    }
+
+    /// What the next process knows of this machine.
+    pub(super) fn machine(&self) -> Machine {
+        let has_had_members = !self.disk.members.is_empty();
+        Machine {
+            boot: Some(Boot { id: String::new(), is_new: self.has_booted }),
+            company: Company { has_had_members, knows_members: has_had_members, waits_for_seeds: false },
+            ..Machine::default()
+        }
+    }
+
+    pub(super) fn driver(&self) -> Option<&Driver<Waiters>> {
+        self.node.as_ref()?.driver()
+    }
+
+    pub(super) fn driver_mut(&mut self) -> Option<&mut Driver<Waiters>> {
+        self.node.as_mut()?.driver_mut()
+    }
+
     pub(super) const fn process(&self) -> u64 {
         self.process
     }
@@ -561,6 +599,7 @@ impl Host {
     pub(super) fn begin_process(&mut self, now_us: u64) {
         self.is_up = true;
         self.process += 1;
+        self.own_writes = OwnWrites::default();
         self.started_us = now_us;
         self.disk.generation = self.next_generation(now_us);
     }
@@ -599,7 +638,6 @@ impl Host {
     pub(super) fn stop(&mut self) {
         if let Some(node) = self.node.take() {
             self.past.add(node.stats());
-            self.has_booted &= node.gossipd().is_some_and(|node| node.unstored_deltas().next().is_some());
             (self.disk.contacts, self.disk.members) = (node.contacts(), node.known_members());
         }
         (self.identity, self.wake_us, self.has_left) = (None, None, false);
@@ -734,14 +772,12 @@ impl Host {
         true
     }
 
-    /// The process takes no input and no timer until then.
-    pub(super) const fn hold(&mut self, until_us: u64) {
-        self.inputs.held_until_us = until_us;
-        self.wake_us = None;
-    }
-
-    pub(super) const fn held_until_us(&self) -> u64 {
-        self.inputs.held_until_us
+    /// The process takes no input and no timer while its driver pauses.
+    pub(super) fn follow_pause(&mut self) {
+        let until_us = self.driver().and_then(Driver::paused_until).map_or(0, Instant::as_micros);
+        if std::mem::replace(&mut self.inputs.held_until_us, until_us) != until_us {
+            self.wake_us = None;
+        }
     }
 
     pub(super) const fn set_service_time(&mut self, service_us: u64) {

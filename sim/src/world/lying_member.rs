@@ -101,7 +101,7 @@ impl World {
     pub fn send_request(&mut self, from: HostId, to: HostId, request: &[u8]) {
         self.trace.bytes(request);
         let peer = self.host(from).peer();
-        self.with_node(to, |node, now| node.handle_request(now, peer, request));
+        self.with_node(to, |node, now| node.handle_request(now, peer, request, None));
     }
 
     /// The node on `liar` tells all others a random lie about a random host.

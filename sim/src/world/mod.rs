@@ -10,7 +10,7 @@
 //! | `rng`, `counters` | random streams; traffic and fault counters |
 //! | `cluster`, `test_ca` | what all nodes share: constants, keys, certificates |
 //! | `host`, `hosts`, `host_lifecycle` | one host; all hosts; starting, stopping, moving and disturbing them |
-//! | `node_driver`, `node_under_test` | feeds a node its inputs and carries out its effects; gossipd or plain foca |
+//! | `node_driver`, `node_under_test` | feeds a node its inputs and carries out the actions of its driver; gossipd or plain foca |
 //! | `network`, `links` | delay, loss and faults of paths; links with a rate and a queue |
 //! | `connections`, `tcp` | open connections; RPCs over them, segment by segment |
 //! | `disks` | disks that are full or stalled |

@@ -1,16 +1,17 @@
-//! Drives the nodes as the daemon does: up to 128 waiting inputs, then timers, and after each input all effects in order.
+//! The process around each driver: up to 128 waiting inputs, then timers, and after each input all actions in order.
 //! Inputs for a slow or stopped process wait in the receive buffer of its host.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use gossipd::node::{Command, Effect, Event, Now, Peer, RpcError, RpcId};
+use gossipd::driver::{Action, Outgoing};
+use gossipd::node::{Event, Now, Peer, RpcError, RpcId};
 
 use super::connections::Segment;
 use super::costs::{HANDSHAKE_NS, INPUT_NS, SEND_NS};
+use super::disks::DiskWrite;
 use super::host::{Admission, HostFault, HostId, Input};
 use super::messages::Content;
-use super::node_under_test::NodeUnderTest;
+use super::node_under_test::{NodeUnderTest, Waiters};
 use super::sim_event::SimEvent;
 use super::{HEADER_BYTES, World};
 
@@ -34,7 +35,6 @@ impl World {
             SimEvent::Retransmit { connection, segment, attempt } => self.send_segment(connection, segment, attempt),
             SimEvent::ConnectTimeout { connection } => self.stop_connecting(connection),
             SimEvent::RpcTimeout { connection } => self.time_out(connection),
-            SimEvent::Release { host } => self.release(host),
             SimEvent::RenewCertificate { host, process } => self.renew_certificate(host, process),
             SimEvent::EndMaintenance { host, process } => {
                 if self.host(host).process() == process {
@@ -175,9 +175,9 @@ impl World {
         self.checks.hostile_datagram(host, is_unchanged, is_counted);
     }
 
-    // ---- effects -------------------------------------------------------------------------------------------------
+    // ---- actions -------------------------------------------------------------------------------------------------
 
-    /// Gives the node on `host` one input, carries out all effects, and schedules its next timer.
+    /// Gives the node on `host` one input, carries out all actions, and schedules its next timer.
     pub(super) fn with_node<T>(&mut self, host: HostId, input: impl FnOnce(&mut NodeUnderTest, Now) -> T) -> Option<T> {
         let (now_us, deltas) = (self.now_us(), self.deltas_applied(host));
         let before = self.record_before_step(host);
@@ -189,9 +189,11 @@ impl World {
         self.work_on_deltas(host, deltas);
         self.counters.count_input();
         self.hit(host, &[HostFault::Clock]);
-        while let Some(effect) = self.host_mut(host).node_mut().and_then(NodeUnderTest::poll_effect) {
-            self.carry_out(host, effect);
+        while let Some(action) = self.host_mut(host).node_mut().and_then(|node| node.poll_action(now)) {
+            self.carry_out(host, action);
         }
+        self.follow_own_tables(host);
+        self.host_mut(host).follow_pause();
         if let Some(before) = before {
             self.record_after_step(host, &before);
         }
@@ -219,47 +221,35 @@ impl World {
         }
     }
 
-    /// Gives the node on `host` a command, whose effects are carried out with those of the present input.
-    pub(super) fn acknowledge(&mut self, host: HostId, command: Command) {
-        let now_us = self.now_us();
-        let target = self.host_mut(host);
-        let now = target.now(now_us);
-        if let Some(node) = target.node_mut() {
-            node.handle_command(now, command);
+    fn carry_out(&mut self, host: HostId, action: Action<Waiters>) {
+        match action {
+            Action::Send(Outgoing::Datagram { to, bytes }) => self.send(host, to, bytes),
+            Action::Send(Outgoing::Request { id, to, peer, request, timeout }) => {
+                self.connect(host, id, to, peer, request, timeout);
+            }
+            Action::Send(Outgoing::Answer { to: Some(connection), answer }) => {
+                self.send_answer(host, connection, answer.ok());
+            }
+            Action::Store(batch) => self.write_to_disk(host, DiskWrite::Batch(batch)),
+            Action::StoreGeneration(generation) => self.write_to_disk(host, DiskWrite::Generation(generation)),
+            Action::StoreBoot => self.write_to_disk(host, DiskWrite::Boot),
+            Action::Event(event) => self.take_event(host, event),
+            Action::View(view) => self.log(host, || format!("tells its programs {view:?}")),
+            Action::Written { writer: (), outcome } => self.write_ended(host, &outcome),
+            Action::SpecsStored { operator, outcome } => _ = operator.set(self.specs_ended(host, outcome)),
+            Action::Send(Outgoing::Answer { to: None, .. }) | Action::Log(_) => {}
         }
     }
 
-    pub(super) fn carry_out(&mut self, host: HostId, effect: Effect) {
-        let Some(effect) = self.pass_disk(host, effect) else { return };
-        match effect {
-            Effect::PersistGeneration(generation) => {
-                let grows = self.host_mut(host).persist_generation(generation);
-                self.checks.persisted(host, grows, generation);
-            }
-            Effect::Send { to, bytes } => self.send(host, to, bytes),
-            Effect::Rpc { id, to, peer, request, timeout } => {
-                self.connect(host, id, to, peer, request, timeout);
-            }
-            Effect::StoreSpec { slot, spec } => {
-                self.host_mut(host).store_spec(slot, Arc::clone(&spec));
-                self.acknowledge(host, Command::SpecStored { slot, spec });
-            }
-            Effect::DeleteSpec { slot, deleted_at } => self.host_mut(host).delete_spec(slot, deleted_at),
-            Effect::StoreDelta { delta, history } => {
-                self.host_mut(host).tables_mut().store(&delta, &history);
-                self.note_stored_delta(host, &delta);
-                self.acknowledge(host, Command::DeltaStored(delta));
-            }
-            Effect::Event(event) => {
-                self.work_on_event(host, &event);
-                match event {
-                    Event::LeaveDone { .. } => self.host_mut(host).set_left(),
-                    Event::Removed(_) => self.host_mut(host).set_removed(),
-                    _ => {}
-                }
-                self.note_event(host, event);
-            }
+    fn take_event(&mut self, host: HostId, event: Event) {
+        self.work_on_event(host, &event);
+        match event {
+            Event::LeaveDone { .. } => self.host_mut(host).set_left(),
+            Event::Removed(_) => self.host_mut(host).set_removed(),
+            Event::Endpoints { .. } => self.follow_own_tables(host),
+            _ => {}
         }
+        self.note_event(host, event);
     }
 
     fn send(&mut self, from: HostId, to: SocketAddr, mut bytes: Vec<u8>) {

@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use gossipd::driver::StoreError;
 use gossipd::node::{Command, SpecChange};
 use gossipd::record::spec::{SpecEntry, SpecField, SpecKey, Subject};
 use gossipd::record::{NodeId, Role, Status};
 use gossipd::wire::certificate::Certified;
-use gossipd::wire::signed_spec::{SpecVersion, slot_hash};
+use gossipd::wire::signed_spec::{SignedSpec, SpecVersion, slot_hash};
 
 use super::World;
 use super::host::HostId;
@@ -31,7 +32,7 @@ impl World {
     /// The operator of `host` changes a spec of each of `subjects`. The daemon signs, persists and publishes it.
     ///
     /// # Errors
-    /// Why the node refuses it.
+    /// Why the node refuses it, or that it is not in force yet.
     pub fn set_spec(
         &mut self,
         host: HostId,
@@ -41,9 +42,6 @@ impl World {
     ) -> Result<Vec<Arc<SpecEntry>>, String> {
         if self.host(host).is_paused() {
             return Err("the process is stopped".to_owned());
-        }
-        if !self.disks.takes_writes(host) {
-            return Err("the disk does not take the change".to_owned());
         }
         let change = |subject: &HostId| SpecChange {
             subject: Subject::Node(self.node_id(*subject)),
@@ -62,29 +60,47 @@ impl World {
             }
             Some(Ok(signed)) => signed,
         };
-        let mut specs = Vec::new();
-        for signed in &signed {
-            let Ok(spec) = signed.entry() else { continue };
-            self.trace.bytes(&signed.to_bytes());
-            self.host_mut(host).store_spec(slot_hash(&spec.slot()), Arc::new(signed.clone()));
-            let waiting = self.reachable_without(host, &spec);
-            let signer = self.host(host);
-            let certified =
-                Certified { id: signer.node_id(), role: signer.role(), role_assigned_at: signer.role_set_at() };
-            let made = (self.now_us(), host);
-            let grows = self.oracle.specs.accept(made, signed.clone(), spec.clone(), certified, waiting);
-            self.checks.signed(host, grows, &spec);
-            specs.push(Arc::new(spec));
-        }
+        let specs = signed.iter().filter_map(|signed| signed.entry().ok()).map(Arc::new).collect();
+        let signer = self.host_mut(host);
+        let certified = Certified { id: signer.node_id(), role: signer.role(), role_assigned_at: signer.role_set_at() };
+        signer.own_writes.signed.extend(signed.iter().map(|signed| (signed.clone(), certified)));
+
         self.log(host, || format!("sets {setting:?} for {subjects:?}"));
-        self.with_node(host, |node, now| node.handle_command(now, Command::OwnSpecsStored(signed)));
-        if self.is_running(host) {
-            for spec in &specs {
-                let holds = self.holds(host, spec);
-                self.checks.accepted(host, holds, spec);
-            }
+        let outcome = Arc::default();
+        self.with_node(host, |node, _| {
+            node.driver_mut().map(|driver| driver.store_specs(signed, Arc::clone(&outcome)))
+        });
+        match outcome.get() {
+            Some(Ok(())) => Ok(specs),
+            Some(Err(error)) => Err(error.to_string()),
+            None => Err("the change waits for the disk".to_owned()),
         }
-        Ok(specs)
+    }
+
+    /// The disk of `host` takes an entry that its node has signed. From now on, the entry counts.
+    pub(super) fn store_own_spec(&mut self, host: HostId, signed: &SignedSpec) {
+        let waiting = &mut self.host_mut(host).own_writes.signed;
+        let Some((_, certified)) = waiting.extract_if(.., |(waiting, _)| waiting == signed).next() else { return };
+        let Ok(spec) = signed.entry() else { return };
+        self.trace.bytes(&signed.to_bytes());
+        self.host_mut(host).store_spec(slot_hash(&spec.slot()), Arc::new(signed.clone()));
+
+        let (made, waiting) = ((self.now_us(), host), self.reachable_without(host, &spec));
+        let grows = self.oracle.specs.accept(made, signed.clone(), spec.clone(), certified, waiting);
+        self.checks.signed(host, grows, &spec);
+    }
+
+    /// The node on `host` tells its operator the end of a change.
+    pub(super) fn specs_ended(
+        &mut self,
+        host: HostId,
+        outcome: Result<Vec<SignedSpec>, StoreError>,
+    ) -> Result<(), StoreError> {
+        for spec in outcome?.iter().filter_map(|signed| signed.entry().ok()) {
+            let holds = self.holds(host, &spec);
+            self.checks.accepted(host, holds, &spec);
+        }
+        Ok(())
     }
 
     /// The daemon on `host` waits until all members have these specs.

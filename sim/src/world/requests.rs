@@ -1,14 +1,14 @@
 //! What share of requests would reach a healthy endpoint.
 //!
-//! The model: on each running node there is a client. It sends each request to a random endpoint of those that its node
-//! lists as usable: enabled, on a node that is ready and not drained. Of these, it takes the nearest ones, by
-//! the rule of gossipd's DNS and proxies. The request succeeds if that endpoint exists, its
+//! The model: on each running node there is a client. It sends each request to a random endpoint of those that the DNS of its node
+//! would give: the usable endpoints or else the last resort, and of these the nearest. The request succeeds if that endpoint exists, its
 //! process runs, and no cut separates client and endpoint. Latency, load and packet loss play no role.
 
 use std::collections::BTreeMap;
 
-use gossipd::node::{Member, Node};
-use gossipd::record::network::{EndpointName, EndpointState};
+use gossipd::node::Node;
+use gossipd::record::network::{Endpoint, EndpointName, NetworkId};
+use gossipd_core::traffic::Offer;
 
 use super::World;
 use super::host::HostId;
@@ -63,25 +63,26 @@ impl RequestMeter {
     }
 
     fn share(&self, plan: &Plan, world: &World, client: HostId, node: &Node) -> u32 {
-        let members = node.members();
-        let host = |id| world.oracle.members.find(id).and_then(|member| world.oracle.members.host(member));
-        let hosts = |is_meant: fn(&Member) -> bool| {
-            let ids = members.iter().filter(|member| is_meant(member)).map(|member| member.swim.identity.id);
-            ids.filter_map(|id| Some((id, host(id)?.index()))).collect::<BTreeMap<_, _>>()
-        };
-        let serving = hosts(|member| member.status.takes_traffic(member.availability()));
-        let unreached: Vec<_> = hosts(|member| member.is_unreached).into_values().collect();
-        let listed = node.endpoints().endpoints(network_id(NETWORK));
-        let enabled =
-            listed.filter(|(_, body)| body.endpoint().is_ok_and(|endpoint| endpoint.state == EndpointState::Enabled));
-        let (usable, owners): (Vec<_>, Vec<usize>) =
-            enabled.filter_map(|(name, _)| Some((name, *serving.get(&name.owner)?))).unzip();
+        let host = |id| Some(world.oracle.members.host(world.oracle.members.find(id)?)?.index());
+        let unreached = node.members().into_iter().filter(|member| member.is_unreached);
+        let unreached: Vec<_> = unreached.filter_map(|member| host(member.swim.identity.id)).collect();
+        let offered = offered(node, network_id(NETWORK), |_| true).into_iter();
+        let (usable, owners): (Vec<_>, Vec<usize>) = offered.filter_map(|name| Some((name, host(name.owner)?))).unzip();
         let used = usable.iter().zip(are_used(plan, client.index(), &owners, &unreached));
         successful_ppm(used.filter(|(_, is_used)| *is_used).map(|(name, _)| {
             let owner = self.truth.endpoints.get(name);
             owner.is_some_and(|owner| *owner == client || world.net.is_open(client, *owner, false))
         }))
     }
+}
+
+/// Those of the matching endpoints of a network that a node gives to its clients.
+pub(super) fn offered(node: &Node, network: NetworkId, matches: impl Fn(&Endpoint) -> bool) -> Vec<EndpointName> {
+    let matching = node.endpoints().endpoints(network).filter_map(|(name, body)| {
+        let endpoint = body.endpoint().ok().filter(&matches)?;
+        Some((name, node.offer(name.owner, &endpoint)?))
+    });
+    Offer::best(matching.collect(), |(_, offer)| *offer).into_iter().map(|(name, _)| name).collect()
 }
 
 /// The node on `host`, if its process runs and is not stopped.

@@ -25,8 +25,6 @@ pub(super) enum SimEvent {
     RpcTimeout { connection: u64 },
     /// The process of a node that announced maintenance is killed.
     EndMaintenance { host: HostId, process: u64 },
-    /// The clock has passed a generation that is not stored.
-    Release { host: HostId },
     /// The daemon requests a certificate for its new role.
     RenewCertificate { host: HostId, process: u64 },
 }

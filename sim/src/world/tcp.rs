@@ -178,23 +178,22 @@ impl World {
     /// The node on `host` handles a request.
     pub(super) fn answer(&mut self, host: HostId, connection: u64) {
         let Some(state) = self.connections.open.get_mut(&connection) else { return };
-        let (client, request) = (state.client, std::mem::take(&mut state.request));
+        let (client, request) = (state.client, state.request.clone());
         self.trace_delivery(client, host, &request);
         let peer = self.host(client).peer();
-        let reply = self.with_node(host, |node, now| node.handle_request(now, peer, &request));
-        let Some(bytes) = reply.flatten() else { return self.finish_rpc(connection, Err(RpcError::Broken)) };
+        self.with_node(host, |node, now| node.handle_request(now, peer, &request, Some(connection)));
+    }
+
+    /// The node on `host` has answered the request on a connection; none: it has refused the request.
+    pub(super) fn send_answer(&mut self, host: HostId, connection: u64, answer: Option<Vec<u8>>) {
+        let Some(bytes) = answer else { return self.finish_rpc(connection, Err(RpcError::Broken)) };
         self.count_rpc_bytes(host, bytes.len());
-        self.work_on_message(host, request.len() + bytes.len());
         let server = self.host(host).peer();
-        if let Some(state) = self.connections.open.get_mut(&connection) {
-            state.reply = Some((server, bytes));
-        }
-        match self.host(host).held_until_us() {
-            until_us if until_us > self.now_us() => {
-                self.schedule(until_us, SimEvent::Retransmit { connection, segment: Segment::Reply, attempt: 0 });
-            }
-            _ => self.send_segment(connection, Segment::Reply, 0),
-        }
+        let Some(state) = self.connections.open.get_mut(&connection) else { return };
+        let work_bytes = std::mem::take(&mut state.request).len() + bytes.len();
+        state.reply = Some((server, bytes));
+        self.work_on_message(host, work_bytes);
+        self.send_segment(connection, Segment::Reply, 0);
     }
 
     pub(super) fn time_out(&mut self, connection: u64) {

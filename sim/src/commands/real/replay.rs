@@ -16,14 +16,15 @@ use gossip_sim::world::host::RECOVERY_US;
 use gossipd::api::watch::{Change, Item, Line, Object, Values};
 use gossipd::api::{Endpoint, Member};
 use gossipd::record::network::{EndpointId, EndpointState};
-use gossipd::record::{Availability, NodeId, Status};
+use gossipd::record::{NodeId, Status};
+use gossipd_core::traffic::{Announced, Observed, Offer};
 
 use super::daemons::{Record, host_name, micros};
 
 /// What one node lists.
 #[derive(Default)]
 struct StreamState {
-    members: BTreeMap<NodeId, (Status, Option<Availability>)>,
+    members: BTreeMap<NodeId, Observed>,
     unreached: BTreeSet<NodeId>,
     endpoints: BTreeMap<(NodeId, EndpointId), EndpointState>,
 }
@@ -33,7 +34,11 @@ impl StreamState {
         self.unreached.remove(&id);
         self.unreached.extend(member.is_some_and(Member::is_unreached).then_some(id));
         match member {
-            Some(member) => drop(self.members.insert(id, (member.status, member.availability))),
+            Some(member) => {
+                let announced =
+                    Announced::of(member.is_shutting_down(), member.maintenance_s.is_some(), member.cannot_store());
+                self.members.insert(id, Observed { announced, ..Observed::new(member.status, member.availability) });
+            }
             None => drop(self.members.remove(&id)),
         }
     }
@@ -240,7 +245,7 @@ impl<'a> Replay<'a> {
         let running = |host: &usize| !self.has_stopped(*host, at_us);
         self.views.iter().enumerate().filter(|(host, _)| running(host)).all(|(_, view)| {
             self.hosts.iter().all(|(id, host)| {
-                let is_ready = view.members.get(id).is_some_and(|(status, _)| *status == Status::Ready);
+                let is_ready = view.members.get(id).is_some_and(|member| member.status == Status::Ready);
                 is_ready == running(host)
             })
         })
@@ -263,10 +268,9 @@ impl<'a> Replay<'a> {
     /// The share of successful requests by the client on a host.
     fn share(&self, client: usize, at_us: u64) -> Option<u32> {
         let view = self.views.get(client).filter(|_| self.answers(client, at_us))?;
-        let usable = view.endpoints.iter().filter(|((owner, _), state)| {
-            **state == EndpointState::Enabled
-                && view.members.get(owner).is_some_and(|(status, a)| status.takes_traffic(*a))
-        });
+        let enabled = view.endpoints.iter().filter(|(_, state)| **state == EndpointState::Enabled);
+        let offered = enabled.filter_map(|(name, _)| Some((name, view.members.get(&name.0)?.offer()?)));
+        let usable = Offer::best(offered.collect(), |(_, offer)| *offer).into_iter();
         let host = |id: &NodeId| self.hosts.get(id).copied();
         let (names, owners): (Vec<_>, Vec<_>) = usable.filter_map(|(name, _)| Some((name, host(&name.0)?))).unzip();
         let unreached: Vec<_> = view.unreached.iter().filter_map(host).collect();

@@ -79,8 +79,6 @@ pub struct EndpointOracle {
     starts: BTreeMap<u32, u64>,
     /// The owners and generations of the starts after a boot.
     boots: BTreeSet<(u32, u64)>,
-    /// The host whose local program writes at this moment.
-    writer: Option<HostId>,
     /// Counts all changes that affect agreement.
     changes: u64,
     /// Whether all nodes agreed, and after which change that was found.
@@ -235,15 +233,6 @@ impl EndpointOracle {
 
     // ---- writes --------------------------------------------------------------------------------------------------
 
-    pub(in crate::world) const fn set_writer(&mut self, writer: Option<HostId>) {
-        self.writer = writer;
-    }
-
-    /// Whether a local program on `host` writes at this moment.
-    pub(in crate::world) fn is_writing(&self, host: HostId) -> bool {
-        self.writer == Some(host)
-    }
-
     pub(in crate::world) const fn count_write(&mut self) {
         self.writes += 1;
     }
@@ -252,7 +241,7 @@ impl EndpointOracle {
         self.refused += 1;
     }
 
-    /// The owner has persisted a delta. Returns whether it follows what was there.
+    /// The owner has put a delta in force. Returns whether it follows what was there.
     pub(in crate::world) fn apply(&mut self, owner: u32, delta: &Delta) -> bool {
         let id = (owner, scope_number(delta.scope));
         let table = self.tables.entry(id).or_default();
