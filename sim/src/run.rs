@@ -10,6 +10,7 @@ use crate::results::metrics::{self, Measurements};
 use crate::results::outcome::{Matrix, Outcome, Protocol, Requests, Second};
 use crate::results::requests::REQUESTS_FROM_US;
 use crate::scenario::plan::{Disk, Fault, Mode, OperatorAction, Plan, What};
+use crate::scenario::service_workload::TURN_US;
 use crate::scenario::watch_workload::WatcherPlan;
 use crate::world::host::{BUFFER_BYTES, HostFault, HostId};
 use crate::world::requests::RequestMeter;
@@ -46,6 +47,8 @@ pub(crate) enum Step {
     OperatorAction(usize),
     Write(usize, u64),
     PollWatcher(usize),
+    /// A turn of the services on all hosts.
+    Services,
     /// Figures count from here.
     Measure,
     Matrix,
@@ -114,6 +117,9 @@ pub(crate) fn timeline(plan: &Plan) -> Vec<(u64, Step)> {
     }
     for (n, watcher) in plan.watchers.iter().enumerate() {
         steps.extend(watcher.polls_us(plan.span_us).map(|at_us| (at_us, Step::PollWatcher(n))));
+    }
+    if plan.services.is_some() {
+        steps.extend((1..=plan.span_us / TURN_US).map(|n| (n * TURN_US, Step::Services)));
     }
     for (n, fault) in plan.faults.iter().enumerate() {
         steps.push((fault.at_us, Step::BeginFault(n)));
@@ -274,6 +280,11 @@ impl Run {
             Step::OperatorAction(n) => self.operator_action(n),
             Step::Write(n, turn) => self.write(n, turn),
             Step::PollWatcher(n) => self.poll_watcher(n),
+            Step::Services => {
+                if let Some(services) = &self.plan.services {
+                    self.world.run_services(services);
+                }
+            }
             Step::Measure => {
                 self.measured.measured_from = self.world.sent();
                 self.measured.totals_from = self.world.all_totals();
@@ -358,6 +369,7 @@ impl Run {
         let Some(fault) = self.plan.faults.get(n) else { return };
         for host in ids(&fault.hosts) {
             self.world.begin_fault(host);
+            self.world.note_trouble(host, fault, true);
         }
         self.switch_fault(n, true);
     }
@@ -372,6 +384,7 @@ impl Run {
         self.switch_fault(n, false);
         for host in ids(&fault.hosts) {
             self.world.end_fault(host);
+            self.world.note_trouble(host, fault, false);
         }
         if let Some(ended) = self.measured.ended_us.get_mut(n) {
             *ended = Some(self.world.now_us());

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::results::outcome::{Outcome, Verdict};
 use crate::run::run_plan;
 use crate::scenario::plan::{Fault, Plan, What};
+use crate::scenario::service_workload::Outage;
 
 /// Most runs for one reduction.
 const RUNS_MAX: usize = 400;
@@ -107,8 +108,13 @@ fn end_earlier(plan: &Plan) -> Option<Plan> {
     let mut plan = plan.clone();
     let faults = plan.faults.iter().map(|fault| fault.until_us.unwrap_or(fault.at_us));
     let writes = plan.write_loads.iter().map(|load| load.until_us.unwrap_or(load.at_us));
-    let over_us =
-        faults.chain(plan.operator_actions.iter().map(|action| action.at_us)).chain(writes).max().unwrap_or_default();
+    let outages = plan.services.iter().flat_map(|services| &services.outages).map(|outage| outage.until_us);
+    let over_us = faults
+        .chain(outages)
+        .chain(plan.operator_actions.iter().map(|action| action.at_us))
+        .chain(writes)
+        .max()
+        .unwrap_or_default();
     let gain_us = plan.recovery.at_us.checked_sub(over_us + 1_000_000)?;
     plan.recovery.at_us -= gain_us;
     plan.span_us -= gain_us;
@@ -135,6 +141,10 @@ fn without_hosts(plan: &Plan, at: usize, count: usize) -> Plan {
         host.contacts = keep(&host.contacts);
         host.clone_of = host.clone_of.and_then(new_number);
         host.address_of = host.address_of.and_then(new_number);
+    }
+    if let Some(services) = &mut plan.services {
+        let renumbered = |outage: &Outage| Some(Outage { host: new_number(outage.host)?, ..*outage });
+        services.outages = services.outages.iter().filter_map(renumbered).collect();
     }
     for fault in &mut plan.faults {
         fault.hosts = keep(&fault.hosts);

@@ -6,10 +6,12 @@
 //! * `tables`: endpoint tables;
 //! * `streams`: what local watchers receive;
 //! * `revivals`: whether a dead endpoint becomes usable again;
+//! * `answers`: whether what nodes say about services agrees with what runs;
 //! * `resources`: sizes, queues and traffic.
 //!
 //! Bounds on figures are part of a scenario (`results::metrics`).
 
+mod answers;
 mod membership;
 mod resources;
 mod revivals;
@@ -78,6 +80,7 @@ rules! {
     P3: "a watcher that lags is told so, and delays no other watcher",
     P4: "a watcher that resumes gets exactly what it missed, or an error",
     P5: "an endpoint that has ended, or has died with its machine, is not usable again unless its owner says so anew",
+    Answers: "a trusted view, and each answer, lacks nothing that has been running and reachable for a while, and has nothing that ended a while ago",
     D1: "every crash is detected by every healthy node",
     D3: "without loss and slow nodes, no healthy node is suspected",
     D7: "an isolated node reports this, and suspects no healthy node",
@@ -135,13 +138,13 @@ impl Checks {
     /// health reports and encryption, and its errors are its own.
     const fn applies(&self, rule: Rule) -> bool {
         use Rule::{
-            A1, A2, A3, A4, A5, Acks, Conflict, D3, D7, D8, E1, E2, E3, E4, E5, E6, E7, E8, E10, Foca, Joined, M3, M4,
-            M8, M9, M10, P1, P2, P3, P4, P5, Q3, Removed, Specs, Tables,
+            A1, A2, A3, A4, A5, Acks, Answers, Conflict, D3, D7, D8, E1, E2, E3, E4, E5, E6, E7, E8, E10, Foca, Joined,
+            M3, M4, M8, M9, M10, P1, P2, P3, P4, P5, Q3, Removed, Specs, Tables,
         };
         let of_swim = !matches!(rule, M3 | M4 | M8 | M9 | M10 | Foca | Conflict | D3 | D7 | D8 | Q3);
         let of_specs = matches!(rule, A1 | A2 | A3 | A4 | A5 | Specs | Joined | Acks | Removed);
         let of_tables = matches!(rule, E1 | E2 | E3 | E4 | E5 | E6 | E7 | E8 | E10 | Tables);
-        let of_streams = matches!(rule, P1 | P2 | P3 | P4 | P5);
+        let of_streams = matches!(rule, P1 | P2 | P3 | P4 | P5 | Answers);
         matches!(self.protocol, Protocol::Gossipd) || of_swim && !of_specs && !of_tables && !of_streams
     }
 
@@ -163,7 +166,7 @@ impl Checks {
 
     /// The results of all rules that apply. Optional ones are listed if they were checked or enabled.
     pub fn results(&self) -> Vec<CheckResult> {
-        let is_optional = |rule| matches!(rule, Rule::D1 | Rule::D3 | Rule::D7 | Rule::D8);
+        let is_optional = |rule| matches!(rule, Rule::Answers | Rule::D1 | Rule::D3 | Rule::D7 | Rule::D8);
         RULES
             .iter()
             .zip(&self.entries)

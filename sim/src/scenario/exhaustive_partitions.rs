@@ -128,6 +128,7 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         faults,
         operator_actions: Vec::new(),
         write_loads: write_loads(nodes),
+        services: None,
         watchers: vec![WatcherPlan {
             on: (0..nodes).collect(),
             at_us: 0,

@@ -375,6 +375,9 @@ pub struct File {
     /// With `random-faults`: some runs have `forget_after`. In some runs all machines are replaced, and old disks return.
     #[serde(default)]
     pub turnover: bool,
+    /// With random faults: services with checks and leases run on all hosts, and daemons restart together.
+    #[serde(default)]
+    pub checked_services: bool,
     /// Regions with names.
     #[serde(default)]
     pub region: Vec<RegionFile>,

@@ -5,9 +5,9 @@
 //!
 //! * `file`: the format; `kinds`: the kinds of events; `mistake`: errors with their line and the nearest valid word;
 //! * `regions`, `select`: hosts by region and by selector; `resolve`: from a file to a plan;
-//! * `random_faults`, `random_pressure`, `random_regions`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
+//! * `random_faults`, `random_pressure`, `random_regions`, `random_services`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
 //! * `catalogue`: the list of all scenarios;
-//! * `plan`: the plan; `write_workload`, `watch_workload`: its writes and its local watchers; `program`, `task_hosts`: a user's program.
+//! * `plan`: the plan; `write_workload`, `service_workload`, `watch_workload`: its writes, services and local watchers; `program`, `task_hosts`: a user's program.
 
 pub mod catalogue;
 pub mod exhaustive_partitions;
@@ -19,10 +19,12 @@ pub mod program;
 pub mod random_faults;
 mod random_pressure;
 mod random_regions;
+mod random_services;
 mod random_turnover;
 mod regions;
 mod resolve;
 mod select;
+pub mod service_workload;
 pub mod task_hosts;
 pub mod watch_workload;
 pub mod write_workload;

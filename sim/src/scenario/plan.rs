@@ -11,6 +11,7 @@ use gossipd::record::{Availability, Role};
 use serde::{Deserialize, Serialize};
 
 use super::program::ProgramPlan;
+use super::service_workload::ServicesPlan;
 use super::watch_workload::WatcherPlan;
 use super::write_workload::WriteLoad;
 use crate::results::outcome::{FaultLane, Protocol, Region, names};
@@ -575,6 +576,9 @@ pub struct Plan {
     /// Writes of endpoints.
     #[serde(default, skip_serializing_if = "is_default")]
     pub write_loads: Vec<WriteLoad>,
+    /// Services with checks and leases on all hosts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub services: Option<ServicesPlan>,
     /// Local watchers of the event stream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub watchers: Vec<WatcherPlan>,

@@ -20,7 +20,7 @@ use super::select::SelectorContext;
 use super::task_hosts::{Steps, TaskHost};
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, WriteKind, WriteLoad};
-use super::{random_faults, random_pressure, random_regions, random_turnover};
+use super::{random_faults, random_pressure, random_regions, random_services, random_turnover};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
 use crate::world::rng::{Purpose, RngStreams};
@@ -81,6 +81,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         write_loads,
         history: if file.watcher.is_empty() { 0 } else { file.history },
         watchers: file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<_, _>>()?,
+        services: None,
         program: None,
         hosts,
     };
@@ -192,7 +193,7 @@ pub(super) fn program(
     Ok(Some(ProgramPlan { file: path.into(), faults, task_hosts, run: run.clone(), services: file.services.clone() }))
 }
 
-/// Lets a random plan choose its profile, replace its machines, and spread them over regions. `has_names`: the file names its regions.
+/// Lets a random plan choose its profile, replace its machines, spread them over regions, and run services. `has_names`: the file names its regions.
 fn vary(plan: &mut Plan, file: &File, rng: RngStreams, has_names: bool) {
     if file.profile.is_none() {
         plan.profile = random_faults::profile(rng);
@@ -202,6 +203,9 @@ fn vary(plan: &mut Plan, file: &File, rng: RngStreams, has_names: bool) {
     }
     if file.network.latency_us.is_none() && !has_names {
         random_regions::add(plan, rng);
+    }
+    if file.checked_services {
+        random_services::add(plan, rng);
     }
 }
 

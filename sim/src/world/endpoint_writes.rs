@@ -2,7 +2,7 @@
 //!
 //! What was written is kept by `oracle::endpoints`; whole nodes are compared in `oracle::audit_endpoints`.
 
-use gossipd::driver::StoreError;
+use gossipd::driver::Refusal;
 use gossipd::node::endpoints::store::{EndpointStore, RecordChange};
 use gossipd::node::{Node, Write};
 use gossipd::record::network::{Attachment, Endpoint};
@@ -12,7 +12,7 @@ use gossipd_core::reserved::CHECK_LABEL;
 
 use super::World;
 use super::host::{HostId, Input};
-use super::node_under_test::NodeUnderTest;
+use super::node_under_test::{NodeUnderTest, Writer};
 use super::oracle::endpoints::LostTables;
 use super::oracle::observed_endpoints::{ObservedEndpoints, Record, RecordKey, TableId, hash_of};
 use super::oracle::observed_members::Row;
@@ -43,28 +43,33 @@ impl World {
     /// handles the write later.
     pub fn write(&mut self, host: HostId, load: u64, write: Write) {
         if self.is_running(host) {
-            self.arrive(host, Input::Write { load, write });
+            self.arrive(host, Input::Write { writer: Writer::Load(load), write: with_checks(write) });
         } else {
             self.oracle.endpoints.count_refused();
         }
     }
 
-    pub(super) fn handle_write(&mut self, host: HostId, load: u64, write: Write) {
+    pub(super) fn handle_write(&mut self, host: HostId, writer: Writer, write: Write) {
         self.host_mut(host).own_writes.open += 1;
-        let write = with_checks(write);
-        let accepted = self.with_node(host, |node, now| Some(node.driver_mut()?.write(now, write, ())));
-        if let Some(Some(Ok(()))) = accepted {
-            self.count_hit(load);
-        } else {
-            self.host_mut(host).own_writes.open -= 1;
-            self.oracle.endpoints.count_refused();
+        let accepted = self.with_node(host, |node, now| Some(node.driver_mut()?.write(now, write, writer)));
+        match (accepted.flatten(), writer) {
+            (Some(Ok(())), Writer::Load(load)) => self.count_hit(load),
+            (Some(Ok(())), Writer::Service(_) | Writer::Check) => {}
+            (Some(Err(refusal)), _) => {
+                self.oracle.endpoints.count_refused();
+                self.write_ended(host, writer, Err(refusal));
+            }
+            (None, _) => self.oracle.endpoints.count_refused(),
         }
     }
 
     /// The node on `host` tells a program the end of its write.
-    pub(super) fn write_ended(&mut self, host: HostId, outcome: &Result<Option<VersionRef>, StoreError>) {
+    pub(super) fn write_ended(&mut self, host: HostId, writer: Writer, outcome: Result<Option<VersionRef>, Refusal>) {
         self.follow_own_tables(host);
         self.host_mut(host).own_writes.open -= 1;
+        if let Writer::Service(registration) = writer {
+            self.registration_ended(host, registration, outcome.is_ok());
+        }
         if let Ok(Some(version)) = outcome {
             self.follow_tables(host);
             // The only moment at which two nodes surely differ.

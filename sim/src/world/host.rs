@@ -20,7 +20,8 @@ use gossipd::wire::endpoint_delta::{Delta, Scope};
 use gossipd::wire::signed_spec::SignedSpec;
 
 use super::cluster::Cluster;
-use super::node_under_test::{NodeUnderTest, Waiters};
+use super::node_under_test::{NodeUnderTest, Waiters, Writer};
+use super::services::Services;
 
 /// The wall clock at virtual time zero, in milliseconds since the Unix epoch.
 pub const EPOCH_UNIX_MS: u64 = 1_700_000_000_000;
@@ -138,8 +139,8 @@ pub(crate) enum Input {
     RpcResult { id: RpcId, result: Result<(Peer, Vec<u8>), RpcError> },
     /// A datagram to this address was refused (ICMP port unreachable).
     Refused { to: SocketAddr },
-    /// A local program writes endpoints. `load`: the id of the write load.
-    Write { load: u64, write: Write },
+    /// A local program writes endpoints.
+    Write { writer: Writer, write: Write },
 }
 
 /// Receive buffer of a host, in bytes.
@@ -307,6 +308,7 @@ pub(crate) struct Host {
     faults: Faults,
     /// What the present process was asked to write, and what it has put in force.
     pub(super) own_writes: OwnWrites,
+    pub(super) services: Services,
     /// Counters of earlier processes.
     past: Totals,
     /// Copies of the datagrams delivered here, if asked for.
@@ -352,6 +354,7 @@ impl Host {
             spent: Spent::default(),
             faults: Faults::default(),
             own_writes: OwnWrites::default(),
+            services: Services::default(),
             past: Totals::default(),
             tap: None,
         }
@@ -486,6 +489,7 @@ impl Host {
 
     pub(super) fn lose_tables(&mut self) {
         (self.disk.tables, self.may_repeat_tables) = (PersistedTables::default(), true);
+        self.services.tables_lost();
     }
 
     pub(super) fn lose_peers(&mut self) {
@@ -641,6 +645,7 @@ impl Host {
             (self.disk.contacts, self.disk.members) = (node.contacts(), node.known_members());
         }
         (self.identity, self.wake_us, self.has_left) = (None, None, false);
+        self.services.daemon_ended();
         let inputs = &mut self.inputs;
         (inputs.is_paused, inputs.is_busy, inputs.taken) = (false, false, 0);
         inputs.waiting.clear();

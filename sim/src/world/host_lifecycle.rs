@@ -98,6 +98,8 @@ impl World {
     pub fn crash(&mut self, host: HostId) {
         self.stop(host, true);
         self.host_mut(host).set_up(false);
+        let now_us = self.now_us();
+        self.host_mut(host).services.power_lost(now_us);
     }
 
     fn stop(&mut self, host: HostId, is_host_down: bool) {

@@ -16,6 +16,7 @@
 //! | `disks` | disks that are full or stalled |
 //! | `costs` | the time that work and bytes take |
 //! | `operators`, `endpoint_writes`, `boots` | spec changes; writes of endpoints; what a boot does to them |
+//! | `services` | programs with checks and leases beside the daemons |
 //! | `event_streams`, `watchers` | event streams of nodes; local subscribers that read them |
 //! | `hostile_packets`, `forged_specs` | input that nodes must refuse |
 //! | `lying_member` | false claims of a member about others |
@@ -50,6 +51,7 @@ mod operators;
 pub mod oracle;
 pub(crate) mod requests;
 pub mod rng;
+mod services;
 mod sim_event;
 mod tcp;
 pub mod test_ca;

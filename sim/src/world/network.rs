@@ -266,6 +266,18 @@ impl Net {
         !self.faults.iter().any(|fault| cuts(fault) && matches(fault))
     }
 
+    /// Whether a cut drops all packets from `from` to `to`.
+    pub(crate) fn drops_all(&self, from: HostId, to: HostId) -> bool {
+        self.faults
+            .iter()
+            .any(|fault| fault.effect == Effect::Cut && !fault.udp_only && fault.matcher.matches(from, to))
+    }
+
+    /// Whether no fault has affected any packet since that time.
+    pub(crate) fn is_all_sound_since(&self, since_us: u64) -> bool {
+        self.faults.is_empty() && self.healed.values().all(|(_, at_us)| *at_us <= since_us)
+    }
+
     /// Whether no fault has affected the packets between two hosts since that time.
     pub(crate) fn is_sound_since(&self, one: HostId, other: HostId, since_us: u64) -> bool {
         let healed = self.healed.values().filter(|(_, at_us)| *at_us > since_us).map(|(matcher, _)| matcher);

@@ -142,7 +142,7 @@ impl World {
                 self.send_segment(connection, Segment::ServerHello, 0);
             }
             Input::Request { connection } => self.answer(host, connection),
-            Input::Write { load, write } => self.handle_write(host, load, write),
+            Input::Write { writer, write } => self.handle_write(host, writer, write),
             Input::RpcResult { id, result } => self.handle_rpc_result(host, id, &result),
             Input::Refused { to } => {
                 self.with_node(host, |node, now| node.handle_refused(now, to));
@@ -234,8 +234,14 @@ impl World {
             Action::StoreGeneration(generation) => self.write_to_disk(host, DiskWrite::Generation(generation)),
             Action::StoreBoot => self.write_to_disk(host, DiskWrite::Boot),
             Action::Event(event) => self.take_event(host, event),
-            Action::View(view) => self.log(host, || format!("tells its programs {view:?}")),
-            Action::Written { writer: (), outcome } => self.write_ended(host, &outcome),
+            Action::View(view) => {
+                self.log(host, || format!("tells its programs {view:?}"));
+                // A view may be wrong for less than a turn of the services.
+                if self.host(host).services.are_played() {
+                    self.judge_answers(host);
+                }
+            }
+            Action::Written { writer, outcome } => self.write_ended(host, writer, outcome.map_err(Into::into)),
             Action::SpecsStored { operator, outcome } => _ = operator.set(self.specs_ended(host, outcome)),
             Action::Send(Outgoing::Answer { to: None, .. }) | Action::Log(_) => {}
         }

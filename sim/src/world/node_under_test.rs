@@ -11,7 +11,18 @@ use gossipd::node::{
 use gossipd::record::spec::SpecEntry;
 
 use super::foca_baseline::Baseline;
+use super::services::Registration;
 use crate::results::outcome::Protocol;
+
+/// Who writes endpoints.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Writer {
+    /// The write load with this id.
+    Load(u64),
+    Service(Registration),
+    /// The health check of a service.
+    Check,
+}
 
 /// How the world names those who wait for a node.
 pub(crate) struct Waiters;
@@ -19,7 +30,7 @@ pub(crate) struct Waiters;
 impl Requesters for Waiters {
     /// The connection; none: the request was injected, and its answer goes nowhere.
     type Peer = Option<u64>;
-    type Writer = ();
+    type Writer = Writer;
     type Operator = Arc<OnceLock<Result<(), StoreError>>>;
 }
 

@@ -7,12 +7,14 @@
 //! | `lives` | when each endpoint is usable at one node |
 //! | `observations` | counts and times of status changes, over all nodes |
 //! | `member_events` | compares each event with the true state |
+//! | `answers` | whether what nodes say about services agrees with what runs |
 //! | `deletions` | which managers have to remember a deletion |
 //! | `bridges` | whether a third region reaches both ends of a broken link |
 //! | `audit_members`, `audit_endpoints` | compare the whole state of nodes from time to time |
 //!
 //! `checks` decides whether a difference is an error.
 
+mod answers;
 pub mod audit_endpoints;
 pub mod audit_members;
 mod bridges;
@@ -28,6 +30,7 @@ pub mod specs;
 
 use std::sync::Arc;
 
+use self::answers::AnswerOracle;
 use self::deletions::DeletionOracle;
 use self::endpoints::EndpointOracle;
 use self::members::MemberOracle;
@@ -43,6 +46,7 @@ pub(in crate::world) struct Oracle {
     pub(in crate::world) specs: SpecOracle,
     pub(in crate::world) endpoints: EndpointOracle,
     pub(in crate::world) observations: Observations,
+    answers: AnswerOracle,
     deletions: DeletionOracle,
     views: Vec<ObservedNode>,
 }

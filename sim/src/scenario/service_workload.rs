@@ -1,0 +1,51 @@
+//! Services on all hosts: their part of a plan. They run beside the daemons, and outlive a restart of these.
+//!
+//! `world::services` plays them, and `world::oracle::answers` judges what nodes say about them.
+
+use serde::{Deserialize, Serialize};
+
+/// Time between two turns of the services: a check, or an attempt to register.
+pub(crate) const TURN_US: u64 = 500_000;
+
+/// How the daemon learns that a service has ended. Each host has one service of each kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceKind {
+    /// Its health check fails.
+    Checked,
+    /// Its lease ends.
+    Leased,
+}
+
+impl ServiceKind {
+    /// All kinds.
+    pub const ALL: [Self; 1] = [Self::Checked];
+}
+
+/// A service does not run for a while, although its machine does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    /// Its host.
+    pub host: usize,
+    /// Which service of that host.
+    pub kind: ServiceKind,
+    /// When it ends.
+    pub at_us: u64,
+    /// When it starts again.
+    pub until_us: u64,
+}
+
+/// The services of a run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServicesPlan {
+    /// When they do not run.
+    pub outages: Vec<Outage>,
+}
+
+impl ServicesPlan {
+    /// Whether a service runs at that time, if its machine does.
+    pub(crate) fn runs(&self, host: usize, kind: ServiceKind, now_us: u64) -> bool {
+        let covers = |outage: &Outage| (outage.at_us..outage.until_us).contains(&now_us);
+        !self.outages.iter().any(|outage| (outage.host, outage.kind) == (host, kind) && covers(outage))
+    }
+}

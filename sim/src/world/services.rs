@@ -1,0 +1,207 @@
+//! The services of each host: programs beside the daemon, which register an endpoint and may end. They outlive the daemon, but not the machine.
+//!
+//! They use the driver as the API and the health checks of a real daemon do. `oracle::answers` compares the answers of nodes with what runs here.
+
+use std::collections::BTreeMap;
+
+use gossipd::driver::CheckResults;
+use gossipd::node::Write;
+use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkId, Service};
+use gossipd_core::reserved::CHECK_LABEL;
+use gossipd_core::streak::Streak;
+
+use super::World;
+use super::host::{HostId, Input};
+use super::node_under_test::Writer;
+use crate::scenario::service_workload::{ServiceKind, ServicesPlan};
+use crate::scenario::write_workload::{endpoint_id, network_id};
+
+/// The networks of the services, above those of write loads. All hosts are in the first, and every second host in the other.
+const NETWORKS: [u8; 2] = [3, 4];
+/// Services start so long after the boot of their machine.
+const BOOT_US: u64 = 2_000_000;
+/// Failed checks in a row that make an endpoint unhealthy.
+const FALL: u32 = 2;
+
+/// What a host asks its daemon for, until that is confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Registration {
+    Network(u8),
+    Service(ServiceKind),
+}
+
+/// Whether a service runs.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Life {
+    pub(super) is_running: bool,
+    pub(super) since_us: u64,
+}
+
+/// What ends with the process of the daemon.
+#[derive(Debug, Default)]
+struct Session {
+    /// The request that has no answer yet.
+    asked: Option<Registration>,
+    check: Option<CheckResults>,
+}
+
+/// The services of one host.
+#[derive(Debug, Default)]
+pub(super) struct Services {
+    lives: BTreeMap<ServiceKind, Life>,
+    /// When the daemon has confirmed each registration.
+    confirmed_us: BTreeMap<Registration, u64>,
+    /// No service starts before that.
+    booted_us: Option<u64>,
+    session: Session,
+}
+
+impl Services {
+    pub(super) fn are_played(&self) -> bool {
+        !self.lives.is_empty()
+    }
+
+    pub(super) fn life(&self, kind: ServiceKind) -> Life {
+        self.lives.get(&kind).copied().unwrap_or_default()
+    }
+
+    pub(super) fn confirmed_us(&self, registration: Registration) -> Option<u64> {
+        self.confirmed_us.get(&registration).copied()
+    }
+
+    /// Returns whether that is a change.
+    fn set_running(&mut self, kind: ServiceKind, is_running: bool, now_us: u64) -> bool {
+        let is_change = self.life(kind).is_running != is_running;
+        if is_change {
+            self.lives.insert(kind, Life { is_running, since_us: now_us });
+        }
+        is_change
+    }
+
+    pub(super) fn daemon_ended(&mut self) {
+        self.session = Session::default();
+    }
+
+    pub(super) fn power_lost(&mut self, now_us: u64) {
+        self.booted_us = None;
+        for kind in ServiceKind::ALL {
+            self.set_running(kind, false, now_us);
+        }
+    }
+
+    /// The disk of the daemon no longer has what the daemon has confirmed.
+    pub(super) fn tables_lost(&mut self) {
+        self.confirmed_us.clear();
+    }
+}
+
+/// The network of the services on a host.
+pub(super) fn network_of(host: HostId) -> u8 {
+    let [all, some] = NETWORKS;
+    if host.index().is_multiple_of(2) { some } else { all }
+}
+
+fn id_of(kind: ServiceKind) -> EndpointId {
+    endpoint_id(kind as u32)
+}
+
+impl World {
+    /// The name of the endpoint of a service.
+    pub(super) fn endpoint_of(&self, host: HostId, kind: ServiceKind) -> EndpointName {
+        EndpointName { network: network_id(network_of(host)), owner: self.node_id(host), id: id_of(kind) }
+    }
+
+    /// One turn of all services. Then the answers of all nodes are judged.
+    pub(crate) fn run_services(&mut self, plan: &ServicesPlan) {
+        for host in self.hosts() {
+            self.follow_plan(host, plan);
+            if self.is_running(host) && !self.host(host).is_paused() {
+                self.register(host);
+                self.run_check(host);
+            }
+        }
+        for host in self.hosts() {
+            self.judge_answers(host);
+        }
+    }
+
+    fn follow_plan(&mut self, host: HostId, plan: &ServicesPlan) {
+        let now_us = self.now_us();
+        if !self.host(host).is_up() {
+            return;
+        }
+        let is_booted = now_us >= *self.host_mut(host).services.booted_us.get_or_insert(now_us + BOOT_US);
+        for kind in ServiceKind::ALL {
+            let is_running = is_booted && plan.runs(host.index(), kind, now_us);
+            if self.host_mut(host).services.set_running(kind, is_running, now_us) {
+                self.log(host, || {
+                    format!("has a service {kind:?} that {}", if is_running { "starts" } else { "ends" })
+                });
+            }
+        }
+    }
+
+    /// Asks for the next registration that is missing.
+    fn register(&mut self, host: HostId) {
+        let services = &self.host(host).services;
+        let [all, _] = NETWORKS;
+        let networks = [all, network_of(host)].map(Registration::Network);
+        let mut wanted = networks.into_iter().chain(ServiceKind::ALL.map(Registration::Service));
+        let missing = wanted.find(|registration| services.confirmed_us(*registration).is_none());
+        let Some(registration) = missing.filter(|_| services.session.asked.is_none()) else { return };
+
+        let write = match registration {
+            Registration::Network(number) => {
+                let (network, name) = (network_id(number), format!("net{number}"));
+                Write::Attach { network, name, vtep: self.addr(host).ip(), mac: None }
+            }
+            Registration::Service(kind) => {
+                let endpoints = vec![(id_of(kind), Some(endpoint(host, kind)))];
+                Write::Set { network: network_id(network_of(host)), endpoints }
+            }
+        };
+        self.host_mut(host).services.session.asked = Some(registration);
+        self.arrive(host, Input::Write { writer: Writer::Service(registration), write });
+    }
+
+    /// The daemon on `host` has answered a registration.
+    pub(super) fn registration_ended(&mut self, host: HostId, registration: Registration, is_confirmed: bool) {
+        let now_us = self.now_us();
+        let services = &mut self.host_mut(host).services;
+        services.session.asked = None;
+        if is_confirmed {
+            services.confirmed_us.insert(registration, now_us);
+        }
+    }
+
+    fn run_check(&mut self, host: HostId) {
+        let (network, now): (NetworkId, _) = (network_id(network_of(host)), self.host(host).now(self.now_us()));
+        let services = &mut self.host_mut(host).services;
+        if services.confirmed_us(Registration::Service(ServiceKind::Checked)).is_none() {
+            return;
+        }
+        let result = if services.life(ServiceKind::Checked).is_running { Ok(()) } else { Err("refused".to_owned()) };
+        let first = || CheckResults::new(network, id_of(ServiceKind::Checked), Streak::new(FALL, 1));
+        if let Some(write) = services.session.check.get_or_insert_with(first).add(now.mono, result) {
+            self.arrive(host, Input::Write { writer: Writer::Check, write });
+        }
+    }
+}
+
+/// The only endpoint of a service.
+fn endpoint(host: HostId, kind: ServiceKind) -> Endpoint {
+    let [_, _, high, low] = u32::try_from(host.index()).unwrap_or_default().to_be_bytes();
+    let name = format!("{kind:?}-{host}");
+    let plain = Endpoint {
+        service: Some(Service { id: name.clone(), name, vip_v4: None, vip_v6: None }),
+        addresses: vec![Cidr { addr: [172, 16 + kind as u8, high, low].into(), prefix: 12 }],
+        ..Endpoint::default()
+    };
+    match kind {
+        ServiceKind::Checked => {
+            let labels = [(CHECK_LABEL.to_owned(), "tcp://127.0.0.1:80".to_owned())].into();
+            Endpoint { state: EndpointState::Unhealthy, labels, ..plain }
+        }
+        ServiceKind::Leased => plain,
+    }
+}
