@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::convert::api_member;
 use super::event_log::EventLog;
-use super::leases::Leases;
 use super::mutex::lock;
 use super::net::addresses::{Addresses, SharedAddresses, address_problem};
 use super::protocol_task::errors::Stopped;
@@ -36,10 +35,6 @@ pub(super) struct Membership {
     pub register_lock: tokio::sync::RwLock<()>,
     /// Held from the check that other managers have the secrets of a manager until it is none any more.
     pub handover_lock: tokio::sync::Mutex<()>,
-    /// A write that keeps the states of endpoints holds it alone, so that no disable and no result of a check gets between its read and its write.
-    pub state_lock: Arc<tokio::sync::RwLock<()>>,
-    /// Endpoints that are tied to connections.
-    pub leases: Arc<Leases>,
     /// The history of the event stream.
     pub event_log: Arc<EventLog>,
     /// This node's addresses.

@@ -15,7 +15,6 @@
 //! | `protocol_task` | the task that runs the `Driver` with its `Node`, on the sockets and the disk |
 //! | `security` | keys, certificates, join tokens, CA rotation; join and renewal between nodes |
 //! | `directory` | endpoints and nodes by name |
-//! | `leases` | endpoints that are tied to connections |
 //! | `membership` | handles of a running membership |
 //! | `endpoints` | which endpoints can take traffic; writes to those of this node, and their health checks |
 //! | `programs` | calls between programs, their reports, and the data and the status that the services agent has |
@@ -48,7 +47,6 @@ mod findings;
 pub mod fuzzing;
 mod history;
 mod http;
-mod leases;
 pub mod logging;
 mod machine;
 mod member_tasks;

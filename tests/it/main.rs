@@ -73,6 +73,7 @@ mod tokens;
 mod two_way_calls;
 mod ufw;
 mod undisturbed;
+mod up_to_date;
 mod watch;
 
 use testkit::{hosts, released_programs, skip, web};

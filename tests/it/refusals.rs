@@ -179,7 +179,7 @@ pub(crate) fn can_mount() -> bool {
 }
 
 /// A daemon whose state directory is a tmpfs of `pages` pages in the daemon's own mount namespace.
-fn on_small_disk(name: &str, pages: usize) -> Option<Node> {
+pub(crate) fn on_small_disk(name: &str, pages: usize) -> Option<Node> {
     if !can_mount() {
         return None;
     }
@@ -194,13 +194,13 @@ fn on_small_disk(name: &str, pages: usize) -> Option<Node> {
 }
 
 /// The path, from outside, of the state directory in the daemon's mount namespace.
-fn state_dir_of(node: &Node) -> PathBuf {
+pub(crate) fn state_dir_of(node: &Node) -> PathBuf {
     let state = node.state_dir();
     Path::new("/proc").join(node.pid().to_string()).join("root").join(state.strip_prefix("/").unwrap())
 }
 
 /// Fills the file system of `dir` until only `pages` pages are free.
-fn fill(dir: &Path, pages: u64) {
+pub(crate) fn fill(dir: &Path, pages: u64) {
     const PAGE: [u8; 4096] = [0; 4096];
     let mut file = fs::File::create(dir.join("fill")).unwrap();
     let mut written: u64 = 0;

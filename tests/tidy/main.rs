@@ -64,11 +64,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("wire", &["record"]),
     ("node", &["record", "wire"]),
     ("ca", &["record", "wire"]),
+    ("driver", &["node", "record", "wire"]),
     ("api", &["record"]),
     ("client", &["api", "record"]),
     ("cli", &["agent", "api", "client", "record"]),
     ("session", &["api", "node", "record", "wire"]),
-    ("agent", &["api", "ca", "node", "record", "session", "wire"]),
+    ("agent", &["api", "ca", "driver", "node", "record", "session", "wire"]),
 ];
 
 /// Whether a line of code names a module, by the path in its own package or in another one.
@@ -94,7 +95,7 @@ fn modules_use_only_their_allowed_dependencies() {
     for (module, allowed) in ALLOWED_DEPENDENCIES {
         let files = match *module {
             "ca" => vec![root().join("src/core/ca.rs")],
-            "record" | "wire" | "node" => rust_files(&format!("src/core/{module}")),
+            "record" | "wire" | "node" | "driver" => rust_files(&format!("src/core/{module}")),
             "api" | "client" => rust_files(&format!("src/client/{module}")),
             // Its modules are in the program `gossipctl`, too.
             "cli" => [rust_files("src/cli"), rust_files("src/bin/gossipctl")].concat(),
@@ -179,8 +180,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("directory", &[]),
     ("protocol_task", &["convert", "directory", "event_log", "metrics", "mutex", "net", "storage", "time"]),
     ("security", &["metrics", "mutex", "net", "protocol_task", "storage", "time"]),
-    ("leases", &["mutex", "protocol_task", "storage"]),
-    ("membership", &["convert", "event_log", "leases", "mutex", "net", "protocol_task", "security"]),
+    ("membership", &["convert", "event_log", "mutex", "net", "protocol_task", "security"]),
     ("endpoints", &["convert", "directory", "event_log", "membership", "mutex", "protocol_task"]),
     ("programs", &["membership", "mutex", "net", "protocol_task", "security", "storage"]),
     (
@@ -197,7 +197,6 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
             "endpoints",
             "event_log",
             "history",
-            "leases",
             "machine",
             "member_tasks",
             "membership",
@@ -237,7 +236,6 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
             "event_log",
             "findings",
             "history",
-            "leases",
             "logging",
             "membership",
             "metrics",

@@ -67,7 +67,7 @@ rules! {
     Removed: "a removed node is never listed again by a node that knows of the removal",
     Tables: "the events of endpoint tables, replayed, equal the tables, and have the right old value",
     E1: "a node shows only records that their owner wrote",
-    E2: "versions of a table increase without gaps, and each version has one content",
+    E2: "versions of a table increase, each continues the version before, and each version has one content",
     E3: "a deleted record never returns",
     E4: "records are marked together with the status change of their owner, and stay so until the tables of its new start arrive",
     E5: "an owner that restarts has the tables of its disk, without what a boot withdraws, and does not write them again",
@@ -75,6 +75,7 @@ rules! {
     E7: "two nodes have equal digests exactly if they have equal tables",
     E8: "after recovery all nodes have the owners' tables, and report the same address conflicts",
     E10: "a node has no records of networks that it is not attached to",
+    E11: "a write takes effect only when it is stored, except the result of a check and the end of a lease",
     P1: "a snapshot and all later changes, replayed, equal the listing",
     P2: "changes arrive in order, without gaps and repetitions",
     P3: "a watcher that lags is told so, and delays no other watcher",
@@ -138,12 +139,12 @@ impl Checks {
     /// health reports and encryption, and its errors are its own.
     const fn applies(&self, rule: Rule) -> bool {
         use Rule::{
-            A1, A2, A3, A4, A5, Acks, Answers, Conflict, D3, D7, D8, E1, E2, E3, E4, E5, E6, E7, E8, E10, Foca, Joined,
-            M3, M4, M8, M9, M10, P1, P2, P3, P4, P5, Q3, Removed, Specs, Tables,
+            A1, A2, A3, A4, A5, Acks, Answers, Conflict, D3, D7, D8, E1, E2, E3, E4, E5, E6, E7, E8, E10, E11, Foca,
+            Joined, M3, M4, M8, M9, M10, P1, P2, P3, P4, P5, Q3, Removed, Specs, Tables,
         };
         let of_swim = !matches!(rule, M3 | M4 | M8 | M9 | M10 | Foca | Conflict | D3 | D7 | D8 | Q3);
         let of_specs = matches!(rule, A1 | A2 | A3 | A4 | A5 | Specs | Joined | Acks | Removed);
-        let of_tables = matches!(rule, E1 | E2 | E3 | E4 | E5 | E6 | E7 | E8 | E10 | Tables);
+        let of_tables = matches!(rule, E1 | E2 | E3 | E4 | E5 | E6 | E7 | E8 | E10 | E11 | Tables);
         let of_streams = matches!(rule, P1 | P2 | P3 | P4 | P5 | Answers);
         matches!(self.protocol, Protocol::Gossipd) || of_swim && !of_specs && !of_tables && !of_streams
     }

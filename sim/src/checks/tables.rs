@@ -8,9 +8,16 @@ use crate::world::host::HostId;
 use crate::world::oracle::observed_endpoints::TableId;
 
 impl Checks {
-    /// An owner has persisted a delta. `follows`: it continues the previous version.
+    /// An owner has put a delta in force. `follows`: it continues the previous version.
     pub(crate) fn delta_stored(&mut self, host: HostId, follows: bool, delta: &Delta) {
         self.check(Rule::E2, follows, || format!("{host} writes {:?} after {:?}", delta.history, delta.since));
+    }
+
+    /// An owner has put a delta in force. `is_allowed`: its disk has the changes, or they need none.
+    pub(crate) fn in_force_when_stored(&mut self, host: HostId, is_allowed: bool, delta: &Delta) {
+        self.check(Rule::E11, is_allowed, || {
+            format!("{host} has {:?} of {:?} in force before its disk", delta.version(), delta.scope)
+        });
     }
 
     /// An owner writes. `is_expected`: a local program writes, or the disk was lost.

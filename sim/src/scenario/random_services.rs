@@ -6,7 +6,7 @@
 //! | seconds after the recovery | trouble |
 //! |---|---|
 //! | 40 to 110 | a node hears, but cannot send, and misses the end of a service |
-//! | 45 to 90 | the disk of another node is full or stalled, and its services end and return meanwhile |
+//! | 45 to 90 | the disk of another node is full or stalled, its services end and return meanwhile, and other writes wait |
 //! | 150 | several or all daemons restart at once |
 
 use std::ops::Range;
@@ -17,12 +17,14 @@ use rand::seq::SliceRandom;
 
 use super::plan::{Disk, DiskTrouble, Effect, Fault, Path, Plan, What};
 use super::random_faults::{FROM_US, TO_US};
-use super::service_workload::{Outage, ServiceKind, ServicesPlan};
+use super::service_workload::{Outage, ServiceKind, ServicesPlan, network_of};
+use super::write_workload::{WriteKind, WriteLoad};
 use crate::world::rng::{Purpose, RngStreams};
 
 const SECOND_US: u64 = 1_000_000;
 /// The id of the first fault, above all ids of other faults and write loads.
 const FIRST_ID: u64 = 1 << 37;
+const LOAD_ID: u64 = 1 << 38;
 /// Restarts of several daemons among the other faults.
 const RESTARTS: std::ops::RangeInclusive<u32> = 0..=2;
 /// Outages of each service among the other faults.
@@ -40,6 +42,7 @@ struct Generator {
     hosts: Vec<usize>,
     faults: Vec<Fault>,
     outages: Vec<Outage>,
+    loads: Vec<WriteLoad>,
 }
 
 /// Adds all of this to a plan.
@@ -52,12 +55,14 @@ pub(super) fn add(plan: &mut Plan, rng: RngStreams) {
         hosts: (0..plan.hosts.len()).filter(stays).collect(),
         faults: Vec::new(),
         outages: Vec::new(),
+        loads: Vec::new(),
     };
     generator.among_other_faults(plan.hosts.len());
     generator.after_recovery(plan.recovery.at_us, plan.hosts.len());
 
     // A file may be too short for some of them.
     plan.faults.extend(generator.faults.into_iter().filter(|fault| fault.until_us < Some(plan.span_us)));
+    plan.write_loads.extend(generator.loads.into_iter().filter(|load| load.until_us < Some(plan.span_us)));
     plan.services = Some(ServicesPlan { outages: generator.outages });
 }
 
@@ -92,6 +97,20 @@ impl Generator {
             for kind in ServiceKind::ALL {
                 let until_us = at(self.rng.random_range(65..105));
                 self.outages.push(Outage { host: sick, kind, at_us: at(47), until_us });
+            }
+            self.loads.push(WriteLoad {
+                id: LOAD_ID,
+                at_us: at(44),
+                until_us: Some(at(95)),
+                every_us: self.rng.random_range(SECOND_US..10 * SECOND_US),
+                by: vec![sick],
+                network: network_of(sick),
+                what: WriteKind::Endpoints { count: 1, slots: 4, gone_percent: 30, bytes: 0 },
+            });
+            if self.rng.random_range(0..4_u32) == 0 {
+                let stop_us = at(self.rng.random_range(50..85));
+                let what = What::Kill { disk: Disk::Intact, new_address: false, announce_s: None };
+                self.fault(sick, stop_us..stop_us + SECOND_US, what);
             }
         }
         self.restart_together(at(150));

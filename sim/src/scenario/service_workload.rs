@@ -7,6 +7,15 @@ use serde::{Deserialize, Serialize};
 /// Time between two turns of the services: a check, or an attempt to register.
 pub(crate) const TURN_US: u64 = 500_000;
 
+/// The networks of the services, above those of other write loads. All hosts are in the first, and every second host in the other.
+pub(crate) const NETWORKS: [u8; 2] = [3, 4];
+
+/// The network of the services on a host.
+pub(crate) const fn network_of(host: usize) -> u8 {
+    let [all, some] = NETWORKS;
+    if host.is_multiple_of(2) { some } else { all }
+}
+
 /// How the daemon learns that a service has ended. Each host has one service of each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -19,7 +28,7 @@ pub enum ServiceKind {
 
 impl ServiceKind {
     /// All kinds.
-    pub const ALL: [Self; 1] = [Self::Checked];
+    pub const ALL: [Self; 2] = [Self::Checked, Self::Leased];
 }
 
 /// A service does not run for a while, although its machine does.

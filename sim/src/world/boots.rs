@@ -3,10 +3,10 @@
 use gossipd::node::endpoints::store::RecordChange;
 use gossipd::record::network::{Endpoint, EndpointState};
 use gossipd::record::{Status, Version};
-use gossipd::wire::endpoint_delta::{Body, Scope};
+use gossipd::wire::endpoint_delta::{Body, Change, Scope};
 
 use super::World;
-use super::endpoint_writes::own_scopes;
+use super::endpoint_writes::{own_scopes, without_health};
 use super::host::HostId;
 use super::node_under_test::NodeUnderTest;
 use super::oracle::lives::{Owner, Revival, Sighting};
@@ -42,6 +42,9 @@ impl World {
                 renewal.map_or(history == table.history, |delta| Some(&delta.since) == table.history.last());
             let is_same = continues && records.map(|(key, body)| (key, body.clone())).eq(expected);
             self.checks.own_tables(host, is_same, table.scope);
+
+            let on_disk = table.records.into_iter().map(|(key, body)| Change { key, body: Some(body) });
+            self.host_mut(host).own_writes.stored.extend(on_disk.map(|change| without_health(table.scope, &change)));
         }
 
         let versions =
@@ -50,7 +53,11 @@ impl World {
         self.oracle.endpoints.note_start(owner, node.identity().generation, has_booted);
         if !self.oracle.endpoints.is_ambiguous(owner) {
             for delta in node.unstored_deltas() {
-                self.oracle.endpoints.apply(owner, delta);
+                // The disk may have missed what the last process has put in force, so the whole table counts.
+                let Some(whole) = node.endpoints().delta_since(delta.scope, delta.owner, Version::NONE) else {
+                    continue;
+                };
+                self.oracle.endpoints.start_with(owner, &whole);
             }
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use gossipd::driver::{Batch, InSlot};
 
 use super::World;
+use super::endpoint_writes::without_health;
 use super::host::HostId;
 use crate::scenario::plan::DiskTrouble;
 
@@ -96,7 +97,7 @@ impl World {
         }
     }
 
-    fn store_batch(&mut self, host: HostId, Batch { specs, own_specs, deltas }: &Batch) {
+    fn store_batch(&mut self, host: HostId, Batch { specs, own_specs, deltas, leases }: &Batch) {
         for (slot, new) in specs {
             match new {
                 InSlot::Entry(spec) => self.host_mut(host).store_spec(*slot, Arc::clone(spec)),
@@ -108,7 +109,12 @@ impl World {
             self.store_own_spec(host, signed);
         }
         for (delta, history) in deltas {
-            self.host_mut(host).tables_mut().store(delta, history);
+            let target = self.host_mut(host);
+            target.tables_mut().store(delta, history);
+            target.own_writes.stored.extend(delta.changes.iter().map(|change| without_health(delta.scope, change)));
+        }
+        for (endpoint, grace) in leases {
+            self.host_mut(host).store_lease(*endpoint, *grace);
         }
     }
 }

@@ -5,17 +5,19 @@
 use gossipd::driver::Refusal;
 use gossipd::node::endpoints::store::{EndpointStore, RecordChange};
 use gossipd::node::{Node, Write};
-use gossipd::record::network::{Attachment, Endpoint};
+use gossipd::record::network::{Attachment, Endpoint, EndpointState};
 use gossipd::record::{NodeId, Status, Version};
-use gossipd::wire::endpoint_delta::{Body, Delta, Scope, VersionRef};
-use gossipd_core::reserved::CHECK_LABEL;
+use gossipd::wire::endpoint_delta::{Body, Change, Delta, Scope, VersionRef};
+use gossipd_core::reserved::{CHECK_FAILURE_LABEL, CHECK_LABEL};
 
 use super::World;
-use super::host::{HostId, Input};
+use super::host::{HostId, Input, StoredChange};
 use super::node_under_test::{NodeUnderTest, Writer};
 use super::oracle::endpoints::LostTables;
 use super::oracle::observed_endpoints::{ObservedEndpoints, Record, RecordKey, TableId, hash_of};
 use super::oracle::observed_members::Row;
+use super::services::id_of;
+use crate::scenario::service_workload::ServiceKind;
 use crate::scenario::write_workload::{self, ATTACHMENTS, scope_number};
 
 /// No datagram or RPC is under way longer than this, in microseconds.
@@ -51,7 +53,8 @@ impl World {
 
     pub(super) fn handle_write(&mut self, host: HostId, writer: Writer, write: Write) {
         self.host_mut(host).own_writes.open += 1;
-        let accepted = self.with_node(host, |node, now| Some(node.driver_mut()?.write(now, write, writer)));
+        let terms = self.terms_of(host, writer);
+        let accepted = self.with_node(host, |node, now| Some(node.driver_mut()?.write(now, write, terms, writer)));
         match (accepted.flatten(), writer) {
             (Some(Ok(())), Writer::Load(load)) => self.count_hit(load),
             (Some(Ok(())), Writer::Service(_) | Writer::Check) => {}
@@ -107,10 +110,14 @@ impl World {
         if self.oracle.endpoints.is_ambiguous(owner) {
             return;
         }
+        let stored = &self.host(host).own_writes.stored;
+        let is_stored = delta.changes.iter().all(|change| stored.contains(&without_health(delta.scope, change)));
+        self.checks.in_force_when_stored(host, is_stored || is_end_of_lease(delta), delta);
         let follows = self.oracle.endpoints.apply(owner, delta);
         self.checks.delta_stored(host, follows, delta);
         // An owner with an intact disk writes only on request, unless others seem to have a later version.
-        let is_expected = self.host(host).own_writes.open > 0 || self.host(host).may_repeat_tables();
+        let is_requested = self.host(host).own_writes.open > 0 || is_end_of_lease(delta);
+        let is_expected = is_requested || self.host(host).may_repeat_tables();
         self.checks.not_repeated(host, is_expected, delta);
         self.oracle.endpoints.count_write();
         for change in delta.changes.iter().filter(|change| table.1 == ATTACHMENTS && change.body.is_none()) {
@@ -336,6 +343,20 @@ impl World {
         let is_resurrected = knew_deletion || !is_held && !was_held;
         self.checks.resurrected(observer, is_resurrected.then_some(lifetime.end), table, held);
     }
+}
+
+fn is_end_of_lease(delta: &Delta) -> bool {
+    delta.changes == [Change { key: id_of(ServiceKind::Leased).into(), body: None }]
+}
+
+/// A change of a record, without what the result of a check does to it.
+pub(super) fn without_health(scope: Scope, Change { key, body }: &Change) -> StoredChange {
+    let endpoint = body.as_ref().filter(|_| scope != Scope::Attachments).and_then(|body| body.endpoint().ok());
+    let plain = endpoint.filter(|endpoint| endpoint.state != EndpointState::Disabled).and_then(|mut endpoint| {
+        endpoint.labels.remove(CHECK_FAILURE_LABEL);
+        Body::of_endpoint(&Endpoint { state: EndpointState::Enabled, ..endpoint }).ok()
+    });
+    (scope, *key, plain.as_ref().or(body.as_ref()).map(|body| hash_of(scope, body)))
 }
 
 /// The scopes of the own tables.

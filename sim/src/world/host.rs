@@ -2,12 +2,13 @@
 //!
 //! A host survives its processes. A process is one run of the daemon, numbered from 1.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
-use gossipd::driver::{Boot, Company, Driver, Machine};
+use gossipd::driver::{Boot, Company, Driver, Machine, OwnEndpoint};
 use gossipd::node::{
     Identity, Instant, KnownMember, LoadedSpec, Now, PacketKind, Peer, PersistedTables, RpcError, RpcId, Start, Stats,
     Write,
@@ -16,7 +17,7 @@ use gossipd::record::format::Since;
 use gossipd::record::spec::Hlc;
 use gossipd::record::{Availability, Details, NodeId, NodeMeta, Role, Version};
 use gossipd::wire::certificate::Certified;
-use gossipd::wire::endpoint_delta::{Delta, Scope};
+use gossipd::wire::endpoint_delta::{Delta, Key, Scope};
 use gossipd::wire::signed_spec::SignedSpec;
 
 use super::cluster::Cluster;
@@ -233,6 +234,7 @@ struct Disk {
     /// Times of deletions that all members had, by slot.
     collected: BTreeMap<u64, Hlc>,
     tables: PersistedTables,
+    leases: BTreeMap<OwnEndpoint, Duration>,
     /// Addresses of other members.
     contacts: Vec<SocketAddr>,
     members: Vec<KnownMember>,
@@ -259,6 +261,9 @@ struct Faults {
     healthy_from_us: u64,
 }
 
+/// The table and the key of a record, and the hash of its content; none: it is deleted.
+pub(super) type StoredChange = (Scope, Key, Option<u64>);
+
 /// The writes of one process.
 #[derive(Default)]
 pub(super) struct OwnWrites {
@@ -266,6 +271,8 @@ pub(super) struct OwnWrites {
     pub(super) open: usize,
     /// The versions of its tables that the oracle has.
     pub(super) followed: BTreeMap<Scope, Version>,
+    /// All records that its disk has had, without their health.
+    pub(super) stored: BTreeSet<StoredChange>,
     /// Spec entries that wait for the disk, each with the certificate that has signed it.
     pub(super) signed: Vec<(SignedSpec, Certified)>,
 }
@@ -465,6 +472,13 @@ impl Host {
         };
     }
 
+    pub(super) fn store_lease(&mut self, endpoint: OwnEndpoint, grace: Option<Duration>) {
+        match grace {
+            Some(grace) => self.disk.leases.insert(endpoint, grace),
+            None => self.disk.leases.remove(&endpoint),
+        };
+    }
+
     pub(super) const fn tables(&self) -> &PersistedTables {
         &self.disk.tables
     }
@@ -489,6 +503,7 @@ impl Host {
 
     pub(super) fn lose_tables(&mut self) {
         (self.disk.tables, self.may_repeat_tables) = (PersistedTables::default(), true);
+        self.disk.leases.clear();
         self.services.tables_lost();
     }
 
@@ -567,7 +582,7 @@ impl Host {
         Machine {
             boot: Some(Boot { id: String::new(), is_new: self.has_booted }),
             company: Company { has_had_members, knows_members: has_had_members, waits_for_seeds: false },
-            ..Machine::default()
+            leases: self.disk.leases.clone(),
         }
     }
 

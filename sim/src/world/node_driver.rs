@@ -243,7 +243,7 @@ impl World {
             }
             Action::Written { writer, outcome } => self.write_ended(host, writer, outcome.map_err(Into::into)),
             Action::SpecsStored { operator, outcome } => _ = operator.set(self.specs_ended(host, outcome)),
-            Action::Send(Outgoing::Answer { to: None, .. }) | Action::Log(_) => {}
+            Action::Send(Outgoing::Answer { to: None, .. }) | Action::LeaseSuperseded | Action::Log(_) => {}
         }
     }
 

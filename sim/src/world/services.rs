@@ -3,8 +3,9 @@
 //! They use the driver as the API and the health checks of a real daemon do. `oracle::answers` compares the answers of nodes with what runs here.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use gossipd::driver::CheckResults;
+use gossipd::driver::{CheckResults, LeaseId, Terms};
 use gossipd::node::Write;
 use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkId, Service};
 use gossipd_core::reserved::CHECK_LABEL;
@@ -13,15 +14,15 @@ use gossipd_core::streak::Streak;
 use super::World;
 use super::host::{HostId, Input};
 use super::node_under_test::Writer;
-use crate::scenario::service_workload::{ServiceKind, ServicesPlan};
+use crate::scenario::service_workload::{NETWORKS, ServiceKind, ServicesPlan, network_of};
 use crate::scenario::write_workload::{endpoint_id, network_id};
 
-/// The networks of the services, above those of write loads. All hosts are in the first, and every second host in the other.
-const NETWORKS: [u8; 2] = [3, 4];
 /// Services start so long after the boot of their machine.
 const BOOT_US: u64 = 2_000_000;
 /// Failed checks in a row that make an endpoint unhealthy.
 const FALL: u32 = 2;
+/// The grace time of a lease.
+const GRACE_US: u64 = 3_000_000;
 
 /// What a host asks its daemon for, until that is confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +30,8 @@ pub(crate) enum Registration {
     Network(u8),
     Service(ServiceKind),
 }
+
+const LEASE: Registration = Registration::Service(ServiceKind::Leased);
 
 /// Whether a service runs.
 #[derive(Debug, Clone, Copy, Default)]
@@ -43,6 +46,8 @@ struct Session {
     /// The request that has no answer yet.
     asked: Option<Registration>,
     check: Option<CheckResults>,
+    /// The lease that the service holds, or has asked for.
+    lease: Option<LeaseId>,
 }
 
 /// The services of one host.
@@ -75,6 +80,9 @@ impl Services {
         if is_change {
             self.lives.insert(kind, Life { is_running, since_us: now_us });
         }
+        if kind == ServiceKind::Leased && !is_running {
+            self.confirmed_us.remove(&LEASE);
+        }
         is_change
     }
 
@@ -95,20 +103,15 @@ impl Services {
     }
 }
 
-/// The network of the services on a host.
-pub(super) fn network_of(host: HostId) -> u8 {
-    let [all, some] = NETWORKS;
-    if host.index().is_multiple_of(2) { some } else { all }
-}
-
-fn id_of(kind: ServiceKind) -> EndpointId {
-    endpoint_id(kind as u32)
+/// Above the ids of write loads.
+pub(super) fn id_of(kind: ServiceKind) -> EndpointId {
+    endpoint_id(u32::MAX - kind as u32)
 }
 
 impl World {
     /// The name of the endpoint of a service.
     pub(super) fn endpoint_of(&self, host: HostId, kind: ServiceKind) -> EndpointName {
-        EndpointName { network: network_id(network_of(host)), owner: self.node_id(host), id: id_of(kind) }
+        EndpointName { network: network_id(network_of(host.index())), owner: self.node_id(host), id: id_of(kind) }
     }
 
     /// One turn of all services. Then the answers of all nodes are judged.
@@ -116,6 +119,7 @@ impl World {
         for host in self.hosts() {
             self.follow_plan(host, plan);
             if self.is_running(host) && !self.host(host).is_paused() {
+                self.close_lease(host);
                 self.register(host);
                 self.run_check(host);
             }
@@ -145,9 +149,12 @@ impl World {
     fn register(&mut self, host: HostId) {
         let services = &self.host(host).services;
         let [all, _] = NETWORKS;
-        let networks = [all, network_of(host)].map(Registration::Network);
+        let networks = [all, network_of(host.index())].map(Registration::Network);
         let mut wanted = networks.into_iter().chain(ServiceKind::ALL.map(Registration::Service));
-        let missing = wanted.find(|registration| services.confirmed_us(*registration).is_none());
+        let missing = wanted.find(|registration| match *registration {
+            LEASE => services.life(ServiceKind::Leased).is_running && services.session.lease.is_none(),
+            other => services.confirmed_us(other).is_none(),
+        });
         let Some(registration) = missing.filter(|_| services.session.asked.is_none()) else { return };
 
         let write = match registration {
@@ -157,11 +164,35 @@ impl World {
             }
             Registration::Service(kind) => {
                 let endpoints = vec![(id_of(kind), Some(endpoint(host, kind)))];
-                Write::Set { network: network_id(network_of(host)), endpoints }
+                Write::Set { network: network_id(network_of(host.index())), endpoints }
             }
         };
         self.host_mut(host).services.session.asked = Some(registration);
         self.arrive(host, Input::Write { writer: Writer::Service(registration), write });
+    }
+
+    /// The terms of a write that the daemon on `host` takes now.
+    pub(super) fn terms_of(&mut self, host: HostId, writer: Writer) -> Terms {
+        let now_us = self.now_us();
+        let target = self.host_mut(host);
+        let (Writer::Service(LEASE), Some(driver)) = (writer, target.driver_mut()) else { return Terms::Plain };
+        let lease = driver.new_lease();
+        target.services.session.lease = Some(lease);
+        // The service has come back too late for the lease that it had before the restart of the daemon.
+        if now_us >= target.started_us() + GRACE_US {
+            target.services.confirmed_us.remove(&LEASE);
+        }
+        Terms::Leased(lease, Duration::from_micros(GRACE_US))
+    }
+
+    /// The daemon notices that a service has ended. As the API does, it lets a write that waits end first.
+    fn close_lease(&mut self, host: HostId) {
+        let services = &mut self.host_mut(host).services;
+        let is_closed = !services.life(ServiceKind::Leased).is_running && services.session.asked != Some(LEASE);
+        if let Some(lease) = services.session.lease.take_if(|_| is_closed) {
+            let grace = Duration::from_micros(GRACE_US);
+            self.with_node(host, |node, now| node.driver_mut().map(|driver| driver.release(now, lease, grace)));
+        }
     }
 
     /// The daemon on `host` has answered a registration.
@@ -170,12 +201,14 @@ impl World {
         let services = &mut self.host_mut(host).services;
         services.session.asked = None;
         if is_confirmed {
-            services.confirmed_us.insert(registration, now_us);
+            services.confirmed_us.entry(registration).or_insert(now_us);
+        } else if registration == LEASE {
+            services.session.lease = None;
         }
     }
 
     fn run_check(&mut self, host: HostId) {
-        let (network, now): (NetworkId, _) = (network_id(network_of(host)), self.host(host).now(self.now_us()));
+        let (network, now): (NetworkId, _) = (network_id(network_of(host.index())), self.host(host).now(self.now_us()));
         let services = &mut self.host_mut(host).services;
         if services.confirmed_us(Registration::Service(ServiceKind::Checked)).is_none() {
             return;

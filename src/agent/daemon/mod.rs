@@ -27,7 +27,7 @@ use gossipd_client::api::{
     InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveOptions, LeaveOutcome, NodeOptions, Problem, ProblemKind,
 };
 use gossipd_core::ca::{CERT_EXPIRY_DEFAULT, CERT_EXPIRY_MAX, CERT_EXPIRY_MIN, CaError, random};
-use gossipd_core::driver::{Boot, Company, Driver, Machine};
+use gossipd_core::driver::{Boot, Company, Driver, Machine, OwnEndpoint};
 use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, StoredTable, Write};
 use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
@@ -44,7 +44,6 @@ use super::config::{ChosenProfile, OnTerminate, Settings};
 use super::endpoints::health_checks;
 use super::event_log::EventLog;
 use super::history;
-use super::leases::Leases;
 use super::member_tasks::address_watch::{AddressConfig, AddressWatch};
 use super::member_tasks::maintenance::{SavedContacts, maintain, save_contacts};
 use super::member_tasks::rpc_server::{self, Service};
@@ -71,7 +70,6 @@ use super::security::join_token::{Token, TokenError};
 use super::security::standing::{self, Surroundings};
 use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
-use super::storage::database::StoredLease;
 use super::storage::files::StateError;
 use super::storage::shared::SharedState;
 use super::storage::state_dir::{StateDir, StoredCluster};
@@ -106,7 +104,7 @@ struct StartState {
     specs: Vec<LoadedSpec>,
     collected: Vec<(u64, Hlc)>,
     tables: Vec<StoredTable>,
-    leases: Vec<StoredLease>,
+    leases: BTreeMap<OwnEndpoint, Duration>,
     /// What local programs have attached to this node.
     metadata: BTreeMap<String, String>,
     /// The members before the restart, if they were known.
@@ -125,7 +123,7 @@ impl StartState {
         let database = dir.database();
         let leases = database.leases().unwrap_or_else(|error| {
             tracing::error!(%error, "cannot read leases: endpoints that were leased stay until they are removed");
-            Vec::new()
+            BTreeMap::new()
         });
         Ok(Self {
             clock,
@@ -577,7 +575,7 @@ impl Daemon {
         let StartState { clock, generation, seed, specs, collected, tables, leases, metadata, members, .. } = start;
         let machine = Machine {
             boot: boot_id().map(|id| Boot { id: id.to_owned(), is_new: self.state.read().has_rebooted() }),
-            leased: leases.iter().map(|lease| (lease.network, lease.key.endpoint())).collect(),
+            leases,
             company: Company { has_had_members: start.had_contacts, knows_members: members.is_some(), waits_for_seeds },
         };
         let stored = trust.stored();
@@ -648,7 +646,6 @@ impl Daemon {
         metrics::certificate_expiry(stored.certificate_expires_at_ms);
         let (surroundings, forming) = self.surroundings(&stored, &start);
         let (clock, generation) = (start.clock, start.generation);
-        let leases = start.leases.clone();
         let driver = self.driver(&trust, addresses, contacts, start, forming.is_some());
         let trust = Arc::new(trust);
         let Sockets { udp, tcp, addr } = sockets;
@@ -675,9 +672,7 @@ impl Daemon {
         let (listeners, moved) = mpsc::channel(1);
         let server = tokio::spawn(rpc_server::serve(tcp, moved, Arc::clone(&service), stopped.clone()));
         let maintenance = tokio::spawn(maintain(Arc::clone(&trust), core.clone(), self.state.clone(), stopped.clone()));
-        let leases = Leases::resume(core.clone(), self.state.read().database(), leases);
-        let state_lock = Arc::default();
-        let checks = health_checks::run(core.clone(), Arc::clone(&event_log), Arc::clone(&state_lock), stopped.clone());
+        let checks = health_checks::run(core.clone(), Arc::clone(&event_log), stopped.clone());
         let restore = services_data::restore(core.clone(), self.state.clone(), stopped.clone());
         let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
         tasks.push(tokio::spawn(Arc::clone(&self.appliers).expire(core.clone(), stopped.clone())));
@@ -693,13 +688,11 @@ impl Daemon {
         tracing::info!(%addr, advertise = %addresses.advertise, data_path = %addresses.data_path, generation, role = %stored.role, "gossip listens");
         let membership = Arc::new(Membership {
             register_lock: tokio::sync::RwLock::default(),
-            state_lock,
             handover_lock: tokio::sync::Mutex::default(),
             trust,
             core,
             surroundings,
             leadership: Arc::default(),
-            leases,
             event_log,
             addresses: shared,
             started: tokio::time::Instant::now(),

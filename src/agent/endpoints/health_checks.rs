@@ -31,7 +31,7 @@ use hyper::http::uri::Authority;
 use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio::sync::{RwLock, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
@@ -219,21 +219,16 @@ fn own_checks(node: &Node) -> BTreeMap<Key, Check> {
 }
 
 /// Runs the checks until `stop` becomes true or its sender is dropped.
-pub(in crate::agent) async fn run(
-    core: CoreHandle,
-    event_log: Arc<EventLog>,
-    state_lock: Arc<RwLock<()>>,
-    mut stop: watch::Receiver<bool>,
-) {
+pub(in crate::agent) async fn run(core: CoreHandle, event_log: Arc<EventLog>, mut stop: watch::Receiver<bool>) {
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
-        _ = follow(&core, &event_log, &state_lock) => {}
+        _ = follow(&core, &event_log) => {}
     }
 }
 
 /// Starts and stops checks as this node's endpoints change.
-async fn follow(core: &CoreHandle, event_log: &EventLog, state_lock: &Arc<RwLock<()>>) -> Result<(), Stopped> {
+async fn follow(core: &CoreHandle, event_log: &EventLog) -> Result<(), Stopped> {
     let slots = Arc::new(Semaphore::new(CONCURRENT_MAX));
     // Dropping the set ends all checks.
     let mut tasks = JoinSet::new();
@@ -254,13 +249,7 @@ async fn follow(core: &CoreHandle, event_log: &EventLog, state_lock: &Arc<RwLock
             });
             for (key, check) in checks {
                 running.entry(key).or_insert_with(|| {
-                    let task = tasks.spawn(repeat(
-                        core.clone(),
-                        key,
-                        check.clone(),
-                        Arc::clone(&slots),
-                        Arc::clone(state_lock),
-                    ));
+                    let task = tasks.spawn(repeat(core.clone(), key, check.clone(), Arc::clone(&slots)));
                     (check, task)
                 });
             }
@@ -273,13 +262,7 @@ async fn follow(core: &CoreHandle, event_log: &EventLog, state_lock: &Arc<RwLock
 }
 
 /// Runs one check for ever, and writes the health of its endpoint.
-async fn repeat(
-    core: CoreHandle,
-    (network, id): Key,
-    check: Check,
-    slots: Arc<Semaphore>,
-    state_lock: Arc<RwLock<()>>,
-) {
+async fn repeat(core: CoreHandle, (network, id): Key, check: Check, slots: Arc<Semaphore>) {
     let mut results = CheckResults::new(network, id, Streak::new(check.fall, check.rise));
     // A new endpoint is unhealthy already when its first checks fail. That is logged, too.
     let mut logged = None;
@@ -288,8 +271,6 @@ async fn repeat(
         let result = check.run().await;
         drop(slot);
         if let Some(write) = results.add(core.clock.now().mono, result.clone().map_err(shorten)) {
-            // A start loads services.d while the first checks end, and would write the former health again.
-            let _held = state_lock.read().await;
             match core.write(write).await {
                 Ok(_) => {
                     let is_new = logged.replace(result.is_ok()) != Some(result.is_ok());
@@ -301,9 +282,9 @@ async fn repeat(
                         _ => {}
                     }
                 }
-                // The next result tries again.
-                Err(WriteRefused::Store(error)) => tracing::warn!(endpoint = %id, %error, "health not written"),
-                Err(WriteRefused::Write(_) | WriteRefused::Stopped(_)) => return,
+                Err(WriteRefused::Stopped(_)) => return,
+                // The endpoint is gone. If it comes back before this task is ended, the check has to go on.
+                Err(WriteRefused::Write(_) | WriteRefused::Store(_)) => {}
             }
         }
         sleep(check.interval).await;

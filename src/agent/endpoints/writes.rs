@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use gossipd_client::api::{CHECK_FAILURE_LABEL, CHECK_LABEL, EndpointSpec, Problem, ProblemKind, check_traffic_labels};
 use gossipd_core::ca::random;
+use gossipd_core::driver::Terms;
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkError, NetworkId};
@@ -32,13 +33,45 @@ pub(crate) struct Written {
     pub version: Option<VersionRef>,
 }
 
-/// Parses the endpoints of a request, and gives ids to those without one. An endpoint with a health check is unhealthy
-/// until the check has passed.
+/// The endpoints of a request, before they have their health.
+pub(crate) struct Parsed {
+    network: NetworkId,
+    pub endpoints: BTreeMap<EndpointId, Endpoint>,
+    /// Those that are to be enabled by a health check.
+    checked: Vec<(EndpointId, Check)>,
+}
+
+impl Parsed {
+    /// An endpoint with a health check is unhealthy until the check has passed. Written again with the same check, it keeps its health,
+    /// and why the check fails.
+    pub(crate) fn with_health(mut self, node: &Node) -> BTreeMap<EndpointId, Endpoint> {
+        for (id, check) in self.checked {
+            let Some(endpoint) = self.endpoints.get_mut(&id) else { continue };
+            let has_check =
+                |present: &Endpoint| Check::of_labels(&present.labels).is_ok_and(|its| its.as_ref() == Some(&check));
+            let present = drafted(node, self.network, id).filter(has_check);
+            if present.as_ref().is_none_or(|present| present.state != EndpointState::Enabled) {
+                endpoint.state = EndpointState::Unhealthy;
+                endpoint
+                    .labels
+                    .extend(present.and_then(|mut present| present.labels.remove_entry(CHECK_FAILURE_LABEL)));
+            }
+        }
+        self.endpoints
+    }
+}
+
+/// An endpoint of this node, after all writes so far.
+pub(crate) fn drafted(node: &Node, network: NetworkId, id: EndpointId) -> Option<Endpoint> {
+    node.drafted().endpoint(EndpointName { network, owner: node.identity().id, id })
+}
+
+/// Parses the endpoints of a request, and gives ids to those without one.
 pub(crate) async fn parse_endpoints(
     membership: &Membership,
     network: NetworkId,
     specs: Vec<EndpointSpec>,
-) -> Result<BTreeMap<EndpointId, Endpoint>, Problem> {
+) -> Result<Parsed, Problem> {
     let (me, data_path) = (membership.trust.me, membership.addresses().data_path);
     let is_small = specs.len() < SPECS_MANY;
     let parse = move || -> Result<_, Problem> {
@@ -50,39 +83,18 @@ pub(crate) async fn parse_endpoints(
             let check = Check::of_labels(&endpoint.labels)?;
             checked.extend(check.filter(|_| endpoint.state == EndpointState::Enabled).map(|check| (*id, check)));
         }
-        Ok((endpoints, checked))
+        Ok(Parsed { network, endpoints, checked })
     };
-    let (mut endpoints, checked) =
-        if is_small { parse()? } else { tokio::task::spawn_blocking(parse).await.map_err(Problem::internal)?? };
-    if !checked.is_empty() {
-        // Written again with the same check, an endpoint keeps its health, and why the check fails.
-        let health = move |node: &Node| -> Vec<_> {
-            let health_of = |id, check: &Check| {
-                let present = node.endpoints().endpoint(EndpointName { network, owner: me, id })?;
-                let is_same = Check::of_labels(&present.labels).is_ok_and(|present| present.as_ref() == Some(check));
-                is_same.then(|| (present.state, present.labels.get(CHECK_FAILURE_LABEL).cloned()))
-            };
-            checked.into_iter().map(|(id, check)| (id, health_of(id, &check))).collect()
-        };
-        for (id, health) in membership.core.query(health).await? {
-            let Some(endpoint) = endpoints.get_mut(&id) else { continue };
-            let (state, failure) = health.unwrap_or((EndpointState::Unhealthy, None));
-            if state != EndpointState::Enabled {
-                endpoint.state = EndpointState::Unhealthy;
-                endpoint.labels.extend(failure.map(|why| (CHECK_FAILURE_LABEL.to_owned(), why)));
-            }
-        }
-    }
-    Ok(endpoints)
+    if is_small { parse() } else { tokio::task::spawn_blocking(parse).await.map_err(Problem::internal)? }
 }
 
 /// Gives an endpoint that is only written again the state that an operator or a program has given to its stored form.
-/// The caller holds `state_lock`.
-pub(crate) fn keep_state(stored: &Endpoint, state: &mut EndpointState, labels: &mut BTreeMap<String, String>) {
-    // `parse_endpoints` keeps the result of a check of the daemon.
-    if stored.state == EndpointState::Disabled || !labels.contains_key(CHECK_LABEL) {
-        *state = stored.state;
-        labels.extend(stored.labels.get(CHECK_FAILURE_LABEL).map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.clone())));
+pub(crate) fn keep_state(stored: &Endpoint, new: &mut Endpoint) {
+    // `Parsed::with_health` keeps the result of a check of the daemon.
+    if stored.state == EndpointState::Disabled || !new.labels.contains_key(CHECK_LABEL) {
+        new.state = stored.state;
+        new.labels
+            .extend(stored.labels.get(CHECK_FAILURE_LABEL).map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.clone())));
     }
 }
 
@@ -140,17 +152,36 @@ pub(crate) async fn set(
     set: Vec<EndpointSpec>,
     remove: Vec<EndpointId>,
 ) -> Result<Written, Problem> {
+    set_with(membership, reference, set, remove, |_, _, _| {}).await
+}
+
+/// The same. `adjust` sees the endpoints to be set last, and nothing gets between it and the write.
+///
+/// # Errors
+/// A problem; nothing was changed.
+pub(crate) async fn set_with(
+    membership: &Membership,
+    reference: String,
+    set: Vec<EndpointSpec>,
+    remove: Vec<EndpointId>,
+    adjust: impl FnOnce(&Node, NetworkId, &mut BTreeMap<EndpointId, Endpoint>) + Send + 'static,
+) -> Result<Written, Problem> {
     let network = membership.core.query(move |node| find_network(node, &reference)).await??;
     let set = parse_endpoints(membership, network, set).await?;
-    if let Some(id) = remove.iter().find(|id| set.contains_key(id)) {
+    if let Some(id) = remove.iter().find(|id| set.endpoints.contains_key(id)) {
         return Err(ProblemKind::BadRequest.problem(format!("endpoint {id} is to be both set and removed")));
     }
     let removed = remove.clone();
     membership.core.query(move |node| check_own(node, network, &removed)).await??;
-    let ids: Vec<_> = set.keys().copied().collect();
-    let endpoints = set.into_iter().map(|(id, endpoint)| (id, Some(endpoint)));
-    let endpoints = endpoints.chain(remove.into_iter().map(|id| (id, None))).collect();
-    let version = membership.leases.write_without_lease(network, endpoints).await?;
+
+    let ids = set.endpoints.keys().copied().collect();
+    let write = move |node: &Node| {
+        let mut set = set.with_health(node);
+        adjust(node, network, &mut set);
+        let endpoints = set.into_iter().map(|(id, endpoint)| (id, Some(endpoint)));
+        Write::Set { network, endpoints: endpoints.chain(remove.into_iter().map(|id| (id, None))).collect() }
+    };
+    let version = membership.core.write_with(Terms::Plain, write).await?;
     Ok(Written { network, ids, version })
 }
 
@@ -165,10 +196,10 @@ pub(crate) async fn replace(
 ) -> Result<Written, Problem> {
     let network = membership.core.query(move |node| find_network(node, &reference)).await??;
     membership.core.query(move |node| check_own(node, network, &[])).await??;
-    let endpoints = parse_endpoints(membership, network, endpoints).await?;
-    let ids: Vec<_> = endpoints.keys().copied().collect();
-    let version = membership.core.write(Write::Replace { network, endpoints }).await?;
-    membership.leases.release_network(network).await?;
+    let parsed = parse_endpoints(membership, network, endpoints).await?;
+    let ids = parsed.endpoints.keys().copied().collect();
+    let write = move |node: &Node| Write::Replace { network, endpoints: parsed.with_health(node) };
+    let version = membership.core.write_with(Terms::Plain, write).await?;
     Ok(Written { network, ids, version })
 }
 
@@ -216,7 +247,6 @@ pub(crate) async fn change(
     network: Option<String>,
     change: EndpointChange,
 ) -> Result<Written, Problem> {
-    let _held = membership.state_lock.read().await;
     let find_own = move |node: &Node| {
         let (name, endpoint) = find_endpoint(node, &reference, network.as_deref(), Prefer::Own)?;
         if name.owner == node.identity().id {
@@ -227,23 +257,27 @@ pub(crate) async fn change(
         Err(ProblemKind::Conflict.problem(what))
     };
     let (EndpointName { network, id, .. }, present) = membership.core.query(find_own).await??;
-    let version = match change {
-        // Its health check enables it, if it passes.
-        EndpointChange::State(EndpointState::Enabled) if present.labels.contains_key(CHECK_LABEL) => {
-            let state = match present.state {
-                EndpointState::Disabled => EndpointState::Unhealthy,
-                state => state,
-            };
-            membership.core.write(Write::SetState { network, id, state }).await?
+    let write = move |node: &Node| {
+        let present = drafted(node, network, id).unwrap_or(present);
+        match change {
+            // Its health check enables it, if it passes.
+            EndpointChange::State(EndpointState::Enabled) if present.labels.contains_key(CHECK_LABEL) => {
+                let state = match present.state {
+                    EndpointState::Disabled => EndpointState::Unhealthy,
+                    state => state,
+                };
+                Write::SetState { network, id, state }
+            }
+            EndpointChange::State(state) => Write::SetState { network, id, state },
+            EndpointChange::Health(failure) => {
+                // A program may report each result, and each time another reason.
+                let known =
+                    present.labels.get(CHECK_FAILURE_LABEL).filter(|_| present.state == EndpointState::Unhealthy);
+                Write::SetHealth { network, id, failure: failure.map(|reason| known.cloned().unwrap_or(reason)) }
+            }
+            EndpointChange::Remove => Write::Set { network, endpoints: vec![(id, None)] },
         }
-        EndpointChange::State(state) => membership.core.write(Write::SetState { network, id, state }).await?,
-        EndpointChange::Health(failure) => {
-            // A program may report each result, and each time another reason.
-            let known = present.labels.get(CHECK_FAILURE_LABEL).filter(|_| present.state == EndpointState::Unhealthy);
-            let failure = failure.map(|reason| known.cloned().unwrap_or(reason));
-            membership.core.write(Write::SetHealth { network, id, failure }).await?
-        }
-        EndpointChange::Remove => membership.leases.write_without_lease(network, vec![(id, None)]).await?,
     };
+    let version = membership.core.write_with(Terms::Plain, write).await?;
     Ok(Written { network, ids: vec![id], version })
 }

@@ -1,15 +1,14 @@
 //! `POST /v1/lease`: endpoints of this node for as long as the connection lasts, and a grace time after it (see
-//! `leases`).
+//! `gossipd_core::driver`).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
 use gossipd_client::api::{Endpoint, LeaseLine, LeaseRequest, PING_LABEL, Problem};
-use gossipd_core::node::Node;
-use gossipd_core::record::network::EndpointName;
+use gossipd_core::driver::{LeaseId, Terms};
+use gossipd_core::node::{Node, Write};
 use gossipd_core::wire::program_call::ProgramCall;
 use tokio::sync::watch;
 
@@ -19,8 +18,7 @@ use super::extract::{App, Body, MayWrite};
 use super::routes::{Routes, routes};
 use super::stream_body::{Source, line};
 use crate::agent::endpoints::references::find_network;
-use crate::agent::endpoints::writes::{keep_state, parse_endpoints};
-use crate::agent::leases::{LeaseId, Leases};
+use crate::agent::endpoints::writes::{drafted, keep_state, parse_endpoints};
 use crate::agent::membership::Membership;
 use crate::agent::programs::calls;
 use crate::agent::protocol_task::handle::CoreHandle;
@@ -56,9 +54,7 @@ async fn take_lease(State(daemon): App, _: MayWrite, Body(request): Body<LeaseRe
     responses((status = 200, description = "The lines of `POST /v1/lease`.",
             body = LeaseLine, content_type = "application/x-ndjson"), openapi::OfLease)))]
 async fn renew_lease(State(daemon): App, _: MayWrite, Body(request): Body<LeaseRequest>) -> Result<Response, Problem> {
-    let membership = daemon.member()?;
-    let _held = membership.state_lock.write().await;
-    lease(&membership, request, true).await
+    lease(&*daemon.member()?, request, true).await
 }
 
 async fn lease(membership: &Membership, request: LeaseRequest, keeps_states: bool) -> Result<Response, Problem> {
@@ -66,32 +62,28 @@ async fn lease(membership: &Membership, request: LeaseRequest, keeps_states: boo
     let parse = |text: &str| parse_duration("grace", text, Duration::ZERO..=GRACE_MAX, "up to 1h, such as 10s");
     let grace = grace.as_deref().map_or(Ok(GRACE_DEFAULT), parse)?;
     let network = membership.core.query(move |node| find_network(node, &reference)).await??;
-    let mut endpoints = parse_endpoints(membership, network, endpoints).await?;
-    if keeps_states {
-        let with_states = move |node: &Node| {
-            for (&id, endpoint) in &mut endpoints {
-                if let Some(stored) = node.endpoints().endpoint(EndpointName { network, owner: node.identity().id, id })
-                {
-                    keep_state(&stored, &mut endpoint.state, &mut endpoint.labels);
-                }
-            }
-            endpoints
-        };
-        endpoints = membership.core.query(with_states).await?;
-    }
-    let ping = endpoints.values().find_map(|endpoint| {
-        let call =
-            ProgramCall { request: format!("{}\n", endpoint.labels.get(PING_LABEL)?), task: endpoint.task.clone()? };
-        Some((membership.core.clone(), call))
+    let parsed = parse_endpoints(membership, network, endpoints).await?;
+    let ping = parsed.endpoints.values().find_map(|endpoint| {
+        Some(ProgramCall { request: format!("{}\n", endpoint.labels.get(PING_LABEL)?), task: endpoint.task.clone()? })
     });
-    let ids: Vec<_> = endpoints.keys().copied().collect();
-    let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+    let ids: Vec<_> = parsed.endpoints.keys().copied().collect();
+    let write = move |node: &Node| {
+        let mut endpoints = Vec::new();
+        for (id, mut endpoint) in parsed.with_health(node) {
+            if keeps_states && let Some(stored) = drafted(node, network, id) {
+                keep_state(&stored, &mut endpoint);
+            }
+            endpoints.push((id, Some(endpoint)));
+        }
+        Write::Set { network, endpoints }
+    };
+
     // In a task of its own, which also ends if the client hangs up: dropping `LeaseConnection` then ends the lease.
-    let (leases, stopped) = (Arc::clone(&membership.leases), membership.stop.subscribe());
+    let (core, stopped) = (membership.core.clone(), membership.stop.subscribe());
     let acquired = tokio::spawn(async move {
-        let lease = leases.acquire(network, endpoints, grace_ms).await?;
-        let changes = leases.changes();
-        Ok::<_, Problem>(LeaseConnection { lease, grace, changes, stopped, leases, ping, first: None, is_over: false })
+        let lease = core.new_lease().await?;
+        core.write_with(Terms::Leased(lease, grace), write).await?;
+        Ok::<_, Problem>(LeaseConnection { lease, grace, stopped, core, ping, first: None, is_over: false })
     });
     let mut connection = acquired.await.map_err(Problem::internal)??;
     connection.first = Some(membership.core.query(move |node| api_endpoints(node, network, &ids)).await?);
@@ -102,12 +94,11 @@ async fn lease(membership: &Membership, request: LeaseRequest, keeps_states: boo
 struct LeaseConnection {
     lease: LeaseId,
     grace: Duration,
-    changes: watch::Receiver<u64>,
     /// Whether this node has left the cluster of the endpoints.
     stopped: watch::Receiver<bool>,
-    leases: Arc<Leases>,
+    core: CoreHandle,
     /// How to ask whether the program hangs.
-    ping: Option<(CoreHandle, ProgramCall)>,
+    ping: Option<ProgramCall>,
     /// The endpoints for the first line, until it is sent.
     first: Option<Vec<Endpoint>>,
     /// The last line was sent.
@@ -122,18 +113,16 @@ impl Source for LeaseConnection {
         if let Some(endpoints) = self.first.take() {
             return line(&LeaseLine::Leased { endpoints });
         }
-        let (leases, lease) = (Arc::clone(&self.leases), self.lease);
         let hangs = async {
             tokio::time::sleep(HEARTBEAT).await;
-            let Some((core, call)) = &self.ping else { return false };
-            calls::hangs(core, call.clone()).await
+            let Some(call) = &self.ping else { return false };
+            calls::hangs(&self.core, call.clone()).await
         };
         tokio::select! {
             biased;
             // The program then takes its lease in the next cluster. Without a sender, the membership has ended, too.
             _ = self.stopped.wait_for(|stopped| *stopped) => None,
-            // The sender lives as long as `self`.
-            _ = self.changes.wait_for(|_| leases.endpoints_of(lease).is_empty()) => {
+            Ok(()) = self.core.superseded(self.lease) => {
                 self.is_over = true;
                 line(&LeaseLine::Superseded)
             }
@@ -150,6 +139,10 @@ impl Source for LeaseConnection {
 
 impl Drop for LeaseConnection {
     fn drop(&mut self) {
-        self.leases.expire_after(self.grace, self.lease);
+        let (core, lease, grace) = (self.core.clone(), self.lease, self.grace);
+        // Without a runtime or a protocol task the daemon is ending. Its next start begins the grace time again.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move { core.release(lease, grace).await });
+        }
     }
 }

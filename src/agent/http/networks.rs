@@ -77,7 +77,6 @@ async fn detach(
         let network = membership.core.query(move |node| find_network(node, &reference)).await??;
         refuse_built_in(network)?;
         let version = membership.core.write(Write::Detach(network)).await?;
-        membership.leases.release_network(network).await?;
         wait_for_acks(membership, Scope::Attachments, version, wait).await
     })
     .await

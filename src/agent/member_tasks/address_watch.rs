@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd_client::api::NodeOptions;
+use gossipd_core::driver::Terms;
 use gossipd_core::node::{Command, Node, Write};
 use gossipd_core::record::network::{Attachment, Cidr, NetworkId};
 use tokio::net::TcpListener;
@@ -216,8 +217,8 @@ pub(in crate::agent) async fn move_attachments(trust: &Trust, core: &CoreHandle)
 /// Writes endpoints in the network `host` again that have this node's former data-path address.
 async fn move_host_endpoints(core: &CoreHandle, before: IpAddr, data_path: IpAddr) -> Result<(), String> {
     let network = NetworkId::HOST;
-    let moved = move |node: &Node| -> Vec<_> {
-        let own = node.endpoints().endpoints_of(node.identity().id).filter(|(name, _)| name.network == network);
+    let moved = move |node: &Node| {
+        let own = node.drafted().endpoints_of(node.identity().id).filter(|(name, _)| name.network == network);
         let own = own.filter_map(|(name, body)| Some((name.id, body.endpoint().ok()?)));
         let old = own.filter(|(_, endpoint)| endpoint.addresses.iter().any(|cidr| cidr.addr == before));
         let moved = old.map(|(id, mut endpoint)| {
@@ -225,12 +226,9 @@ async fn move_host_endpoints(core: &CoreHandle, before: IpAddr, data_path: IpAdd
             endpoint.addresses.insert(0, Cidr::host(data_path));
             (id, Some(endpoint))
         });
-        moved.collect()
+        Write::Set { network, endpoints: moved.collect() }
     };
-    let endpoints = core.query(moved).await.map_err(|e| e.to_string())?;
-    if !endpoints.is_empty() {
-        core.write(Write::Set { network, endpoints }).await.map_err(|e| e.to_string())?;
-    }
+    core.write_with(Terms::Unchanged, moved).await.map_err(|e| e.to_string())?;
     Ok(())
 }
 

@@ -101,7 +101,7 @@ fn changed<'a>(last: &mut Option<String>, outcome: &'a Result<(), String>) -> Op
     (before != *last).then_some(outcome)
 }
 
-fn writes(Batch { specs, own_specs, deltas }: Batch) -> Vec<DatabaseWrite> {
+fn writes(Batch { specs, own_specs, deltas, leases }: Batch) -> Vec<DatabaseWrite> {
     let mut slots = BTreeMap::new();
     for (slot, new) in specs {
         let bytes = match new {
@@ -115,5 +115,6 @@ fn writes(Batch { specs, own_specs, deltas }: Batch) -> Vec<DatabaseWrite> {
 
     let slots = slots.into_iter().map(|(slot, new)| DatabaseWrite::Spec(slot, new));
     let tables = deltas.into_iter().map(|(delta, history)| DatabaseWrite::Table { delta, history });
-    slots.chain(tables).collect()
+    let leases = leases.into_iter().map(|(endpoint, grace)| DatabaseWrite::Lease(endpoint, grace));
+    slots.chain(tables).chain(leases).collect()
 }

@@ -120,6 +120,7 @@ pub(super) fn log(notice: Notice) {
         Notice::Withdrawn(name, state) => {
             tracing::info!(endpoint = %name.id, %state, "an endpoint of an earlier boot is out of use");
         }
+        Notice::LeaseEnded(endpoints) => tracing::info!(endpoints, "removed leased endpoints: their program has gone"),
         Notice::UnstoredGeneration(generation) => {
             tracing::warn!(generation, "this node uses a generation that is not stored yet");
         }

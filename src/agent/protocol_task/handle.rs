@@ -1,6 +1,9 @@
 //! [`CoreHandle`]: the handle through which other tasks use the protocol task.
 
-use gossipd_core::node::{Command, Node, Peer, SpecChange, Write};
+use std::time::Duration;
+
+use gossipd_core::driver::{Driver, LeaseId, Terms};
+use gossipd_core::node::{Command, Node, Now, Peer, SpecChange, Write};
 use gossipd_core::wire::DecodeError;
 use gossipd_core::wire::certificate::Credential;
 use gossipd_core::wire::endpoint_delta::VersionRef;
@@ -10,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::callers::Callers;
 use super::clock::Clock;
 use super::errors::{SpecError, Stopped, WriteRefused};
-use super::messages::{AckTarget, CoreProgress, Input, SpecReceipt};
+use super::messages::{AckTarget, Channels, CoreProgress, Input, SpecReceipt};
 use super::rpc_client::Untrusted;
 use crate::agent::directory::SharedDirectory;
 use crate::agent::net::udp::Udp;
@@ -45,6 +48,17 @@ impl CoreHandle {
             let _ = sender.send(read(node));
         }));
         self.inputs.send(query).await.map_err(|_| Stopped)?;
+        receiver.await.map_err(|_| Stopped)
+    }
+
+    async fn drive<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Driver<Channels>, Now) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let (sender, receiver) = oneshot::channel();
+        // The requester may have gone.
+        let input = Input::Drive(Box::new(move |driver, now| drop(sender.send(work(driver, now)))));
+        self.inputs.send(input).await.map_err(|_| Stopped)?;
         receiver.await.map_err(|_| Stopped)
     }
 
@@ -117,15 +131,57 @@ impl CoreHandle {
     }
 
     /// Writes this node's own endpoints or attachments: stores them, puts them in force here, and then broadcasts them.
-    /// Returns the new version; `None` if the write changed nothing.
+    /// That ends their leases. Returns the new version; `None` if the write changed nothing.
     ///
     /// # Errors
     /// [`WriteRefused`]; nothing was written.
     pub(crate) async fn write(&self, write: Write) -> Result<Option<VersionRef>, WriteRefused> {
-        let (reply, receiver) = oneshot::channel();
-        self.inputs.send(Input::Write { write, reply }).await.map_err(|_| Stopped)?;
-        let receipt = receiver.await.map_err(|_| Stopped)??;
+        self.write_with(Terms::Plain, |_| write).await
+    }
+
+    /// The same for a write that depends on [the own endpoints](Node::drafted). No other write, and no result of a check, gets between
+    /// `make` and its write.
+    ///
+    /// # Errors
+    /// [`WriteRefused`]; nothing was written.
+    pub(crate) async fn write_with(
+        &self,
+        terms: Terms,
+        make: impl FnOnce(&Node) -> Write + Send + 'static,
+    ) -> Result<Option<VersionRef>, WriteRefused> {
+        let (writer, receipt) = oneshot::channel();
+        self.drive(move |driver, now| driver.write(now, make(driver.node()), terms, writer)).await??;
         Ok(receipt.await.map_err(|_| Stopped)??)
+    }
+
+    /// The id for a lease that a write is going to take.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub(crate) async fn new_lease(&self) -> Result<LeaseId, Stopped> {
+        self.drive(|driver, _| driver.new_lease()).await
+    }
+
+    /// Waits until other writes have taken all endpoints of a lease.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub(crate) async fn superseded(&self, lease: LeaseId) -> Result<(), Stopped> {
+        loop {
+            let before = self.progress().superseded_leases;
+            if !self.drive(move |driver, _| driver.holds(lease)).await? {
+                return Ok(());
+            }
+            self.wait(|progress| progress.superseded_leases != before).await?;
+        }
+    }
+
+    /// Removes the endpoints of a lease after `grace`, unless another lease takes them over.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub(crate) async fn release(&self, lease: LeaseId, grace: Duration) -> Result<(), Stopped> {
+        self.drive(move |driver, now| driver.release(now, lease, grace)).await
     }
 
     /// Replaces the UDP socket. Datagrams that wait in the old one are lost.
@@ -142,7 +198,7 @@ impl CoreHandle {
     /// [`Stopped`].
     pub(crate) async fn complete(&self, reason: &str) -> Result<(), Stopped> {
         tracing::info!(reason, "this node no longer waits for its seeds");
-        self.inputs.send(Input::Complete).await.map_err(|_| Stopped)
+        self.drive(|driver, _| driver.set_joined()).await
     }
 
     /// From now on, the lists are complete as those of any member.
@@ -150,7 +206,7 @@ impl CoreHandle {
     /// # Errors
     /// [`Stopped`].
     pub(crate) async fn stop_waiting_for_seeds(&self) -> Result<(), Stopped> {
-        self.inputs.send(Input::StopWaitingForSeeds).await.map_err(|_| Stopped)
+        self.drive(|driver, _| driver.stop_waiting_for_seeds()).await
     }
 
     /// The current progress.

@@ -2,15 +2,14 @@
 
 use std::net::SocketAddr;
 
-use gossipd_core::driver::{Requesters, StoreError};
-use gossipd_core::node::{Command, Node, Peer, RpcError, RpcId, SpecChange, SpecChangeError, Write};
+use gossipd_core::driver::{Driver, Requesters, StoreError};
+use gossipd_core::node::{Command, Node, Now, Peer, RpcError, RpcId, SpecChange, SpecChangeError};
 use gossipd_core::wire::DecodeError;
 use gossipd_core::wire::certificate::Credential;
 use gossipd_core::wire::endpoint_delta::VersionRef;
 use gossipd_core::wire::signed_spec::{SignedSpec, SpecVersion};
 use tokio::sync::oneshot;
 
-use super::errors::WriteRefused;
 use crate::agent::net::udp::Udp;
 
 /// Requesters wait on channels.
@@ -22,9 +21,13 @@ impl Requesters for Channels {
     type Operator = oneshot::Sender<Result<Vec<SignedSpec>, StoreError>>;
 }
 
+/// Something to do with the driver.
+pub(super) type Work = Box<dyn FnOnce(&mut Driver<Channels>, Now) + Send>;
+
 /// A message to the task.
 pub(super) enum Input {
     Query(Box<dyn FnOnce(&Node) + Send>),
+    Drive(Work),
     Request {
         peer: Peer,
         body: Vec<u8>,
@@ -48,18 +51,12 @@ pub(super) enum Input {
         changes: Vec<SpecChange>,
         reply: oneshot::Sender<Result<Vec<SignedSpec>, SpecChangeError>>,
     },
-    Write {
-        write: Write,
-        reply: oneshot::Sender<Result<WriteReceipt, WriteRefused>>,
-    },
     AwaitAcks {
         target: AckTarget,
         reply: oneshot::Sender<Option<u32>>,
     },
     EndAckWait(u32),
     Rebind(Udp),
-    Complete,
-    StopWaitingForSeeds,
 }
 
 /// What members are asked to acknowledge.
@@ -73,9 +70,6 @@ pub(crate) enum AckTarget {
 
 /// Resolves to the signed entries once they are stored.
 pub(super) type SpecReceipt = oneshot::Receiver<Result<Vec<SignedSpec>, StoreError>>;
-
-/// Resolves to the version that a write produced, once it is stored. `None`: the write changed nothing.
-pub(super) type WriteReceipt = oneshot::Receiver<Result<Option<VersionRef>, StoreError>>;
 
 /// Counters and flags that other tasks wait for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -96,6 +90,8 @@ pub(crate) struct CoreProgress {
     pub specs: u64,
     /// How often an acknowledgement wait or a reachability test has ended.
     pub confirmations: u64,
+    /// How often a lease has lost its last endpoint to another write.
+    pub superseded_leases: u64,
     /// The last report that another machine has this node's identity.
     pub conflict: Option<IdentityConflict>,
 }

@@ -289,6 +289,11 @@ impl Task {
                 self.flush();
                 read(self.driver.node());
             }
+            Input::Drive(work) => {
+                // Readers get the changes so far before a new view.
+                self.flush();
+                work(&mut self.driver, now);
+            }
             Input::Request { peer, body, reply } => {
                 self.driver.handle_request(now, peer, &body, reply);
                 self.flush();
@@ -310,11 +315,6 @@ impl Task {
             Input::Sign { credential, changes, reply } => {
                 let _ = reply.send(node.handle_spec_changes_as(now, credential, changes));
             }
-            Input::Write { write, reply } => {
-                let (writer, receipt) = oneshot::channel();
-                let accepted = self.driver.write(now, write, writer);
-                let _ = reply.send(accepted.map(|()| receipt).map_err(Into::into));
-            }
             Input::AwaitAcks { target, reply } => {
                 let nonce = match target {
                     AckTarget::Specs(specs) => node.handle_await_spec_acks(now, specs),
@@ -326,12 +326,6 @@ impl Task {
             }
             Input::EndAckWait(nonce) => node.stop_awaiting_acks(nonce),
             Input::Rebind(udp) => self.udp = udp,
-            Input::Complete => {
-                // Readers get the changes so far before the new view.
-                self.flush();
-                self.driver.set_joined();
-            }
-            Input::StopWaitingForSeeds => self.driver.stop_waiting_for_seeds(),
         }
     }
 
@@ -349,6 +343,7 @@ impl Task {
                 Action::View(view) => self.show_view(view),
                 Action::Written { writer, outcome } => drop(writer.send(outcome)),
                 Action::SpecsStored { operator, outcome } => drop(operator.send(outcome)),
+                Action::LeaseSuperseded => self.progress.send_modify(|progress| progress.superseded_leases += 1),
                 Action::Log(notice) => events::log(notice),
             }
         }

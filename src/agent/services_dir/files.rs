@@ -49,7 +49,7 @@ struct Entry {
 }
 
 /// A service of a file.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Registration {
     pub(super) file: String,
     pub(super) line: usize,

@@ -79,14 +79,13 @@ async fn load(membership: &Membership, dir: &Path) -> Vec<String> {
         by_network.entry(service.network.clone()).or_default().push(service);
     }
     let (mut present, mut unregistered) = (BTreeSet::new(), BTreeSet::new());
-    for (network, mut services) in by_network {
-        let _held = membership.state_lock.write().await;
-        unchanged::keep_states(membership, network.clone(), &mut services).await;
+    for (network, services) in by_network {
         // One write for all. If it is refused, each half of them by itself, until the cause is found.
         let mut parts = vec![services.as_slice()];
         while let Some(part) = parts.pop() {
             let set = part.iter().map(|service| service.spec.clone()).collect();
-            match (writes::set(membership, network.clone(), set, Vec::new()).await, part) {
+            let keep_states = unchanged::keeper(membership, part.to_vec());
+            match (writes::set_with(membership, network.clone(), set, Vec::new(), keep_states).await, part) {
                 (Ok(written), _) => present.extend(written.ids),
                 (Err(problem), [one]) if problem.known_kind() == Some(ProblemKind::BadRequest) => {
                     fail(&one.file, &format!("{}: {}", one.line, problem.detail));

@@ -5,33 +5,39 @@ use std::net::IpAddr;
 
 use gossipd_client::api::{CHECK_FAILURE_LABEL, FILE_LABEL};
 use gossipd_core::node::Node;
-use gossipd_core::record::network::{Cidr, Endpoint, EndpointState};
+use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointState, NetworkId};
 
 use super::files::Registration;
 use crate::agent::convert::parse_endpoint;
-use crate::agent::endpoints::references::find_network;
 use crate::agent::endpoints::writes::keep_state;
 use crate::agent::membership::Membership;
 
-/// Gives the unchanged entries of a network their stored states. The caller holds `state_lock`.
-pub(super) async fn keep_states(membership: &Membership, network: String, services: &mut [Registration]) {
+/// Returns what gives the endpoints of the unchanged entries among `services` their stored states.
+pub(super) fn keeper(
+    membership: &Membership,
+    services: Vec<Registration>,
+) -> impl FnOnce(&Node, NetworkId, &mut BTreeMap<EndpointId, Endpoint>) + use<> {
     // After a boot with a new address, the endpoints have the former address for a moment.
     let own = [Some(membership.addresses().data_path), membership.trust.stored().data_path];
-    // If the query fails, the write fails, too, and reports that.
-    let stored = membership.core.query(move |node| out_of_use(node, &network)).await.unwrap_or_default();
-    for service in services {
-        let tasks = service.possible_tasks();
-        let mut candidates = tasks.iter().filter_map(|task| stored.get(task));
-        if let Some(endpoint) = candidates.find(|endpoint| defines(service, endpoint, &own)) {
-            keep_state(endpoint, &mut service.spec.state, &mut service.spec.labels);
+    move |node, network, endpoints| {
+        let stored = out_of_use(node, network);
+        let unchanged = services.iter().filter_map(|service| {
+            let tasks = service.possible_tasks();
+            let mut candidates = tasks.iter().filter_map(|task| stored.get(task));
+            Some((&service.spec.task, candidates.find(|endpoint| defines(service, endpoint, &own))?))
+        });
+        let unchanged: BTreeMap<_, _> = unchanged.collect();
+        for endpoint in endpoints.values_mut() {
+            if let Some(stored) = unchanged.get(&endpoint.task) {
+                keep_state(stored, endpoint);
+            }
         }
     }
 }
 
 /// This node's endpoints from files that are not enabled, by task.
-fn out_of_use(node: &Node, network: &str) -> BTreeMap<String, Endpoint> {
-    let network = find_network(node, network).ok();
-    let own = node.endpoints().endpoints_of(node.identity().id).filter(|(name, _)| Some(name.network) == network);
+fn out_of_use(node: &Node, network: NetworkId) -> BTreeMap<String, Endpoint> {
+    let own = node.drafted().endpoints_of(node.identity().id).filter(|(name, _)| name.network == network);
     own.filter_map(|(_, body)| body.endpoint().ok())
         .filter(|endpoint| endpoint.state != EndpointState::Enabled && endpoint.labels.contains_key(FILE_LABEL))
         .filter_map(|endpoint| Some((endpoint.task.clone()?, endpoint)))

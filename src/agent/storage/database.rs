@@ -11,6 +11,7 @@
 //! a new table ([`create_tables`]), the types of the others stay, and so does [`FORMAT`].
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
@@ -18,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use gossipd_core::driver::InSlot;
+use gossipd_core::driver::{InSlot, OwnEndpoint};
 use gossipd_core::node::{LoadedSpec, StoredTable};
 use gossipd_core::record::Version;
-use gossipd_core::record::network::NetworkId;
+use gossipd_core::record::network::{EndpointId, NetworkId};
 use gossipd_core::record::spec::Hlc;
 use gossipd_core::wire::endpoint_delta::{Body, Delta, Key, Scope};
 use gossipd_core::wire::private_key::PrivateKey;
@@ -72,17 +73,8 @@ pub(crate) enum DatabaseWrite {
         /// The table's version history after the delta, oldest first.
         history: Vec<Version>,
     },
-}
-
-/// A leased endpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StoredLease {
-    /// The network.
-    pub network: NetworkId,
-    /// The endpoint.
-    pub key: Key,
-    /// How long the endpoint stays after its connection, in milliseconds.
-    pub grace_ms: u64,
+    /// Stores the grace time of a leased endpoint, or that the endpoint has no lease.
+    Lease(OwnEndpoint, Option<Duration>),
 }
 
 /// The open database.
@@ -261,6 +253,7 @@ impl Database {
                 match write {
                     DatabaseWrite::Spec(slot, new) => self.store_spec(transaction, *slot, new)?,
                     DatabaseWrite::Table { delta, history } => store_delta(transaction, delta, history)?,
+                    DatabaseWrite::Lease(endpoint, grace) => store_lease(transaction, *endpoint, *grace)?,
                 }
             }
             Ok(())
@@ -304,42 +297,38 @@ impl Database {
         })
     }
 
-    /// All leased endpoints.
+    /// All leased endpoints, with their grace times.
     ///
     /// # Errors
     /// [`StateError`].
-    pub(crate) fn leases(&self) -> Result<Vec<StoredLease>, StateError> {
+    pub(crate) fn leases(&self) -> Result<BTreeMap<OwnEndpoint, Duration>, StateError> {
         self.with("read", |database| {
-            let mut out = Vec::new();
+            let mut out = BTreeMap::new();
             for entry in database.begin_read()?.open_table(LEASES)?.iter()? {
                 let (key, grace_ms) = entry?;
-                let (network, endpoint) = key.value();
-                out.push(StoredLease {
-                    network: NetworkId::from_bytes(network),
-                    key: Key::from_bytes(endpoint),
-                    grace_ms: grace_ms.value(),
-                });
+                let (network, id) = key.value();
+                out.insert(
+                    (NetworkId::from_bytes(network), EndpointId::from_bytes(id)),
+                    Duration::from_millis(grace_ms.value()),
+                );
             }
             Ok(out)
         })
     }
+}
 
-    /// Adds leases, and ends others.
-    ///
-    /// # Errors
-    /// [`StateError`]; nothing was changed.
-    pub(crate) fn update_leases(&self, added: &[StoredLease], ended: &[(NetworkId, Key)]) -> Result<(), StateError> {
-        self.commit(|transaction| {
-            let mut leases = transaction.open_table(LEASES)?;
-            for (network, key) in ended {
-                leases.remove((*network.as_bytes(), *key.as_bytes()))?;
-            }
-            for StoredLease { network, key, grace_ms } in added {
-                leases.insert((*network.as_bytes(), *key.as_bytes()), grace_ms)?;
-            }
-            Ok(())
-        })
-    }
+fn store_lease(
+    transaction: &WriteTransaction,
+    (network, id): OwnEndpoint,
+    grace: Option<Duration>,
+) -> Result<(), redb::Error> {
+    let mut leases = transaction.open_table(LEASES)?;
+    let key = (*network.as_bytes(), *id.as_bytes());
+    match grace {
+        Some(grace) => leases.insert(key, u64::try_from(grace.as_millis()).unwrap_or(u64::MAX))?,
+        None => leases.remove(key)?,
+    };
+    Ok(())
 }
 
 /// Opens the database file; creates it if it is missing or empty. The integrity check reads all of it: without the

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::leases::OwnEndpoint;
 use super::view::View;
 use crate::node::{Event, RpcId};
 use crate::record::network::{EndpointName, EndpointState};
@@ -84,6 +85,8 @@ pub enum Action<R: Requesters> {
         /// The entries, which are on the disk and in force.
         outcome: Result<Vec<SignedSpec>, StoreError>,
     },
+    /// A lease whose connection is open has lost its last endpoint: see [`Driver::holds`](super::Driver::holds).
+    LeaseSuperseded,
     /// Write a line into the log.
     Log(Notice),
 }
@@ -93,6 +96,8 @@ pub enum Action<R: Requesters> {
 pub enum Notice {
     /// An endpoint of an earlier boot has got this state.
     Withdrawn(EndpointName, EndpointState),
+    /// A lease has ended with so many endpoints.
+    LeaseEnded(usize),
     /// This generation is sent although the disk does not have it.
     UnstoredGeneration(u64),
 }
@@ -128,4 +133,6 @@ pub struct Batch {
     pub own_specs: Vec<SignedSpec>,
     /// Deltas of own tables, each with the version history after it: see [`Effect::StoreDelta`](crate::node::Effect::StoreDelta).
     pub deltas: Vec<(Arc<Delta>, Vec<Version>)>,
+    /// Leased endpoints with their grace times; `None`: the endpoint has no lease.
+    pub leases: BTreeMap<OwnEndpoint, Option<Duration>>,
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `view` | whether programs can trust the lists |
 //! | `write_queue`, `generation` | the order of storing, applying and sending, with a disk that is slow, full or gone |
-//! | `boot`, `checks` | the life of own endpoints |
+//! | `boot`, `checks`, `leases` | the life of own endpoints |
 //!
 //! # How to drive it
 //! Pass inputs to the driver, or to [`Driver::node_mut`] if the driver has no method for them. Then carry out all that
@@ -16,22 +16,28 @@ mod actions;
 mod boot;
 mod checks;
 mod generation;
+mod leases;
+#[cfg(test)]
+mod tests;
 mod view;
 mod write_queue;
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 pub use self::actions::{Action, Batch, InSlot, Notice, Outgoing, Requesters, StoreError};
 pub use self::boot::Boot;
 pub use self::checks::CheckResults;
 use self::generation::{GenerationGate, Opened};
+use self::leases::Leases;
+pub use self::leases::{LeaseId, OwnEndpoint, Terms};
 use self::view::Judge;
 pub use self::view::{Company, View};
 use self::write_queue::{Changes, PendingSpecs, PendingWrite, WriteQueue};
 use crate::node::endpoints::store::WriteError;
 use crate::node::{Command, Degraded, Effect, Event, Instant, Node, Now, Peer, RpcError, Start, Write};
-use crate::record::network::{EndpointId, NetworkId};
+use crate::wire::endpoint_delta::VersionRef;
 use crate::wire::signed_spec::SignedSpec;
 
 /// What a start knows of its machine, beside the [`Start`] of the node.
@@ -39,8 +45,8 @@ use crate::wire::signed_spec::SignedSpec;
 pub struct Machine {
     /// Its boot; `None`: the system does not tell boots apart.
     pub boot: Option<Boot>,
-    /// The stored endpoints that have a lease.
-    pub leased: BTreeSet<(NetworkId, EndpointId)>,
+    /// The stored endpoints that have a lease, with its grace time.
+    pub leases: BTreeMap<OwnEndpoint, Duration>,
     /// What it knows of other members.
     pub company: Company,
 }
@@ -61,6 +67,8 @@ enum Step<R: Requesters> {
     Command(Command),
     Send(Outgoing<R::Peer>),
     Tell(Action<R>),
+    /// What this write waited for is in force.
+    Confirm(PendingWrite<R>),
     /// The batch has ended.
     Stored(Result<(), String>),
 }
@@ -69,6 +77,7 @@ enum Step<R: Requesters> {
 pub struct Driver<R: Requesters> {
     node: Node,
     judge: Judge,
+    leases: Leases,
     queue: WriteQueue<R>,
     gate: GenerationGate<Outgoing<R::Peer>>,
     is_boot_stored: bool,
@@ -80,17 +89,18 @@ pub struct Driver<R: Requesters> {
 impl<R: Requesters> Driver<R> {
     /// Starts a node. What has died with the machine is withdrawn from the first moment, even if that cannot be stored.
     pub fn start(start: Start, machine: Machine, now: Now) -> Self {
-        let Machine { boot, leased, company } = machine;
+        let Machine { boot, leases, company } = machine;
         let judge = Judge::new(now.mono, company, !start.contacts.is_empty());
         let actions = RefCell::new(VecDeque::new());
         let node = Node::withdrawing(start, now, |name, endpoint| {
-            let state = boot.as_ref()?.new_state(endpoint, leased.contains(&(name.network, name.id)))?;
+            let state = boot.as_ref()?.new_state(endpoint, leases.contains_key(&(name.network, name.id)))?;
             actions.borrow_mut().push_back(Action::Log(Notice::Withdrawn(name, state)));
             Some(state)
         });
         Self {
             node,
             judge,
+            leases: Leases::resume(now.mono, leases),
             queue: WriteQueue::new(),
             gate: GenerationGate::new(),
             is_boot_stored: false,
@@ -121,14 +131,14 @@ impl<R: Requesters> Driver<R> {
         self.gate.closed_until()
     }
 
-    /// Whether the caller has a batch whose end it has not reported.
-    pub const fn is_storing(&self) -> bool {
-        self.queue.is_storing()
+    /// Whether a lease has any endpoint left.
+    pub fn holds(&self, lease: LeaseId) -> bool {
+        self.leases.holds(lease)
     }
 
     /// When [`Driver::handle_timeout`] and [`Driver::poll_action`] are due.
     pub fn next_timeout(&self) -> Option<Instant> {
-        [self.node_timeout(), self.gate.due(), self.queue.due()].into_iter().flatten().min()
+        [self.node_timeout(), self.gate.due(), self.queue.due(), self.leases.due()].into_iter().flatten().min()
     }
 
     /// When a timer of the node is due.
@@ -156,15 +166,33 @@ impl<R: Requesters> Driver<R> {
     ///
     /// # Errors
     /// [`Refusal`]; then no action follows.
-    pub fn write(&mut self, now: Now, write: Write, writer: R::Writer) -> Result<(), Refusal> {
-        if !self.queue.has_room() {
+    pub fn write(&mut self, now: Now, write: Write, terms: Terms, writer: R::Writer) -> Result<(), Refusal> {
+        let needs_disk = !matches!(write, Write::SetHealth { .. });
+        if needs_disk && !self.queue.has_room() {
             return Err(StoreError::Busy.into());
         }
+        let claim = self.leases.claim_of(&write, terms);
         let version = self.node.handle_write(now, write)?;
-        if let Some(PendingWrite { writer, version }) = self.queue.await_write(PendingWrite { writer, version }) {
-            self.steps.push_back(Step::Tell(Action::Written { writer, outcome: Ok(version) }));
+
+        let is_takeover =
+            version.is_none() && claim.as_ref().is_some_and(|claim| self.leases.is_stored(claim, &self.node));
+        if let Some(claim) = &claim {
+            self.leases.begin(claim);
         }
+        let write = PendingWrite { writer, version, claim };
+        let done = if needs_disk && !is_takeover { self.queue.await_write(write) } else { Some(write) };
+        self.steps.extend(done.map(Step::Confirm));
         Ok(())
+    }
+
+    /// The id for a lease that a write is going to take.
+    pub const fn new_lease(&mut self) -> LeaseId {
+        self.leases.new_id()
+    }
+
+    /// The connection of a lease is closed. Its endpoints are removed after `grace`, unless another lease takes them over.
+    pub fn release(&mut self, now: Now, lease: LeaseId, grace: Duration) {
+        self.leases.release(lease, now.mono + grace);
     }
 
     /// Stores spec entries that this node has signed, and then puts them in force. [`Action::SpecsStored`] follows.
@@ -224,6 +252,7 @@ impl<R: Requesters> Driver<R> {
             Some(Step::Command(command)) => self.node.handle_command(now, command),
             Some(Step::Send(message)) => self.send(now, message),
             Some(Step::Tell(action)) => self.actions.push_back(action),
+            Some(Step::Confirm(write)) => self.confirm(write),
             Some(Step::Stored(Ok(()))) => self.batch_succeeded(),
             Some(Step::Stored(Err(error))) => self.batch_failed(now, &StoreError::Disk(error)),
             None => return false,
@@ -264,7 +293,9 @@ impl<R: Requesters> Driver<R> {
 
     /// Puts in force what is on the disk by now, and then tells those who wait.
     fn batch_succeeded(&mut self) {
-        let Changes { specs, own_specs, deltas, writes } = self.queue.succeeded();
+        let Changes { specs, own_specs, deltas, leases, writes } = self.queue.succeeded();
+        self.leases.rows_stored(leases.keys());
+        self.leases.retry_overdue();
         for (slot, new) in specs {
             if let InSlot::Entry(spec) = new {
                 self.steps.push_back(Step::Command(Command::SpecStored { slot, spec }));
@@ -277,9 +308,20 @@ impl<R: Requesters> Driver<R> {
         for (delta, _) in deltas {
             self.steps.push_back(Step::Command(Command::DeltaStored(delta)));
         }
-        for PendingWrite { writer, version } in writes {
-            self.steps.push_back(Step::Tell(Action::Written { writer, outcome: Ok(version) }));
+        self.steps.extend(writes.into_iter().map(Step::Confirm));
+    }
+
+    fn confirm(&mut self, PendingWrite { writer, version, claim }: PendingWrite<R>) {
+        if let Some(claim) = claim {
+            self.leases.finish(&claim);
+            self.leases.grant(claim);
         }
+        // A write that was overtaken has taken effect under a later version.
+        let in_force = |drafted: VersionRef| {
+            let version = drafted.version.max(self.node.endpoints().version(drafted.scope, drafted.owner));
+            VersionRef { version, ..drafted }
+        };
+        self.actions.push_back(Action::Written { writer, outcome: Ok(version.map(in_force)) });
     }
 
     fn batch_failed(&mut self, now: Now, error: &StoreError) {
@@ -290,7 +332,11 @@ impl<R: Requesters> Driver<R> {
         for PendingSpecs { operator, .. } in lost.own_specs {
             self.actions.push_back(Action::SpecsStored { operator, outcome: Err(error.clone()) });
         }
-        for PendingWrite { writer, .. } in lost.writes {
+        self.leases.retry_overdue();
+        for PendingWrite { writer, claim, .. } in lost.writes {
+            if let Some(claim) = claim {
+                self.leases.finish(&claim);
+            }
             self.actions.push_back(Action::Written { writer, outcome: Err(error.clone()) });
         }
     }
@@ -301,6 +347,15 @@ impl<R: Requesters> Driver<R> {
             self.node.handle_command(now, Command::CannotStore(is_failing));
             return true;
         }
+        if let Some(removed) = self.leases.end_next(now, &mut self.node) {
+            self.steps.extend((removed > 0).then_some(Step::Tell(Action::Log(Notice::LeaseEnded(removed)))));
+            return true;
+        }
+        self.actions.extend(self.leases.take_superseded().then_some(Action::LeaseSuperseded));
+        if self.queue.is_idle() && !self.node.is_disk_behind() {
+            self.queue.store_leases(self.leases.stale_rows());
+        }
+
         if let Some(Opened { held, unstored }) = self.gate.open(now.mono) {
             self.actions.extend(unstored.map(|generation| Action::Log(Notice::UnstoredGeneration(generation))));
             self.actions.extend(held.into_iter().map(Action::Send));
@@ -308,7 +363,7 @@ impl<R: Requesters> Driver<R> {
 
         self.actions.extend(self.gate.next_write(now.mono).map(Action::StoreGeneration));
         self.actions.extend(self.queue.next_batch(now.mono).map(Action::Store));
-        if !self.is_boot_stored && self.node.unstored_deltas().next().is_none() {
+        if !self.is_boot_stored && !self.node.is_disk_behind() {
             self.is_boot_stored = true;
             self.actions.push_back(Action::StoreBoot);
         }

@@ -1,7 +1,7 @@
 //! The queue between the node and its disk. The node never waits: changes are collected here, and written one [`Batch`] at a time.
 //!
 //! - Spec entries of other nodes: only the newest one of each slot is written. This node acknowledges it after the write.
-//! - Own spec entries and endpoints: they take effect only after the write.
+//! - Own spec entries and endpoints: they take effect only after the write. `node::endpoints::draft` has the exceptions.
 //! - After a failed write there is one attempt every second until the disk accepts a write, even if nothing else waits.
 //!   So the finding `storage` ends by itself.
 //! - The node tells the other nodes while its disk refuses writes ([`WriteQueue::take_news`]).
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::actions::{Batch, InSlot, Requesters};
+use super::leases::{Claim, OwnEndpoint};
 use crate::node::Instant;
 use crate::record::Version;
 use crate::wire::endpoint_delta::{Delta, VersionRef};
@@ -30,6 +31,7 @@ pub(super) struct PendingWrite<R: Requesters> {
     pub writer: R::Writer,
     /// The version that this write has produced. `None`: it has changed nothing.
     pub version: Option<VersionRef>,
+    pub claim: Option<Claim>,
 }
 
 /// Own spec entries whose requester waits for the disk.
@@ -43,16 +45,23 @@ pub(super) struct Changes<R: Requesters> {
     pub specs: BTreeMap<u64, InSlot<Arc<SignedSpec>>>,
     pub own_specs: Vec<PendingSpecs<R>>,
     pub deltas: Vec<(Arc<Delta>, Vec<Version>)>,
+    pub leases: BTreeMap<OwnEndpoint, Option<Duration>>,
     pub writes: Vec<PendingWrite<R>>,
 }
 
 impl<R: Requesters> Changes<R> {
     const fn new() -> Self {
-        Self { specs: BTreeMap::new(), own_specs: Vec::new(), deltas: Vec::new(), writes: Vec::new() }
+        Self {
+            specs: BTreeMap::new(),
+            own_specs: Vec::new(),
+            deltas: Vec::new(),
+            leases: BTreeMap::new(),
+            writes: Vec::new(),
+        }
     }
 
     fn has_tables(&self) -> bool {
-        !self.deltas.is_empty() || !self.writes.is_empty()
+        !self.deltas.is_empty() || !self.leases.is_empty() || !self.writes.is_empty()
     }
 
     fn is_empty(&self) -> bool {
@@ -61,7 +70,7 @@ impl<R: Requesters> Changes<R> {
 
     fn batch(&self) -> Batch {
         let own_specs = self.own_specs.iter().flat_map(|pending| &pending.specs).cloned().collect();
-        Batch { specs: self.specs.clone(), own_specs, deltas: self.deltas.clone() }
+        Batch { specs: self.specs.clone(), own_specs, deltas: self.deltas.clone(), leases: self.leases.clone() }
     }
 }
 
@@ -101,6 +110,15 @@ impl<R: Requesters> WriteQueue<R> {
         self.waiting.deltas.push((delta, history));
     }
 
+    pub(super) fn store_leases(&mut self, rows: impl Iterator<Item = (OwnEndpoint, Option<Duration>)>) {
+        self.waiting.leases.extend(rows);
+    }
+
+    /// Nothing waits, and the last write has succeeded.
+    pub(super) fn is_idle(&self) -> bool {
+        self.storing.is_none() && self.retry.is_none() && self.waiting.is_empty()
+    }
+
     /// Whether another write into an own table is accepted.
     pub(super) fn has_room(&self) -> bool {
         let storing = self.storing.as_ref().map_or(0, |storing| storing.writes.len());
@@ -110,7 +128,8 @@ impl<R: Requesters> WriteQueue<R> {
     /// Lets a write wait for its delta. A write that has changed nothing relies on the writes before it, and waits for them. If there
     /// are none, it is given back.
     pub(super) fn await_write(&mut self, write: PendingWrite<R>) -> Option<PendingWrite<R>> {
-        if write.version.is_some() || !self.waiting.writes.is_empty() {
+        self.store_leases(write.claim.iter().flat_map(Claim::rows));
+        if write.version.is_some() || write.claim.is_some() || !self.waiting.writes.is_empty() {
             self.waiting.writes.push(write);
         } else if let Some(storing) = self.storing.as_mut().filter(|storing| !storing.writes.is_empty()) {
             storing.writes.push(write);
@@ -131,10 +150,6 @@ impl<R: Requesters> WriteQueue<R> {
         self.failing_until.take_if(|until| *until <= now);
         let is_failing = self.failing_until.is_some();
         (std::mem::replace(&mut self.is_announced, is_failing) != is_failing).then_some(is_failing)
-    }
-
-    pub(super) const fn is_storing(&self) -> bool {
-        self.storing.is_some()
     }
 
     /// The batch that the caller has to store now.
@@ -171,6 +186,7 @@ impl<R: Requesters> WriteQueue<R> {
         // Later writes continue those that were lost.
         if lost.has_tables() {
             lost.deltas.append(&mut self.waiting.deltas);
+            lost.leases.append(&mut self.waiting.leases);
             lost.writes.append(&mut self.waiting.writes);
         }
         lost

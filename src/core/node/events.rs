@@ -118,8 +118,8 @@ pub enum Effect {
     },
     /// Store a delta of one of this node's tables, then report it with [`Command::DeltaStored`]. Until then it is not
     /// broadcast. Deltas have to be stored and reported in order. A snapshot ([`Delta::is_snapshot`]) replaces the
-    /// table. If the table of attachments loses a network, the network's table is deleted, too. The deltas of the start
-    /// ([`Node::unstored_deltas`](super::Node::unstored_deltas)) are in force at once, and come again after a failure.
+    /// table. If the table of attachments loses a network, the network's table is deleted, too. Some deltas
+    /// ([`Node::unstored_deltas`](super::Node::unstored_deltas)) are in force already, and come again after a failure.
     StoreDelta {
         /// The delta.
         delta: Arc<Delta>,
@@ -328,7 +328,7 @@ pub enum Write {
         state: EndpointState,
     },
     /// Record the result of a health check: changes an enabled endpoint to unhealthy, and back. A disabled endpoint
-    /// stays disabled.
+    /// stays disabled. It takes effect without waiting for the disk.
     SetHealth {
         /// The network.
         network: NetworkId,

@@ -16,7 +16,7 @@ use super::spec::Superseded;
 use super::spec::ca_rotation::Authorities;
 use super::spec::store::SPECS_MAX;
 use super::time::{Instant, Now};
-use crate::record::network::{Endpoint, EndpointState};
+use crate::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
 use crate::record::spec::{Hlc, NodeSpec, SpecEntry, SpecKey};
 use crate::record::{NodeId, Role, Status};
 use crate::traffic::{Announced, Observed, Offer};
@@ -350,9 +350,25 @@ impl Node {
         Observed { announced, ..Observed::new(owner.status, owner.availability()) }.offer()
     }
 
-    /// The deltas of this node's start that are not on the disk yet. Unlike other deltas, they are in force already.
+    /// The deltas that were passed to the caller with changes that are in force already, such as those of this node's start, and that are
+    /// not on the disk yet.
     pub fn unstored_deltas(&self) -> impl Iterator<Item = &Delta> {
-        self.endpoints.unstored_deltas()
+        self.endpoints.draft().repairs()
+    }
+
+    /// Whether the disk lacks a change of the own tables that is in force.
+    pub fn is_disk_behind(&self) -> bool {
+        self.endpoints.draft().is_disk_behind()
+    }
+
+    /// The own tables as they will be when all writes so far are stored. A write that depends on an endpoint reads it here.
+    pub const fn drafted(&self) -> &EndpointStore {
+        self.endpoints.draft().tables()
+    }
+
+    /// Whether a write of this own endpoint waits for the disk.
+    pub fn has_pending_write(&self, network: NetworkId, id: EndpointId) -> bool {
+        self.endpoints.draft().is_pending(network, id)
     }
 
     /// Members that have not acknowledged yet; none: there is no such question.

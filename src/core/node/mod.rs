@@ -68,6 +68,7 @@ mod sync_backoff;
 mod time;
 mod timer_table;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -106,7 +107,7 @@ use self::sync_backoff::SYNC_INTERVAL_MIN;
 pub use self::time::{Instant, Now, micros};
 use self::timer_table::{Alarm, Timer};
 use crate::record::format::Since;
-use crate::record::network::{Endpoint, EndpointName, EndpointState};
+use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
 use crate::record::{NodeId, NodeMeta, Version};
 use crate::wire::certificate::Credential;
 use crate::wire::endpoint_delta::{EndpointReply, VersionRef};
@@ -615,12 +616,19 @@ impl Node {
     }
 
     /// Writes into this node's own endpoint tables. The write takes effect when the caller has stored the delta of
-    /// [`Effect::StoreDelta`]. Returns the version that it leads to; none: it changes nothing.
+    /// [`Effect::StoreDelta`], but [`Write::SetHealth`] at once. Returns the version that it leads to; none: it changes nothing. If such
+    /// a result overtakes a write, the write takes effect under a later version.
     ///
     /// # Errors
     /// [`WriteError`] when a limit is exceeded; then nothing was changed.
-    pub fn handle_write(&mut self, _: Now, write: Write) -> Result<Option<VersionRef>, WriteError> {
-        self.endpoints.write(&mut self.core, write)
+    pub fn handle_write(&mut self, now: Now, write: Write) -> Result<Option<VersionRef>, WriteError> {
+        self.endpoints.write(&mut self.core, self.members.list(), now, write)
+    }
+
+    /// Deletes own endpoints at once, as their lease has ended. Returns whether any was there. A
+    /// [pending write](Node::has_pending_write) of such an endpoint brings it back.
+    pub fn handle_withdrawal(&mut self, now: Now, network: NetworkId, ids: &BTreeSet<EndpointId>) -> bool {
+        self.endpoints.withdraw(&mut self.core, self.members.list(), now, (network, ids))
     }
 
     /// Signs spec entries. They are not in force yet: store them, then pass them to [`Command::OwnSpecsStored`].
@@ -744,7 +752,7 @@ impl Node {
                 _ = parts.endpoints.compare_network(parts.core, members.list(), network);
             }
             Alarm::Return(id) => parts.endpoints.hold_ended(parts.core, members.list(), now, id),
-            Alarm::StoreStart => parts.endpoints.store_start(parts.core),
+            Alarm::RepairDisk => parts.endpoints.repair_disk(parts.core),
             Alarm::DigestDifference => parts.endpoints.difference_timer(parts.core, members.list(), now),
         }
     }
@@ -782,4 +790,4 @@ impl Node {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

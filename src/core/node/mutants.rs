@@ -118,6 +118,8 @@ mutants! {
     KeepAllChanges = "keep-all-changes",
     /// A member that returns with a new start is listed as ready before its new tables have arrived.
     ReadyBeforeTable = "ready-before-table",
+    /// The result of a check takes effect only when the disk has it.
+    ResultsWaitForDisk = "results-wait-for-disk",
 }
 
 impl Mutant {

@@ -59,7 +59,7 @@ fn worker(n: u8) -> Peer {
     Peer { id: id(n), role: Role::Worker }
 }
 
-pub(super) fn cluster() -> ClusterId {
+pub(crate) fn cluster() -> ClusterId {
     ClusterId::from_bytes([9; 16])
 }
 
@@ -68,7 +68,7 @@ fn channel(n: u8) -> Channel {
     Channel::new(cluster(), id(n), [n; 32])
 }
 
-pub(super) fn node_meta(n: u8) -> NodeMeta {
+pub(crate) fn node_meta(n: u8) -> NodeMeta {
     NodeMeta {
         hostname: format!("n{n}"),
         role: Role::Worker,

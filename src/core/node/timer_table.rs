@@ -80,8 +80,8 @@ pub(super) enum Alarm {
     DigestDifference,
     /// Listeners have to learn that this member is back, with or without its new tables.
     Return(NodeId),
-    /// Try again to store the deltas of this node's start.
-    StoreStart,
+    /// Try again to store what the disk has missed of the own tables.
+    RepairDisk,
 }
 
 /// What is due.

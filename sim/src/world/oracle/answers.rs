@@ -15,10 +15,10 @@ use gossipd::record::Availability;
 use gossipd_core::traffic::Answer;
 
 use crate::scenario::plan::{Disk, Fault, What};
-use crate::scenario::service_workload::ServiceKind;
+use crate::scenario::service_workload::{ServiceKind, network_of};
 use crate::world::World;
 use crate::world::host::HostId;
-use crate::world::services::{Registration, network_of};
+use crate::world::services::Registration;
 
 /// The time in which nodes have to agree after a fault.
 const CALM_US: u64 = 30_000_000;
@@ -103,7 +103,8 @@ impl World {
             self.net.is_all_sound_since(calm_us) && self.hosts().all(|host| self.is_untroubled_since(host, calm_us));
 
         for owner in self.hosts() {
-            let attached_us = self.host(observer).services.confirmed_us(Registration::Network(network_of(owner)));
+            let attached_us =
+                self.host(observer).services.confirmed_us(Registration::Network(network_of(owner.index())));
             let is_concerned = attached_us.is_some_and(|at_us| at_us <= calm_us)
                 && [observer, owner].iter().all(|host| self.is_plain_member(*host));
             let is_calm = [observer, owner].iter().all(|host| self.has_worked_since(*host, calm_us))

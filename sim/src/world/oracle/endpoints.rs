@@ -248,7 +248,6 @@ impl EndpointOracle {
         let (version, before) = (delta.version(), table.version);
         let is_next =
             delta.since == before || delta.is_snapshot() || table.records.is_empty() && delta.since == Version::NONE;
-        let counts = version.seq == 1 || version.generation == before.generation && version.seq > before.seq;
         if delta.is_snapshot() {
             let gone: Vec<_> = table.records.keys().copied().collect();
             gone.into_iter().for_each(|key| table.put(key, None, version));
@@ -267,7 +266,24 @@ impl EndpointOracle {
             self.clear((owner, network));
         }
         self.changes += 1;
-        version > before && is_next && (counts || delta.is_snapshot() || delta.since == Version::NONE)
+        // Numbers may be left out, also the first of a generation: a pending write may have them.
+        version > before && is_next
+    }
+
+    /// The owner has started with this snapshot. Only the records that differ count as written.
+    pub(in crate::world) fn start_with(&mut self, owner: u32, snapshot: &Delta) {
+        let table = self.tables.entry((owner, scope_number(snapshot.scope))).or_default();
+        let version = snapshot.version();
+        let mut records: BTreeMap<_, _> = table.records.keys().map(|key| (*key, None)).collect();
+        for change in &snapshot.changes {
+            records.insert(*change.key.as_bytes(), change.body.as_ref().map(|body| hash_of(snapshot.scope, body)));
+        }
+        for (key, hash) in records {
+            table.put(key, hash, version);
+        }
+        table.version = table.version.max(version);
+        table.contents.insert(version, table.content);
+        self.changes += 1;
     }
 
     /// A table is gone from its owner's disk.

@@ -24,7 +24,7 @@
 //! # Own writes
 //! A write goes into the draft, and its delta to the caller to be stored. When the caller confirms
 //! ([`Command::DeltaStored`]), the delta is applied, reported to listeners and broadcast. If it cannot be stored
-//! ([`Command::DeltaStoreFailed`]), nothing was changed.
+//! ([`Command::DeltaStoreFailed`]), nothing was changed. The result of a check and the end of a lease do not wait for that: see `draft`.
 //!
 //! # Members
 //! Tables of a member are dropped when it leaves, is removed, or is past its tombstone timeout. Tables of a member that
@@ -70,7 +70,7 @@ use super::members::member_list::MemberList;
 use super::mutants::Mutant;
 use super::timer_table::Alarm;
 use super::{Cause, Now, Peer};
-use crate::record::network::{Endpoint, EndpointName, EndpointState, NetworkId};
+use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
 use crate::record::{NodeId, Status, Version};
 use crate::wire::endpoint_delta::{
     Broadcast, Delta, EndpointReply, EndpointRequest, IHave, IWant, RingRange, Scope, VersionRef,
@@ -79,7 +79,7 @@ use crate::wire::rpc::Digest;
 
 /// How long the tables of a node that is down are compared. Its last deltas have arrived by then.
 const COMPARED_DOWN: Duration = Duration::from_secs(60);
-/// Time between two attempts to store the deltas of the start.
+/// Time between two attempts to store what the disk has missed.
 const STORE_RETRY: Duration = Duration::from_secs(1);
 
 /// Endpoint replication machine.
@@ -148,45 +148,78 @@ impl Endpoints {
     ///
     /// # Errors
     /// [`WriteError`] when a limit is exceeded; then nothing was changed.
-    pub(super) fn write(&mut self, core: &mut Context, write: Write) -> Result<Option<VersionRef>, WriteError> {
-        self.draft.write(core, write)
+    pub(super) fn write(
+        &mut self,
+        core: &mut Context,
+        members: &MemberList,
+        now: Now,
+        write: Write,
+    ) -> Result<Option<VersionRef>, WriteError> {
+        match write {
+            Write::SetHealth { network, id, failure } if !core.config.has(Mutant::ResultsWaitForDisk) => {
+                let name = EndpointName { network, owner: core.me.id, id };
+                let outcome = self.draft.set_health(core, &mut self.store, name, failure.as_deref())?;
+                Ok(self.publish_own(core, members, now, outcome))
+            }
+            write => self.draft.write(core, &self.store, write),
+        }
+    }
+
+    /// Deletes own endpoints without waiting for the disk. Returns whether any was there.
+    pub(super) fn withdraw(
+        &mut self,
+        core: &mut Context,
+        members: &MemberList,
+        now: Now,
+        (network, ids): (NetworkId, &BTreeSet<EndpointId>),
+    ) -> bool {
+        let outcome = self.draft.withdraw(core, &mut self.store, network, ids);
+        self.publish_own(core, members, now, outcome).is_some()
     }
 
     /// An own delta is on the disk.
     pub(super) fn delta_stored(&mut self, core: &mut Context, members: &MemberList, now: Now, delta: Arc<Delta>) {
-        if self.draft.stored(&delta) {
-            return;
-        }
         let before: BTreeSet<_> = self.store.networks().collect();
-        let (table, since) = (TableId::of(&delta), delta.since);
-        let outcome = self.store.commit(delta);
-        self.sign(core, table.scope);
-        let is_new = !outcome.deltas.is_empty();
-        self.settle(core, members, now, Cause::Local, outcome);
-        if is_new {
-            self.queue.push(core, now, table, RingRange::up_to(table.owner), since);
-        }
+        let outcome = self.draft.stored(core, &mut self.store, delta);
+        self.publish_own(core, members, now, outcome);
         let new: Vec<_> = self.store.networks().filter(|network| !before.contains(network)).collect();
         for network in new {
             anti_entropy::network_attached(core, &self.store, members, now, network);
         }
     }
 
+    /// Signs, reports and broadcasts the change of an own table, if there is one. Returns its version.
+    fn publish_own(
+        &mut self,
+        core: &mut Context,
+        members: &MemberList,
+        now: Now,
+        outcome: Outcome,
+    ) -> Option<VersionRef> {
+        let delta = outcome.deltas.first()?;
+        let (table, since, version) = (TableId::of(delta), delta.since, delta.version());
+        self.sign(core, table.scope);
+        self.settle(core, members, now, Cause::Local, outcome);
+        self.queue.push(core, now, table, RingRange::up_to(table.owner), since);
+        Some(table.at(version))
+    }
+
     /// Own deltas could not be stored.
     pub(super) fn delta_store_failed(&mut self, core: &mut Context, now: Now) {
         self.draft.reset(&self.store);
-        if self.unstored_deltas().next().is_some() {
-            core.timers.set_by(now.mono + STORE_RETRY, Alarm::StoreStart);
+        if self.draft.is_disk_behind() {
+            core.timers.set_by(now.mono + STORE_RETRY, Alarm::RepairDisk);
         }
     }
 
-    /// Tries again to store the deltas of the start.
-    pub(super) fn store_start(&mut self, core: &mut Context) {
-        self.draft.store_start(core);
+    /// Tries again to store what the disk has missed.
+    pub(super) fn repair_disk(&mut self, core: &mut Context) {
+        self.draft.repair(core);
     }
 
-    pub(super) fn unstored_deltas(&self) -> impl Iterator<Item = &Delta> {
-        self.draft.unstored()
+    /// The own tables between memory and the disk.
+    pub(super) const fn draft(&self) -> &Draft {
+        &self.draft
     }
 
     /// Another node holds a version of an own table that this node never wrote (an older disk was restored). This node

@@ -63,6 +63,7 @@ pub use self::digests::{DELTAS_BYTES_MAX, Differences};
 pub use self::endpoint_store::EndpointStore;
 pub use self::outcome::{DeltaRefused, Outcome, RecordChange};
 pub use self::own_writes::WriteError;
+pub(in crate::node) use self::own_writes::with_health;
 pub(in crate::node) use self::owner_table::TableId;
 pub use self::owner_table::Usage;
 pub use self::owners::OWNERS_MAX;

@@ -19,6 +19,9 @@ use crate::record::network::{
 use crate::wire::endpoint_delta::{Body, Change, Delta, Key, Scope, VersionRef};
 use crate::wire::evidence::Signature;
 
+/// What a further label adds to a record beside its key and its value, at most.
+const LENGTHS_BYTES_MAX: usize = 16;
+
 /// Why a write of this node was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
@@ -31,6 +34,9 @@ pub enum WriteError {
     /// This node has no such endpoint.
     #[error("this node has no endpoint {0} any more")]
     NoEndpoint(EndpointId),
+    /// This node is being detached from the network.
+    #[error("the detach of this node from network {0} still waits for the disk; try again")]
+    Detaching(NetworkId),
     /// Too many attachments.
     #[error("this node is attached to {ATTACHMENTS_MAX} networks: no more are allowed")]
     TooManyNetworks,
@@ -132,17 +138,18 @@ impl EndpointStore {
         failure: Option<String>,
     ) -> Result<Outcome, WriteError> {
         let name = EndpointName { network, owner: self.me, id };
-        let mut endpoint = self.endpoint(name).ok_or(WriteError::NoEndpoint(id))?;
-        if endpoint.state == EndpointState::Disabled {
-            return Ok(Outcome::default());
-        }
-        endpoint.state = if failure.is_none() { EndpointState::Enabled } else { EndpointState::Unhealthy };
-        endpoint.labels.remove(CHECK_FAILURE_LABEL);
-        let mut explained = endpoint.clone();
-        explained.labels.extend(failure.map(|why| (CHECK_FAILURE_LABEL.to_owned(), why)));
-        // The reason must not keep an endpoint with many labels in traffic.
-        self.set_endpoints(generation, network, [(id, Some(explained))])
-            .or_else(|_| self.set_endpoints(generation, network, [(id, Some(endpoint))]))
+        let endpoint = self.endpoint(name).ok_or(WriteError::NoEndpoint(id))?;
+        let failure = failure.as_deref();
+        let body = with_health(endpoint, failure, self.has_room_for_reason(failure));
+        let changes = body.map(|body| Change { key: id.into(), body: Some(body) });
+        self.write(generation, Scope::Network(network), Vec::from_iter(changes))
+    }
+
+    /// Whether the quota of this node has room for the label with that reason.
+    pub(in crate::node) fn has_room_for_reason(&self, failure: Option<&str>) -> bool {
+        let label_bytes = failure.map_or(0, |why| CHECK_FAILURE_LABEL.len() + why.len() + LENGTHS_BYTES_MAX);
+        let label = Usage { records: 0, bytes: label_bytes };
+        self.quotas.of_owner_after(self.me, Usage::default(), label).bytes <= OWNER_BYTES_MAX
     }
 
     /// Replaces all endpoints of this node in a network.
@@ -218,17 +225,21 @@ impl EndpointStore {
     /// to one snapshot of each table in each generation, at most.
     pub fn reassert(&mut self, generation: u64, scope: Scope, heard: Version) -> Outcome {
         let mut outcome = Outcome::default();
-        let empty = OwnerTable::default();
-        if self.scope_tables(scope).is_none() {
-            return outcome;
-        }
-        let own = self.owner_table(scope, self.me).unwrap_or(&empty);
-        // An older version that is missing in this table's history needs nothing: the present version replaces it.
-        if heard > own.version() && heard.generation < generation && !self.is_obsolete(scope, self.me, heard) {
-            let delta = own.reassert(self.own_table(scope), generation);
+        if self.is_outdated_by(generation, scope, heard) {
+            let empty = OwnerTable::default();
+            let delta = self.owner_table(scope, self.me).unwrap_or(&empty).reassert(self.own_table(scope), generation);
             self.install(Arc::new(delta), &mut outcome);
         }
         outcome
+    }
+
+    /// Whether [`EndpointStore::reassert`] would write the table.
+    pub(in crate::node) fn is_outdated_by(&self, generation: u64, scope: Scope, heard: Version) -> bool {
+        // An older version that is missing in this table's history needs nothing: the present version replaces it.
+        self.holds(scope)
+            && heard > self.version(scope, self.me)
+            && heard.generation < generation
+            && !self.is_obsolete(scope, self.me, heard)
     }
 
     // ---- signatures ------------------------------------------------------------------------------------------
@@ -281,12 +292,57 @@ impl EndpointStore {
         outcome
     }
 
+    /// The last version of an own table. If the table was dropped, a version that is not lower.
+    pub(in crate::node) fn last_own_version(&self, scope: Scope) -> Version {
+        self.owner_table(scope, self.me).map_or(self.dropped.own_version, OwnerTable::version)
+    }
+
+    /// Takes an own table to the first version after `last`, with changes that are sorted and within the quota. If the table
+    /// was dropped, only its last version follows.
+    pub(in crate::node) fn write_after(
+        &mut self,
+        generation: u64,
+        scope: Scope,
+        last: Version,
+        changes: Vec<Change>,
+    ) -> Outcome {
+        let mut outcome = Outcome::default();
+        match self.owner_table(scope, self.me) {
+            Some(own) => {
+                self.install(Arc::new(own.next(self.own_table(scope), generation, last, changes)), &mut outcome)
+            }
+            None => self.dropped.add_own(last),
+        }
+        outcome
+    }
+
+    pub(in crate::node) fn own_record(&self, scope: Scope, key: Key) -> Option<&Body> {
+        self.owner_table(scope, self.me)?.get(key)
+    }
+
     /// An own table as it has to be stored: the last version of each generation, and all records.
     /// [`EndpointStore::restore`] reads it after a restart.
     pub fn own(&self, scope: Scope) -> (&[Version], impl Iterator<Item = (Key, &Body)>) {
         let own = self.owner_table(scope, self.me);
         (own.map_or(&[][..], OwnerTable::history), own.into_iter().flat_map(OwnerTable::iter))
     }
+}
+
+/// The record of an endpoint after the result of its check; none: it stays as it is. `has_room`: the reason may make it larger.
+pub(in crate::node) fn with_health(old: Endpoint, failure: Option<&str>, has_room: bool) -> Option<Body> {
+    let state = if failure.is_none() { EndpointState::Enabled } else { EndpointState::Unhealthy };
+    let is_same = old.state == state && old.labels.get(CHECK_FAILURE_LABEL).map(String::as_str) == failure;
+    if is_same || old.state == EndpointState::Disabled {
+        return None;
+    }
+
+    let mut plain = Endpoint { state, ..old.clone() };
+    plain.labels.remove(CHECK_FAILURE_LABEL);
+    let mut explained = plain.clone();
+    explained.labels.extend(failure.filter(|_| has_room).map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.to_owned())));
+    // The reason must not keep an endpoint with many labels in traffic.
+    let body = Body::of_endpoint(&explained).or_else(|_| Body::of_endpoint(&plain)).ok()?;
+    (Body::of_endpoint(&old).ok().as_ref() != Some(&body)).then_some(body)
 }
 
 fn check_own_quota(after: Usage) -> Result<(), WriteError> {

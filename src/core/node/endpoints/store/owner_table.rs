@@ -1,7 +1,7 @@
 //! The versioned table of one owner in one scope: its records, its version, and the delta from any earlier version.
 //!
 //! # Versions
-//! The owner numbers its writes with (generation, seq). `seq` starts at 1 in each generation and has no gaps. After a
+//! The owner numbers its writes with (generation, seq). `seq` starts at 1 in each generation, and skips the versions of writes that were overtaken (`draft`). After a
 //! restart the owner continues the table that it finds on its disk: the first write of the new generation is
 //! (generation, 1). The *version history* holds the last stored version of each generation. Its last item is the
 //! version of the table.
@@ -310,7 +310,14 @@ impl OwnerTable {
         (self.version() != Version::NONE).then(|| self.next(table, generation, Version::NONE, Vec::new()))
     }
 
-    fn next(&self, TableId { scope, owner }: TableId, generation: u64, after: Version, changes: Vec<Change>) -> Delta {
+    /// The delta with these sorted changes. Its version is in `generation` and later than `after`.
+    pub(super) fn next(
+        &self,
+        TableId { scope, owner }: TableId,
+        generation: u64,
+        after: Version,
+        changes: Vec<Change>,
+    ) -> Delta {
         let since = self.version();
         let to = next_version(since.max(after), generation);
         let before = (since != Version::NONE && since.generation != to.generation).then_some(since);
