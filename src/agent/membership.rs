@@ -81,7 +81,7 @@ impl Membership {
         needed.into_iter().filter_map(address_problem).collect()
     }
 
-    /// Whether the member list is complete: a full-state sync has succeeded, or `daemon::completion` has another reason.
+    /// Whether the member list is complete: `joined` in the API.
     pub(super) fn is_joined(&self) -> bool {
         self.event_log.view().joined
     }

@@ -22,7 +22,7 @@ use crate::web::{self, Program, WebServer};
 
 const WEB: &str = "health/service/web?passing";
 
-fn serve(node: &Node) -> (SocketAddr, Running) {
+pub(crate) fn serve(node: &Node) -> (SocketAddr, Running) {
     serve_with(node, &[])
 }
 
@@ -33,7 +33,7 @@ fn serve_with(node: &Node, options: &[&str]) -> (SocketAddr, Running) {
     (url.trim().strip_prefix("http://").unwrap().parse().unwrap(), Running(server))
 }
 
-fn get(api: SocketAddr, path: &str) -> Response {
+pub(crate) fn get(api: SocketAddr, path: &str) -> Response {
     request(api, "GET", path, "").unwrap()
 }
 
@@ -42,7 +42,7 @@ fn index(answer: &Response) -> u64 {
 }
 
 #[track_caller]
-fn wait_for_instances(api: SocketAddr, path: &str, count: usize) -> Response {
+pub(crate) fn wait_for_instances(api: SocketAddr, path: &str, count: usize) -> Response {
     wait_for(path, || {
         let got = get(api, path);
         if got.status == 200 && got.json().as_array().unwrap().len() == count { Ok(got) } else { Err(got.body) }

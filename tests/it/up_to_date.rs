@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::net::UnixStream;
 
 use gossipd::api::FindingCode;
+use gossipd::record::Status;
 
-use crate::harness::{Node, free_port, wait_for};
+use crate::harness::{Node, form_cluster, free_port, wait_contacts_stored, wait_for, wait_for_status, with_fixed_port};
 use crate::refusals::{fill, on_small_disk, state_dir_of};
 use crate::returns::{finding, wait_ended};
 
@@ -71,4 +72,51 @@ fn checks_and_leases_reach_other_nodes_while_the_disk_is_full_and_a_refused_writ
     wait_ended(&full, FindingCode::Storage);
     full.ctl(&["endpoint", "add", "--wait", "new", "--port", "82"]).ok();
     wait_for_usable(&other, &["checked", "new", "told"]);
+}
+
+/// Whether a DNS server says that the service `db` does not exist.
+fn denies_db(server: SocketAddr) -> bool {
+    let socket = UdpSocket::bind((server.ip(), 0)).unwrap();
+    socket.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    let question = b"\0\x01\0\0\0\x01\0\0\0\0\0\0\x02db\x07service\x06gossip\x08internal\0\0\x01\0\x01";
+    socket.send_to(question, server).unwrap();
+    let mut answer = [0; 512];
+    socket.recv(&mut answer).unwrap();
+    answer[3] & 0xf == 3
+}
+
+#[test]
+fn nodes_that_restart_together_deny_no_service_of_a_late_node_and_give_what_they_have() {
+    let [first, second, third] = ["a", "b", "c"].map(|name| with_fixed_port(Node::new(name)));
+    let dns = SocketAddr::from((first.ip, free_port(first.ip)));
+    let mut nodes = [first.with_flags(&["--dns-listen", &dns.to_string()]), second, third];
+    nodes.iter_mut().for_each(Node::start);
+    form_cluster(&nodes);
+    assert!(denies_db(dns));
+    for (at, service) in [(1, "web"), (2, "db")] {
+        nodes[at].ctl(&["endpoint", "add", "--wait", service, "--port", "80"]).ok();
+    }
+    wait_contacts_stored(&nodes[0], &[&nodes[1], &nodes[2]]);
+    wait_contacts_stored(&nodes[1], &[&nodes[0], &nodes[2]]);
+    let late = nodes[2].id();
+    nodes.iter_mut().for_each(Node::kill);
+    nodes[..2].iter_mut().for_each(Node::start);
+
+    // On a busy host, the time for the late node may be over at any moment.
+    let has_given_up = |node: &Node| node.member(&late).is_ok_and(|member| member.status == Status::Down);
+    wait_for_usable(&nodes[0], &["web"]);
+    assert!(!denies_db(dns) || has_given_up(&nodes[0]));
+    assert!(finding(&nodes[0], FindingCode::NotSynced).is_ok() || has_given_up(&nodes[0]));
+    let (consul, _server) = crate::consul::serve(&nodes[0]);
+    crate::consul::wait_for_instances(consul, "health/service/web", 1);
+    for path in ["health/service/db", "catalog/services"] {
+        assert!(crate::consul::get(consul, path).status == 503 || has_given_up(&nodes[0]), "{path}");
+    }
+
+    // After 10 s a node goes on without the late node, and takes it when it comes.
+    wait_ended(&nodes[0], FindingCode::NotSynced);
+    wait_for_status(&nodes[0], &late, Status::Down);
+    nodes[2].start();
+    wait_for_usable(&nodes[0], &["db", "web"]);
+    crate::consul::wait_for_instances(consul, "health/service/db", 1);
 }

@@ -77,6 +77,8 @@ use super::time::{parse_duration, rfc3339, shortened, unix_ms};
 
 /// How long a join, and a start of a member, wait for the first full-state sync. After that time they succeed without one.
 const FIRST_SYNC_DEADLINE: Duration = Duration::from_secs(5);
+/// How long programs wait after the first sync for the lists to be complete.
+const LAST_QUESTION: Duration = Duration::from_millis(100);
 /// Time limit of a join through all remotes.
 const JOIN_DEADLINE: Duration = Duration::from_secs(50);
 /// Time limit of a leave. The protocol core gives up earlier.
@@ -376,8 +378,14 @@ impl Daemon {
     pub(super) async fn first_sync(&self) {
         let Some(membership) = self.membership().filter(|membership| !membership.is_joined()) else { return };
         let left = FIRST_SYNC_DEADLINE.saturating_sub(membership.started.elapsed());
+        let synced = async {
+            // A node that waits for a late member serves what it has. One that only has a last question to a running member answers after that.
+            let _ =
+                membership.core.wait(|progress| progress.is_complete || progress.joined && !progress.is_forming).await;
+            let _ = timeout(LAST_QUESTION, membership.core.wait(|progress| progress.is_complete)).await;
+        };
         tokio::select! {
-            _ = timeout(left, membership.core.wait(|progress| progress.is_complete)) => {}
+            _ = timeout(left, synced) => {}
             () = self.stopping() => {}
         }
     }

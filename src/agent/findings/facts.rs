@@ -79,8 +79,10 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) is_held_down: bool,
     /// Members whose clocks are so many milliseconds ahead of this machine's (negative: behind).
     pub(super) clocks: Vec<(String, i64)>,
-    /// A full-state sync has succeeded, or there was no member to sync with.
+    /// The lists are complete.
     pub is_joined: bool,
+    /// A full-state sync has succeeded.
+    pub(super) has_synced: bool,
     /// This node is in a new group that waits for its seeds.
     pub(super) is_forming: bool,
     /// A known address of another member.
@@ -277,6 +279,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         is_held_down: membership.core.progress().is_held_down,
         clocks,
         is_joined: membership.is_joined(),
+        has_synced: membership.core.progress().joined,
         is_forming: membership.core.progress().is_forming,
         contact,
         certificate_expires_at_ms: stored.certificate_expires_at_ms,

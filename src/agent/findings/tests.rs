@@ -36,6 +36,7 @@ fn well() -> MemberFacts {
         is_held_down: false,
         clocks: Vec::new(),
         is_joined: true,
+        has_synced: false,
         is_forming: false,
         contact: Some(([10, 0, 0, 1], 7946).into()),
         versions: Versions::EQUAL,

@@ -100,6 +100,10 @@ impl MemberFacts {
                 "this node is in a new group, and most of its seeds (join.remotes) have not answered: if a cluster already runs there, its nodes and services are missing here",
                 "wait: this ends when the seeds answer, or 60 s after this node has joined",
             ),
+            Code::NotSynced if !self.is_joined && self.has_synced => report(
+                "several nodes have just started, and this node has not heard from all members yet: nodes and endpoints may be missing",
+                "wait: this ends when they answer, or 10 s after the start of gossipd",
+            ),
             Code::NotSynced if !self.is_joined => report(
                 "no sync with another member has succeeded since gossipd started: the list of nodes may be incomplete",
                 match (self.cause_of_refusal(), self.contact) {

@@ -370,6 +370,10 @@ impl<R: Requesters> Driver<R> {
 
         self.judge.follow_lists(now.mono, &self.node);
         self.show_view(now);
+        // Other nodes may rely on this node from now on.
+        if self.view().is_joined && !self.node.is_complete() {
+            self.node.set_complete();
+        }
         !self.actions.is_empty()
     }
 

@@ -5,7 +5,7 @@
 //! | without any other member at its start | at once |
 //! | in a new group that waits for its seeds | when the caller says so, as only the caller knows the seeds |
 //! | whose other members have all left or were removed | without a sync |
-//! | any other | when it has synced |
+//! | any other | when its lists are [complete](Node::is_complete) |
 //!
 //! A node is isolated while no other member answers, while members list it as down and it cannot return, and while another machine
 //! has its id. Schedulers take over no work on such a node.
@@ -91,7 +91,7 @@ impl Judge {
         let has_members = node.knows_other_members();
         self.company.knows_members |= has_members;
         let is_only_member = self.company.knows_members && !has_members && now >= self.alone_from;
-        self.is_joined = is_only_member || node.is_joined();
+        self.is_joined = is_only_member || node.is_complete();
     }
 
     /// The new view, if it has changed. `waits_for_disk`: a new generation cannot be announced yet.

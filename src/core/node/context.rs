@@ -24,6 +24,7 @@ use crate::record::{NodeId, Version};
 use crate::wire::Channel;
 use crate::wire::evidence::Incarnation;
 use crate::wire::packet::Writer;
+use crate::wire::readiness::Readiness;
 use crate::wire::rpc::{Digest, Request};
 use crate::wire::signed_meta::Head;
 
@@ -153,6 +154,12 @@ pub(super) struct Context {
     /// The number of the last visible change.
     pub(super) revision: u64,
     pub(super) phase: Phase,
+    /// The lists of this node are complete: see `membership::completeness`.
+    pub(super) is_complete: bool,
+    /// Until then: the responders of the syncs that have ended in the present input, each with what it has said.
+    pub(super) synced: Vec<(NodeId, Readiness)>,
+    /// The first sync has ended in the present input.
+    pub(super) has_just_synced: bool,
     /// This node has heard of a longer member list than it has, so it cannot join yet.
     pub(super) lacks_members: bool,
     /// The last member that does not speak this node's protocol, and what it says.
@@ -187,6 +194,9 @@ impl Context {
             incarnation: 0,
             revision,
             phase: Phase::Joining,
+            is_complete: false,
+            synced: Vec::new(),
+            has_just_synced: false,
             lacks_members: false,
             refusal: None,
             returns: BTreeMap::new(),
@@ -330,6 +340,7 @@ impl Context {
         if self.phase == Phase::Joining && !self.lacks_members {
             self.phase = Phase::Active;
             self.effect(Event::Joined { with: peer.id });
+            self.has_just_synced = true;
         }
     }
 

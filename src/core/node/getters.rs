@@ -22,6 +22,7 @@ use crate::record::{NodeId, Role, Status};
 use crate::traffic::{Announced, Observed, Offer};
 use crate::wire::endpoint_delta::Delta;
 use crate::wire::protocol::Protocol;
+use crate::wire::readiness::Readiness;
 use crate::wire::rpc::{MemberEntry, Reply, Request};
 use crate::wire::signed_spec::SignedSpec;
 
@@ -47,6 +48,11 @@ impl Node {
     /// Whether this node has synced its state with the cluster since its start.
     pub const fn is_joined(&self) -> bool {
         self.core.phase.is_joined()
+    }
+
+    /// Whether this node has all members and their tables. After a start of several nodes at once, that takes more than a sync.
+    pub const fn is_complete(&self) -> bool {
+        self.core.is_complete
     }
 
     /// When [`Node::handle_timeout`] is due.
@@ -223,7 +229,8 @@ impl Node {
     /// Whether the reply of `peer` to [`Node::comparison`] shows the members, spec entries and endpoints of this node.
     pub fn has_state_of(&self, peer: NodeId, reply: &Reply) -> bool {
         let specs = self.spec.digest(self.members.list().protocol_of(peer)).to_be_bytes();
-        *reply == Reply::State { members: None, specs, endpoints: self.endpoints.digest(peer) }
+        let Reply::State { members: None, specs: their_specs, endpoints } = reply else { return false };
+        specs == *their_specs && Readiness::is_same(self.endpoints.digest(peer), *endpoints)
     }
 
     /// What this node tells others about itself.

@@ -447,6 +447,15 @@ impl Node {
             }
             Ok((_, None)) | Err(_) => self.handle_failed_rpc(now, purpose),
         }
+        self.follow_syncs(now);
+    }
+
+    /// A sync that has just ended may complete the lists.
+    fn follow_syncs(&mut self, now: Now) {
+        if std::mem::take(&mut self.core.has_just_synced) || !self.core.synced.is_empty() {
+            let (members, mut parts) = self.split();
+            members.follow_completeness(&mut parts, now);
+        }
     }
 
     fn handle_probe_reply(&mut self, now: Now, purpose: RpcPurpose, outcome: Result<Option<Reply>, RpcError>) {
@@ -674,6 +683,11 @@ impl Node {
         acks.wait(core, members.list(), endpoints, now, AckSubject::Endpoints(version))
     }
 
+    /// The caller knows that the lists are complete, for example because this node is the only member.
+    pub fn set_complete(&mut self) {
+        self.members.set_complete(&mut self.core);
+    }
+
     /// Drops a question.
     pub fn stop_awaiting_acks(&mut self, nonce: u32) {
         self.acks.stop(&mut self.core, nonce);
@@ -701,6 +715,7 @@ impl Node {
                 Timer::GossipedSuspicion(identity) => members.check_gossiped_suspicion(&mut parts, now, identity),
             }
         }
+        self.follow_syncs(now);
     }
 
     fn handle_alarm(&mut self, now: Now, alarm: Alarm) {
@@ -723,6 +738,7 @@ impl Node {
             Alarm::SignTables => parts.endpoints.renew_signatures(parts.core),
             Alarm::MissingMeta => members.request_missing_meta(parts.core, now),
             Alarm::KnownMembers => members.list_known_members(parts, now),
+            Alarm::Completeness => members.follow_completeness(parts, now),
             Alarm::Reap => self.reap(now),
             Alarm::LeaveDeadline => members.leave_ended(parts.core, false),
             Alarm::Unmute => members.unmute(parts, now),

@@ -120,6 +120,8 @@ mutants! {
     ReadyBeforeTable = "ready-before-table",
     /// The result of a check takes effect only when the disk has it.
     ResultsWaitForDisk = "results-wait-for-disk",
+    /// The lists count as complete after any sync.
+    TrustFirstSync = "trust-first-sync",
 }
 
 impl Mutant {

@@ -38,6 +38,8 @@ pub(super) enum Alarm {
     MissingMeta,
     /// List the members of the last process that are not heard of.
     KnownMembers,
+    /// Look whether the lists are complete.
+    Completeness,
     /// Remove members that are past their tombstone timeout.
     Reap,
     /// No member has acknowledged the leave.

@@ -24,6 +24,8 @@ pub enum Feature {
     Neighbour,
     /// Each start of its daemon takes its endpoint tables to new versions.
     RenewedTables,
+    /// Its daemon says in a sync whether its own lists are complete.
+    Readiness,
 }
 
 impl Feature {
@@ -34,6 +36,7 @@ impl Feature {
             Self::Settings => (0, [0, 4], 4),
             Self::Neighbour => (4, [0, 7], 7),
             Self::RenewedTables => (0, [0, 7], 0),
+            Self::Readiness => (0, [0, 8], 0),
         }
     }
 

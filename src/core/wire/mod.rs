@@ -37,6 +37,7 @@ pub mod private_key;
 pub mod program_call;
 pub mod protocol;
 pub mod reachability;
+pub mod readiness;
 pub mod rpc;
 pub mod sealed_packet;
 pub mod signed_meta;

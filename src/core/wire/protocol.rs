@@ -7,7 +7,8 @@
 //! | 3 | 0.3.0 | [`join_rpc::Request::Diagnose`](super::join_rpc::Request::Diagnose); [`join_rpc::Request::Settings`](super::join_rpc::Request::Settings); [`packet::ProbeMessage::MeasuredHeartbeat`](super::packet::ProbeMessage::MeasuredHeartbeat) |
 //! | 4 | 0.5.0 | [`join_rpc::Request::Standing`](super::join_rpc::Request::Standing); [`rpc::Request::FetchDeletions`](super::rpc::Request::FetchDeletions); [`rpc::Request::CompareMembers`](super::rpc::Request::CompareMembers); [`rpc::Reply::MemberBuckets`](super::rpc::Reply::MemberBuckets); [`packet::Section::MetaReminders`](super::packet::Section::MetaReminders); two-way [`program_call`](super::program_call) |
 //!
-//! Node metadata of format 3 (0.4.0) needs no protocol: earlier versions ignore its last field.
+//! Node metadata of format 3 (0.4.0) needs no protocol: earlier versions ignore its last field. Nor does the
+//! [`readiness`](super::readiness) in the reply to a sync (0.8.0).
 //!
 //! A node announces the oldest and the latest protocol that it speaks in its signed metadata
 //! ([`NodeMeta::protocols`](crate::record::NodeMeta::protocols)). The first byte of each message over TLS is its protocol.

@@ -212,7 +212,7 @@ pub enum Reply {
         members: Option<Vec<MemberEntry>>,
         /// The digest over the responder's spec entries.
         specs: Digest,
-        /// The digest over the endpoint tables that both nodes may have.
+        /// The digest over the endpoint tables that both nodes may have, with the responder's [`readiness`](super::readiness).
         endpoints: Digest,
     },
     /// The data was merged.

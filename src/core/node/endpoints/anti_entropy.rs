@@ -12,7 +12,7 @@
 //! attaches to a network compares at once, and again after [`ATTACHED_AGAIN`], because deltas on their way were not
 //! sent to it yet.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::audience::{audience, down_since_ms};
@@ -26,6 +26,7 @@ use crate::node::{Identity, Instant, Now, Peer, SwimState};
 use crate::record::network::NetworkId;
 use crate::record::{NodeId, Version};
 use crate::wire::endpoint_delta::{Delta, EndpointRequest, IWant, Scope};
+use crate::wire::readiness::Readiness;
 use crate::wire::rpc::{Digest, Request};
 
 /// Time-out of one RPC.
@@ -59,6 +60,8 @@ pub(super) struct AntiEntropy {
     uncompared: BTreeSet<NetworkId>,
     /// The node whose members and spec entries this joining node has. Other members may give it the tables of networks.
     joining_with: Option<Peer>,
+    /// While the lists of this node are incomplete: the responders of syncs whose tables are still to come, with what they have said.
+    responders: BTreeMap<NodeId, Readiness>,
 }
 
 impl AntiEntropy {
@@ -149,6 +152,9 @@ impl AntiEntropy {
         }
         let to = members.identity(peer.id).filter(|_| !is_nothing);
         if !to.is_some_and(|to| fetch(core, store, to, wants, deltas)) {
+            if !is_nothing {
+                self.responders.remove(&peer.id);
+            }
             self.compared(core, store, members, peer, scopes);
         }
     }
@@ -165,8 +171,9 @@ impl AntiEntropy {
         peer: Peer,
         theirs: Digest,
     ) {
-        let differs = theirs != digest(store, peer.id) && !core.config.has(Mutant::NoEndpointSync);
-        if core.phase.is_joined() {
+        let differs = !Readiness::is_same(digest(store, peer.id), theirs) && !core.config.has(Mutant::NoEndpointSync);
+        if core.phase.is_joined() && core.is_complete {
+            self.responders.clear();
             if !differs {
                 self.backoff.equal(now);
             } else if self.backoff.take_turn(now) {
@@ -174,8 +181,15 @@ impl AntiEntropy {
             }
             return;
         }
+
         self.await_networks(core, store, peer);
-        if !(differs && compare(core, store, members, peer.id)) {
+        let is_comparing = differs && compare(core, store, members, peer.id);
+        if is_comparing || !differs {
+            // The comparison of an earlier sync may end first.
+            let told = Readiness::of(theirs);
+            self.responders.entry(peer.id).and_modify(|earlier| *earlier = told.min(*earlier)).or_insert(told);
+        }
+        if !is_comparing {
             self.compared(core, store, members, peer, usize::MAX);
         }
     }
@@ -199,7 +213,13 @@ impl AntiEntropy {
     ) {
         // A new attachment may have added scopes to compare.
         let has_more = store.scopes_with(peer.id).count() > scopes;
-        if has_more && compare(core, store, members, peer.id) || core.phase.is_joined() {
+        if has_more && compare(core, store, members, peer.id) {
+            return;
+        }
+        if let Some(readiness) = self.responders.remove(&peer.id).filter(|_| !has_more) {
+            core.synced.push((peer.id, readiness));
+        }
+        if core.phase.is_joined() {
             return;
         }
         self.uncompared.retain(|network| !store.is_attached(*network, peer.id));

@@ -30,6 +30,7 @@ use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
 use crate::record::{NodeId, Status};
 use crate::wire::protocol::Protocol;
+use crate::wire::readiness::Readiness;
 use crate::wire::rpc::{Liveness, Request};
 use crate::wire::signed_meta::{Head, SignedMeta};
 
@@ -123,6 +124,7 @@ impl Members {
         }
 
         let missing: Vec<_> = self.not_heard_of(parts.core, parts.spec).cloned().collect();
+        self.completeness.has_given_up |= !missing.is_empty();
         for KnownMember { meta, down_since_ms } in missing {
             let Head { owner: id, addr, .. } = meta.head;
             self.handle_meta(parts, now, &meta, false, Cause::Metadata);
@@ -174,14 +176,17 @@ impl Members {
 
     /// Compares the known members with all members that a peer with this metadata lists. A known member that the peer does not list has left
     /// or was reaped, provided that the peer was running before that member went down: its process has to be the one that
-    /// this node's last process knew.
+    /// this node's last process knew. A peer whose own list may be incomplete proves nothing.
     pub(super) fn compare_known_members(
         &mut self,
         parts: &mut Parts<'_>,
         now: Now,
-        peer: &SignedMeta,
+        (peer, readiness): (&SignedMeta, Readiness),
         is_listed: impl Fn(&Self, NodeId) -> bool,
     ) {
+        if readiness != Readiness::Complete {
+            return;
+        }
         let started = |meta: &SignedMeta| meta.meta().map(|meta| meta.started_generation).ok();
         let known = &self.known;
         let before =

@@ -20,6 +20,7 @@ use crate::node::parts::Parts;
 use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
 use crate::record::NodeId;
+use crate::wire::readiness::Readiness;
 use crate::wire::rpc::{
     Digest, Liveness, MEMBER_BUCKETS_MAX, MemberBuckets, MemberDifferences, MemberEntry, MemberVersion, Request,
 };
@@ -67,6 +68,11 @@ struct Sync {
 impl Sync {
     const fn addr(&self) -> SocketAddr {
         self.meta.head.addr
+    }
+
+    /// What the responder has said about itself.
+    fn told(&self) -> (&SignedMeta, Readiness) {
+        (&self.meta, Readiness::of(self.responder.endpoints))
     }
 }
 
@@ -182,7 +188,7 @@ impl Members {
         };
         let Some(sync) = self.begin_sync(parts.core, responder, &theirs, theirs.len()) else { return };
         let listed: BTreeMap<_, _> = theirs.iter().map(|entry| (entry.id(), MemberVersion::from(entry))).collect();
-        self.compare_known_members(parts, now, &sync.meta, |_, id| listed.contains_key(&id));
+        self.compare_known_members(parts, now, sync.told(), |_, id| listed.contains_key(&id));
         let own = self.versions_in(parts.core, 1, &[0]).into_iter();
         let is_outdated = |own: &MemberVersion| listed.get(&own.id).is_some_and(|known| is_news(known, own));
         let lacking = own.filter(|own| !listed.contains_key(&own.id) || is_outdated(own));
@@ -364,7 +370,7 @@ impl Members {
                 members.list.identity(id).is_some_and(|identity| members.list.is_signed(&identity))
             };
             let is_listed = |members: &Self, id| is_listed.get(&id).copied().unwrap_or_else(|| has_entry(members, id));
-            self.compare_known_members(parts, now, &sync.meta, is_listed);
+            self.compare_known_members(parts, now, sync.told(), is_listed);
             return self.finish(parts, now, sync);
         }
         let buckets = left.split_off(left.len().saturating_sub(PAGE_BUCKETS));

@@ -16,6 +16,7 @@
 //! | `node_meta`, `meta_exchange` | what each node says about itself, and how it spreads |
 //! | `push_pull`, `sync_schedule` | join, full-state sync, search for lost members; when and where |
 //! | `first_sync` | patience with the first list, on a slow link |
+//! | `completeness` | when the lists of a node that starts are complete |
 //! | `buckets`, `list_merge` | how two lists find their differences; how the requester of a sync gets and merges them |
 //! | `refutation`, `leave_reap` | this node's identity; leaving, and removing old members |
 //! | `forgotten` | members that have left the list |
@@ -26,6 +27,7 @@
 
 mod buckets;
 mod clocks;
+mod completeness;
 mod first_sync;
 mod foca_adapter;
 mod foca_config;
@@ -52,6 +54,7 @@ use std::sync::Arc;
 use rand::rngs::ChaCha12Rng;
 
 use self::clocks::Clocks;
+use self::completeness::Completeness;
 use self::first_sync::FirstSync;
 use self::foca_adapter::FocaAdapter;
 use self::forgotten::Forgotten;
@@ -89,6 +92,7 @@ pub(in crate::node) struct Members {
     sync: SyncSchedule,
     lists: ListMerge,
     first_sync: FirstSync,
+    completeness: Completeness,
     forgotten: Forgotten,
     /// Members that the last process of this node knew.
     known: Vec<KnownMember>,
@@ -121,6 +125,7 @@ impl Members {
             sync: SyncSchedule::new(config, now, me.addr, contacts),
             lists: ListMerge::default(),
             first_sync: FirstSync::default(),
+            completeness: Completeness::default(),
             forgotten: Forgotten::default(),
             known: Vec::new(),
             question: Question::default(),

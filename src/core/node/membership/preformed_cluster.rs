@@ -56,6 +56,7 @@ impl Members {
         let updates = others().map(|(identity, _)| foca::Member::alive(FocaIdentity::new(Arc::clone(identity))));
         self.drive_foca(parts, now, |foca, out| foca.apply_many(updates, false, out));
         parts.core.phase = Phase::Active;
+        self.set_complete(parts.core);
         self.foca.adapt_to_size(parts.core, self.list.active_count() + 1);
     }
 }

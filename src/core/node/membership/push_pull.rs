@@ -371,7 +371,7 @@ impl Members {
             self.sync.first_member(parts.core, now);
         }
         let differs = digest != Some(self.digest(parts.core).to_be_bytes());
-        let endpoints = parts.endpoints.digest(peer.id);
+        let endpoints = self.readiness(parts.core).mark(parts.endpoints.digest(peer.id));
         let specs = parts.spec.digest(self.list.protocol_of(peer.id)).to_be_bytes();
         let is_long = self.list.len() >= if digest.is_some() { WHOLE_LIST_MAX } else { FIRST_LIST_MAX };
         if differs && is_long && protocol >= Request::BUCKETS_PROTOCOL {

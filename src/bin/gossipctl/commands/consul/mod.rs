@@ -66,6 +66,8 @@ pub(crate) struct ConsulArgs {
 #[derive(Default)]
 struct State {
     answers: Answers,
+    /// The catalog is of a node whose lists may be incomplete.
+    is_partial: bool,
     /// Since when the node is isolated, or the daemon is away.
     stale_since: Option<Instant>,
 }
@@ -161,9 +163,14 @@ impl Server {
         let (mut has_catalog, mut pause_ends) = (false, Instant::now());
         loop {
             let is_whole = matches!(standing, Standing::Current | Standing::Isolated);
+            // The last whole catalog is better than a part, and a part is better than none.
+            let is_partial = self.state().is_partial;
+            let is_better = is_whole || standing == Standing::NotSynced && (is_partial || !has_catalog);
+            let has_news = news.is_snapshot || has_catalog && (!news.is_empty() || is_whole && is_partial);
             tokio::select! {
                 biased;
-                () = sleep_until(pause_ends), if is_whole && (news.is_snapshot || has_catalog && !news.is_empty()) => {
+                () = sleep_until(pause_ends), if is_better && has_news => {
+                    self.state().is_partial = !is_whole;
                     let (begun, index) = (Instant::now(), index_at(SystemTime::now()));
                     let News { changes, is_snapshot } = std::mem::take(&mut news);
                     if is_snapshot {
@@ -220,7 +227,14 @@ impl Server {
                 "this node is in no cluster, or has not synced yet; see 'gossipctl status'",
             )
         };
+        // Of a part of the catalog, only the instances of one service are of use. Any other answer would delete routes of a proxy.
+        let is_of_service = matches!(query.route, Route::HealthOfService(_) | Route::Service(_));
+        let is_of_use = |body: &Bytes| !self.state().is_partial || is_of_service && body != "[]";
         let mut answer = answer.ok_or_else(unavailable)?;
+        let (_, body) = answer.borrow().clone();
+        if !is_of_use(&body) {
+            return Err(unavailable());
+        }
         if answer.borrow().0 == known {
             let _slot = self
                 .waiting
@@ -229,6 +243,9 @@ impl Server {
             timeout(wait, answer.changed()).await.unwrap_or(Ok(())).map_err(|_| unavailable())?;
         }
         let (index, body) = answer.borrow().clone();
+        if !is_of_use(&body) {
+            return Err(unavailable());
+        }
         let (status, body) = if query.route == Route::MissingKey {
             (StatusCode::NOT_FOUND, Bytes::new())
         } else {

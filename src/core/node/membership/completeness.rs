@@ -1,0 +1,180 @@
+//! When the lists of a node that starts are complete. A sync alone does not show that: the other node may have just started, too.
+//!
+//! | the lists are complete | because |
+//! |---|---|
+//! | after a sync with a node whose lists are complete | it *vouches* for the members, and for the networks that it is attached to |
+//! | when this node has the present tables of each member, and has heard of each that was up before the start | nobody else has more |
+//! | after [`DEADLINE`] and any sync | the members that are still unheard count as down |
+//!
+//! The first two rows work together: a network that nobody has vouched for needs the tables of its members. A member without a table there
+//! may have no endpoints, or this node may lack the table. Only a sync with that member tells, so this node asks it.
+//!
+//! A node that remembers no member cannot miss any. It relies on other nodes, unless these wait themselves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Members;
+use super::known_members::is_known_only;
+use crate::node::context::{Context, RpcPurpose};
+use crate::node::endpoints::store::EndpointStore;
+use crate::node::members::member::Identity;
+use crate::node::members::member_list::MemberRef;
+use crate::node::mutants::Mutant;
+use crate::node::parts::Parts;
+use crate::node::time::{Instant, Now};
+use crate::node::timer_table::Alarm;
+use crate::record::{NodeId, Version};
+use crate::reserved::{Feature, Programs};
+use crate::wire::endpoint_delta::Scope;
+use crate::wire::readiness::Readiness;
+
+/// How long a node waits for members after its start. It equals the default window of an announced restart.
+const DEADLINE: Duration = Duration::from_secs(10);
+/// Time between two looks at what is missing, if no sync ends meanwhile.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time before the same member is asked again.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+/// Syncs that one start adds, at most. If all nodes of a larger cluster asked each other, the deadline would pass all the same.
+const ASKS_MAX: usize = 64;
+/// Syncs under way above which no further member is asked.
+const AT_ONCE: usize = 4;
+
+/// What the syncs since the start have shown.
+#[derive(Debug, Default)]
+pub(super) struct Completeness {
+    vouched: BTreeSet<Scope>,
+    /// Members whose own tables this node has from themselves.
+    compared: BTreeSet<NodeId>,
+    asked: BTreeMap<NodeId, Instant>,
+    asks: usize,
+    /// This node has listed unheard members as down by itself.
+    pub(super) has_given_up: bool,
+}
+
+impl Members {
+    /// What this node tells the requester of a sync.
+    pub(super) fn readiness(&self, core: &Context) -> Readiness {
+        if core.is_complete {
+            Readiness::Complete
+        } else if self.known.is_empty() && !core.phase.is_joined() {
+            Readiness::New
+        } else {
+            Readiness::Waiting
+        }
+    }
+
+    /// The caller or this module has found that the lists are complete.
+    pub(in crate::node) fn set_complete(&mut self, core: &mut Context) {
+        core.is_complete = true;
+        core.timers.stop(Alarm::Completeness);
+        self.completeness = Completeness::default();
+    }
+
+    /// Takes the syncs that have ended, decides whether the lists are complete, and asks for what is missing.
+    pub(in crate::node) fn follow_completeness(&mut self, parts: &mut Parts<'_>, now: Now) {
+        let synced = std::mem::take(&mut parts.core.synced);
+        if parts.core.is_complete {
+            return;
+        }
+        for (peer, readiness) in synced {
+            self.completeness.compared.insert(peer);
+            if self.vouches(parts, peer, readiness) {
+                self.completeness.vouched.extend(parts.endpoints.store().scopes_with(peer));
+            }
+        }
+        if !parts.core.phase.is_joined() {
+            return;
+        }
+
+        let has_members = self.completeness.vouched.contains(&Scope::Attachments)
+            || !self.known.is_empty() && self.awaited(parts).all(|id| self.is_heard_of(id));
+        let store = parts.endpoints.store();
+        let lacking = self.list.iter_active().filter(|member| !self.has_tables_of(store, member)).count();
+        if has_members && lacking == 0 || parts.core.config.has(Mutant::TrustFirstSync) {
+            return self.set_complete(parts.core);
+        }
+        let deadline = self.started + DEADLINE;
+        if now.mono >= deadline {
+            self.list_known_members(parts, now);
+            return self.set_complete(parts.core);
+        }
+
+        self.ask_members(parts, now, has_members && lacking <= ASKS_MAX);
+        parts.core.timers.set(deadline.min(now.mono + LOOK_INTERVAL), Alarm::Completeness);
+    }
+
+    /// The members that were up before the start, and that are still members as far as this node knows.
+    fn awaited<'a>(&'a self, parts: &'a Parts<'_>) -> impl Iterator<Item = NodeId> + 'a {
+        let was_up = self.known.iter().filter(|member| member.down_since_ms.is_none());
+        was_up.map(|member| member.id()).filter(|id| !parts.spec.is_removed(parts.core, *id))
+    }
+
+    /// Whether another node has told this one of a member, whatever its status.
+    fn is_heard_of(&self, id: NodeId) -> bool {
+        self.list.swim(id).is_some_and(|swim| !(self.completeness.has_given_up && is_known_only(&swim.identity)))
+    }
+
+    fn vouches(&self, parts: &Parts<'_>, peer: NodeId, readiness: Readiness) -> bool {
+        let meta = self.list.get(peer).and_then(|member| member.meta);
+        match readiness {
+            Readiness::Waiting => false,
+            Readiness::New => self.known.is_empty(),
+            Readiness::Complete if meta.is_some_and(|meta| !Programs::of(meta).lack(Feature::Readiness)) => true,
+            // Its version does not tell. It is believed if it had something of each member.
+            Readiness::Complete => self.awaited(parts).all(|id| {
+                let is_up = self.list.swim(id).is_some_and(|swim| swim.is_active());
+                let has_attachments = parts.endpoints.store().version(Scope::Attachments, id) != Version::NONE;
+                self.is_heard_of(id) && (has_attachments || !is_up)
+            }),
+        }
+    }
+
+    fn has_tables_of(&self, store: &EndpointStore, member: &MemberRef<'_>) -> bool {
+        let id = member.swim.identity.id;
+        let started = member.meta.map_or(u64::MAX, |meta| meta.started_generation);
+        // Each start takes a table with endpoints to a new version.
+        let is_present = |scope| match scope {
+            Scope::Attachments => store.version(scope, id) != Version::NONE,
+            Scope::Network(_) => store.version(scope, id).generation >= started,
+        };
+        self.completeness.compared.contains(&id)
+            || store.scopes_with(id).all(|scope| self.completeness.vouched.contains(&scope) || is_present(scope))
+    }
+
+    /// Whether a member runs in another process than before the start of this node. Then it probably waits, too.
+    fn has_restarted(&self, member: &MemberRef<'_>) -> bool {
+        let before = self.known.iter().find(|known| known.id() == member.swim.identity.id);
+        let started = before.and_then(|known| Some(known.meta.meta().ok()?.started_generation));
+        started.zip(member.meta).is_some_and(|(started, meta)| started != meta.started_generation)
+    }
+
+    /// Syncs with members that may vouch. `needs_only_tables`: it is enough if the others give their own tables.
+    fn ask_members(&mut self, parts: &mut Parts<'_>, now: Now, needs_only_tables: bool) {
+        let is_sync = |purpose: &&RpcPurpose| {
+            use RpcPurpose::{CompareEndpoints, CompareMembers, CompareSpecs, Sync};
+            matches!(purpose, Sync | CompareMembers(_) | CompareSpecs(_) | CompareEndpoints(_))
+        };
+        let under_way = parts.core.rpcs().filter(is_sync).count();
+        let room = AT_ONCE.saturating_sub(under_way).min(ASKS_MAX - self.completeness.asks);
+        if room == 0 {
+            return;
+        }
+
+        let is_useful = |member: &MemberRef<'_>| {
+            let asked = self.completeness.asked.get(&member.swim.identity.id);
+            asked.is_none_or(|at| now.mono >= *at + ASK_INTERVAL)
+                && if needs_only_tables {
+                    !self.has_tables_of(parts.endpoints.store(), member)
+                } else {
+                    !self.has_restarted(member)
+                }
+        };
+        let useful = self.list.iter_active().filter(is_useful).map(|member| member.swim.identity).collect();
+        for Identity { id, addr, .. } in parts.core.choose_of(useful, room) {
+            self.completeness.asked.insert(id, now.mono);
+            self.completeness.asks += 1;
+            self.start_sync(parts, now, addr, Some(id));
+        }
+    }
+}
