@@ -69,7 +69,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::ResumeTooOld => ("S44", "P4"),
         Mutant::KeepAllChanges => ("S44", "Q3"),
         Mutant::ReadyBeforeTable => ("S23b", "P5"),
-        Mutant::ResultsWaitForDisk | Mutant::TrustFirstSync => ("S46@5", "Answers"),
+        Mutant::ResultsWaitForDisk | Mutant::TrustFirstSync | Mutant::HearingEndsIsolation => ("S46@5", "Answers"),
         Mutant::AcceptRemoved => ("S37@cut-off", "Removed"),
     };
     Detector { scenario, by }

@@ -8,9 +8,11 @@ use std::os::unix::net::UnixStream;
 use gossipd::api::FindingCode;
 use gossipd::record::Status;
 
+use crate::fleet::{Fleet, can_run_fleet};
 use crate::harness::{Node, form_cluster, free_port, wait_contacts_stored, wait_for, wait_for_status, with_fixed_port};
 use crate::refusals::{fill, on_small_disk, state_dir_of};
 use crate::returns::{finding, wait_ended};
+use crate::watch::Stream;
 
 /// The tasks of the usable endpoints.
 fn usable(node: &Node) -> Vec<String> {
@@ -119,4 +121,30 @@ fn nodes_that_restart_together_deny_no_service_of_a_late_node_and_give_what_they
     nodes[2].start();
     wait_for_usable(&nodes[0], &["db", "web"]);
     crate::consul::wait_for_instances(consul, "health/service/db", 1);
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn node_that_hears_and_cannot_send_stays_isolated_until_it_gets_an_answer() {
+    if !can_run_fleet() {
+        return;
+    }
+    let fleet = Fleet::formed(3);
+    let (observer, mute) = (&fleet.hosts[0].node, &fleet.hosts[2]);
+    mute.drops("out", "oifname eth1");
+    wait_for("the finding", || finding(&mute.node, FindingCode::Isolated));
+    wait_for_status(observer, &mute.node.id(), Status::Down);
+    let mut stream = Stream::open(&mute.node, "topics=members");
+
+    // A member that tests its connections sends datagrams to the node that is down.
+    mute.namespace.sh("nft add rule inet faults in udp dport 7946 counter");
+    assert_eq!(observer.ctl(&["doctor", "--timeout", "2s", &mute.node.name]).code, 11);
+    assert!(mute.hits().iter().all(|hits| *hits > 0));
+    mute.node.put("/v1/self/metadata", r#"{"metadata":{"heard":"yes"}}"#);
+    let views = stream.views_until_metadata("heard", "yes");
+    assert!(views.iter().all(|view| view.isolated), "{views:?}");
+
+    mute.heals();
+    wait_ended(&mute.node, FindingCode::Isolated);
+    wait_for_status(observer, &mute.node.id(), Status::Ready);
 }

@@ -364,7 +364,7 @@ impl Health {
 /// A problem of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Degraded {
-    /// The node receives nothing. It keeps its member list as it is, and suspects no member.
+    /// No member answers the node. It keeps its member list as it is, and suspects no member.
     Isolated,
     /// The node reaches other members over TCP only.
     UdpBlocked,

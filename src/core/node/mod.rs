@@ -232,7 +232,10 @@ impl Node {
     fn handle_payload(&mut self, now: Now, sender: NodeId, payload: &[u8], len: usize) -> Result<(), DropCause> {
         let sections = packet::sections(payload).map_err(|_| DropCause::Malformed)?;
         self.members.heard(sender, now);
-        self.heard(now);
+        self.detector.health_mut().heard(now);
+        if self.core.config.has(Mutant::HearingEndsIsolation) {
+            self.answered(now);
+        }
         let endpoints_digest = sections.iter().find_map(|section| match section {
             Section::EndpointsDigest(digest) => Some(*digest),
             _ => None,
@@ -355,7 +358,8 @@ impl Node {
         if let Some(reply) = self.spec.answer_removed(&self.core, peer) {
             return Ok(reply);
         }
-        self.heard(now);
+        // The peer has answered the handshake of this node.
+        self.answered(now);
         let Self { core, members, detector, spec, endpoints, reachability, .. } = self;
         let parts = &mut Parts { core, detector, spec, endpoints };
         members.reached();
@@ -417,7 +421,7 @@ impl Node {
                 | RpcPurpose::Callback(_)
         );
         if matches!(&outcome, Ok((_, reply)) if is_probe || reply.is_some()) {
-            self.heard(now);
+            self.answered(now);
         }
         match outcome {
             // This node was removed, and gets the entry.
@@ -791,9 +795,9 @@ impl Node {
         parts.endpoints.retire_down(members.list(), now);
     }
 
-    /// An authentic message has arrived.
-    fn heard(&mut self, now: Now) {
-        self.detector.heard(&mut self.core, self.members.list(), now);
+    /// A member has answered a message of this node.
+    fn answered(&mut self, now: Now) {
+        self.detector.reached(&mut self.core, self.members.list(), now);
     }
 
     /// This process was stopped for a while: its clocks and receive buffer do not show what happened meanwhile.

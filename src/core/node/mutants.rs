@@ -122,6 +122,8 @@ mutants! {
     ResultsWaitForDisk = "results-wait-for-disk",
     /// The lists count as complete after any sync.
     TrustFirstSync = "trust-first-sync",
+    /// Any datagram of a member ends an isolation.
+    HearingEndsIsolation = "hearing-ends-isolation",
 }
 
 impl Mutant {

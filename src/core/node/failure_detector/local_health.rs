@@ -39,8 +39,8 @@ pub(in crate::node) struct LocalHealth {
     congested_until: Instant,
     heard: Instant,
     isolated: bool,
-    /// When it was isolated last.
-    isolated_until: Instant,
+    /// When that has last changed.
+    isolation_changed: Instant,
     slow_until: Instant,
     tcp_only_acks: u32,
     clocks: VecDeque<(NodeId, i64)>,
@@ -124,12 +124,17 @@ impl LocalHealth {
         now.mono < self.congested_until
     }
 
-    /// An authentic message has arrived. Returns whether this node was isolated until now.
-    pub(super) fn heard(&mut self, now: Now) -> bool {
+    /// An authentic message has arrived. That ends no isolation: a node that cannot send still hears members that search for it.
+    pub(in crate::node) const fn heard(&mut self, now: Now) {
         self.heard = now.mono;
+    }
+
+    /// A member has answered a message of this node. Returns whether this node was isolated until now.
+    pub(super) fn answered(&mut self, now: Now) -> bool {
+        self.heard(now);
         let was_isolated = std::mem::take(&mut self.isolated);
         if was_isolated {
-            self.isolated_until = now.mono;
+            self.isolation_changed = now.mono;
         }
         was_isolated
     }
@@ -139,14 +144,16 @@ impl LocalHealth {
         self.heard
     }
 
-    /// When this node was isolated last.
-    pub(in crate::node) const fn isolated_until(&self) -> Instant {
-        self.isolated_until
+    /// When an isolation of this node has last begun or ended.
+    pub(in crate::node) const fn isolation_changed(&self) -> Instant {
+        self.isolation_changed
     }
 
-    /// No member reaches this node.
-    pub(super) const fn isolate(&mut self) {
-        self.isolated = true;
+    /// No member answers this node.
+    pub(super) const fn isolate(&mut self, now: Now) {
+        if !self.isolated {
+            (self.isolated, self.isolation_changed) = (true, now.mono);
+        }
     }
 
     /// The wall clock of `member` is so many seconds ahead of this node's (negative: behind).

@@ -399,9 +399,9 @@ impl Detector {
 
     // ---- local health --------------------------------------------------------------------------------------------
 
-    /// An authentic message has arrived.
-    pub(super) fn heard(&mut self, core: &mut Context, members: &MemberList, now: Now) {
-        if self.health.heard(now) {
+    /// A member has answered a message of this node, so both directions work.
+    pub(super) fn reached(&mut self, core: &mut Context, members: &MemberList, now: Now) {
+        if self.health.answered(now) {
             self.report_health(core, members, now);
         }
     }
@@ -428,7 +428,7 @@ impl Detector {
             // A refusal proves that the network works.
             && !self.probes.values().any(|probe| probe.was_refused && probe.icmp_refused)
         {
-            self.health.isolate();
+            self.health.isolate(now);
             core.stats.isolations += 1;
             core.timers.set(now.mono, Alarm::Rejoin);
             self.report_health(core, members, now);

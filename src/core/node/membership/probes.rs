@@ -35,6 +35,7 @@ impl Members {
     // ---- foca's probes -------------------------------------------------------------------------------------------
 
     pub(super) fn foca_probe_acked(&mut self, parts: &mut Parts<'_>, now: Now, number: u8, from: NodeId) {
+        parts.detector.reached(parts.core, &self.list, now);
         let probe = self.foca.take_probe(|probe| (probe.number, probe.target) == (number, from));
         if let Some(FocaProbe { sent, timeout, .. }) = probe {
             parts.core.timers.cancel(timeout);
@@ -277,6 +278,7 @@ impl Members {
     }
 
     fn handle_ack(&mut self, parts: &mut Parts<'_>, now: Now, sender: NodeId, nonce: u32, answer: Answer) {
+        parts.detector.reached(parts.core, &self.list, now);
         self.list.answered_over_udp(sender);
         parts.detector.path_acked(parts.core, &self.list, now, sender);
         if let Some((rtt, is_in_time)) = parts.detector.heartbeat_acked(parts.core, now, sender, nonce) {
@@ -312,6 +314,7 @@ impl Members {
 
     /// A prober reports its result.
     fn handle_indirect_result(&mut self, parts: &mut Parts<'_>, now: Now, sender: NodeId, report: IndirectResult) {
+        parts.detector.reached(parts.core, &self.list, now);
         if let (Some(target), ProbeResult::Ack { generation, incarnation }) =
             (parts.detector.target_of(report.nonce), report.result)
         {

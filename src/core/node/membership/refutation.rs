@@ -291,8 +291,8 @@ impl Members {
         let interval = times(TOLD_INTERVAL_SHARE, further).min(TOLD_INTERVAL_MAX);
         let told = &mut self.generations.told;
         // Others may have rightly listed an isolated node as down.
-        let isolated_until = parts.detector.health().isolated_until();
-        told.retain(|_, (at, interval_then)| now.mono - *at < interval.min(*interval_then) && *at >= isolated_until);
+        let isolation_changed = parts.detector.health().isolation_changed();
+        told.retain(|_, (at, interval_then)| now.mono - *at < interval.min(*interval_then) && *at >= isolation_changed);
         let (was_told, is_full) = (told.contains_key(&by.id), told.len() >= TELLERS_MAX);
         if !parts.core.phase.is_member() || is_replaced || is_full || was_told {
             return;
