@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use gossipd_core::node::Node;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -31,6 +33,9 @@ const CONNECTIONS_PER_HOST_MAX: usize = 64;
 const ACCEPTED_AT_ONCE: usize = 8;
 /// Pause after a failed accept (no descriptors left), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const UDP_HEADER_BYTES: u32 = 8;
+/// Without options: the kernel subtracts these from the segment size.
+const TCP_HEADER_BYTES: u32 = 20;
 
 /// What the server needs to answer requests.
 pub(in crate::agent) struct Service {
@@ -54,6 +59,8 @@ pub(in crate::agent) async fn serve(
     service: Arc<Service>,
     mut stop: watch::Receiver<bool>,
 ) {
+    let Ok(datagram_bytes) = service.core.query(Node::datagram_bytes_max).await else { return };
+    limit_segments(&listener, datagram_bytes);
     let open = Arc::default();
     let mut connections = JoinSet::new();
     loop {
@@ -61,6 +68,7 @@ pub(in crate::agent) async fn serve(
             biased;
             _ = stop.wait_for(|stop| *stop) => return,
             Some(new) = moved.recv() => {
+                limit_segments(&new, datagram_bytes);
                 listener = new;
                 continue;
             }
@@ -97,6 +105,16 @@ pub(in crate::agent) async fn serve(
                 metrics::connection(result);
             });
         }
+    }
+}
+
+/// Keeps the packets of all connections, in both directions, as small as the largest datagram.
+///
+/// A tunnel with a wrong MTU drops larger packets silently. Probes would pass there, and tables would not.
+fn limit_segments(listener: &TcpListener, datagram_bytes: u16) {
+    let bytes = (u32::from(datagram_bytes) + UDP_HEADER_BYTES).saturating_sub(TCP_HEADER_BYTES);
+    if let Err(error) = SockRef::from(listener).set_tcp_mss(bytes) {
+        tracing::warn!(%error, "cannot limit the size of TCP segments");
     }
 }
 
@@ -254,6 +272,18 @@ mod tests {
         let _clients: Vec<_> = (0..ACCEPTED_AT_ONCE + 2).map(connect).collect();
         for expected in [ACCEPTED_AT_ONCE, 2] {
             assert_eq!(with_waiting(listener.accept().await.unwrap(), &listener).len(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn segments_of_both_sides_fit_into_the_size_of_a_datagram() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        limit_segments(&listener, 1_200);
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (server, _) = listener.accept().await.unwrap();
+        for side in [client, server] {
+            let bytes = SockRef::from(&side).tcp_mss().unwrap();
+            assert!((1_100..=1_188).contains(&bytes), "{bytes}");
         }
     }
 
