@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use gossipd::api::FindingCode;
 use gossipd::record::Status;
 
-use crate::fleet::{Fleet, can_run_fleet};
+use crate::fleet::{Family, Fleet, can_run_fleet};
 use crate::harness::{Node, form_cluster, free_port, wait_contacts_stored, wait_for, wait_for_status, with_fixed_port};
 use crate::refusals::{fill, on_small_disk, state_dir_of};
 use crate::returns::{finding, wait_ended};
@@ -147,4 +147,57 @@ fn node_that_hears_and_cannot_send_stays_isolated_until_it_gets_an_answer() {
     mute.heals();
     wait_ended(&mute.node, FindingCode::Isolated);
     wait_for_status(observer, &mute.node.id(), Status::Ready);
+}
+
+/// Two hosts. The way to the second drops TCP packets above `bytes`, and the first has a table that needs several packets.
+fn behind_black_hole(bytes: usize, config: &str) -> Fleet {
+    let fleet = Fleet::with(2, Family::V4, |node| node.with_config(config));
+    fleet.hosts[0].node.init();
+    fleet.hosts[1].node.join(&fleet.hosts[0].node, "worker");
+    for (host, service) in fleet.hosts.iter().zip(["first", "second"]) {
+        host.node.ctl(&["endpoint", "add", "--wait", service, "--port", "80"]).ok();
+    }
+    wait_for_usable(&fleet.hosts[1].node, &["first", "second"]);
+    for host in &fleet.hosts {
+        host.namespace.run("ip link set eth1 gso_max_segs 1");
+    }
+    fleet.hosts[1].drops("in", &format!("meta l4proto tcp meta length > {bytes}"));
+    let label = format!("note={}", "x".repeat(4_000));
+    fleet.hosts[0].node.ctl(&["endpoint", "add", "large", "--port", "80", "--label", &label]).ok();
+    fleet
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn large_table_passes_a_way_that_drops_all_packets_above_the_size_of_a_datagram() {
+    if !can_run_fleet() {
+        return;
+    }
+    let fleet = behind_black_hole(1_228, "");
+    wait_for_usable(&fleet.hosts[1].node, &["first", "large", "second"]);
+    assert_eq!(fleet.hosts[1].hits(), [0]);
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn table_that_cannot_be_fetched_is_a_finding_and_the_remedy_of_doctor_ends_it() {
+    if !can_run_fleet() {
+        return;
+    }
+    let mut fleet = behind_black_hole(1_400, "[protocol]\ndatagram_bytes_max = 1400");
+    let behind = &fleet.hosts[1].node;
+    let (what, remedy) = wait_for("the finding", || finding(behind, FindingCode::TablesBehind));
+    assert!(what.contains("endpoint tables") && remedy.contains("gossipctl doctor"), "{what}: {remedy}");
+    assert!(finding(behind, FindingCode::NotSynced).is_err() && usable(behind) == ["first", "second"]);
+    let told = behind.ctl(&["doctor", "--timeout", "3s"]).stdout;
+    assert!(told.contains("transfer-stalls") && told.contains("protocol.datagram_bytes_max"), "{told}");
+
+    for host in &mut fleet.hosts {
+        host.node.set_config("[protocol]\ndatagram_bytes_max = 1200");
+        host.node.terminate_and_restart();
+    }
+    let behind = &fleet.hosts[1].node;
+    wait_for_usable(behind, &["first", "large", "second"]);
+    assert!(finding(behind, FindingCode::TablesBehind).is_err());
+    assert!(!behind.ctl(&["doctor", "--timeout", "10s"]).stdout.contains("transfer-stalls"));
 }

@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use gossipd_client::api::{ManagerStatus, NodeCounts};
-use gossipd_core::node::{Authorities, CaChange, Health, Member, Node};
+use gossipd_core::node::{Authorities, CaChange, Health, Member, Node, Now};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, EndpointState};
 use gossipd_core::record::spec::Timestamp;
 use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 
 use super::autolock::Autolock;
 use super::autoscaling::{self, Autoscaling};
-use super::broken_links;
 use super::neighbours::Neighbours;
 use super::refusals::{Refusals, name};
 use super::versions::Versions;
+use super::{broken_links, missing_tables};
 use crate::agent::convert::manager_status;
 use crate::agent::daemon::token_source::ca_key_on_disk;
 use crate::agent::daemon::unattended::SeedState;
@@ -109,6 +109,8 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) false_reporters: Vec<String>,
     /// Links to members that only other members reach.
     pub(super) broken_links: Vec<String>,
+    /// Endpoint tables that do not arrive.
+    pub(super) missing_tables: Vec<String>,
     pub(super) neighbours: Option<Neighbours>,
     pub(super) autolock: Autolock,
     pub(super) autoscaling: Autoscaling,
@@ -179,10 +181,11 @@ struct CoreFacts {
     false_reporters: Vec<NodeId>,
     spec_store_percent: usize,
     failing_checks: Vec<String>,
+    missing_tables: Vec<String>,
 }
 
 impl CoreFacts {
-    fn of(node: &Node) -> Self {
+    fn of(node: &Node, now: Now) -> Self {
         let (members, cas) = (node.members(), node.authorities());
         Self {
             autoscaling: Autoscaling {
@@ -194,6 +197,7 @@ impl CoreFacts {
             orphaned_rotations: autoscaling::orphaned_rotations(node, &members),
             versions: Versions::of(node, &members),
             clocks: differing_clocks(node, &members),
+            missing_tables: missing_tables::describe(&node.missing_tables(now), &members),
             members,
             me: node.identity().id,
             health: node.health(),
@@ -235,7 +239,8 @@ fn false_reporters(node: &Node) -> Vec<NodeId> {
 }
 
 async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, Stopped> {
-    let facts = membership.core.query(CoreFacts::of).await?;
+    let asked = membership.core.clock.now();
+    let facts = membership.core.query(move |node| CoreFacts::of(node, asked)).await?;
     let CoreFacts { members, versions, me, health, clocks, cas, contact, false_reporters, .. } = facts;
     let Authorities { trusted, change: ca_change } = cas;
     let (trust, now) = (&membership.trust, SystemTime::now());
@@ -293,6 +298,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         false_reporters: others().filter(is_false_reporter).map(name).collect(),
         conflict: membership.core.progress().conflict,
         broken_links: broken_links::links(&members, me),
+        missing_tables: facts.missing_tables,
         neighbours: Neighbours::of(advertise.ip(), &members),
         autolock: Autolock::of(trust, &facts.registers, &members, token_file),
         autoscaling: Autoscaling { seeds, lost_token, is_lone_founder, ..facts.autoscaling },

@@ -10,6 +10,7 @@ mod autolock;
 mod autoscaling;
 mod broken_links;
 mod facts;
+mod missing_tables;
 mod neighbours;
 mod programs;
 pub(super) mod refusals;
@@ -54,6 +55,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::AutolockTokenFile
         | Code::DataLost
         | Code::ServiceOpen
+        | Code::TablesBehind
         | Code::ManagerUnsealed => (Severity::Problem, false),
         Code::NotInCluster
         | Code::StoreLost

@@ -52,6 +52,7 @@ fn well() -> MemberFacts {
         restore: None,
         false_reporters: Vec::new(),
         broken_links: Vec::new(),
+        missing_tables: Vec::new(),
         neighbours: None,
         autolock: Autolock::default(),
         autoscaling: Autoscaling::default(),
@@ -169,6 +170,10 @@ fn cases() -> Vec<(FindingCode, Facts)> {
         (Code::ProgramReport, reported(None)),
         (Code::BackupOutdated, facts(|known| known.is_backup_outdated = true)),
         (Code::SettingsLost, facts(|known| known.restore = Some(Restore { has_old_ca: true, lost: Vec::new() }))),
+        (
+            Code::TablesBehind,
+            facts(|known| known.missing_tables = vec!["the endpoint tables of w2 cannot be fetched".to_owned()]),
+        ),
         (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
         (Code::ManagerLocked, facts(|known| known.autolock.is_locked_here = true)),
         (Code::ManagerUnsealed, facts(|known| known.autolock.earlier = vec!["m2".to_owned()])),
@@ -200,10 +205,9 @@ fn each_fact_causes_its_finding() {
         assert!(!findings[0].what.is_empty() && !findings[0].remedy.is_empty());
     }
     let local: Vec<_> = FindingCode::ALL.into_iter().filter(|code| class(*code).is_some()).collect();
-    assert_eq!(
-        cases().into_iter().map(|(code, _)| code).chain(OF_AGENT.map(|(code, _)| code)).collect::<Vec<_>>(),
-        local
-    );
+    let mut tested: Vec<_> = cases().into_iter().map(|(code, _)| code).chain(OF_AGENT.map(|(code, _)| code)).collect();
+    tested.sort();
+    assert_eq!(tested, local);
 }
 
 #[test]

@@ -150,6 +150,9 @@ impl MemberFacts {
             Code::LinkBroken if !self.health.reasons.contains(&Degraded::Isolated) => {
                 broken_links::report(&self.broken_links)
             }
+            Code::TablesBehind if !self.health.reasons.contains(&Degraded::Isolated) => {
+                super::missing_tables::report(&self.missing_tables)
+            }
             Code::NeighbourTable => self.neighbours?.report(),
             Code::VersionSkew => self.check_versions(),
             _ => programs::report(&self.program_reports, code).or_else(|| self.check_keys(code)),

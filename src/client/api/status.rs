@@ -293,6 +293,10 @@ finding_codes! {
     VolumeTrouble = "volume-trouble" by "status",
     /// Published ports, tunnels or names of containers do not work on this node.
     NetworkTrouble = "network-trouble" by "status",
+    /// Endpoint tables of other members have not arrived for 10 s, so answers may be out of date.
+    TablesBehind = "tables-behind" by "status",
+    /// Small requests to the tested node are answered over TCP, and a large transfer stalls.
+    TransferStalls = "transfer-stalls" by "doctor",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until

@@ -138,6 +138,8 @@ pub(super) struct Return {
     pub(super) down_since_ms: Option<u64>,
     /// The generation of its start is above those of its earlier tables.
     pub(super) is_renewed: bool,
+    /// When the member came back.
+    pub(super) since: super::Instant,
 }
 
 /// Shared context of all machines of a node.

@@ -55,6 +55,11 @@ impl Node {
         self.core.is_complete
     }
 
+    /// The tables that this node has not received for 10 s.
+    pub fn missing_tables(&self, now: Now) -> super::MissingTables {
+        self.endpoints.missing_tables(&self.core, self.members.list(), now)
+    }
+
     /// When [`Node::handle_timeout`] is due.
     pub fn next_timeout(&self) -> Option<Instant> {
         self.core.timers.next_due()

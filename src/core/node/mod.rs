@@ -82,6 +82,7 @@ pub use self::config::{Config, DATAGRAM_BYTES_CEILING, DATAGRAM_BYTES_FLOOR};
 use self::context::{Context, RpcPurpose};
 pub use self::counters::{PacketKind, Stats, Traffic};
 use self::endpoints::Endpoints;
+pub use self::endpoints::lag::MissingTables;
 pub use self::endpoints::persisted::PersistedTables;
 use self::endpoints::store::WriteError;
 pub use self::events::{
@@ -563,6 +564,7 @@ impl Node {
                 members.merge_lists(&mut parts, now);
             }
             RpcPurpose::FetchDeltas(peer) => self.endpoints.fetch_ended(&mut self.core, now, peer),
+            RpcPurpose::CompareEndpoints(_) => self.endpoints.comparison_failed(now),
             _ => {}
         }
     }

@@ -73,7 +73,7 @@ pub(super) async fn test(hosts: Vec<Host>, timeout_after: Duration) -> Vec<(Host
 }
 
 /// Runs `work` for all items concurrently, and keeps their order. Items whose work panics are left out.
-async fn all<T: Send + 'static, F: Future<Output: Send> + Send + 'static>(
+pub(super) async fn all<T: Send + 'static, F: Future<Output: Send> + Send + 'static>(
     items: Vec<T>,
     work: impl Fn(T) -> F,
 ) -> Vec<F::Output> {

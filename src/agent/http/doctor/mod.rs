@@ -1,7 +1,7 @@
 //! `POST /v1/doctor`: network diagnostics between this node and others, with findings and remedies.
 //!
 //! The protocol core tests the connection to members (`node::reachability`); `peers` and `regions` evaluate the results.
-//! `hosts` tests other hosts. The answer also has the local findings of `GET /v1/status`. `gossipctl doctor` adds checks that
+//! `transfer` tests large packets over TCP, and `hosts` tests other hosts. The answer also has the local findings of `GET /v1/status`. `gossipctl doctor` adds checks that
 //! need the operator's rights.
 
 mod hosts;
@@ -9,9 +9,11 @@ mod peers;
 mod regions;
 #[cfg(test)]
 mod tests;
+mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -111,6 +113,10 @@ async fn test_members(
         findings.extend(findings_about(&check, found.peer_view.as_ref(), &own));
         peers.push(check);
     }
+    let is_faultless = |peer: &&PeerCheck| findings.iter().all(|finding| finding.node != Some(peer.id));
+    let faultless: Vec<_> = peers.iter().filter(is_faultless).cloned().collect();
+    let config = Arc::clone(&membership.trust.configs().client);
+    findings.extend(transfer::test(&faultless, &config, timeout).await);
     findings.extend(regions::findings(chosen.iter().filter_map(|member| Some((member, results.get(&member.id)?)))));
     Ok((peers, findings))
 }

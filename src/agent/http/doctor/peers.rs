@@ -188,13 +188,18 @@ fn blocked(check: &PeerCheck, name: &str, own: &Own) -> Vec<(FindingCode, String
         PathStatus::Broken => Some("connection closed"),
         PathStatus::Open | PathStatus::Untrusted | PathStatus::Unknown | PathStatus::Other => None,
     };
+    // A daemon that answers datagrams answers a handshake, too, unless the way drops its larger packets.
+    let remedy = |way, place| match way {
+        PathStatus::Stalled => format!("{}; or {}", open(own, place), super::transfer::remedy()),
+        _ => open(own, place),
+    };
     if let Some(how) = tried(check.tcp_out) {
         let what = format!("this node cannot reach {name} over TCP ({how})");
-        out.push((FindingCode::TcpBlockedOut, what, open(own, "there")));
+        out.push((FindingCode::TcpBlockedOut, what, remedy(check.tcp_out, "there")));
     }
     if let Some(how) = tried(check.tcp_in) {
         let what = format!("{name} cannot reach this node over TCP ({how})");
-        out.push((FindingCode::TcpBlockedIn, what, open(own, "here")));
+        out.push((FindingCode::TcpBlockedIn, what, remedy(check.tcp_in, "here")));
     }
     out
 }

@@ -40,6 +40,7 @@ mod anti_entropy;
 mod applied;
 mod audience;
 mod draft;
+pub(in crate::node) mod lag;
 mod lazy_repair;
 mod listeners;
 mod mutants;
@@ -57,6 +58,7 @@ use self::anti_entropy::AntiEntropy;
 use self::applied::AppliedChanges;
 use self::audience::{Audience, Rings};
 use self::draft::Draft;
+use self::lag::{Lag, MissingTables};
 use self::lazy_repair::LazyRepair;
 use self::listeners::Listeners;
 use self::received::{Fetched, Message, RECORDS_AT_ONCE, RECORDS_PER_SIGNATURE, Received};
@@ -92,6 +94,7 @@ pub(super) struct Endpoints {
     queue: SendQueue,
     repair: LazyRepair,
     anti_entropy: AntiEntropy,
+    lag: Lag,
     received: Received,
     applied: AppliedChanges,
 }
@@ -106,6 +109,7 @@ impl Endpoints {
             queue: SendQueue::default(),
             repair: LazyRepair::default(),
             anti_entropy: AntiEntropy::default(),
+            lag: Lag::default(),
             received: Received::default(),
             applied: AppliedChanges::default(),
         }
@@ -601,7 +605,22 @@ impl Endpoints {
         digest: [u8; 8],
     ) -> bool {
         // While deltas of a comparison wait, digests differ.
-        !self.received.has_fetched() && self.anti_entropy.handle_digest(core, &self.store, members, now, from, digest)
+        let is_equal = !self.received.has_fetched()
+            && self.anti_entropy.handle_digest(core, &self.store, members, now, from, digest);
+        if is_equal {
+            self.lag.succeeded();
+        }
+        is_equal
+    }
+
+    /// A comparison, or the fetch that followed it, got no answer.
+    pub(super) fn comparison_failed(&mut self, now: Now) {
+        self.lag.failed(now);
+    }
+
+    /// What has not arrived for some time.
+    pub(super) fn missing_tables(&self, core: &Context, members: &MemberList, now: Now) -> MissingTables {
+        self.lag.missing(core, &self.store, members, now)
     }
 
     /// A difference of digests may have lasted too long.
@@ -670,9 +689,11 @@ impl Endpoints {
         scopes: usize,
         reply: EndpointReply,
     ) {
+        self.lag.succeeded();
         match reply {
             EndpointReply::Differences(listings) => {
                 let differences = self.store.differences(&listings);
+                self.lag.wanted(&self.store, now, &differences.wants);
                 for (scope, heard) in &differences.foreign {
                     self.reassert(core, now, *scope, *heard);
                 }

@@ -62,7 +62,7 @@ fn waits(held: &Return, store: &EndpointStore, member: &Member) -> bool {
 }
 
 /// The return that begins with this change of a member, if any.
-fn begin(store: &EndpointStore, old: &Member, new: &Member) -> Option<Return> {
+fn begin(store: &EndpointStore, now: Now, old: &Member, new: &Member) -> Option<Return> {
     let is_new_start = is_new_start(old, new);
     // A table may still be outdated from a start that this node has learned of before.
     let comes_up = new.status.is_up() && new.status != old.status && renews_tables(new);
@@ -72,7 +72,12 @@ fn begin(store: &EndpointStore, old: &Member, new: &Member) -> Option<Return> {
     }
 
     let has_gone_back = is_new_start && started(new).is_some_and(|started| started <= old.swim.identity.generation);
-    let held = Return { shown: Some(old.clone()), down_since_ms: old.down_since_ms(), is_renewed: !has_gone_back };
+    let held = Return {
+        shown: Some(old.clone()),
+        down_since_ms: old.down_since_ms(),
+        is_renewed: !has_gone_back,
+        since: now.mono,
+    };
     let has_endpoints = store.endpoints_of(new.swim.identity.id).next().is_some();
     (has_endpoints && waits(&held, store, new)).then_some(held)
 }
@@ -84,7 +89,7 @@ pub(super) fn member_changed(core: &mut Context, store: &EndpointStore, now: Now
         return old;
     }
     let Some(held) = core.returns.remove(&id) else {
-        if let Some(held) = begin(store, &old, new) {
+        if let Some(held) = begin(store, now, &old, new) {
             core.returns.insert(id, held);
             core.timers.set(now.mono + HOLD, Alarm::Return(id));
         }

@@ -87,8 +87,14 @@ fn member_whose_table_is_late_is_ready_after_a_second_and_its_endpoints_stay_mar
         alone(&mut world, 20 * MS);
         assert_eq!(told(&mut world), expected);
         assert!(world.node(0).owner_down_since_ms(id(2)).is_some());
+        let marked_after = |world: &World, seconds| {
+            let later = Now { mono: world.now().mono + Duration::from_secs(seconds), ..world.now() };
+            world.node(0).missing_tables(later).returned.contains(&id(2))
+        };
+        assert!(!marked_after(&world, 8) && marked_after(&world, 9));
 
         world.run_for(10_000 * MS);
+        assert!(!marked_after(&world, 9));
         let lines = told(&mut world);
         assert!(!lines.contains(&"1 enabled".to_owned()) && lines.ends_with(&["2 enabled".to_owned()]), "{lines:?}");
         assert_eq!((status(&world), world.node(0).owner_down_since_ms(id(2))), (Status::Ready, None));
