@@ -181,6 +181,8 @@ copy_files() {
       *) put "$root$file" "$file" "$(stat -c %a "$root$file")" ;;
     esac
   done
+  # The tarball of 0.7.0 had this drop-in. It would replace an operator's value.
+  [ "$1" != gossipd ] || rm -f /usr/lib/systemd/system/system.slice.d/10-gossipd.conf
   systemd-sysusers "$1.conf"
   [ "$1" != gossipd ] || systemd-tmpfiles --create gossipd.conf
   systemctl daemon-reload

@@ -145,6 +145,7 @@ fn package_installs_removes_and_purges_cleanly() {
         "/usr/share/gossipd/ufw/setup.sh",
         "/usr/share/gossipd/cloud-init/user-data.yaml",
         "/usr/lib/sysusers.d/gossipd.conf",
+        "/usr/lib/systemd/system/system.slice",
         "/etc/needrestart/conf.d/gossipd-package.conf",
         "/etc/ufw/applications.d/gossipd-overlay",
     ] {

@@ -54,7 +54,29 @@ fn units_are_protected_from_busy_neighbours_and_their_slice_covers_their_memory(
         assert!(value(unit, "CPUWeight") > 100 && value(unit, "IOWeight") > 100, "{unit}");
     }
     let needed: i32 = units.iter().map(|unit| value(unit, "MemoryLow")).sum();
-    assert!(value("system.slice.d/10-gossipd.conf", "MemoryLow") >= needed);
+    assert!(value("system.slice", "MemoryLow") >= needed);
+}
+
+#[test]
+#[ignore = "needs systemd-analyze"]
+fn slice_of_the_package_protects_memory_and_lowers_no_value_of_an_operator() {
+    if !has_programs(&["systemd-analyze"]) {
+        return;
+    }
+    for (own_file, expected_mib) in
+        [(None, 128_u64), (Some("system.slice"), 8_192), (Some("system.slice.d/00-database.conf"), 8_192)]
+    {
+        let etc = tempfile::tempdir().unwrap();
+        fs::create_dir(etc.path().join("system.slice.d")).unwrap();
+        if let Some(file) = own_file {
+            fs::write(etc.path().join(file), "[Slice]\nMemoryLow=8G\n").unwrap();
+        }
+        let mut verify = command("systemd-analyze");
+        verify.env("SYSTEMD_LOG_LEVEL", "debug").env("SYSTEMD_UNIT_PATH", format!("{}:{DEPLOY}", etc.path().display()));
+        let dump = Output::of(verify.args(["verify", "--man=no", "system.slice"]).current_dir("/")).stdout;
+        let found = dump.lines().find_map(|line| line.trim().strip_prefix("MemoryLow: "));
+        assert_eq!(found, Some((expected_mib << 20).to_string().as_str()), "{own_file:?}");
+    }
 }
 
 #[test]
