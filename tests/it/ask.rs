@@ -9,7 +9,8 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::harness::{
-    Node, Running, squeezed, start_cluster, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status,
+    Node, Running, form_cluster, squeezed, start_cluster, start_cluster_on_fixed_ports, wait_for, wait_for_output,
+    wait_for_status,
 };
 
 /// Offers a script that runs in the node's folder, and waits until the manager knows that.
@@ -171,4 +172,40 @@ fn list_has_the_registers_of_users_and_with_all_the_reserved_names() {
     assert!(squeezed(&nodes[0].ctl(&["register", "ls"]).ok()).ends_with("Z a v 1\n"));
     let listed: Value = serde_json::from_str(&nodes[0].ctl(&["register", "ls", "-o", "json"]).ok()).unwrap();
     assert!(listed[1]["key"] == "release" && listed[1]["value"] == "v 1", "{listed}");
+}
+
+#[test]
+fn each_filter_key_selects_the_same_node_in_each_command_or_is_refused() {
+    let mut nodes = [Node::new("a").with_flags(&["--label", "stage=canary"]), Node::new("b")];
+    nodes.iter_mut().for_each(Node::start);
+    form_cluster(&nodes);
+    let [a, b] = &nodes;
+    let _offers = [a, b].map(|node| offer(a, node, "deploy", "echo ran >>runs"));
+    a.ctl(&["node", "update", "--availability", "pause", "--label-add", "rack=1", "a"]).ok();
+
+    let id = a.id();
+    let values = [
+        ("status", "ready"),
+        ("role", "manager"),
+        ("availability", "pause"),
+        ("name", "a"),
+        ("id", &id),
+        ("label", "rack=1"),
+        ("daemon-label", "stage=canary"),
+    ];
+    let keys = values.map(|(key, _)| key).join(", ");
+    a.ctl(&["members", "--filter", "other=1"]).fails(2, &[&format!("one of {keys}\n")]);
+
+    for (key, value) in values.into_iter().skip(1) {
+        let filter = format!("{key}={value}");
+        assert_eq!(a.ctl(&["members", "-q", "--filter", &filter]).ok().trim(), id, "{filter}");
+        assert_eq!(a.ctl(&["node", "ls", "-q", "--filter", &filter]).ok().trim(), id, "{filter}");
+        assert_answers(a, &format!("deploy --filter status=ready --filter {filter}"), 0, "a ok\n1 ok");
+        a.ctl(&["watch", "--filter", &filter]).fails(2, &["only filter by status"]);
+    }
+    for filter in ["status=down", "daemon-label=stage=other"] {
+        assert_eq!(a.ctl(&["members", "-q", "--filter", filter]).ok(), "");
+        a.ctl(&["ask", "deploy", "--filter", filter]).fails(1, &["none of 0 nodes"]);
+    }
+    assert!(!b.dir().join("runs").exists());
 }

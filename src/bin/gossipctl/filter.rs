@@ -1,11 +1,13 @@
 //! `--filter KEY=VALUE`, as in Docker: a node must match one value of each given key, and have all given labels.
 
-use crate::api::MemberFilter;
+use crate::api::watch::matches_labels;
+use crate::api::{MemberFilter, Members};
+use crate::client::{Client, ClientError};
 use crate::record::{Availability, RecordError, Role, Status};
 
-/// Filter keys of `members`.
+/// Filter keys of `members` and `ask`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Key {
+pub(crate) enum Key {
     Status,
     Role,
     Availability,
@@ -66,33 +68,45 @@ pub(crate) fn watch_condition(text: &str) -> Result<Vec<Status>, String> {
     value.split(',').map(|word| word.parse().map_err(|error: RecordError| error.to_string())).collect()
 }
 
-/// The labels of the spec that the conditions ask for.
-pub(crate) fn labels(conditions: &[Condition]) -> Vec<String> {
-    values(conditions, Key::Label)
+/// The members that meet all conditions. No other function applies conditions.
+pub(crate) async fn select(client: &Client, conditions: &[Condition]) -> Result<Members, ClientError> {
+    let Combined { of_api, daemon_labels } = combine(conditions);
+    let mut listed = client.members(&of_api).await?;
+    listed.members.retain(|member| matches_labels(&daemon_labels, &member.daemon_labels));
+    Ok(listed)
 }
 
-/// The daemon labels that the conditions ask for.
-pub(crate) fn daemon_labels(conditions: &[Condition]) -> Vec<String> {
-    values(conditions, Key::DaemonLabel)
+/// The values that the conditions give for a key.
+pub(crate) fn values(conditions: &[Condition], key: Key) -> impl Iterator<Item = &str> {
+    conditions.iter().filter(move |condition| condition.key == key).flat_map(|condition| condition.value.split(','))
 }
 
-fn values(conditions: &[Condition], key: Key) -> Vec<String> {
-    let of_key = conditions.iter().filter(|condition| condition.key == key);
-    of_key.flat_map(|condition| condition.value.split(',')).map(str::to_owned).collect()
+/// The conditions with other keys.
+pub(crate) fn without(conditions: &[Condition], key: Key) -> Vec<Condition> {
+    conditions.iter().filter(|condition| condition.key != key).cloned().collect()
 }
 
-/// Combines the conditions to the filter of the API, which lacks [`daemon_labels`].
-pub(crate) fn combine(conditions: &[Condition]) -> MemberFilter {
-    let mut filter = MemberFilter::default();
+/// All conditions: those that the daemon applies, and those that its API lacks.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Combined {
+    of_api: MemberFilter,
+    daemon_labels: Vec<String>,
+}
+
+fn combine(conditions: &[Condition]) -> Combined {
+    let mut combined = Combined::default();
     for Condition { key, value } in conditions {
         let field = match key {
-            Key::Status => &mut filter.status,
-            Key::Role => &mut filter.role,
-            Key::Availability => &mut filter.availability,
-            Key::Name => &mut filter.name,
-            Key::Id => &mut filter.id,
-            Key::Label => &mut filter.label,
-            Key::DaemonLabel => continue,
+            Key::Status => &mut combined.of_api.status,
+            Key::Role => &mut combined.of_api.role,
+            Key::Availability => &mut combined.of_api.availability,
+            Key::Name => &mut combined.of_api.name,
+            Key::Id => &mut combined.of_api.id,
+            Key::Label => &mut combined.of_api.label,
+            Key::DaemonLabel => {
+                combined.daemon_labels.extend(value.split(',').map(str::to_owned));
+                continue;
+            }
         };
         match field {
             Some(alternatives) => {
@@ -102,7 +116,7 @@ pub(crate) fn combine(conditions: &[Condition]) -> MemberFilter {
             None => *field = Some(value.clone()),
         }
     }
-    filter
+    combined
 }
 
 #[cfg(test)]
@@ -156,6 +170,6 @@ mod tests {
             role: Some("manager".into()),
             ..MemberFilter::default()
         };
-        assert_eq!(combine(&conditions), expected);
+        assert_eq!(combine(&conditions), Combined { of_api: expected, daemon_labels: Vec::new() });
     }
 }

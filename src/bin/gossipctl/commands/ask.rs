@@ -17,9 +17,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::api::watch::Topic;
-use crate::api::{CallRequest, EndpointFilter, Member, MemberFilter, ProblemKind};
+use crate::api::{CallRequest, EndpointFilter, Member, ProblemKind};
 use crate::client::{Client, ClientError, MemberTable, Standing, WatchOptions};
-use crate::filter::{self, Condition};
+use crate::filter::{self, Condition, Key};
 use crate::options::LineFormat;
 use crate::output::{Exit, Failure, Outcome, ndjson, warn};
 use crate::question::{self, INPUT_BYTES_MAX, LINE_BYTES_MAX, Question, Reply, Verdict};
@@ -153,8 +153,8 @@ type Target = (Member, Option<&'static str>);
 
 /// The nodes that match the filters, and offer the task or are named. At least one offers it. Also the number of the other nodes.
 async fn nodes(client: &Client, args: &AskArgs, task: &str) -> Result<(Vec<Target>, usize), Failure> {
-    let wanted = filter::combine(&args.filters);
-    let members = client.members(&wanted).await?.members;
+    let wanted = &args.filters;
+    let members = filter::select(client, wanted).await?.members;
     let refuse = |message: &str| Err(Failure::new(Exit::Failed, message));
     match client.self_info().await?.cluster {
         Some(own) if own.role != Role::Manager => {
@@ -184,19 +184,15 @@ async fn nodes(client: &Client, args: &AskArgs, task: &str) -> Result<(Vec<Targe
         let (name, count) = (&args.name, members.iter().filter(|member| member.status != Status::Left).count());
         return refuse(&format!("none of {count} nodes offers {name}: run 'gossipctl answer {name} -- COMMAND' there"));
     }
-    let names = values(wanted.name.as_ref())
+    let names = filter::values(wanted, Key::Name)
         .filter(|name| !members.iter().filter_map(|member| member.hostname.as_ref()).any(|own| own.starts_with(name)));
-    let ids =
-        values(wanted.id.as_ref()).filter(|id| !members.iter().any(|member| member.id.to_string().starts_with(id)));
+    let ids = filter::values(wanted, Key::Id)
+        .filter(|id| !members.iter().any(|member| member.id.to_string().starts_with(id)));
     names.chain(ids).for_each(|value| warn(&format!("the filters select no node for {value:?}")));
-    Ok(targets(&members, &offering, &wanted))
+    Ok(targets(&members, &offering, wanted))
 }
 
-fn values(list: Option<&String>) -> impl Iterator<Item = &str> {
-    list.into_iter().flat_map(|list| list.split(','))
-}
-
-fn targets(members: &[Member], offering: &BTreeSet<NodeId>, wanted: &MemberFilter) -> (Vec<Target>, usize) {
+fn targets(members: &[Member], offering: &BTreeSet<NodeId>, wanted: &[Condition]) -> (Vec<Target>, usize) {
     // A machine that has joined again is listed twice. Its name means the member that runs.
     let is_replaced = |member: &Member| {
         let is_later =
@@ -204,8 +200,9 @@ fn targets(members: &[Member], offering: &BTreeSet<NodeId>, wanted: &MemberFilte
         !member.status.is_up() && members.iter().any(|other| other.hostname == member.hostname && is_later(other))
     };
     let is_named = |member: &Member| {
-        values(wanted.id.as_ref()).any(|id| id == member.id.to_string())
-            || values(wanted.name.as_ref()).any(|name| member.hostname.as_deref() == Some(name)) && !is_replaced(member)
+        filter::values(wanted, Key::Id).any(|id| id == member.id.to_string())
+            || filter::values(wanted, Key::Name).any(|name| member.hostname.as_deref() == Some(name))
+                && !is_replaced(member)
     };
     let (mut targets, mut without) = (Vec::new(), 0);
     for member in members {
@@ -318,8 +315,7 @@ mod tests {
         };
         let members: Vec<_> = (1..).zip(nodes).map(member).collect();
         let lines = |filter: &str| {
-            let (targets, without) =
-                targets(&members, &[id(1)].into(), &filter::combine(&[filter::condition(filter).unwrap()]));
+            let (targets, without) = targets(&members, &[id(1)].into(), &[filter::condition(filter).unwrap()]);
             (Vec::from_iter(targets.into_iter().map(|(_, obstacle)| obstacle.unwrap_or("asked"))).join(", "), without)
         };
         assert_eq!(lines("name=web1"), ("asked".to_owned(), 2));

@@ -7,10 +7,10 @@ use std::path::Path;
 use clap::Args;
 use gossipd::cli::table::{TableStyle, members_table, terminal_width};
 
+use crate::api::Member;
 use crate::api::watch::{Topic, matches_labels};
-use crate::api::{Member, MemberFilter};
 use crate::client::{Client, WatchOptions};
-use crate::filter::{self, Condition};
+use crate::filter::{self, Condition, Key};
 use crate::follow::next_notice;
 use crate::options::ListArgs;
 use crate::output::{Failure, Outcome, isolation_warning, use_colour, warn};
@@ -90,9 +90,7 @@ pub(crate) async fn run(socket: &Path, args: &MembersArgs) -> Result<Outcome, Fa
 async fn list_members(socket: &Path, args: &MembersArgs) -> Result<Outcome, Failure> {
     let MembersArgs { filters, list, no_trunc, wide, watch: _ } = args;
     let client = Client::connect(socket).await?;
-    let mut answer = client.members(&filter::combine(filters)).await?;
-    let daemon_labels = filter::daemon_labels(filters);
-    answer.members.retain(|member| matches_labels(&daemon_labels, &member.daemon_labels));
+    let answer = filter::select(&client, filters).await?;
 
     let table = || {
         let style = TableStyle { colour: use_colour(), full: *no_trunc, wide: *wide, width: terminal_width() };
@@ -114,12 +112,11 @@ async fn list_members(socket: &Path, args: &MembersArgs) -> Result<Outcome, Fail
 
 /// Says so if a filter by label leaves out nodes that have the label as a daemon label.
 async fn daemon_label_hint(client: &Client, filters: &[Condition]) -> Option<String> {
-    let labels = filter::labels(filters);
+    let labels: Vec<_> = filter::values(filters, Key::Label).map(str::to_owned).collect();
     if labels.is_empty() {
         return None;
     }
-    let others = MemberFilter { label: None, ..filter::combine(filters) };
-    let members = client.members(&others).await.ok()?.members;
+    let members = filter::select(client, &filter::without(filters, Key::Label)).await.ok()?.members;
 
     let is_left_out = |wanted: &[String], member: &Member| {
         matches_labels(wanted, &member.daemon_labels) && !matches_labels(wanted, &member.labels)
