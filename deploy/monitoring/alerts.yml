@@ -1,6 +1,6 @@
 # Alert rules for Prometheus. They use the metrics of gossipd (metrics.listen); docs/monitoring.md explains the findings.
 # Each rule keeps the labels of your targets. For several clusters, give each a job or a label of its own.
-# If further labels differ between the nodes of one cluster, such as a zone, add them to each `without`.
+# If further labels differ between the nodes of one cluster, such as a zone, an alert about the cluster comes once for each value.
 groups:
   - name: gossipd
     rules:
@@ -27,9 +27,23 @@ groups:
           summary: "{{ $value }} nodes of the cluster are down"
           description: "'gossipctl members --filter status=down' lists them."
       - alert: GossipdMembersDiffer
+        # Compares the nodes with one cluster id, whatever labels their targets have.
+        # Daemons before 0.8.0 have no id. The part after `or` compares them with the targets that have the same labels.
         expr: >
-          max without (instance, node, status) (gossipd_members{status="ready"})
-          != min without (instance, node, status) (gossipd_members{status="ready"})
+          max without (instance, node, status) (
+            gossipd_members{status="ready"} * ignoring (status, cluster_id) group_left (cluster_id) gossipd_cluster_info
+          )
+          and on (cluster_id) (
+            max by (cluster_id) (gossipd_members{status="ready"} * ignoring (status, cluster_id) group_left (cluster_id) gossipd_cluster_info)
+            != min by (cluster_id) (gossipd_members{status="ready"} * ignoring (status, cluster_id) group_left (cluster_id) gossipd_cluster_info)
+          )
+          or ignoring (cluster_id) (
+            max without (instance, node, status) (gossipd_members{status="ready"})
+            != min without (instance, node, status) (gossipd_members{status="ready"})
+            and count without (instance, node, status) (
+              gossipd_members{status="ready"} unless ignoring (status, cluster_id) gossipd_cluster_info
+            )
+          )
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -13,12 +13,13 @@ use std::time::{Duration, Instant};
 use gossipd_client::api::{FindingCode, Severity};
 use gossipd_core::node::Node;
 use gossipd_core::record::network::EndpointState;
-use gossipd_core::record::{Availability, Status};
+use gossipd_core::record::{Availability, ClusterId, Status};
 use gossipd_core::telemetry::recorder::row;
 pub use gossipd_core::telemetry::recorder::{Kind, Metric, Recorder};
 use metrics::{Counter, Histogram, counter, gauge, histogram};
 
 const BUILD_INFO: &str = "gossipd_build_info";
+const CLUSTER_INFO: &str = "gossipd_cluster_info";
 const HEALTH_SCORE: &str = "gossipd_health_score";
 const FINDINGS: &str = "gossipd_findings";
 const MEMBERS: &str = "gossipd_members";
@@ -159,7 +160,19 @@ pub const ALL: &[Metric] = &[
     ),
     row(SYNC_SECONDS, Kind::Histogram, &[], "histogram of the times until the disk has a transaction or a state file"),
     row(LOG_LINES_DROPPED, Kind::Counter, &[], "log lines that could not be written"),
+    row(CLUSTER_INFO, Kind::Gauge, &["cluster_id"], "1, with the id of this node's cluster"),
 ];
+
+/// All metrics in Prometheus' text format. `cluster` is that of this node, if it has one.
+pub(super) fn render(recorder: &Recorder, cluster: Option<ClusterId>) -> String {
+    // A series stays as long as its recorder, and a node can leave its cluster.
+    let of_scrape = Recorder::default();
+    if let Some(id) = cluster {
+        metrics::with_local_recorder(&of_scrape, || gauge!(CLUSTER_INFO, "cluster_id" => id.to_string()).set(1.0));
+    }
+    let text = |metric: &Metric| if metric.name == CLUSTER_INFO { &of_scrape } else { recorder }.render(&[*metric]);
+    ALL.iter().map(text).collect()
+}
 
 /// Installs the recorder. Must be called once in a process. All label values are constants, so the number of series is limited.
 ///

@@ -97,3 +97,36 @@ tests:
           - { labels: '{alertname="GossipdServiceShort",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdUpdateFailed",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdServicesUnknown",job="ill",team="i"}', value: 1 }
+  - name: members differ between zones, and not between healthy clusters with the same labels
+    interval: 1m
+    input_series:
+      - { series: 'gossipd_members{job="all",zone="a",instance="m1",status="ready"}', values: 3x9 }
+      - { series: 'gossipd_cluster_info{job="all",zone="a",instance="m1",cluster_id="ill"}', values: 1x9 }
+      - { series: 'gossipd_members{job="all",zone="b",instance="m2",status="ready"}', values: 2x9 }
+      - { series: 'gossipd_cluster_info{job="all",zone="b",instance="m2",cluster_id="ill"}', values: 1x9 }
+      - { series: 'gossipd_members{job="all",zone="a",instance="m3",status="ready"}', values: 5x9 }
+      - { series: 'gossipd_cluster_info{job="all",zone="a",instance="m3",cluster_id="five"}', values: 1x9 }
+      - { series: 'gossipd_members{job="all",zone="b",instance="m4",status="ready"}', values: 5x9 }
+      - { series: 'gossipd_cluster_info{job="all",zone="b",instance="m4",cluster_id="five"}', values: 1x9 }
+      - { series: 'gossipd_members{job="all",zone="a",instance="m5",status="ready"}', values: 1x9 }
+      - { series: 'gossipd_cluster_info{job="all",zone="a",instance="m5",cluster_id="one"}', values: 1x9 }
+    promql_expr_test:
+      - expr: count by (cluster_id, zone) (ALERTS{alertname="GossipdMembersDiffer",alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{cluster_id="ill",zone="a"}', value: 1 }
+          - { labels: '{cluster_id="ill",zone="b"}', value: 1 }
+  - name: daemon without a cluster id is compared with the targets that have its labels
+    interval: 1m
+    input_series:
+      - { series: 'gossipd_members{job="all",zone="a",instance="m1",status="ready"}', values: 3x9 }
+      - { series: 'gossipd_cluster_info{job="all",zone="a",instance="m1",cluster_id="ill"}', values: 1x9 }
+      - { series: 'gossipd_members{job="all",zone="a",instance="m2",status="ready"}', values: 2x9 }
+      - { series: 'gossipd_members{job="all",zone="b",instance="m3",status="ready"}', values: 5x9 }
+      - { series: 'gossipd_cluster_info{job="all",zone="b",instance="m3",cluster_id="healthy"}', values: 1x9 }
+      - { series: 'gossipd_members{job="all",zone="b",instance="m4",status="ready"}', values: 5x9 }
+    promql_expr_test:
+      - expr: count by (cluster_id, zone) (ALERTS{alertname="GossipdMembersDiffer",alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{zone="a"}', value: 1 }

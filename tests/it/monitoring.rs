@@ -139,3 +139,19 @@ fn alerts_fire_once_for_all_managers_and_only_for_their_own_cluster() {
         assert!(Output::of(command("promtool").args(["test", "rules", tests])).ok().contains("SUCCESS"));
     }
 }
+
+#[test]
+fn metric_has_the_id_of_the_present_cluster_only() {
+    let node = Node::started("a");
+    let series = || {
+        let text = node.get("/metrics").body;
+        Vec::from_iter(text.lines().filter(|line| line.starts_with("gossipd_cluster_info")).map(str::to_owned))
+    };
+    for _ in 0..2 {
+        assert!(series().is_empty());
+        node.init();
+        let id = node.self_info().cluster.unwrap().id;
+        assert_eq!(series(), [format!("gossipd_cluster_info{{cluster_id=\"{id}\"}} 1")]);
+        assert_eq!(node.ctl(&["leave", "--force"]).code, 0);
+    }
+}

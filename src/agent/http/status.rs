@@ -106,6 +106,7 @@ pub(super) async fn metrics_text(State(daemon): App) -> Response {
         metrics::findings(facts.table());
     }
     metrics::log_lines_dropped(logging::dropped_lines());
+    let cluster = daemon.membership().map(|membership| membership.trust.stored().cluster_id);
     let kind = HeaderValue::from_static(METRICS_TEXT);
-    ([(header::CONTENT_TYPE, kind)], daemon.recorder.render(metrics::ALL)).into_response()
+    ([(header::CONTENT_TYPE, kind)], metrics::render(&daemon.recorder, cluster)).into_response()
 }
