@@ -14,8 +14,8 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
 use crate::harness::{
-    Node, form_cluster, wait_all_ready, wait_contacts_stored, wait_for, wait_for_status, wait_for_token,
-    with_fixed_port,
+    Node, Output, form_cluster, wait_all_ready, wait_contacts_stored, wait_for, wait_for_probes, wait_for_status,
+    wait_for_token, with_fixed_port,
 };
 use crate::returns::{finding, wait_ended};
 use crate::watch::Stream;
@@ -217,4 +217,33 @@ fn log_lines_that_cannot_be_written_are_counted() {
         Some(count) if count >= 2.0 => Ok(()),
         other => Err(format!("{other:?}")),
     });
+}
+
+#[test]
+fn removal_of_a_suspect_waits_until_it_is_down() {
+    let nodes = cluster(6_000);
+    let id = nodes[2].id();
+    nodes[2].signal(Signal::SIGSTOP);
+    wait_for("a suspicion", || match nodes[0].member(&id)?.status {
+        Status::Ready => Err(String::new()),
+        _ => Ok(()),
+    });
+    assert_eq!(nodes[0].ctl(&["node", "rm", "c"]).ok(), format!("Node {id} (c) removed from the cluster.\n"));
+}
+
+#[test]
+fn removal_of_a_suspect_that_answers_again_is_refused() {
+    let nodes = cluster(600_000);
+    let id = nodes[2].id();
+    nodes[2].signal(Signal::SIGSTOP);
+    wait_for_status(&nodes[0], &id, Status::Suspect);
+
+    let removal = thread::scope(|scope| {
+        let mut command = nodes[0].ctl_command(&["node", "rm", "c"]);
+        let removal = scope.spawn(move || Output::of(&mut command));
+        wait_for_probes(&nodes[0]);
+        nodes[2].signal(Signal::SIGCONT);
+        removal.join().unwrap()
+    });
+    removal.fails(1, &["run 'gossipctl leave' on it first"]);
 }

@@ -809,7 +809,7 @@ impl Daemon {
     }
 
     /// Returns when the daemon stops.
-    async fn stopping(&self) {
+    pub(super) async fn stopping(&self) {
         // The sender lives as long as `self`.
         let _ = self.is_stopping.subscribe().wait_for(|stopping| *stopping).await;
     }

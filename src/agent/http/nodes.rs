@@ -10,6 +10,7 @@ use gossipd_core::node::{self as core_node, SpecChange};
 use gossipd_core::record::spec::{SpecValue, Subject};
 use gossipd_core::record::{NodeId, Role, Status};
 use gossipd_core::wire::signed_spec::{SignedSpec, SpecVersion};
+use tokio::time::timeout;
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, uncancelled};
 use super::members::{find, find_to_remove, is_gone};
@@ -29,6 +30,8 @@ use super::openapi;
 
 /// Longest host name in the reason for a CA rotation, in bytes. A longer one is replaced by the node id.
 const NAME_BYTES_MAX: usize = 64;
+/// How long a removal waits while its node is suspect. All profiles decide sooner, unless the node has announced a restart.
+const VERDICT_DEADLINE: Duration = Duration::from_secs(20);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -67,6 +70,14 @@ async fn remove_member(
     Reference(reference): Reference,
     Body(request): Body<RemoveRequest>,
 ) -> Answer<RemoveResponse> {
+    if !request.force {
+        let membership = daemon.member()?;
+        // A client that gives up during this wait has removed nothing.
+        tokio::select! {
+            _ = timeout(VERDICT_DEADLINE, await_verdict(&membership, &reference)) => {}
+            () = daemon.stopping() => {}
+        }
+    }
     uncancelled(async move { remove(&*daemon.member()?, &reference, request).await }).await
 }
 
@@ -153,6 +164,30 @@ async fn change_and_rotate_ca(
         changes.push(new_ca(trust, Some(reason)).await?);
     }
     Ok((change_specs(membership, changes).await?, rotates_ca))
+}
+
+/// Waits while the node to remove is suspect. A late node answers meanwhile, and a vanished node is down.
+async fn await_verdict(membership: &Membership, reference: &str) -> Result<(), Problem> {
+    let mut seen = membership.core.progress().changes;
+    let listed = membership.members().await?.members;
+    let candidates = match find_to_remove(listed.clone(), reference) {
+        Ok(member) => vec![member.id],
+        // The successor of a machine may have its name already.
+        Err(_) => listed
+            .iter()
+            .filter(|member| member.hostname.as_deref() == Some(reference))
+            .map(|member| member.id)
+            .collect(),
+    };
+
+    for id in candidates {
+        let is_suspect =
+            move |node: &core_node::Node| node.member(id).is_some_and(|member| member.status == Status::Suspect);
+        while membership.core.query(is_suspect).await? {
+            seen = membership.core.wait(|progress| progress.changes != seen).await?.changes;
+        }
+    }
+    Ok(())
 }
 
 async fn remove(membership: &Membership, reference: &str, request: RemoveRequest) -> Result<RemoveResponse, Problem> {
