@@ -62,6 +62,7 @@ mod returns;
 mod sandbox;
 mod seeds_timer;
 mod services;
+mod shell_commands;
 mod slips;
 mod specs;
 mod standing;

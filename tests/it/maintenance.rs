@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -99,6 +100,64 @@ fn command_fails_if_the_proxy_of_the_pid_file_does_not_reload() {
     };
     render("nginx.pid").fails(1, &["has not replaced its workers"]);
     render("ngnix.pid").fails(1, &["--pid-file", "ngnix.pid: No such file"]);
+}
+
+/// Expects that `render` runs its command in spite of this pid file, and gives the reason why it follows no reload.
+#[track_caller]
+fn assert_runs_without_following(node: &Node, pid_file: &Path, reason: &str) {
+    let out = node.dir().join("out");
+    fs::write(&out, "former").unwrap();
+    let render = ["render", "--template", "hosts", "--once", "--exec", "echo ran", "--exec-timeout", "20s", "--output"];
+    let output = node.ctl(&[&render[..], &[out.to_str().unwrap(), "--pid-file", pid_file.to_str().unwrap()]].concat());
+    assert_eq!((output.code, output.stdout.as_str()), (0, "ran\n"), "{output:?}");
+    assert!(output.stderr.contains("has no effect") && output.stderr.contains(reason), "{output:?}");
+    assert_ne!(fs::read_to_string(&out).unwrap(), "former");
+}
+
+#[test]
+fn command_runs_with_a_warning_if_the_pid_file_leads_to_no_master_process() {
+    let node = Node::started("one");
+    node.init();
+    let pid_file = node.dir().join("pid");
+    // The shell catches the signal of a reload, but its child is no worker.
+    let mut shell = command("sh");
+    let shell = Running(shell.args(["-c", "trap : USR2; cat; true"]).stdin(Stdio::piped()).spawn().unwrap());
+    for (text, reason) in [
+        (node.pid().to_string(), "no master process"),
+        (shell.0.id().to_string(), "no master process"),
+        (i32::MAX.to_string(), "does not run"),
+        ("7\n8\n".to_owned(), "one master process"),
+        (" ".repeat(5_000), "larger than 4096 bytes"),
+    ] {
+        fs::write(&pid_file, text).unwrap();
+        assert_runs_without_following(&node, &pid_file, reason);
+    }
+
+    let pipe = node.dir().join("pipe");
+    nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    assert_runs_without_following(&node, &pipe, "no regular file");
+    assert_runs_without_following(&node, Path::new("/dev/zero"), "no regular file");
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn command_runs_with_a_warning_for_haproxy_without_a_master() {
+    if !has_programs(&["haproxy"]) {
+        return;
+    }
+    let node = Node::started("one");
+    node.init();
+    let addr = SocketAddr::from((node.ip, free_port(node.ip)));
+    let rendered = node.dir().join("rendered.cfg");
+    fs::write(&rendered, "backend web\n").unwrap();
+    let start = proxy_commands("haproxy", node.dir(), &rendered, addr).0.replace(" -W", "");
+    let mut words = start.split(' ');
+    let haproxy = Running::start(command(words.next().unwrap()).args(words));
+    wait_for("the proxy", || get(addr, "/").map_err(|error| error.to_string()));
+
+    let pid_file = node.dir().join("plain.pid");
+    fs::write(&pid_file, haproxy.0.id().to_string()).unwrap();
+    assert_runs_without_following(&node, &pid_file, "no master process");
 }
 
 #[test]

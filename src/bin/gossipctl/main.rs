@@ -15,6 +15,7 @@
 //! | `follow` | the event stream, for commands that go on |
 //! | `question` | the messages between `ask` and `answer` |
 //! | `resolver` | whether this machine resolves the cluster's names |
+//! | `shell`, `processes` | commands of users with a time limit; what `/proc` tells |
 //! | `template` | templates of `render` |
 //!
 //! The types of the API are in [`gossipd::api`], the connection to the daemon in [`gossipd::client`]. The modules belong
@@ -37,10 +38,12 @@ mod follow;
 mod names;
 mod options;
 mod output;
+mod processes;
 mod question;
 mod resolver;
 mod sentences;
 mod services;
+mod shell;
 mod template;
 #[cfg(test)]
 mod testing;

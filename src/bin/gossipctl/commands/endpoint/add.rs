@@ -21,7 +21,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::check_agents;
 use crate::api::{
@@ -34,6 +34,7 @@ use crate::options::{TrafficArgs, WaitArgs, address, duration, key_value, publis
 use crate::output::{Exit, Failure, Outcome, warn};
 use crate::record::dns_problem;
 use crate::record::network::{EndpointId, EndpointState, HOST_NETWORK, Protocol};
+use crate::shell;
 
 /// How long a stop waits until all nodes have disabled the endpoint.
 const DISABLE_DEADLINE: Duration = Duration::from_secs(2);
@@ -348,13 +349,11 @@ impl CommandCheck {
     /// # Errors
     /// Why the check fails.
     async fn run(&self) -> Result<(), String> {
-        let mut command = Command::new("sh");
-        command.args(["-c", &self.command]).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
-        match timeout(self.timeout, command.status()).await {
-            Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(Ok(status)) => Err(format!("the check command ended with {status}")),
-            Ok(Err(error)) => Err(format!("cannot run sh: {error}")),
-            Err(_) => Err(format!("no result within {:?}", self.timeout)),
+        match shell::run(&self.command, Stdio::null(), self.timeout).await {
+            Ok(Some(status)) if status.success() => Ok(()),
+            Ok(Some(status)) => Err(format!("the check command ended with {status}")),
+            Ok(None) => Err(format!("no result within {:?}", self.timeout)),
+            Err(error) => Err(format!("cannot run sh: {error}")),
         }
     }
 }

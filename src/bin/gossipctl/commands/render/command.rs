@@ -3,17 +3,15 @@
 //! A command that hangs must not stop all updates of the file, and a slow command must end some time. So the default limit doubles with
 //! each kill.
 
-use std::io::{self, IsTerminal as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
-use tokio::process::Command;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::proxy;
+use super::proxy::{self, Proxy};
+use crate::output::warn;
+use crate::shell;
 
 /// The first default limit. A command that runs for longer is a warning.
 pub(super) const USUAL: Duration = Duration::from_secs(60);
@@ -53,56 +51,66 @@ impl Limit {
 
 /// The shell command of `--exec`.
 pub(super) struct Exec {
-    pub(super) command: String,
+    command: String,
     /// The pid file of the proxy that the command reloads.
-    pub(super) pid_file: Option<PathBuf>,
-    pub(super) limit: Limit,
+    pid_file: Option<PathBuf>,
+    limit: Limit,
+    /// The last warning about the pid file.
+    warned: Option<String>,
 }
 
 impl Exec {
-    /// Runs the command, and waits for the proxy before and after it. Each wait has the command's time limit.
+    pub(super) const fn new(command: String, pid_file: Option<PathBuf>, limit: Limit) -> Self {
+        Self { command, pid_file, limit, warned: None }
+    }
+
+    /// Runs the command, and waits for the proxy before and after it. Whatever the pid file leads to, the command runs.
     ///
     /// # Errors
     /// Why it has failed.
     pub(super) async fn run(&mut self) -> Result<(), String> {
-        let Self { command, pid_file, limit } = self;
-        let Some(pid_file) = pid_file else { return execute(command, limit).await };
+        let Some(pid_file) = self.pid_file.clone() else { return execute(&self.command, &mut self.limit).await };
 
-        let began = Instant::now();
-        if let Ok(before) = timeout(limit.time(), proxy::idle(pid_file)).await {
-            execute(command, limit).await?;
-            if let Ok(reloaded) = timeout(limit.time(), proxy::reloaded(pid_file, before.as_ref())).await {
-                return reloaded;
+        let before = match proxy::settled(&pid_file, self.limit.time().min(USUAL)).await {
+            Proxy::Idle(processes) => Some(processes),
+            // The command may start the proxy.
+            Proxy::Absent(_) => None,
+            Proxy::Unknown(reason) => {
+                self.warn_once(&pid_file, reason);
+                return execute(&self.command, &mut self.limit).await;
             }
+        };
+        execute(&self.command, &mut self.limit).await?;
+
+        let time = self.limit.time();
+        let Ok(after) = timeout(time, proxy::reloaded(&pid_file, before.as_ref())).await else {
+            self.limit = self.limit.after_kill();
+            let time = humantime::format_duration(time);
+            return Err(format!("after {time}, the process in {} still reloads", pid_file.display()));
+        };
+        match after? {
+            Proxy::Unknown(reason) => self.warn_once(&pid_file, reason),
+            Proxy::Idle(_) | Proxy::Absent(_) => self.warned = None,
         }
-        *limit = limit.after_kill();
-        Err(format!(
-            "after {} s, the process in {} still reloads, or is no master process of nginx or HAProxy",
-            began.elapsed().as_secs(),
-            pid_file.display()
-        ))
+        Ok(())
+    }
+
+    fn warn_once(&mut self, pid_file: &Path, reason: String) {
+        if self.warned.as_ref() != Some(&reason) {
+            let path = pid_file.display();
+            warn(&format!("--pid-file {path} has no effect, so render does not wait for reloads: {reason}"));
+        }
+        self.warned = Some(reason);
     }
 }
 
 /// Runs a shell command, and kills it with its children after `limit`.
 async fn execute(command: &str, limit: &mut Limit) -> Result<(), String> {
-    let mut process = Command::new("sh");
-    process.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true);
-    // At a terminal, the command stays in the foreground: it may ask for a password, and Ctrl-C reaches it.
-    let has_group = !io::stdin().is_terminal();
-    if has_group {
-        process.process_group(0);
-    }
-    let mut child = process.spawn().map_err(|error| error.to_string())?;
     let time = limit.time();
-    match timeout(time, child.wait()).await {
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(status.to_string()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => {
-            if let Some(group) = child.id().filter(|_| has_group).and_then(|id| i32::try_from(id).ok()) {
-                let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-            }
+    match shell::run(command, Stdio::inherit(), time).await.map_err(|error| error.to_string())? {
+        Some(status) if status.success() => Ok(()),
+        Some(status) => Err(status.to_string()),
+        None => {
             *limit = limit.after_kill();
             Err(format!("killed after {}, see --exec-timeout", humantime::format_duration(time)))
         }

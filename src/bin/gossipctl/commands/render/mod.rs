@@ -71,7 +71,7 @@ pub(crate) struct RenderArgs {
     #[arg(long, value_name = "COMMAND")]
     exec: Option<String>,
     /// Pid file of the nginx or HAProxy that the command reloads. The command waits for a reload in progress, and has succeeded
-    /// when new workers have replaced the former ones
+    /// when new workers have replaced the former ones. Without a master process, the option has no effect
     #[arg(long, value_name = "FILE", requires = "exec")]
     pid_file: Option<PathBuf>,
     /// Shortest time between two runs of the command because of new endpoints or nodes. One that can no longer take
@@ -167,7 +167,7 @@ impl Cluster {
 pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
     let RenderArgs { template, output, exec, pid_file, exec_interval, exec_timeout, service, confirm, once } = args;
     let limit = Limit::new(exec_timeout, once);
-    let exec = exec.filter(|command| !command.is_empty()).map(|command| Exec { command, pid_file, limit });
+    let exec = exec.filter(|command| !command.is_empty()).map(|command| Exec::new(command, pid_file, limit));
     let template = Template::load(&template)?;
     let client = Client::connect(socket).await?;
     let mut cluster = Cluster::read(&client, confirm).await?;
