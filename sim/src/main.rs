@@ -3,18 +3,20 @@
 
 mod commands;
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, bail};
 use clap::{Parser, Subcommand, ValueEnum};
 use gossip_sim::results::outcome::{Outcome, Protocol, Verdict};
 use gossip_sim::run::run_logged;
 use gossip_sim::scenario::catalogue::{self, PLAIN_NAMES, PlainName};
+use gossip_sim::scenario::{FILE_MIB_MAX, Scenario, read_limited};
 use gossip_sim::shrink::shrink;
 use gossip_sim::world::Logs;
 use gossip_sim::{Plan, report};
+use gossipd::record::decode_text;
 
 const EXIT_CODES: &str = "\
 Exit codes, the worst of all runs:
@@ -160,20 +162,31 @@ const fn code(verdict: Verdict) -> u8 {
 
 /// The plan of a scenario, or the plan in a file. A plan in a file keeps its seed and protocol, unless others are given.
 fn plan_of(scenario: &str, seed: Option<u64>, baseline: Option<Baseline>) -> anyhow::Result<Plan> {
-    let plan = match plan_file(Path::new(scenario))? {
+    let plan = match plan_file(Path::new(scenario), seed.unwrap_or(1))? {
         Some(plan) => Plan { seed: seed.unwrap_or(plan.seed), ..plan },
         None => catalogue::plan(scenario, seed.unwrap_or(1)).map_err(|error| anyhow!(error))?,
     };
     Ok(Plan { protocol: baseline.map_or(plan.protocol, |baseline| protocol(Some(baseline))), ..plan })
 }
 
-/// The plan in a file that `plan` or `shrink` has written; none: there is no such file, or it is a scenario.
-fn plan_file(path: &Path) -> anyhow::Result<Option<Plan>> {
-    let text = std::fs::read_to_string(path).unwrap_or_default();
-    if !text.lines().any(|line| line.starts_with("span_us = ")) {
+/// The plan in a file that `plan` or `shrink` has written, or in a pipe; none: there is no such file, or it is a scenario.
+fn plan_file(path: &Path, seed: u64) -> anyhow::Result<Option<Plan>> {
+    let shown = path.display().to_string();
+    let bytes = match read_limited(path, FILE_MIB_MAX) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == ErrorKind::FileTooLarge => bail!("cannot read {shown}: {error}"),
+        Err(_) => return Ok(None),
+    };
+    let text = decode_text(&bytes).map_err(|error| anyhow!("cannot read {shown}: {error}"))?;
+    if text.lines().any(|line| line.starts_with("span_us = ")) {
+        return Plan::from_toml(&text).map(Some).map_err(|error| anyhow!("{shown}: {error}"));
+    }
+    if path.is_file() {
         return Ok(None);
     }
-    Plan::from_toml(&text).map(Some).map_err(|error| anyhow!("{}: {error}", path.display()))
+    // A pipe cannot be read again.
+    let plan = Scenario::of_user(&shown, &text).and_then(|scenario| scenario.plan(&scenario.default_variant(), seed));
+    plan.map(Some).map_err(|error| anyhow!(error))
 }
 
 fn write_example(path: &Path, out: &mut impl Write) -> anyhow::Result<u8> {
@@ -289,7 +302,7 @@ fn main_inner(cli: Cli, out: &mut impl Write) -> anyhow::Result<u8> {
 }
 
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
+    error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == ErrorKind::BrokenPipe)
 }
 
 fn main() -> ExitCode {

@@ -7,11 +7,15 @@ use anyhow::{Context, anyhow};
 use clap::Args;
 use gossip_sim::results::compare::compare;
 use gossip_sim::results::outcome::{Outcome, Protocol, Verdict};
+use gossip_sim::scenario::read_limited;
 use gossip_sim::{Plan, report, run_plan};
 use rayon::prelude::*;
 
 use super::real;
 use crate::{REAL, SCENARIO, code, plan_of, write_json};
+
+/// Largest file with results, in MiB. A sweep has an outcome for each seed.
+const RESULTS_MIB_MAX: u64 = 1024;
 
 #[derive(Args)]
 pub(crate) struct ReportFlags {
@@ -69,9 +73,9 @@ pub(crate) fn report(flags: &ReportFlags, out: &mut impl Write) -> anyhow::Resul
 
 /// Reads one or several outcomes from a file.
 fn outcomes_of(path: &Path) -> anyhow::Result<Vec<Outcome>> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let many = serde_json::from_str::<Vec<Outcome>>(&text);
-    many.or_else(|_| serde_json::from_str::<Outcome>(&text).map(|outcome| vec![outcome]))
+    let bytes = read_limited(path, RESULTS_MIB_MAX).with_context(|| format!("cannot read {}", path.display()))?;
+    let many = serde_json::from_slice::<Vec<Outcome>>(&bytes);
+    many.or_else(|_| serde_json::from_slice::<Outcome>(&bytes).map(|outcome| vec![outcome]))
         .map_err(|error| anyhow!("{} is no result file: {error}", path.display()))
 }
 

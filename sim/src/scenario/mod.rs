@@ -29,7 +29,7 @@ pub mod task_hosts;
 pub mod watch_workload;
 pub mod write_workload;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 
 use gossipd::record::{decode_text, is_hidden};
@@ -42,6 +42,24 @@ use crate::results::aggregate::SweepBound;
 
 /// Longer lines of error messages are cut.
 const LINE_MAX: usize = 160;
+/// Largest file with a scenario or a plan, in MiB.
+pub const FILE_MIB_MAX: u64 = 64;
+
+/// Reads a file or a pipe of the user. A device such as `/dev/zero` has no end.
+///
+/// # Errors
+/// The file cannot be read, or is larger than `mib_max`.
+pub fn read_limited(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take((mib_max << 20) + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > mib_max << 20 {
+        return Err(io::Error::new(
+            ErrorKind::FileTooLarge,
+            format!("it is larger than {mib_max} MiB; check the path"),
+        ));
+    }
+    Ok(bytes)
+}
 
 /// A scenario file.
 #[derive(Debug, Clone)]
@@ -76,7 +94,7 @@ impl Scenario {
     /// The file cannot be read, or is no TOML.
     pub fn read(path: &Path) -> Result<Self, String> {
         let shown = path.display();
-        let bytes = std::fs::read(path).map_err(|error| {
+        let bytes = read_limited(path, FILE_MIB_MAX).map_err(|error| {
             let hint = match error.kind() {
                 ErrorKind::NotFound => format!("; `gossip-sim new {shown}` writes an example to start from"),
                 _ => String::new(),

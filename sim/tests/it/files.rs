@@ -305,3 +305,21 @@ fn command_of_the_readme_prints_what_the_readme_shows() {
     assert_eq!(code, 0, "{text}{stderr}");
     assert_eq!(without_times(text.split_once("\n\n").unwrap().0), without_times(shown));
 }
+
+#[test]
+fn endless_file_is_refused_and_a_pipe_is_read() {
+    let file = File::new("pipe", "");
+    for command in ["run", "sweep"] {
+        let (code, _, error) = sim(file.dir(), &[command, "/dev/zero"]);
+        assert!(code != 0 && error.contains("/dev/zero: it is larger than 64 MiB"), "{error}");
+    }
+
+    file.sim("new", &[]);
+    let plan = file.sim("plan", &["--seed", "3"]).1;
+    for source in ["cat mine.toml", "$0 plan mine.toml --seed 3"] {
+        let script = format!("{source} | $0 plan /dev/stdin --seed 3");
+        let mut shell = Command::new("sh");
+        let output = shell.args(["-c", &script, env!("CARGO_BIN_EXE_gossip-sim")]).current_dir(file.dir()).output();
+        assert_eq!(String::from_utf8(output.unwrap().stdout).unwrap().replace("/dev/stdin", "mine.toml"), plan);
+    }
+}
