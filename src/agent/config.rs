@@ -6,6 +6,7 @@
 pub(super) mod slips;
 
 use std::collections::BTreeMap;
+use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -31,6 +32,8 @@ const RESTART_GRACE_S_DEFAULT: u16 = 10;
 const HISTORY_MIB_DEFAULT: u64 = 16;
 /// A client takes the whole history as one answer.
 const HISTORY_MIB_MAX: u64 = 60;
+/// Largest configuration file, and token file.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The default domain of the DNS server.
 const DNS_DOMAIN: &str = "gossip.internal";
 /// The default configuration file. It may be missing.
@@ -571,20 +574,25 @@ impl Settings {
     /// Warns about configured addresses that this machine does not have at the moment: `init` and `join` would refuse
     /// them.
     pub(super) fn warn_of_addresses(&self, system: &[InterfaceAddr]) {
+        for (key, error) in self.unusable_addresses(system) {
+            tracing::warn!(key, %error, "a configured address cannot be used now");
+        }
+    }
+
+    /// The keys of those addresses, with the reasons.
+    pub(super) fn unusable_addresses(&self, system: &[InterfaceAddr]) -> Vec<(&'static str, AddrError)> {
         let Self { listen_addr, advertise_addr, data_path_addr, port, .. } = self;
-        let warn = |key: &str, error: Option<AddrError>| {
-            if let Some(error) = error {
-                tracing::warn!(key, %error, "a configured address cannot be used now");
-            }
-        };
+        let mut unusable = Vec::new();
         for (key, spec) in [("listen_addr", listen_addr), ("data_path_addr", data_path_addr)] {
-            warn(key, spec.as_ref().and_then(|spec| ip_of(spec, system).err()));
+            unusable.extend(spec.as_ref().and_then(|spec| ip_of(spec, system).err()).map(|error| (key, error)));
         }
         // Whether this machine must have it depends on the listen address.
         if let Some(advertise) = advertise_addr {
             let listen = listen_addr.as_ref().filter(|spec| ip_of(spec, system).is_ok());
-            warn("advertise_addr", Addresses::resolve(listen, Some(advertise), None, *port, system).err());
+            let resolved = Addresses::resolve(listen, Some(advertise), None, *port, system);
+            unusable.extend(resolved.err().map(|error| ("advertise_addr", error)));
         }
+        unusable
     }
 
     fn build(file: File, overrides: Overrides) -> Result<Self, ConfigError> {
@@ -642,8 +650,18 @@ impl Settings {
     }
 }
 
+/// Reads a file or a pipe that the operator has named. A device such as `/dev/zero` has no end.
+pub(super) fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it is larger than {} MiB; check the path", FILE_BYTES_MAX >> 20)));
+    }
+    Ok(bytes)
+}
+
 fn read(path: &Path) -> Result<File, ConfigError> {
-    let bytes = fs::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+    let bytes = read_limited(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
     let text = decode_text(&bytes).map_err(|message| ConfigError::Syntax { path: path.to_owned(), message })?;
     parse(path, &text)
 }

@@ -27,6 +27,7 @@
 //! | `daemon_tasks` | feeds the history; addresses for DNS and metrics; systemd's watchdog |
 //! | `dns` | DNS server |
 //! | `services_dir` | services that files register |
+//! | `obstacles` | what would stop a start on this machine |
 //! | `fuzzing` | bodies of the fuzz targets |
 //!
 //! All tasks run on one thread, and share the protocol core through a bounded channel ([`protocol_task::handle::CoreHandle`]).
@@ -54,6 +55,7 @@ mod membership;
 pub mod metrics;
 mod mutex;
 mod net;
+mod obstacles;
 mod programs;
 mod protocol_task;
 mod security;
@@ -208,7 +210,7 @@ pub fn run(overrides: &Overrides) -> Result<(), RunError> {
 pub(crate) struct Validation {
     /// The daemon would not start, or not register a service.
     pub(crate) errors: Vec<String>,
-    /// Valid, but probably not what the writer has meant.
+    /// Valid, but probably not what the writer has meant, or not possible on this machine.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -219,7 +221,12 @@ pub(crate) fn validate(overrides: &Overrides) -> Validation {
         Err(error) => return Validation { errors: vec![error.to_string()], warnings: Vec::new() },
     };
     let services_dir::Review { errors, warnings } = services_dir::review(&settings.services_dir);
-    Validation { errors, warnings: [settings.doubts(overrides), warnings].concat() }
+    // A file may be meant for another machine, so these are no errors.
+    let obstacles = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime.block_on(obstacles::find(&settings, overrides.config.as_deref())),
+        Err(error) => vec![format!("this machine cannot be checked: {error}")],
+    };
+    Validation { errors, warnings: [settings.doubts(overrides), warnings, obstacles].concat() }
 }
 
 /// Makes the founder's token and the worker's token of a new cluster, without a daemon.

@@ -51,9 +51,10 @@ enum Command {
     Run(Box<RunArgs>),
     /// Check the configuration and the services directory
     ///
-    /// Takes the options and variables of `gossipd run`, and starts nothing. Ends with 78 after an error, and with 0 if there are
+    /// Takes the options and variables of `gossipd run`, and starts nothing. What would stop a start on this machine is a
+    /// warning, such as an unknown group or a port that another program uses. Ends with 78 after an error, and with 0 if there are
     /// only warnings.
-    Validate(Box<RunArgs>),
+    Validate(Box<ValidateArgs>),
     /// Run a test cluster on loopback addresses
     ///
     /// Starts N daemons on 127.0.0.1 to 127.0.0.N, which join by token. All data is in a temporary directory. Ctrl-C
@@ -62,6 +63,15 @@ enum Command {
     /// Write manual pages and completions
     #[command(hide = true)]
     Generate(GenerateArgs),
+}
+
+#[derive(Debug, Args)]
+struct ValidateArgs {
+    /// End with 78 after a warning, too
+    #[arg(long)]
+    strict: bool,
+    #[command(flatten)]
+    run: RunArgs,
 }
 
 #[derive(Debug, Args)]
@@ -160,15 +170,15 @@ fn run(args: RunArgs) -> ExitCode {
     }
 }
 
-fn validate(args: RunArgs) -> ExitCode {
-    let Validation { errors, warnings } = agent::validate(&overrides(args));
+fn validate(ValidateArgs { strict, run }: ValidateArgs) -> ExitCode {
+    let Validation { errors, warnings } = agent::validate(&overrides(run));
     // The exit code tells the result, also if the output is closed.
     for (label, messages) in [("Warning", &warnings), ("Error", &errors)] {
         for message in messages {
             let _ = writeln!(stderr(), "{label}: {}", shorten(message.clone()));
         }
     }
-    if !errors.is_empty() {
+    if !errors.is_empty() || strict && !warnings.is_empty() {
         return ExitCode::from(INVALID_CONFIGURATION);
     }
     let _ = writeln!(stdout(), "The configuration is valid.");

@@ -47,6 +47,7 @@ mod lying_member;
 mod maintenance;
 mod monitoring;
 mod networks;
+mod obstacles;
 mod package;
 mod page;
 mod power_cuts;

@@ -254,6 +254,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ),
     ("dns", &["convert", "daemon", "directory", "endpoints", "metrics", "mutex"]),
     ("services_dir", &["blocking", "config", "convert", "daemon", "endpoints", "membership"]),
+    ("obstacles", &["config", "daemon", "dns", "http", "member_tasks", "net", "storage"]),
     ("fuzzing", &["config", "dns", "history", "machine", "net", "security", "services_dir", "storage"]),
 ];
 

@@ -2,7 +2,7 @@
 
 use serde::de::DeserializeOwned;
 
-use super::{File, Overrides, Settings};
+use super::{File, Overrides, Settings, services_dir};
 
 /// Whether the table `T`, which refuses unknown keys, has this key.
 pub(in crate::agent) fn is_key_of<T: DeserializeOwned>(key: &str) -> bool {
@@ -33,6 +33,17 @@ impl Settings {
                 "{key} stands below [labels] in the configuration, so it is a label: if you mean the setting, move it above the first section"
             )
         };
-        slipped.map(warning).chain(overrides.doubts()).collect()
+        let mut doubts: Vec<_> = slipped.map(warning).chain(overrides.doubts()).collect();
+
+        // Most machines have no default directory.
+        if self.services_dir != services_dir(overrides.config.as_deref())
+            && matches!(self.services_dir.try_exists(), Ok(false))
+        {
+            doubts.push(format!(
+                "services_dir = {:?}: there is no such directory, so no file registers a service; correct the path, or create it",
+                self.services_dir
+            ));
+        }
+        doubts
     }
 }

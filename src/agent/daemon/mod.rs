@@ -169,6 +169,15 @@ pub enum ResumeError {
     Randomness(#[from] CaError),
 }
 
+/// A mistake in the services directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum ServiceError {
+    /// `FILE:LINE: MESSAGE`.
+    InFile(String),
+    /// This directory is missing, and services have gone with it.
+    Missing(PathBuf),
+}
+
 /// The daemon.
 pub(super) struct Daemon {
     /// The configuration.
@@ -183,7 +192,7 @@ pub(super) struct Daemon {
     /// Incremented when a membership begins or ends.
     memberships: watch::Sender<u64>,
     /// Mistakes in the services directory.
-    service_errors: Mutex<Vec<String>>,
+    service_errors: Mutex<Vec<ServiceError>>,
     /// Problems that programs on this machine report.
     pub program_reports: ProgramReports,
     /// Programs that confirm changes.
@@ -281,12 +290,12 @@ impl Daemon {
     }
 
     /// Replaces the list of mistakes in the services directory.
-    pub(super) fn note_service_errors(&self, errors: Vec<String>) {
+    pub(super) fn note_service_errors(&self, errors: Vec<ServiceError>) {
         *lock(&self.service_errors) = errors;
     }
 
     /// The mistakes in the services directory.
-    pub(super) fn service_errors(&self) -> Vec<String> {
+    pub(super) fn service_errors(&self) -> Vec<ServiceError> {
         lock(&self.service_errors).clone()
     }
 

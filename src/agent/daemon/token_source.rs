@@ -8,12 +8,12 @@ use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use super::parse_token;
 use crate::agent::blocking::off_thread;
-use crate::agent::config::TokenSource;
+use crate::agent::config::{TokenSource, read_limited};
 use crate::agent::security::founder::FounderToken;
 use crate::agent::security::join_token::Token;
 
 /// The token to join with, and the founder's token that it is part of.
-pub(super) async fn read_token(source: &TokenSource) -> Result<(Token, Option<FounderToken>), Problem> {
+pub(in crate::agent) async fn read_token(source: &TokenSource) -> Result<(Token, Option<FounderToken>), Problem> {
     let source = source.clone();
     off_thread(move || read(&source)).await
 }
@@ -22,7 +22,7 @@ fn read(source: &TokenSource) -> Result<(Token, Option<FounderToken>), Problem> 
     let text = match source {
         TokenSource::Variable(text) => text.0.clone(),
         TokenSource::File(path) => {
-            let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| decode_text(&bytes));
+            let text = read_limited(path).map_err(|error| error.to_string()).and_then(|bytes| decode_text(&bytes));
             text.map_err(|error| Problem::internal(format!("cannot read join.token_file {}: {error}", path.display())))?
         }
     };

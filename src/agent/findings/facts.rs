@@ -20,7 +20,7 @@ use super::{broken_links, missing_tables};
 use crate::agent::convert::manager_status;
 use crate::agent::daemon::token_source::ca_key_on_disk;
 use crate::agent::daemon::unattended::SeedState;
-use crate::agent::daemon::{Daemon, meetings};
+use crate::agent::daemon::{Daemon, ServiceError, meetings};
 use crate::agent::member_tasks::address_watch::ignored_addresses;
 use crate::agent::membership::Membership;
 use crate::agent::programs::reports::Reported;
@@ -66,7 +66,7 @@ pub(in crate::agent) struct MemberFacts {
     /// The database file, if it was missing or empty when the daemon started as a member.
     pub(super) lost_database: Option<PathBuf>,
     /// Mistakes in the services directory.
-    pub(super) service_errors: Vec<String>,
+    pub(super) service_errors: Vec<ServiceError>,
     /// This node's endpoints whose health check fails, with the reason.
     pub(super) failing_checks: Vec<String>,
     /// Addresses of the configuration that cannot be bound.

@@ -11,6 +11,7 @@ use super::facts::{CaRotation, MemberFacts};
 use super::refusals::Refusals;
 use super::versions::Versions;
 use super::*;
+use crate::agent::daemon::ServiceError;
 use crate::agent::daemon::unattended::SeedState;
 use crate::agent::programs::reports::Reported;
 use crate::agent::protocol_task::messages::IdentityConflict;
@@ -157,7 +158,10 @@ fn cases() -> Vec<(FindingCode, Facts)> {
         (Code::CaUnknown, facts(|known| known.refusals = Refusals::unknown_to("w2"))),
         (Code::MembersDown, facts(|known| known.down = vec![(NodeId::from_bytes([2; 16]), "w2".to_owned())])),
         (Code::CaChanging, changing(&[], false)),
-        (Code::ServicesInvalid, facts(|known| known.service_errors = vec!["web.toml:3: unknown field".to_owned()])),
+        (
+            Code::ServicesInvalid,
+            facts(|known| known.service_errors = vec![ServiceError::InFile("web.toml:3: unknown field".to_owned())]),
+        ),
         (Code::ChecksFailing, facts(|known| known.failing_checks = vec!["web (HTTP status 503)".to_owned()])),
         (Code::FalseReports, facts(|known| known.false_reporters = vec!["w2".to_owned()])),
         (Code::VersionSkew, facts(|known| known.versions.too_old = vec!["w2 (gossipd 0.1.0)".to_owned()])),

@@ -10,6 +10,7 @@ use super::facts::{CaRotation, Facts, MemberFacts};
 use super::refusals::{list, shortened};
 use super::versions::Versions;
 use super::{autoscaling, broken_links, programs};
+use crate::agent::daemon::ServiceError;
 use crate::agent::net::refused::{WRONG_CLOCK, differs_from, rejoin_here};
 use crate::agent::protocol_task::messages::IdentityConflict;
 use crate::agent::security::restored::Restore;
@@ -203,10 +204,19 @@ impl MemberFacts {
                     "attach it to its networks again, and register its endpoints again; spec entries come back from the other nodes",
                 )
             }
-            Code::ServicesInvalid => report(
-                self.service_errors.first()?.clone(),
-                "correct the file, then run 'systemctl reload gossipd'; until then, its services stay as they were",
-            ),
+            Code::ServicesInvalid => match self.service_errors.first()? {
+                ServiceError::InFile(error) => report(
+                    error,
+                    "correct the file, then run 'systemctl reload gossipd'; until then, its services stay as they were",
+                ),
+                ServiceError::Missing(dir) => report(
+                    format!(
+                        "the services directory {} is missing, so the services of its files were removed",
+                        dir.display()
+                    ),
+                    "correct services_dir, then run 'systemctl restart gossipd'; or create the directory, then run 'systemctl reload gossipd'",
+                ),
+            },
             Code::ListenFailed if self.listen_errors.is_empty() => self.ignored_addresses.first().cloned(),
             Code::ListenFailed => report(
                 self.listen_errors.join("; "),

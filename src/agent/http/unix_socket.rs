@@ -106,7 +106,8 @@ fn lock_beside(path: &Path) -> Result<File, SocketError> {
         .ok_or_else(|| SocketError::InUse(path.to_owned()))
 }
 
-fn gid_of(group: Option<&str>) -> Result<Option<u32>, SocketError> {
+/// The id of the configured group, or of the default group if that exists.
+pub(crate) fn gid_of(group: Option<&str>) -> Result<Option<u32>, SocketError> {
     let found = Group::from_name(group.unwrap_or(DEFAULT_GROUP)).ok().flatten();
     match (found, group) {
         (Some(found), _) => Ok(Some(found.gid.as_raw())),

@@ -3,7 +3,7 @@
 //! Each `[[service]]` in a file becomes an endpoint, as `gossipctl endpoint add` makes it. The daemon reads the files when
 //! it starts, when the node joins a cluster, and at SIGHUP. It labels the endpoints with their file. An endpoint whose
 //! entry has gone is removed. While a file has a mistake, its endpoints stay as they are, and the finding
-//! `services-invalid` names the line.
+//! `services-invalid` names the line. A missing directory is empty, and has that finding only if services have gone with it.
 
 mod files;
 mod review;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 pub(super) use self::review::{Review, review};
 use super::blocking::off_thread;
-use super::daemon::Daemon;
+use super::daemon::{Daemon, ServiceError};
 use super::endpoints::writes;
 use super::membership::Membership;
 
@@ -33,13 +33,21 @@ pub(super) fn is_valid(text: &str) -> bool {
 /// Registers the services until `stop`, again after each change of `reloads` and of the membership.
 pub(super) async fn run(daemon: Arc<Daemon>, mut reloads: watch::Receiver<u64>, mut stop: watch::Receiver<bool>) {
     let mut memberships = daemon.memberships();
+    let mut has_lost_services = false;
     loop {
         memberships.borrow_and_update();
         reloads.borrow_and_update();
         if let Some(membership) = daemon.membership() {
-            let errors = load(&membership, &daemon.settings.services_dir).await;
-            for error in &errors {
+            let dir = &daemon.settings.services_dir;
+            has_lost_services = is_missing(dir).await && (has_lost_services || has_services(&membership).await);
+            let mut errors = Vec::new();
+            if has_lost_services {
+                tracing::error!(dir = %dir.display(), "the services directory is missing: its services are removed");
+                errors.push(ServiceError::Missing(dir.clone()));
+            }
+            for error in load(&membership, dir).await {
                 tracing::error!("{error}");
+                errors.push(ServiceError::InFile(error));
             }
             daemon.note_service_errors(errors);
             review::log_warnings(daemon.settings.services_dir.clone()).await;
@@ -52,6 +60,20 @@ pub(super) async fn run(daemon: Arc<Daemon>, mut reloads: watch::Receiver<u64>, 
             else => return,
         }
     }
+}
+
+async fn is_missing(dir: &Path) -> bool {
+    let dir = dir.to_owned();
+    off_thread(move || matches!(dir.try_exists(), Ok(false))).await
+}
+
+/// Whether this node has endpoints of files.
+async fn has_services(membership: &Membership) -> bool {
+    let has_some = |node: &Node| {
+        let mut own = node.endpoints().endpoints_of(node.identity().id);
+        own.any(|(_, body)| body.endpoint().is_ok_and(|endpoint| endpoint.labels.contains_key(FILE_LABEL)))
+    };
+    membership.core.query(has_some).await.unwrap_or(false)
 }
 
 /// Registers the services of all files. Returns the mistakes, as `FILE:LINE: MESSAGE`.

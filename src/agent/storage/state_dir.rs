@@ -794,6 +794,21 @@ fn applier_text(appliers: &[String], services_agent: Option<u16>) -> Option<Stri
     services_agent.map(|number| number.to_string()).or_else(|| (!appliers.is_empty()).then(String::new))
 }
 
+/// The membership in a directory that a daemon may be using. Nothing is changed.
+///
+/// # Errors
+/// [`StateError`] about a file that a start needs. The database is not opened.
+pub(crate) fn peek(dir: &Path) -> Result<Option<StoredCluster>, StateError> {
+    read::<NodeFile>(&dir.join(NODE_FILE))?;
+    read(&dir.join(CLUSTER_FILE))
+}
+
+/// Whether a daemon uses the directory.
+pub(crate) fn is_locked(dir: &Path) -> bool {
+    let lock = open_no_link(&dir.join(LOCK_FILE), OpenOptions::new().read(true));
+    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+}
+
 fn read_bytes(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, StateError> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES));
     let opened = open_no_link(path, OpenOptions::new().read(true));

@@ -1,7 +1,6 @@
 //! `gossipctl unlock` and `gossipctl unlock-key`: the key of managers with autolock.
 
-use std::fs;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -10,8 +9,11 @@ use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use crate::api::UnlockKey;
 use crate::client::Client;
 use crate::names::node_names;
+use crate::options::read_file;
 use crate::output::{Exit, Failure, Outcome};
-use crate::record::decode_text;
+
+/// Largest input with a key.
+const KEY_BYTES_MAX: u64 = 1024 * 1024;
 
 const UNLOCK_EXAMPLES: &str = "\
 Examples:
@@ -61,7 +63,7 @@ fn ask_for_key() -> io::Result<String> {
         silent.local_flags.insert(LocalFlags::ECHONL);
         tcsetattr(&input, SetArg::TCSANOW, &silent)?;
     }
-    let read = input.read_line(&mut line);
+    let read = input.lock().take(KEY_BYTES_MAX).read_line(&mut line);
     settings.map(|settings| tcsetattr(&input, SetArg::TCSANOW, &settings)).transpose()?;
     read.map(|_| line)
 }
@@ -73,13 +75,10 @@ pub(crate) async fn run(socket: &Path, UnlockArgs { key_file }: UnlockArgs) -> R
         return Ok(Outcome::data("This node is not locked.\n".to_owned()));
     }
     let key = match &key_file {
-        Some(path) => fs::read(path)
-            .map_err(|error| error.to_string())
-            .and_then(|bytes| decode_text(&bytes))
-            .map_err(|error| format!("{}: {error}", path.display())),
-        None => ask_for_key().map_err(|error| error.to_string()),
+        Some(path) => read_file(path, "the key", KEY_BYTES_MAX)?,
+        None => ask_for_key().map_err(|error| Failure::new(Exit::Failed, format!("cannot read the key: {error}")))?,
     };
-    client.unlock(&key.map_err(|error| Failure::new(Exit::Failed, format!("cannot read the key: {error}")))?).await?;
+    client.unlock(&key).await?;
     Ok(Outcome::data("This manager is unlocked.\n".to_owned()))
 }
 
