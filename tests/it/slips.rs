@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{GOSSIPD, Node, Output, command, wait_for_output};
+use crate::harness::{GOSSIPCTL, GOSSIPD, Node, Output, command, wait_for_output};
 
 #[test]
 fn filter_by_a_label_of_the_configuration_names_the_filter_that_finds_it() {
@@ -132,4 +132,63 @@ fn entries_of_the_history_have_the_fields_that_openapi_requires() {
         let entry: serde_json::Value = serde_json::from_str(line).unwrap();
         assert!(required.iter().all(|field| entry.get(field.as_str().unwrap()).is_some()), "{line}");
     }
+}
+
+#[test]
+fn slip_in_a_condition_of_a_template_leaves_the_file_alone() {
+    let node = Node::started("one");
+    node.init();
+    let (template, out) = (node.dir().join("t.j2"), node.dir().join("out"));
+    fs::write(&template, "{% for n in nodes %}{% if n.in_host %}{{ n.ip }}{% endif %}{% endfor %}").unwrap();
+    fs::write(&out, "former").unwrap();
+    node.ctl(&["render", "--once", "--template", template.to_str().unwrap(), "--output", out.to_str().unwrap()])
+        .fails(2, &["`in_host` is unknown", "in_hosts", "t.j2:1"]);
+    assert_eq!(fs::read_to_string(&out).unwrap(), "former");
+}
+
+#[test]
+fn template_with_a_long_chain_works_or_is_refused() {
+    let node = Node::started("one");
+    node.init();
+    let template = node.dir().join("t.j2");
+    let render = |text: String| {
+        fs::write(&template, text).unwrap();
+        node.ctl(&["render", "--once", "--template", template.to_str().unwrap(), "--output", "-"])
+    };
+    // The text before the chain, one link, and the text after it.
+    for (before, link, after) in [
+        ("{{ 1", " + 1", " }}"),
+        ("{{ nodes", " and nodes", " }}"),
+        ("{{ ", "not ", "1 }}"),
+        ("{{ ", "- ", "1 }}"),
+        ("{{ 1", " | int", " }}"),
+        ("{{ 'a'", "[0]", " }}"),
+        ("{{ ", "1 if 0 else ", "1 }}"),
+        ("{% if 0 %}", "{% elif 0 %}", "{% endif %}"),
+    ] {
+        render(format!("{before}{}{after}", link.repeat(999))).ok();
+        render(format!("{before}{}{after}", link.repeat(50_000))).fails(2, &["more than 1000 operators", "t.j2:1"]);
+    }
+    render(format!("{{% for {}", "(".repeat(50_000))).fails(2, &["more than 1000 operators"]);
+    render(format!("{{{{ [{}] | length }}}}", "['a', 1], ".repeat(5_000))).ok();
+    render("{% if 0 %}{% elif 1 + 1 %}{% endif %}".repeat(5_000)).ok();
+}
+
+#[test]
+fn endless_configuration_or_template_is_refused_and_a_pipe_is_read() {
+    let node = Node::started("one");
+    node.init();
+    // With a limit on memory, so that a failure does no harm.
+    let sh = |line: &str| {
+        let mut shell = command("sh");
+        shell.args(["-c", &format!("ulimit -v 2000000; {line}"), GOSSIPD, GOSSIPCTL]);
+        Output::of(shell.env("GOSSIPD_SOCKET", node.socket()))
+    };
+    for action in ["run", "validate"] {
+        sh(&format!("$0 {action} --config /dev/zero")).fails(78, &["/dev/zero", "larger than 1 MiB"]);
+    }
+    sh("$1 render --once --output - --template /dev/zero").fails(1, &["/dev/zero", "larger than"]);
+
+    sh("echo 'prot = 1' | $0 validate --config /dev/stdin").fails(78, &["unknown field `prot`"]);
+    assert_eq!(sh("echo '{{ 1 + 1 }}' | $1 render --once --output - --template /dev/stdin").ok(), "2\n");
 }

@@ -1,13 +1,15 @@
 //! Templates of `gossipctl render`: written for MiniJinja, built in or from a file. [`Context`] lists the
 //! variables.
 
+mod conditions;
 mod context;
+mod depth;
 
 use std::path::Path;
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Serde, Value};
-use minijinja::{Environment, UndefinedBehavior};
+use minijinja::{Environment, UndefinedBehavior, machinery};
 
 pub(crate) use self::context::Context;
 use crate::options::read_file;
@@ -41,23 +43,42 @@ impl Template {
                 failure
             })?,
         };
-        let parsed = |error: minijinja::Error| {
-            let hint = error.line().map(|line| mistyped_in_line(&text, line)).unwrap_or_default();
-            let mut failure = invalid(&error);
-            failure.message.push_str(&hint);
-            failure
-        };
-        let mut environment = Environment::new();
-        // Lines with a tag only leave no empty line. A variable that does not exist is a mistake, except as a condition.
+        Self::parse(name, &text)
+    }
+
+    fn parse(name: &str, text: &str) -> Result<Self, Failure> {
+        // Lines with a tag only leave no empty line.
         let mut syntax = SyntaxConfig::builder();
         let syntax = syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build();
-        environment.set_syntax(syntax.map_err(|error| invalid(&error))?);
-        environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+        let syntax = syntax.map_err(|error| invalid(&error))?;
+        if let Some(line) = depth::first_excess(text, syntax.clone()) {
+            let message = format!(
+                "template: more than {} operators in one tag, or branches of one condition (in {name}:{line}); divide them, or use a list",
+                depth::LEVELS_MAX
+            );
+            return Err(Failure::new(Exit::Usage, message));
+        }
+
+        let mut environment = Environment::new();
+        environment.set_syntax(syntax.clone());
+        environment.set_undefined_behavior(UndefinedBehavior::Strict);
         // Then an error names the value that is undefined.
         environment.set_debug(true);
         environment.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
         environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
-        environment.add_template_owned(name.to_owned(), text.clone()).map_err(parsed)?;
+        conditions::add_filters(&mut environment);
+
+        let parsed = |error: minijinja::Error| {
+            let hint = error.line().map(|line| mistyped_in_line(text, line)).unwrap_or_default();
+            let mut failure = invalid(&error);
+            failure.message.push_str(&hint);
+            failure
+        };
+        let undeclared = environment.template_from_named_str(name, text).map_err(parsed)?.undeclared_variables(false);
+        let tree = machinery::parse(text, name, syntax).map_err(parsed)?;
+        environment
+            .add_template_owned(name.to_owned(), conditions::rewrite(text, &tree, undeclared))
+            .map_err(parsed)?;
         Ok(Self { environment, name: name.to_owned() })
     }
 
@@ -233,6 +254,126 @@ mod tests {
             let rendered = Template::load(path.to_str().unwrap()).and_then(|template| template.render(&context(&[])));
             let message = rendered.unwrap_err().message;
             assert!(message.contains(&format!("t.j2:{}", expected.trim_start_matches("line "))), "{message}");
+        }
+    }
+
+    /// Renders a text with a node `n` that has the label `zone`, a service `s` and its endpoint `e`.
+    fn rendered(text: &str) -> Result<String, String> {
+        let mut context = context(&["web"]);
+        let node = Member { labels: [("zone".into(), "a".into())].into(), platform: None, ..crate::fake::member() };
+        context.nodes = Context::new([&node].into_iter(), [].into_iter(), &[], "gossip.internal").nodes;
+        let text = format!("{{% set n, s, e = nodes[0], services[0], services[0].servers[0] %}}\n{text}");
+        Template::parse("t.j2", &text).and_then(|template| template.render(&context)).map_err(|failure| failure.message)
+    }
+
+    /// Places where a template tests a value. Each gives "no" for a missing one.
+    const TESTS: [&str; 19] = [
+        "{% if VALUE %}yes{% else %}no{% endif %}",
+        "{% if false %}{% elif (VALUE) %}yes{% else %}no{% endif %}",
+        "{{ 'no' if not VALUE }}",
+        "{{ VALUE or 'no' }}",
+        "{{ 'yes' if true and VALUE else 'no' }}",
+        "{{ 'yes' if VALUE == 'x' else 'no' }}",
+        "{{ 'no' if 'x' != VALUE }}",
+        "{{ 'yes' if 'a' < VALUE < 'z' else 'no' }}",
+        "{{ 'no' if VALUE not in ['x'] }}",
+        "{{ 'yes' if 'x' in VALUE else 'no' }}",
+        "{{ 'yes' if VALUE is string else 'no' }}",
+        "{{ 'yes' if VALUE | bool else 'no' }}",
+        "{% for _ in [1] if VALUE %}yes{% else %}no{% endfor %}",
+        "{% set v = VALUE %}{{ 'yes' if v else 'no' }}",
+        "{% with v = VALUE %}{{ 'no' if v != 'x' }}{% endwith %}",
+        "{% set space = namespace(v=VALUE) %}{{ 'yes' if space.v else 'no' }}",
+        "{% macro m(v) %}{{ 'yes' if v else 'no' }}{% endmacro %}{{ m(VALUE) }}",
+        "{% filter lower %}{{ 'YES' if VALUE else 'NO' }}{% endfilter %}",
+        "{% set labels = n.labels %}é{# ü #}{{ 'yes' if labels.rack or VALUE else 'no' }}",
+    ];
+
+    #[test]
+    fn unknown_name_is_an_error_wherever_it_is_tested() {
+        for (value, name) in [
+            ("s.server", "server"),
+            ("s['server']", "server"),
+            ("n.name", "name"),
+            ("n.lables.canary", "lables"),
+            ("s.servers.length", "length"),
+            ("servics", "servics"),
+        ] {
+            for test in TESTS {
+                let text = test.replace("VALUE", value);
+                let message = rendered(&text).expect_err(&text);
+                assert!(message.contains(name) && message.contains("t.j2:2"), "{text}: {message}");
+            }
+        }
+        for filter in ["selectattr('prioirty')", "rejectattr('prioirty', 'eq', 0)"] {
+            let message = rendered(&format!("{{{{ s.servers | {filter} }}}}")).unwrap_err();
+            assert!(message.contains("`prioirty` is unknown: expected one of "), "{message}");
+        }
+    }
+
+    #[test]
+    fn missing_label_and_null_field_are_false_wherever_they_are_tested() {
+        for value in [
+            "n.labels.canary",
+            "n.labels['a.b']",
+            "n.labels[s.name]",
+            "n.daemon_labels.canary",
+            "n['metadata'] . canary",
+            "e.labels.canary",
+            "n.platform.os",
+            "s.servers[9]",
+        ] {
+            for test in TESTS {
+                let text = test.replace("VALUE", value);
+                assert_eq!(rendered(&text).as_deref().map(|text| text.trim_start_matches('é')), Ok("no"), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn template_can_ask_whether_a_value_exists_but_cannot_print_a_missing_label() {
+        for condition in [
+            "n.labels.zone == 'a' and 'zone' in n.labels and 'rack' not in n.labels",
+            "n.labels.rack is undefined and n.labels.rack | default('x') == 'x'",
+            "s.later is not defined and not s.later | default(false) and later is undefined",
+            "not n.platform and n.leader_term is none",
+            "nodes | selectattr('labels.rack') | list == [] and nodes | selectattr('later', 'undefined') | list",
+            "n.labels | tojson == '{\"zone\": \"a\"}' or n.labels | tojson == '{\"zone\":\"a\"}'",
+        ] {
+            assert_eq!(rendered(&format!("{{{{ 'yes' if {condition} }}}}")).as_deref(), Ok("yes"), "{condition}");
+        }
+        for text in [
+            "{% macro m(a, b) %}{{ 'yes' if not b }}{% endmacro %}{{ m(1) }}",
+            "{% for _ in [1] %}{{ 'yes' if not loop.previtem }}{% endfor %}",
+            "{% if n.labels.rack %}{% set v = 1 %}{% endif %}{{ 'yes' if not v }}",
+        ] {
+            assert_eq!(rendered(text).as_deref(), Ok("yes"), "{text}");
+        }
+        for text in ["{{ n.labels.rack }}", "{{ 'x' ~ n.labels.rack }}", "{% set v = n.labels.rack %}{{ v }}"] {
+            assert!(rendered(text).unwrap_err().contains("undefined"), "{text}");
+        }
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..Default::default()
+        })]
+
+        #[test]
+        fn expression_of_known_names_has_the_value_that_minijinja_gives_it(
+            operands in proptest::collection::vec(
+                r#"(not )?(v|\(v\)|1|'é'|nodes\[0\]\.(id|labels|in_hosts)|services\.0\["name"\]|\[v, v\])( is string| \| string)?"#,
+                1..6,
+            ),
+            operators in proptest::collection::vec(" (and|or|==|!=|<|in|~|if v else) ", 5),
+        ) {
+            let rest = operators.iter().zip(&operands[1..]).flat_map(|(operator, operand)| [operator.as_str(), operand]);
+            let text = format!("{{% set v = 'a' %}}{{{{ {}{} }}}}", operands[0], rest.collect::<String>());
+            let context = context(&["web"]);
+            let expected = Environment::new().render_str(&text, Value::from(Serde(&context))).ok();
+            let found = Template::parse("t.j2", &text).and_then(|template| template.render(&context)).ok();
+            proptest::prop_assert_eq!(found, expected, "{}", text);
         }
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use gossipd_core::reserved::HOSTS_LABEL;
+use minijinja::Value;
 use serde::Serialize;
 
 use crate::api::{Endpoint, Member, Offer, Port, nearness, weight};
@@ -44,7 +45,7 @@ pub(crate) struct EndpointView {
     hostport: String,
     node: String,
     task: String,
-    labels: BTreeMap<String, String>,
+    labels: Labels,
     /// 0: it takes traffic of this machine. Others follow, in this order, when those are gone.
     priority: u16,
     /// Its share of the traffic.
@@ -64,6 +65,26 @@ pub(crate) struct NodeView {
     pub(crate) in_hosts: bool,
     #[serde(flatten)]
     pub(crate) member: Member,
+    // These replace the fields of `member` with the same names.
+    labels: Labels,
+    daemon_labels: Labels,
+    metadata: Labels,
+}
+
+/// Labels or metadata: the only maps whose keys may be missing in a condition.
+#[derive(Debug, Clone, Serialize)]
+#[serde(transparent)]
+pub(super) struct Labels(Value);
+
+impl Labels {
+    fn of(map: &BTreeMap<String, String>) -> Self {
+        Self(Value::from_object(map.clone()))
+    }
+
+    /// MiniJinja passes a `Value` on as it is. All other maps have keys and values of its own type.
+    pub(super) fn is(value: &Value) -> bool {
+        value.downcast_object_ref::<BTreeMap<String, String>>().is_some()
+    }
 }
 
 fn hostname(member: &Member) -> String {
@@ -96,7 +117,7 @@ fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView
         hostport: SocketAddr::new(cidr.addr, port.at(cidr.addr, Some(owner))).to_string(),
         node: hostname(owner),
         task: task.clone(),
-        labels: endpoint.labels.clone(),
+        labels: Labels::of(&endpoint.labels),
         priority,
         weight: weight(&endpoint.labels),
     };
@@ -181,7 +202,14 @@ impl Context {
         let present = members.into_iter().filter(|member| member.status != Status::Left);
         let view = |member: &Member| {
             let member = Member { hostname: Some(hostname(member)), ..member.clone() };
-            NodeView { ip: member.address.ip(), in_hosts: is_in_hosts(&member, domain), member }
+            NodeView {
+                ip: member.address.ip(),
+                in_hosts: is_in_hosts(&member, domain),
+                labels: Labels::of(&member.labels),
+                daemon_labels: Labels::of(&member.daemon_labels),
+                metadata: Labels::of(&member.metadata),
+                member,
+            }
         };
         let mut nodes: Vec<_> = present.map(view).collect();
         nodes.sort_by(|a, b| (&a.member.hostname, a.member.id).cmp(&(&b.member.hostname, b.member.id)));
