@@ -387,6 +387,16 @@ table inet gossipd_services {
   meta l4proto tcp reject with tcp reset
   reject with icmpx type port-unreachable
  }
+ chain strangers {
+  type filter hook forward priority -151;
+  iifname { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } accept
+  oifname != { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } accept
+  ct state established,related accept
+  ct status dnat accept
+  iifname \"docker*\" oifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } ip daddr != @separated accept
+  iifname \"br-*\" oifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } ip daddr != @separated accept
+  drop
+ }
  chain tcp-8080 {
   ct mark set ct mark or 0x0c000000
   ip saddr @nodes meta l4proto tcp dnat ip to numgen random mod 1 map { 0 : 10.210.1.2 . 80 }

@@ -15,7 +15,7 @@
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
 //! | [`containers`], [`addresses`] | the containers of all nodes, by network |
 //! | [`separation`], [`veths`] | which containers reach each other, and their interfaces |
-//! | [`unpublished`] | closes the other ports of containers, if Docker does not |
+//! | [`unpublished`] | closes the other ports of containers |
 //! | [`names`] | the way to the name server of containers |
 //! | [`secure_link`] | encryption for overlay networks that want it |
 //! | [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |

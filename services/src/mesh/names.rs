@@ -8,7 +8,7 @@ use crate::host::names_link::{ADDRESS, LINK, SOCKETS};
 use crate::host::tools::run_line;
 
 /// The names of the bridges that Docker makes by itself.
-const DOCKER_BRIDGES: [&str; 2] = ["docker*", "br-*"];
+pub(super) const DOCKER_BRIDGES: [&str; 2] = ["docker*", "br-*"];
 
 /// Whether the firewall of another program names [`SOCKETS`]. gossipd 0.4.0 has forwarded the queries to that address, and an operator may admit
 /// only that address.

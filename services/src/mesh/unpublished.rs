@@ -1,28 +1,42 @@
-//! The rule that closes the ports that containers do not publish, for a network that [Docker does not protect](crate::engine::guard).
+//! The rules that close the ports that containers do not publish.
+//!
+//! Docker protects only the bridge of its own node, and [not with each backend](crate::engine::guard). It passes the packets of its containers
+//! on to the tunnels, and the next node cannot tell them from packets of this node. So the node of the sender decides.
 
-use super::config::{NetworkConfig, OWN_LINKS, TABLE};
+use std::fmt::Write as _;
+
+use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNELS};
+use super::names::DOCKER_BRIDGES;
 use super::table::Table;
 use crate::host::tools::run_line;
 
-const CHAIN: &str = "unpublished";
+/// The chain on a node whose network Docker does not protect. The next process finds that out by the name, also that of gossipd 0.7.0.
+const GUARDING: &str = "unpublished";
+/// The chain on all other nodes.
+const ORDINARY: &str = "strangers";
 
-/// Whether the last process has written the rule. It stays until the engine has said that it is not needed.
+/// Whether the last process has guarded the network. That holds until the engine has said that it is not needed.
 pub(super) fn is_in_kernel() -> bool {
-    run_line(&format!("nft list chain inet {TABLE} {CHAIN}")).is_ok()
+    run_line(&format!("nft list chain inet {TABLE} {GUARDING}")).is_ok()
 }
 
-/// Other machines, and containers of other networks, connect only to ports that the agent or Docker has published. This node would pass
-/// their packets on to the containers of other nodes, too.
+/// Other machines, and containers of other networks, connect only to ports that the agent or Docker has published.
 pub(super) fn add_rules(config: &NetworkConfig, table: &mut Table) {
-    if config.guards_ports {
-        let rules = format!(
-            "iifname {OWN_LINKS} accept
-            oifname != {OWN_LINKS} accept
-            ct state established,related accept
-            ct status dnat accept
-            drop"
-        );
-        // Before the counters, which would take the packets for those that another firewall drops.
-        table.hook(CHAIN, "filter hook forward priority -151", &rules);
+    let mut rules = format!(
+        "iifname {OWN_LINKS} accept
+        oifname != {OWN_LINKS} accept
+        ct state established,related accept
+        ct status dnat accept\n"
+    );
+    if !config.guards_ports {
+        // The name server tells these containers the addresses of services without a network.
+        for bridge in DOCKER_BRIDGES {
+            let _ = writeln!(rules, "iifname \"{bridge}\" oifname {TUNNELS} ip daddr != @separated accept");
+        }
     }
+    rules.push_str("drop");
+
+    // Before the counters, which would take the packets for those that another firewall drops.
+    let chain = if config.guards_ports { GUARDING } else { ORDINARY };
+    table.hook(chain, "filter hook forward priority -151", &rules);
 }

@@ -1,4 +1,4 @@
-//! The promises of separation hold without Docker's own rules, as with an engine that has `--firewall-backend=nftables`.
+//! Unpublished ports are closed with Docker's own rules, and without them, as with an engine that has `--firewall-backend=nftables`.
 
 use crate::cluster::{present_programs, wait_for};
 use crate::hosts;
@@ -25,6 +25,59 @@ fn get(address: &str) -> String {
     format!("/bin/busybox timeout 2 /bin/busybox wget -qO- http://{address}/")
 }
 
+/// `from`: `host`, or a container.
+fn is_served(machine: &Machine<'_>, from: &str, address: &str) -> bool {
+    match from {
+        "host" => machine.host.namespace.sh(&get(address)).is_ok(),
+        container => machine.engine.try_run(&format!("exec {container} {}", get(address))).is_ok(),
+    }
+}
+
+/// Starts a service with one task on this node, counted from 1. Returns the address of the task.
+fn serve(machines: &[Machine<'_>], name: &str, node: usize, options: &str) -> String {
+    let swarm = &machines[0].swarm;
+    let place = format!("--detach --stop-signal KILL --constraint node.hostname==swarm{node}");
+    swarm.docker(&format!("service create --name {name} {place} {options} {SERVER}"));
+    wait_for_replicas(swarm, name, "1/1");
+
+    let machine = &machines[node - 1];
+    let format = "{{.NetworkSettings.Networks.gossipd.IPAddress}}";
+    machine.engine.run(&format!("inspect --format {format} {}", machine.containers(name)[0]))
+}
+
+#[test]
+fn plain_containers_and_neighbours_reach_no_unpublished_port_in_an_overlay_network_of_another_node() {
+    on_three_machines(present_programs(), |machines| {
+        let [near, _, neighbour] = &*machines else { unreachable!() };
+        near.swarm.docker("network create --driver overlay --attachable shop");
+        near.swarm.docker("network create --driver overlay --internal inside");
+        let bare = serve(machines, "bare", 2, "");
+        let web = serve(machines, "web", 2, "--network shop --publish 8080:80");
+        let db = serve(machines, "db", 2, "--network inside");
+        near.swarm.docker(&format!("run --detach --name own --network shop --publish 8081:80 {SERVER}"));
+        near.engine.run("network create project");
+        near.engine.run("run --detach --name plain small sleep 1000");
+        near.engine.run("run --detach --name composed --network project small sleep 1000");
+        let node = hosts::v4(1);
+
+        for container in ["plain", "composed"] {
+            assert!(is_served(near, container, &bare), "{container} has lost the service without a network");
+            assert!(is_served(near, container, &format!("{node}:8080")), "{container} has lost the published port");
+            assert!(!is_served(near, container, &web) && !is_served(near, container, &db), "{container}");
+        }
+        assert!(is_served(near, "own", "web") && is_served(near, "host", &bare));
+
+        // The neighbour has the address of the node in the tunnel, as behind a router that masquerades.
+        let router = "iptables -I FORWARD -j ACCEPT; iptables -t nat -A POSTROUTING -o gossipdtun0 -j MASQUERADE";
+        near.host.namespace.sh(router).unwrap();
+        for address in [&bare, &web, &db] {
+            neighbour.host.namespace.sh(&format!("ip route add {address} via {node}")).unwrap();
+            assert!(!is_served(neighbour, "host", address), "a neighbour reaches {address}");
+        }
+        assert!([8080, 8081].iter().all(|port| is_served(neighbour, "host", &format!("{node}:{port}"))));
+    });
+}
+
 #[test]
 fn unpublished_ports_stay_closed_without_the_rules_of_docker_also_while_the_agent_restarts() {
     on_three_machines(present_programs(), |machines| {
@@ -38,14 +91,7 @@ fn unpublished_ports_stay_closed_without_the_rules_of_docker_also_while_the_agen
             ("db", 1, "--network inside"),
             ("far", 2, "--network shop --publish 8082:80"),
         ];
-        let mut addresses = Vec::new();
-        for (name, node, options) in services {
-            let place = format!("--detach --stop-signal KILL --constraint node.hostname==swarm{node}");
-            swarm.docker(&format!("service create --name {name} {place} {options} {SERVER}"));
-            wait_for_replicas(swarm, name, "1/1");
-            let (machine, format) = (&machines[node - 1], "{{.NetworkSettings.Networks.gossipd.IPAddress}}");
-            addresses.push(machine.engine.run(&format!("inspect --format {format} {}", machine.containers(name)[0])));
-        }
+        let addresses = services.map(|(name, node, options)| serve(machines, name, node, options));
         swarm.docker(&format!("run --detach --name own --network shop --publish 8083:80 {SERVER}"));
         machines[0].engine.run("run --detach --name plain small sleep 1000");
         // The third machine is the neighbour. Its routes pass by the tunnel.
@@ -54,10 +100,6 @@ fn unpublished_ports_stay_closed_without_the_rules_of_docker_also_while_the_agen
             machines[2].host.namespace.sh(&format!("ip route add {address} via {node}")).unwrap();
         }
 
-        let is_served = |machine: &Machine<'_>, from: &str, address: &str| match from {
-            "host" => machine.host.namespace.sh(&get(address)).is_ok(),
-            container => machine.engine.try_run(&format!("exec {container} {}", get(address))).is_ok(),
-        };
         let assert_closed = |machines: &[Machine<'_>], when: &str| {
             for address in &addresses {
                 assert!(!is_served(&machines[2], "host", address), "a neighbour reaches {address} {when}");
