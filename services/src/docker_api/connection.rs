@@ -13,7 +13,7 @@ use super::api::Api;
 use super::containers::IS_TASK;
 use super::exchange::{Exchange, Units};
 use super::http::{Request, answer_text, discard_input, has_dot_segment};
-use super::places::Places;
+use super::places::{Place, Places};
 use super::refusal::{Refusal, Reply, refuse};
 use super::{events, images, logs, routes};
 use crate::host::http::{Error, Headers};
@@ -41,14 +41,15 @@ fn is_listing(request: &Request) -> bool {
 }
 
 /// Serves one connection.
-pub(super) async fn serve(stream: UnixStream, api: Api, places: &Places) -> io::Result<()> {
+pub(super) async fn serve(stream: UnixStream, api: Api, places: &Places, mut place: Place) -> io::Result<()> {
     let caller = stream.peer_cred()?;
     let api = &api.acting_for(caller.uid(), caller.gid());
-    let ((input, mut output), place) = (stream.into_split(), places.keep());
+    let kept = places.keep(&mut place);
+    let (input, mut output) = stream.into_split();
     let mut input = BufReader::new(input);
     loop {
-        let begun = Exchange::begin(&mut input, &mut output, place.is_some());
-        let begun = if place.is_some() { begun.await } else { timeout(CROWDED_TIMEOUT, begun).await? };
+        let begun = Exchange::begin(&mut input, &mut output, kept.is_some());
+        let begun = if kept.is_some() { begun.await } else { timeout(CROWDED_TIMEOUT, begun).await? };
         let mut client = match begun {
             Ok(client) => client,
             Err(Error::Io(error)) => return Err(error),
@@ -58,7 +59,7 @@ pub(super) async fn serve(stream: UnixStream, api: Api, places: &Places) -> io::
                 break;
             }
         };
-        if serve_request(&mut client, api, places, caller.uid()).await.is_err() || !client.is_reusable() {
+        if serve_request(&mut client, api, places, &mut place, caller.uid()).await.is_err() || !client.is_reusable() {
             break;
         }
     }
@@ -68,7 +69,13 @@ pub(super) async fn serve(stream: UnixStream, api: Api, places: &Places) -> io::
 }
 
 /// `uid`: the client's user.
-async fn serve_request(client: &mut Exchange<'_>, api: &Api, places: &Places, uid: u32) -> io::Result<()> {
+async fn serve_request(
+    client: &mut Exchange<'_>,
+    api: &Api,
+    places: &Places,
+    place: &mut Place,
+    uid: u32,
+) -> io::Result<()> {
     let mut request = Request::of(client.head());
     if has_dot_segment(&request.path) {
         return client.refuse(refuse(400, "the path has a segment '.' or '..': leave it out")).await;
@@ -76,8 +83,8 @@ async fn serve_request(client: &mut Exchange<'_>, api: &Api, places: &Places, ui
     if api.is_readonly && !is_listing(&request) {
         return client.refuse(refuse(403, "this socket only lists nodes, services, tasks and networks")).await;
     }
-    let _stream = match places.stream(&request) {
-        Ok(place) => place,
+    let _stream = match places.stream(&request, place) {
+        Ok(right) => right,
         Err(refusal) => return client.refuse(refusal).await,
     };
     if request.path == "/_ping" {

@@ -24,7 +24,7 @@ fn connect(api: Api, places: usize) -> UnixStream {
 
 fn connect_to(api: Api, places: &Arc<Places>) -> UnixStream {
     let ((client, served), places) = (UnixStream::pair().unwrap(), Arc::clone(places));
-    tokio::spawn(async move { serve(served, api, &places).await });
+    tokio::spawn(async move { serve(served, api, &places, places.connection().await.unwrap()).await });
     client
 }
 

@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use gossipd_core::open_files;
 use tokio::io::copy_bidirectional;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::sleep;
@@ -95,14 +94,13 @@ pub(crate) async fn serve(path: &Path, group: Option<&str>, api: Api) -> Result<
 }
 
 async fn serve_all(listener: &UnixListener, api: &Api) -> Result<()> {
-    let places = Arc::new(Places::for_files(open_files::limit()));
+    let places = Arc::new(Places::of_socket());
     loop {
-        let place = places.connection().await;
+        let place = places.connection().await.context("the socket takes no connections")?;
         let (stream, api, places) = (accept(listener).await, api.clone(), Arc::clone(&places));
         tokio::spawn(async move {
             // A client that hangs up ends its request.
-            let _ = connection::serve(stream, api, &places).await;
-            drop(place);
+            let _ = connection::serve(stream, api, &places, place).await;
         });
     }
 }
@@ -134,10 +132,14 @@ impl TaskSocket {
 impl TaskSocket {
     /// Passes all connections on to the engine.
     pub(crate) async fn forward_all(&self, docker: &Docker) -> Infallible {
-        let places = Places::for_files(open_files::limit());
+        let places = Places::of_socket();
         loop {
-            let place = places.connection().await;
+            let mut place = places.connection().await;
             let (mut stream, docker) = (accept(&self.listener).await, docker.clone());
+            // Its requests are not read, so each one may be a stream.
+            if let Some(place) = &mut place {
+                places.share(place);
+            }
             tokio::spawn(async move {
                 // Either side may hang up.
                 if let Ok(mut engine) = docker.connect().await {
