@@ -58,12 +58,8 @@ impl Rules {
     }
 }
 
-/// The first agent that spreads tasks whatever has crashed, and counts the history of a slot in the whole cluster. No spec names this number:
-/// these rules apply to all services as soon as all agents have them.
-pub(crate) const SPREADING_AGENT: u16 = 7;
-
 /// The number of this agent: the minor version that has last changed what agents agree on. All nodes list it.
-pub(crate) const AGENT_NUMBER: u16 = SPREADING_AGENT;
+pub(crate) const AGENT_NUMBER: u16 = 7;
 
 /// The network in which agents have their endpoints.
 pub(crate) const NETWORK: &str = "ingress";

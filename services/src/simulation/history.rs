@@ -35,13 +35,10 @@ fn quick(replicas: usize, attempts: Option<u32>) -> Value {
 
 #[test]
 #[ignore = "long"]
-fn crash_loop_leaves_the_limit_of_each_slot_once_no_agent_of_0_6_is_listed() {
-    for (limit, has_old_agent) in [(5, false), (2, false), (5, true)] {
+fn crash_loop_leaves_the_limit_of_each_slot() {
+    for limit in [5, 2] {
         tell([5, 1], async |world, first| {
             first.set_history_limit(limit).await;
-            if has_old_agent {
-                world.set_agents(4, 5);
-            }
             world.fail_programs(true);
             first.deploy(&quick(2, None)).await.unwrap();
             assert!(world.within(300, |world| world.starts() > 30).await);
@@ -50,7 +47,7 @@ fn crash_loop_leaves_the_limit_of_each_slot_once_no_agent_of_0_6_is_listed() {
 
             let kept: usize = world.lock().machines.iter().map(|machine| machine.dockerd.programs.len()).sum();
             assert_eq!(first.ps("canary").await.len(), kept);
-            assert!(if has_old_agent { kept > 2 * limit } else { kept == 2 * limit }, "{kept} with the limit {limit}");
+            assert_eq!(kept, 2 * limit);
         });
     }
 }

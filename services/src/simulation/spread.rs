@@ -79,35 +79,15 @@ fn lives_with_crashes_keep_the_tasks_spread_after_each_step() {
 }
 
 #[test]
-fn service_that_has_crashed_on_two_nodes_scales_evenly_once_no_agent_of_0_6_is_listed() {
-    for (has_old_agent, expected) in [(false, [3, 3, 3]), (true, [0, 0, 9])] {
-        tell([3, 1], async |world, first| {
-            first.deploy(&unbalanced("canary", 3)).await.unwrap();
-            world.calm().await;
-            if has_old_agent {
-                world.set_agents(2, 5);
-            }
-            (0..2).for_each(|machine| world.crash(machine, "canary"));
-            wait(8).await;
-            first.scale("canary", 9).await.unwrap();
-            world.calm().await;
-            assert_eq!(world.spread(&["canary"]), expected);
-        });
-    }
-}
-
-#[test]
-fn upgrade_of_the_last_agent_moves_no_task() {
+fn service_that_has_crashed_on_two_nodes_scales_evenly() {
     tell([3, 1], async |world, first| {
-        world.set_agents(2, 5);
         first.deploy(&unbalanced("canary", 3)).await.unwrap();
         world.calm().await;
-        world.crash(0, "canary");
+        (0..2).for_each(|machine| world.crash(machine, "canary"));
         wait(8).await;
-        let before = (world.spread(&["canary"]), world.starts());
-        world.set_agents(2, crate::model::protocol::AGENT_NUMBER);
-        wait(15).await;
-        assert_eq!((world.spread(&["canary"]), world.starts()), before);
+        first.scale("canary", 9).await.unwrap();
+        world.calm().await;
+        assert_eq!(world.spread(&["canary"]), [3, 3, 3]);
     });
 }
 

@@ -85,8 +85,7 @@ impl Planner<'_> {
             |task: &&&Task| task.node == node && task.state == State::Failed && task.version == self.service.version;
         let Some(last) = self.ended.iter().filter(is_failure).max_by_key(|task| task.since_ms) else { return true };
         // While the database of a service is away, its tasks fail on all nodes. A move begins only while the other tasks run.
-        let is_of_node =
-            last.is_move || self.witnesses(last).next().is_some() || !self.view.has_only_spreading_agents();
+        let is_of_node = last.is_move || self.witnesses(last).next().is_some();
         let doublings = if is_of_node { last.failures.saturating_sub(1).min(MOVE_DOUBLINGS_MAX) } else { 0 };
         self.has_lasted(last, self.service.restart.delay_ms.max(STABLE_MS) << doublings)
     }
@@ -152,7 +151,7 @@ impl Planner<'_> {
         if open.is_empty() {
             return;
         }
-        let spreads = view.has_only_spreading_agents() && !Mutant::FailuresOutrankSpread.is_active();
+        let spreads = !Mutant::FailuresOutrankSpread.is_active();
         let (mut loads, mut groups) = (self.loads(assigned), self.groups());
         let mut earlier: Vec<_> = view
             .tasks
@@ -177,7 +176,6 @@ impl Planner<'_> {
             let chosen = free.min_by_key(|(place, (node, load))| {
                 let is_preferred =
                     load.of_service == 0 && matches!(home, Home::Anywhere(nodes) if nodes.preferred.contains(node));
-                // To agents of 0.6.0, each failure outranks the spread.
                 let failures = if spreads { 0 } else { load.failures };
                 (
                     (view.is_passed_over(**node), failures, setbacks.against(**node), unfit.contains(node)),

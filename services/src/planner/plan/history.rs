@@ -48,8 +48,7 @@ pub(crate) fn history(view: View<'_>, service: &Service, limit: usize, failed_ve
     let tasks = view.tasks.of_service(&service.id);
     let own = tasks.clone().filter(|task| task.node == view.me && !task.state.is_live());
     let mut slots: BTreeMap<_, _> = own.map(|task| (task.slot, Vec::new())).collect();
-    // To agents of 0.6.0, each failure on each node counts.
-    if slots.is_empty() || !view.has_only_spreading_agents() {
+    if slots.is_empty() {
         return history;
     }
     for task in tasks.filter(|task| task.node == view.me || service.mode != Mode::Global && view.is_up(task.node)) {

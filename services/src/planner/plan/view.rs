@@ -7,7 +7,6 @@ use gossipd::record::{Availability, NodeId};
 use super::{Node, Refusal, Service, Task, Tasks, hold_ms};
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
-use crate::model::protocol::SPREADING_AGENT;
 use crate::model::task::State;
 use crate::planner::clock::Clock;
 use crate::planner::homes::Storage;
@@ -92,11 +91,6 @@ impl View<'_> {
 
     pub(super) fn is_passed_over(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.is_passed_over) && !Mutant::WaitsForItsTurn.is_active()
-    }
-
-    /// Whether no agent is listed that is older than [`SPREADING_AGENT`]. A node without an agent has the number 1.
-    pub(super) fn has_only_spreading_agents(&self) -> bool {
-        self.nodes.values().all(|node| node.agent == 1 || node.agent >= SPREADING_AGENT)
     }
 
     /// Whether membership has not changed for a moment. A partition begins with one suspect, and further suspects follow.
