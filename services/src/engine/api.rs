@@ -83,6 +83,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     /// Returns the id of the container.
     fn create<'a>(&'a self, container: NewContainer<'a>) -> Pending<'a, Result<String>>;
 
+    /// Where a link in a container leads in the end, from its root. None: the path is no link, or is absent.
+    fn link_target<'a>(&'a self, container: &'a str, path: &'a Path) -> Pending<'a, Result<Option<String>>>;
+
     /// Writes the files of a tar archive into a container.
     fn copy_files<'a>(&'a self, container: &'a str, archive: &'a [u8]) -> Pending<'a, Result<()>>;
 
@@ -222,6 +225,10 @@ impl Engine for Docker {
             let created = self.post(&path, &container.request(self.task_socket.as_deref())).await?;
             Ok(field(&created, "Id").as_str().context("Docker names no container")?.to_owned())
         })
+    }
+
+    fn link_target<'a>(&'a self, container: &'a str, path: &'a Path) -> Pending<'a, Result<Option<String>>> {
+        Box::pin(self.read_link(container, path))
     }
 
     fn copy_files<'a>(&'a self, container: &'a str, archive: &'a [u8]) -> Pending<'a, Result<()>> {

@@ -2,15 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use gossipd_core::reserved::CONTAINER_LABEL;
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::time::timeout;
 
-use super::{Docker, escape, typed};
+use super::{CHANGE_TIMEOUT, Docker, Unanswered, escape, typed};
+use crate::host::http::read_answer;
 use crate::model::attached::Overlays;
+use crate::model::json::{field, text};
 use crate::model::network::DOCKER_NETWORK;
 
 /// The state of a container, in the words of the engine.
@@ -72,6 +77,7 @@ pub(crate) struct Progress {
 pub(crate) struct Config {
     pub(crate) stop_signal: Option<String>,
     pub(crate) hostname: String,
+    pub(crate) labels: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -194,6 +200,23 @@ impl Docker {
     /// The engine does not answer, or has no such container.
     pub(crate) async fn container(&self, reference: &str) -> Result<Container> {
         self.read(&format!("/containers/{}/json", escape(reference))).await
+    }
+
+    /// See [`Engine::link_target`](super::api::Engine::link_target).
+    pub(super) async fn read_link(&self, container: &str, path: &Path) -> Result<Option<String>> {
+        let target = format!("/containers/{container}/archive?path={}", escape(&path.to_string_lossy()));
+        let asked = async { anyhow::Ok(read_answer(&mut self.open("HEAD", &target, "", &[]).await?).await?) };
+        // The engine mounts the volumes for it, which can take as long as a change.
+        let answer = timeout(CHANGE_TIMEOUT, asked).await.context(Unanswered(CHANGE_TIMEOUT))??;
+        if answer.status == 404 {
+            return Ok(None);
+        }
+        ensure!(answer.status == 200, "Docker answers {} for {}", answer.status, path.display());
+
+        let stat = answer.headers.get("X-Docker-Container-Path-Stat").and_then(|stat| STANDARD.decode(stat).ok());
+        let stat: Value = serde_json::from_slice(&stat.unwrap_or_default()).context("invalid answer of Docker")?;
+        let link = text(field(&stat, "linkTarget"));
+        Ok((!link.is_empty()).then(|| link.to_owned()))
     }
 
     /// Whether the engine says that it has no such container.

@@ -9,8 +9,8 @@ use gossipd::api::{
     PREFER_LABEL, PREFER_MIN_LABEL, PUBLISH_ADDRESS_LABEL, TAGS_LABEL, WEIGHT_LABEL, check_traffic_labels,
 };
 use gossipd_core::reserved::{
-    DOCKER_SOCKET_LABEL, LABEL_PREFIX, LOCAL_LABEL, MONITOR_LABEL, PUBLISH_LABEL_PREFIX, REBALANCE_LABEL, STICKY_LABEL,
-    VOLUMES_LABEL,
+    CONFIGS_LABEL, DOCKER_SOCKET_LABEL, LABEL_PREFIX, LOCAL_LABEL, MONITOR_LABEL, PUBLISH_LABEL_PREFIX,
+    REBALANCE_LABEL, STICKY_LABEL, VOLUMES_LABEL,
 };
 use serde_json::Value;
 
@@ -20,8 +20,10 @@ use super::schema::{CHOSEN_PORTS, CLUSTER, DROPPED, EMPTY, Field, Fill, INIT, SE
 /// Values of [`VOLUMES_LABEL`]: tasks can start with empty volumes on any node; all machines reach the volumes.
 pub(crate) const CACHE: &str = "cache";
 pub(super) const SHARED: &str = "shared";
+/// The value of [`CONFIGS_LABEL`] for a service.
+pub(crate) const COPY: &str = "copy";
 /// The labels of a service that have an effect.
-const LABELS: [&str; 11] = [
+const LABELS: [&str; 12] = [
     PUBLISH_ADDRESS_LABEL,
     LOCAL_LABEL,
     STICKY_LABEL,
@@ -33,6 +35,7 @@ const LABELS: [&str; 11] = [
     DOCKER_SOCKET_LABEL,
     REBALANCE_LABEL,
     MONITOR_LABEL,
+    CONFIGS_LABEL,
 ];
 /// What stands for a field that is no field: the value `sctp` of a port.
 const SCTP: &str = "protocol sctp";
@@ -172,6 +175,10 @@ pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> 
     let monitor = labels.get(MONITOR_LABEL);
     if let Some(value) = monitor.filter(|value| value.parse::<bool>().is_err() && monitor != known.get(MONITOR_LABEL)) {
         return Err(format!("label {MONITOR_LABEL}={value}: expected false or true, or leave the label out"));
+    }
+    let configs = labels.get(CONFIGS_LABEL);
+    if let Some(value) = configs.filter(|value| *value != COPY && configs != known.get(CONFIGS_LABEL)) {
+        return Err(format!("label {CONFIGS_LABEL}={value}: expected {COPY}, or leave the label out"));
     }
     if let Some(key) = unknown_labels(spec, before).find(|key| key.starts_with(PUBLISH_LABEL_PREFIX)) {
         let known: Vec<_> = LABELS.into_iter().filter(|known| known.starts_with(PUBLISH_LABEL_PREFIX)).collect();

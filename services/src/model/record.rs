@@ -31,7 +31,7 @@ pub(crate) const STABLE_RUN_MS: u64 = 60_000;
 /// itself: restarts and updates depend on failures.
 const HISTORY_SLOTS: usize = 2;
 
-/// What the error of a task begins with whose program has ended with another code than 0. The code and `)` follow.
+/// What the error of a task begins with whose program has ended with another code than 0. The code and `)` follow, and may be followed by advice.
 pub(crate) const EXIT_ERROR: &str = "task: non-zero exit (";
 
 /// What is read of a record that this version cannot read as a whole.

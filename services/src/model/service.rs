@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use gossipd::api::Port;
 use gossipd::record::network::{Protocol, PublishMode};
-use gossipd_core::reserved::{DOCKER_SOCKET_LABEL, MONITOR_LABEL, REBALANCE_LABEL};
+use gossipd_core::reserved::{CONFIGS_LABEL, DOCKER_SOCKET_LABEL, MONITOR_LABEL, REBALANCE_LABEL};
 use serde_json::Value;
 
 use super::document::Spec;
@@ -423,6 +423,11 @@ impl ServiceSpec {
     /// Whether tasks that mount the engine's socket get it, and not the agent's.
     pub(crate) fn wants_engine_socket(&self) -> bool {
         self.has_label(DOCKER_SOCKET_LABEL, "engine")
+    }
+
+    /// Whether a config within a volume is written into that volume, and not mounted.
+    pub(crate) fn copies_configs(&self) -> bool {
+        self.has_label(CONFIGS_LABEL, fields::COPY)
     }
 
     /// Whether the service has an address that stays while its tasks change.

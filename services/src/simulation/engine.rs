@@ -450,6 +450,10 @@ impl Engine for Socket {
         }))
     }
 
+    fn link_target<'a>(&'a self, _: &'a str, _: &'a Path) -> Pending<'a, Result<Option<String>>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn copy_files<'a>(&'a self, _: &'a str, _: &'a [u8]) -> Pending<'a, Result<()>> {
         Box::pin(self.pass())
     }

@@ -27,14 +27,15 @@ use anyhow::{Context as _, Result, anyhow};
 use gossipd::api::{BOOT_LABEL, EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName, boot_id};
 use gossipd::record::NodeId;
 use gossipd::record::network::{EndpointState, Protocol};
-use gossipd_core::reserved::TASK_LABEL;
+use gossipd_core::reserved::{CONFIGS_LABEL, TASK_LABEL};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::access::{Access, Deferred, Interrupted};
-use super::exit::{EXIT_TIMEOUT, Exit, Witness, exit_of, unhealthy};
+use super::config_places::Configs;
+use super::exit::{EXIT_TIMEOUT, Exit, MOUNTED, Witness, exit_of, unhealthy};
 use super::expected_volumes::{Expected, check_volumes};
-use super::files::{ReadyFiles, is_in_mount};
+use super::files::ReadyFiles;
 use super::mounted_files;
 use crate::blobs::{Reference, secret_text};
 use crate::dns::hidden_names;
@@ -302,9 +303,40 @@ impl TaskContainer {
         if task.spec.is_read_only {
             secret.append(&mut plain);
         }
-        // A copy into a mount would replace a file of the host, or of other tasks.
-        let (mut own, plain): (Vec<_>, Vec<_>) =
-            plain.into_iter().partition(|file| is_in_mount(file, &task.mount_targets()));
+        let mut configs = Configs::new(task, plain);
+        let creating = self.create_with(task, &secret, &configs, place, address);
+        let (created, ()) = tokio::join!(creating, self.announce(address));
+        let mut container = created?;
+
+        let mounted_before = configs.mounted.len();
+        if let Err(error) = configs.follow_links(&*self.access.engine, &container).await {
+            // A mount harms no other file. And the start fails with the reason that the engine has not told, such as a volume that is away.
+            tracing::warn!("task {}: its configs are mounted: {error:#}", self.name);
+            configs.mounted.append(&mut configs.copied);
+        }
+        if configs.mounted.len() > mounted_before {
+            // The mounts of a container are fixed.
+            self.access.engine.remove(&container).await?;
+            container = self.create_with(task, &secret, &configs, place, address).await?;
+        }
+        if !configs.copied.is_empty() {
+            let archive = archive(&configs.copied).context("files for a container")?;
+            self.access.engine.copy_files(&container, &archive).await?;
+        }
+        Ok(container)
+    }
+
+    /// Creates the container, with the files that are mounted. Returns its id.
+    async fn create_with(
+        &self,
+        task: &Expanded,
+        secret: &[File],
+        configs: &Configs,
+        place: &Place,
+        address: IpAddr,
+    ) -> Result<String> {
+        let mut secret = secret.to_vec();
+        let mut own = configs.mounted.clone();
         if !secret.is_empty() || !own.is_empty() {
             // The engine shifts the owners of the files that it copies, but not those of mounted files.
             let (user, group) = self.access.engine.root_of_containers().await?;
@@ -312,10 +344,14 @@ impl TaskContainer {
                 *owner = (owner.0.saturating_add(user), owner.1.saturating_add(group));
             }
         }
+        let mut labels = self.labels(place.node);
+        if configs.is_mounted_in_volume {
+            labels.insert(CONFIGS_LABEL.to_owned(), MOUNTED.to_owned());
+        }
         let new = NewContainer {
             name: &self.name,
             task,
-            labels: self.labels(place.node),
+            labels,
             variables: variables(&task.spec.reserved.generic, &self.record.units),
             hidden_names: hidden_names(&self.access.tables.snapshot(), place.node, &task.spec.membership),
             address: (!task.spec.membership.uses_host_network()).then_some((address, place.subnet)),
@@ -323,12 +359,7 @@ impl TaskContainer {
             files: if secret.is_empty() { Vec::new() } else { mounted_files::write(&self.name, &secret)? },
             own_files: mounted_files::write_own(&self.access.blobs.disk, &self.name, &own)?,
         };
-        let (created, ()) = tokio::join!(self.access.engine.create(new), self.announce(address));
-        let container = created?;
-        if !plain.is_empty() {
-            self.access.engine.copy_files(&container, &archive(&plain).context("files for a container")?).await?;
-        }
-        Ok(container)
+        self.access.engine.create(new).await
     }
 
     /// Starts the container. Returns when it takes traffic on all nodes, or has ended.

@@ -4,17 +4,24 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
+use gossipd_core::reserved::CONFIGS_LABEL;
 use tokio::time::timeout;
 
 use crate::engine::api::Engine;
 use crate::engine::containers::{Container, Health};
 use crate::host::clock::now_unix_ms;
+use crate::model::fields::COPY;
 use crate::model::mutants::Mutant;
 use crate::model::record::{EXIT_ERROR, TaskRecord};
 use crate::model::task::State;
 
 /// How long the engine may take to say how a container has ended.
 pub(super) const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The value of [`CONFIGS_LABEL`] for a container.
+pub(super) const MOUNTED: &str = "mounted";
+/// Exit codes above this one tell of a signal.
+const OWN_CODE_MAX: i64 = 128;
 
 /// How a task has ended.
 #[derive(Debug)]
@@ -40,11 +47,26 @@ pub(super) fn exit_of(container: &Container) -> Exit {
     let (state, error) = match (code, error) {
         (Some(0), None) => (State::Complete, None),
         (_, Some(error)) => (State::Failed, Some(error.clone())),
-        (code, None) => (State::Failed, Some(format!("{EXIT_ERROR}{})", code.unwrap_or(-1)))),
+        (code, None) => {
+            let advice = advice(container).unwrap_or_default();
+            (State::Failed, Some(format!("{EXIT_ERROR}{}){advice}", code.unwrap_or(-1))))
+        }
     };
     let ended = humantime::parse_rfc3339(&container.state.finished_at).ok();
     let at_ms = ended.and_then(|at| u64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok());
     Exit { state, error, code, at_ms }
+}
+
+/// What follows the exit code of a program that may have tried to replace a mounted config, as `sed -i` does.
+fn advice(container: &Container) -> Option<String> {
+    let labels = &container.config.labels;
+    if labels.get(CONFIGS_LABEL)? != MOUNTED || container.state.exit_code? > OWN_CODE_MAX {
+        return None;
+    }
+    let service = labels.get("com.docker.swarm.service.name")?;
+    Some(format!(
+        "; if it replaces a config in its volume, run 'docker service update --force --label-add {CONFIGS_LABEL}={COPY} {service}'"
+    ))
 }
 
 pub(super) fn unhealthy() -> Exit {

@@ -49,25 +49,6 @@ pub(crate) struct ReadyFiles {
     pub(crate) secret: Vec<File>,
 }
 
-/// Whether a file lies within one of these mounts.
-pub(crate) fn is_in_mount(file: &File, targets: &[&str]) -> bool {
-    let own = components(&file.path);
-    targets.iter().any(|target| own.starts_with(&components(target)))
-}
-
-/// The names on the way from the root to a path.
-fn components(path: &str) -> Vec<&str> {
-    let mut names = Vec::new();
-    for name in path.split('/') {
-        match name {
-            "" | "." => {}
-            ".." => _ = names.pop(),
-            _ => names.push(name),
-        }
-    }
-    names
-}
-
 fn find<'a>(documents: &'a Documents<FileSpec>, what: &str, id: &str) -> Result<&'a Arc<Document<FileSpec>>> {
     documents.find(id).filter(|document| document.id == id).with_context(|| format!("{what} {id} does not exist"))
 }
@@ -129,25 +110,5 @@ impl TaskFiles {
         paths.sort_unstable();
         ensure!(paths.windows(2).all(|two| two.first() != two.last()), "two files of the task have the same path");
         Ok(ready)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn file_is_in_a_mount_however_both_paths_are_written() {
-        for (path, expected) in [
-            ("site/app.conf", true),
-            ("./var/lib/db/conf/a", true),
-            ("etc/../site/a", true),
-            ("site.conf", false),
-            ("site/../a", false),
-            ("var/lib/a", false),
-        ] {
-            let file = File { path: path.to_owned(), mode: 0o444, owner: (0, 0), data: Vec::new() };
-            assert_eq!(is_in_mount(&file, &["/site/", "/var//lib/db"]), expected, "{path}");
-        }
     }
 }

@@ -8,12 +8,13 @@
 //! | [`acceptance`] | whether the other nodes know of a task before it starts |
 //! | [`exit`] | whether a container has ended by itself, and how |
 //! | [`expected_volumes`] | the last look at the volumes of a task before it starts |
-//! | [`files`], [`mounted_files`] | configs and secrets: their data, and how it gets into a container |
+//! | [`files`], [`config_places`], [`mounted_files`] | configs and secrets: their data, and how it gets into a container |
 //! | [`start_failures`] | what people learn of tasks that do not start here |
 //! | [`volumes_file`] | the known volumes on the agent's disk |
 
 mod acceptance;
 pub(crate) mod access;
+mod config_places;
 pub(crate) mod container;
 mod exit;
 mod expected_volumes;

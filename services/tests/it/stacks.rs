@@ -4,10 +4,10 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::cluster::{Running, unmet_requirement, wait_for};
+use crate::cluster::{Running, present_programs, unmet_requirement, wait_for};
 use crate::engine::{Engine, Swarm, pack};
 use crate::skip::skip;
-use crate::three_hosts::{exec, on_three_hosts, wait_for_replicas};
+use crate::three_hosts::{exec, on_three_hosts, on_three_machines, wait_for_replicas};
 
 const STACK: &str = r#"
 version: '3.8'
@@ -211,5 +211,78 @@ fn config_within_a_mount_is_a_copy_of_the_task_and_the_file_of_the_host_stays() 
         assert_eq!(copies(), "4");
         swarm[0].docker("service rm folder readonly tmpfs volume");
         wait_for("the removal of the copies", || if copies() == "0" { Ok(()) } else { Err(copies()) });
+    });
+}
+
+#[test]
+fn config_at_a_mount_of_the_engine_or_behind_a_link_is_read_and_the_file_of_the_host_stays() {
+    on_three_hosts(|cluster, engines, swarm| {
+        let dir = &cluster.hosts[0].dir;
+        for folder in ["linked/run", "linked/var/lib", "linked/opt", "site"] {
+            fs::create_dir_all(dir.join(folder)).unwrap();
+        }
+        std::os::unix::fs::symlink("../run", dir.join("linked/var/run")).unwrap();
+        std::os::unix::fs::symlink("/dev/shm", dir.join("linked/shm")).unwrap();
+        std::os::unix::fs::symlink("/run", dir.join("linked/var/lib/deep")).unwrap();
+        let image = pack("/bin/busybox".as_ref(), &dir.join("linked"));
+        engines[0].run(&format!("import -c 'ENTRYPOINT [\"/bin/busybox\"]' -c 'VOLUME /opt' {image} linked"));
+        fs::write(dir.join("site/app.conf"), "own").unwrap();
+        fs::write(dir.join("config"), "# config").unwrap();
+        for name in ["first", "second", "third"] {
+            swarm[0].docker(&format!("config create {name} {}", dir.join("config").display()));
+        }
+
+        let bind = |target| format!("--mount type=bind,source={},target={target}", dir.join("site").display());
+        for (name, mount, target) in [
+            ("hosts", String::new(), "/etc/hosts"),
+            ("resolver", String::new(), "/etc/resolv.conf"),
+            ("memory", String::new(), "/dev/shm/app.conf"),
+            ("link-to-engine", String::new(), "/shm/app.conf"),
+            ("link-in-config", bind("/run"), "/var/run/app.conf"),
+            ("link-in-mount", bind("/var/lib/deep"), "/run/app.conf"),
+        ] {
+            let copies = "--config source=second,target=/etc/app/copy --config source=third,target=/opt/copy";
+            let files = format!("--config source=first,target={target} {copies} {mount}");
+            let place = "--detach --stop-signal KILL --constraint node.hostname==swarm1";
+            swarm[0].docker(&format!("service create --name {name} {place} {files} linked sleep 1000"));
+            wait_for_replicas(&swarm[0], name, "1/1");
+            assert_eq!(exec(engines, name, &format!("/bin/busybox cat {target}")), "# config", "{name}");
+            assert_eq!(fs::read_to_string(dir.join("site/app.conf")).unwrap(), "own", "{name}");
+            // The other configs are no mounts.
+            exec(engines, name, "/bin/busybox sed -i s/config/changed/ /etc/app/copy /opt/copy");
+        }
+    });
+}
+
+#[test]
+fn task_that_cannot_replace_a_config_in_its_volume_names_the_label_and_starts_with_it() {
+    on_three_machines(present_programs(), |machines| {
+        let machine = &machines[0];
+        let dir = &machine.host.dir;
+        fs::create_dir(dir.join("site")).unwrap();
+        fs::write(dir.join("site/app.conf"), "own").unwrap();
+        fs::write(dir.join("config"), "name = HOST").unwrap();
+        for name in ["first", "second"] {
+            machine.swarm.docker(&format!("config create {name} {}", dir.join("config").display()));
+        }
+        let options = format!(
+            "--detach --stop-signal KILL --constraint node.hostname==swarm1 --restart-max-attempts 1 --restart-delay 1s \
+            --mount source=data,target=/data --config source=first,target=/data/app.conf \
+            --mount type=bind,source={},target=/data/site --config source=second,target=/data/site/app.conf",
+            dir.join("site").display()
+        );
+        let program = "sh -ec '/bin/busybox sed -i s/HOST/app/ /data/app.conf; exec /bin/busybox sleep 1000'";
+        machine.swarm.docker(&format!("service create --name app {options} small {program}"));
+
+        let docker = machine.swarm.command();
+        let tasks = machine.wait_for_text("gossipctl service ps app", "non-zero exit (1); if it replaces");
+        let refusal = machine.sh(&format!("{docker} service update --detach --label-add gossipd.configs=true app"));
+        assert!(refusal.contains("gossipd.configs=true: expected copy"), "{refusal}");
+        let advice = tasks.split('\'').find_map(|part| part.strip_prefix("docker ")).unwrap();
+        machine.swarm.docker(advice);
+        wait_for_replicas(&machine.swarm, "app", "1/1");
+        let read = format!("exec {} /bin/busybox cat /data/app.conf /data/site/app.conf", machine.containers("app")[0]);
+        assert_eq!(machine.engine.run(&read), "name = appname = HOST");
+        assert_eq!(fs::read_to_string(dir.join("site/app.conf")).unwrap(), "own");
     });
 }

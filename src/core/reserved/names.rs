@@ -70,6 +70,8 @@ names! {
     MONITOR_LABEL = "gossipd.monitor", Label, User, 6;
     /// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that socket.
     DOCKER_SOCKET_LABEL = "gossipd.docker-socket", Label, User, 2;
+    /// Label of a service: `copy` if its configs are copied into its volumes. Label of a container: `mounted` if it has a config that this would copy.
+    CONFIGS_LABEL = "gossipd.configs", Label, User, 8;
     /// Label of an endpoint with its health check: `http://HOST[:PORT]/PATH` or `tcp://HOST:PORT`. The endpoint's node runs the check.
     CHECK_LABEL = "gossipd.check", Label, User, 1;
     /// Label with the time between two checks. Default: "2s".

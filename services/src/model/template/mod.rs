@@ -24,7 +24,7 @@ use self::budget::{Budget, NAME_STEPS, NAME_TEXT_BYTES};
 use self::expansion::expand;
 use self::functions::OF_FILES;
 use super::document::Spec as _;
-use super::json::{field, field_mut, list, path, path_mut, text};
+use super::json::{field, field_mut, path, path_mut};
 use super::protocol::Rules;
 use super::service::ServiceSpec;
 use super::task::TaskName;
@@ -199,12 +199,6 @@ impl Expanded {
     pub(crate) fn of(content: &Value, names: &Names) -> Result<Self, String> {
         let content = expand_spec(content, names)?;
         Ok(Self { spec: ServiceSpec::parse(&content), content })
-    }
-
-    /// The paths in the container of its mounts of all types.
-    pub(crate) fn mount_targets(&self) -> Vec<&str> {
-        let mounts = list(path(&self.content, "TaskTemplate.ContainerSpec.Mounts"));
-        mounts.iter().map(|mount| text(field(mount, "Target"))).collect()
     }
 }
 

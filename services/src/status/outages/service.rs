@@ -239,8 +239,8 @@ impl Watched {
         let count =
             self.slots.values().flat_map(|slot| slot.failures(now_ms)).filter(|(_, other)| *other == error).count();
         let failed = if count == 1 { "1 task has".to_owned() } else { format!("{count} tasks have") };
-        match error.strip_prefix(EXIT_ERROR).and_then(|rest| rest.strip_suffix(')')) {
-            Some(code) => (
+        match error.strip_prefix(EXIT_ERROR).and_then(|rest| rest.split_once(')')) {
+            Some((code, _)) => (
                 format!("{failed} ended with exit code {code}"),
                 format!("'docker service logs --tail 20 {name}' shows their output"),
             ),
