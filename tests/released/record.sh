@@ -1,9 +1,9 @@
 #!/bin/bash
 # Records what the programs of a released version store, answer and print. README.md lists the files.
 #
-#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.6.0/bin 0.6.0
+#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.7.0/bin 0.7.0
 #
-# Needs root, e2fsprogs, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
+# Needs root, a loop device, e2fsprogs, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
 # wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes five minutes.
 set -euo pipefail
 if [ -z "${INSIDE:-}" ]; then
@@ -258,19 +258,25 @@ await "get 1 /v1/specs | grep vips/"
 # A job that is done. Its completions are in a register.
 swarm service create --quiet --name batch --mode replicated-job --replicas 3 --max-concurrent 2 busybox /busybox true
 await "swarm service ls | grep '3/3 completed' && get 1 /v1/specs | grep jobs/"
-# Two updates whose program fails. The first is paused, and the second is rolled back.
-for service in paused:pause reverted:rollback; do
+# Updates whose program fails. The first is paused, the second is rolled back, and the third fails in a further attempt, too.
+for service in paused:pause reverted:rollback retried:pause; do
   swarm service create --quiet --name "${service%:*}" --update-failure-action "${service#*:}" --restart-max-attempts 1 --restart-delay 1s \
     --stop-grace-period 1s busybox /busybox sleep 10000
   swarm service update --detach --args '/busybox false' "${service%:*}"
 done
 await "swarm service inspect --format '{{.UpdateStatus.State}}' paused | grep -x paused && test \$(swarm service ps paused | grep -c Failed) = 2"
 await "swarm service inspect --format '{{.UpdateStatus.State}}' reverted | grep -x rollback_completed"
+await "swarm service inspect --format '{{.UpdateStatus.State}}' retried | grep -x paused && test \$(swarm service ps retried | grep -c Failed) = 2"
+swarm service update --detach retried
+await "swarm service inspect --format '{{.UpdateStatus.State}}' retried | grep -x paused && test \$(swarm service ps retried | grep -c Failed) = 4"
 await "get 1 /v1/status/services | grep paused | grep rolled-back"
+# A config within a mount. Its task has a file of its own in the state directory of the agent.
+swarm service create --quiet --name site --mount type=volume,source=site,target=/site --config source=greeting,target=/site/greeting \
+  busybox /busybox sleep 10000
 for path in /nodes /nodes/self /info /swarm /services /services/web '/services/web?insertDefaults=true' '/services?filters={"name":["web"]}' \
   /tasks '/tasks?filters={"service":{"web":true}}' '/configs?filters={"name":["greeting"]}' /configs/greeting /networks/front \
   /networks/inner /networks/sealed /services/store /services/batch '/services?status=true&filters={"name":["batch"]}' \
-  /services/paused /services/reverted /secrets /secrets/password /services/none; do
+  /services/paused /services/reverted /services/retried /services/site /secrets /secrets/password /services/none; do
   engine GET "$path"
 done
 engine POST /services/create '{"Name": "web"}'
@@ -278,7 +284,8 @@ engine POST /services/create '{"Name": "web"}'
 # ---- answers ---------------------------------------------------------------------------------------------------------
 for path in self status health members members/swarm2 specs registers/example networks networks/blue networks/blue/seen endpoints \
   endpoints/shop.1 join-tokens join-tokens/worker ca discovery/prometheus 'discovery/prometheus?service=web' members/none \
-  'members?status=lost' 'endpoints?service=shop&near=true' cluster/settings status/services; do
+  'members?status=lost' 'endpoints?service=shop&near=true' cluster/settings status/services \
+  status/profile status/volumes 'endpoints?service=shop&last_resort=true' applied; do
   api 1 GET "/v1/$path"
 done
 api 1 POST /v1/doctor '{}'
@@ -317,6 +324,7 @@ output gossipctl-service ps batch
 output gossipctl-service inspect --pretty batch
 output gossipctl-service ps paused
 output gossipctl-service ps reverted
+output gossipctl-service ps retried
 
 # ---- stored state ----------------------------------------------------------------------------------------------------
 await "grep 127.0.77.2 $run/1/state/contacts.json && grep 127.0.77.1 $run/2/state/contacts.json"
@@ -382,6 +390,16 @@ service() { manager service create --quiet --name "$1" --constraint "node.hostna
 await "printf secret | manager secret create password -"
 service near 5 --mount source=rows,target=/rows --secret password
 service reader 5 --mount source=static,target=/static,readonly
+# A volume on a disk of its own. The disk ends with the mounts of its machine.
+truncate -s 32M $group/5/disk.img
+mkfs.ext4 -q $group/5/disk.img
+mkdir $group/5/disk
+nsenter --mount --target "${agent[5]}" sh -ec \
+  "cd $group/5; mount -o loop disk.img disk; mkdir disk/data; echo row >disk/data/row; stat -f -c %i disk" >disk.txt
+local_engine 5 volume create -o type=none -o o=bind -o device=$group/5/disk/data disk
+await "volumes ls | grep '^disk '"
+service own 5 --mount source=disk,target=/data
+await "grep $(cat disk.txt) $group/5/state/volumes.json"
 # Machine 6 has had another id, and is down at the end.
 local_engine 6 volume create spare
 await "volumes ls | grep spare"
@@ -421,7 +439,7 @@ kill -9 "${pid[6]}"
 await "get 5 /v1/endpoints | grep absent"
 await "manager service ps --no-trunc far | grep waits"
 group_api() { request $run/5/socket group/api.ndjson GET "/v1/$1"; }
-for path in self members specs networks endpoints ca join-tokens cluster/founder-token; do group_api $path; done
+for path in self members specs networks endpoints ca join-tokens cluster/founder-token status/volumes; do group_api $path; done
 asked=5 output gossipctl-service volume ls
 kill "${pid[5]}"
 wait "${pid[5]}"

@@ -32,6 +32,9 @@ fn made_in(group: &Path) -> Vec<&'static str> {
         all.extend(["swarm5 moved: home moved.1", "swarm6 moved: given up moved.1"]);
         all.extend(["swarm5 sealed: home sealed.1", "swarm6 sealed: home"]);
     }
+    if !is_before(group.parent().unwrap(), "0.7.0") {
+        all.push("swarm5 disk: home own.1");
+    }
     all.sort_unstable();
     all
 }
@@ -148,5 +151,23 @@ fn stamps_of_released_agents_fit_their_records_and_a_missing_disk_is_found() {
             let absence = machine.volumes[volume].absence(&root(None, !record.mount));
             assert_eq!(absence, Some(Absence::Doubtful(Doubt::Empty)), "{volume}");
         }
+    }
+}
+
+#[test]
+fn disk_that_released_agents_have_recorded_is_recognised_and_missed() {
+    for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.7.0")) {
+        let memory = Memory::read(&volumes_file::path(&group.join("agent"))).unwrap().unwrap();
+        let volume = &memory.machines[&memory.node].volumes["disk"];
+        let point = "/run/group/5/disk";
+        let root = |point: &str, id: &str, has_files| {
+            let disk = Disk { point: point.to_owned(), id: Some(id.to_owned()), ..Disk::default() };
+            Root { path: "/run/group/5/disk/data".to_owned(), disk, has_files, ..Root::default() }
+        };
+
+        // Only the id tells the emptied disk from another one.
+        assert_eq!(volume.absence(&root(point, read(group, "disk.txt").trim(), false)), None);
+        assert_eq!(volume.absence(&root(point, "other", false)), Some(Absence::Doubtful(Doubt::Empty)));
+        assert_eq!(volume.absence(&root("/", "other", true)), Some(Absence::NotMounted));
     }
 }

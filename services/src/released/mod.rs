@@ -15,7 +15,7 @@ use gossipd_core::reserved::TASK_LABEL;
 use serde_json::{Value, json};
 use testkit::fake::FakeDaemon;
 use testkit::released::fake;
-use testkit::released::recorded::{is_before, lines, lost, versions};
+use testkit::released::recorded::{copy_folder, is_before, lines, lost, versions};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
@@ -28,6 +28,8 @@ use crate::engine::Docker;
 use crate::model::document::{Document, FileSpec, Spec, is_login_name};
 use crate::model::network::NetworkSpec;
 use crate::model::record::TaskRecord;
+use crate::model::task::State;
+use crate::tasks::mounted_files;
 
 /// The tables of an agent whose gossipd says what the released one said.
 async fn tables(daemon: &FakeDaemon) -> (Client, SharedTables) {
@@ -66,8 +68,14 @@ fn made_with(version: &Path) -> [&'static str; 4] {
             "greeting large shop_page",
             "password shop_token",
         ],
-        _ => [
+        "0.6.0" => [
             "batch failing once paused private reader reverted shop_job shop_web store web",
+            "front inner sealed shop_back shop_default",
+            "greeting large shop_page",
+            "password shop_token",
+        ],
+        _ => [
+            "batch failing once paused private reader retried reverted shop_job shop_web site store web",
             "front inner sealed shop_back shop_default",
             "greeting large shop_page",
             "password shop_token",
@@ -116,6 +124,45 @@ async fn jobs_virtual_addresses_and_protected_networks_of_released_versions_are_
         let network = |name| &tables.overlays.find(name).unwrap().content;
         assert_eq!(network("inner")["Internal"], true);
         assert_eq!(network("sealed")["Options"], json!({ "encrypted": "" }));
+    }
+}
+
+/// Each attempt at an update is a version of its service. Versions before 0.7.0 had one attempt, and did not store why they rolled back.
+#[tokio::test]
+async fn failed_attempts_of_released_versions_are_told_apart() {
+    for version in versions().iter().filter(|version| !is_before(version, "0.7.0")) {
+        let daemon = fake::daemon(version);
+        let tables = tables(&daemon).await.1.snapshot();
+        let failed = |service: &Document| -> BTreeSet<_> {
+            let records = tables.tasks().of_service(&service.id).map(|task| &task.record);
+            records.filter(|record| record.state == State::Failed).map(|record| record.version).collect()
+        };
+
+        let retried = tables.services.find("retried").unwrap();
+        assert_eq!((failed(retried).len(), failed(retried).last()), (2, Some(&retried.version)));
+        assert!(retried.previous_spec().is_some_and(|previous| *previous != retried.content));
+
+        let reverted = tables.services.find("reverted").unwrap();
+        assert_eq!(failed(reverted), [reverted.failed_version.unwrap()].into());
+        assert_eq!(reverted.previous_spec(), None);
+    }
+}
+
+#[tokio::test]
+async fn config_that_a_released_version_has_mounted_stays_a_mount_and_its_file_ends_with_its_task() {
+    for version in versions().iter().filter(|version| !is_before(version, "0.7.0")) {
+        let daemon = fake::daemon(version);
+        let tables = tables(&daemon).await.1.snapshot();
+        let site = tables.services.find("site").unwrap();
+        assert!(!site.spec.copies_configs());
+
+        let copy = tempfile::tempdir().unwrap();
+        copy_folder(&version.join("agent"), copy.path());
+        let task = &tables.tasks().of_service(&site.id).next().unwrap().name;
+        let file = copy.path().join("task-files").join(task).join("0");
+        assert_eq!(fs::read_to_string(&file).unwrap(), "hello\n");
+        mounted_files::remove(copy.path(), task);
+        assert!(!file.exists());
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | module | promise |
 //! |---|---|
-//! | `client`, `client_0_2` to `client_0_6`, `client_fields` | programs that use the released client compile |
+//! | `client`, `client_0_2` to `client_0_7`, `client_fields` | programs that use the released client compile |
 //! | `group` | tokens of `prepare`, founders and locked managers go on working |
 //! | `openapi` | requests that were accepted are accepted, and answers have the fields that they had |
 //! | `state` | stored state opens, and says what it said |
@@ -15,6 +15,7 @@ mod client_0_3;
 mod client_0_4;
 mod client_0_5;
 mod client_0_6;
+mod client_0_7;
 mod client_fields;
 mod group;
 mod openapi;
@@ -30,9 +31,9 @@ use gossipd::api::{
     AttachRequest, AttachResponse, CaResponse, ClusterSettings, DataKey, Diagnosis, DoctorRequest, Endpoint,
     EndpointAcks, Endpoints, EndpointsRequest, EndpointsResponse, FounderToken, Health, HistoryEntry, InitRequest,
     InitResponse, JoinRequest, JoinResponse, JoinToken, LeaderLine, LeaseLine, LeaveOutcome, LeaveRequest, Member,
-    Members, Metadata, Network, Networks, Problem, PrometheusTargets, RegisterRequest, RegisterResponse, RemoveRequest,
-    RemoveResponse, ReplaceRequest, RotateRequest, SelfInfo, ServicesStatus, SpecEntry, Specs, StatusReport, UnlockKey,
-    UpdateRequest, UpdateResponse,
+    Members, Metadata, Network, Networks, Problem, ProfileStatus, PrometheusTargets, RegisterRequest, RegisterResponse,
+    RemoveRequest, RemoveResponse, ReplaceRequest, RotateRequest, SelfInfo, ServicesStatus, SpecEntry, Specs,
+    StatusReport, UnlockKey, UpdateRequest, UpdateResponse, VolumesStatus,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -70,6 +71,9 @@ const TYPES: &[(&str, Check)] = &[
     ("GET /v1/self", exchange::<(), SelfInfo>),
     ("GET /v1/status", exchange::<(), StatusReport>),
     ("GET /v1/status/services", exchange::<(), ServicesStatus>),
+    ("GET /v1/status/profile", exchange::<(), ProfileStatus>),
+    ("GET /v1/status/volumes", exchange::<(), VolumesStatus>),
+    ("GET /v1/applied", exchange::<(), EndpointAcks>),
     ("GET /v1/health", exchange::<(), Health>),
     ("GET /v1/members", exchange::<(), Members>),
     ("GET /v1/members/*", exchange::<(), Member>),
