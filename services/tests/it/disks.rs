@@ -102,18 +102,22 @@ fn postgres_on_its_own_disk_keeps_its_rows_up_back_and_up_and_each_version_waits
         let mounts = "--mount source=data,target=/var/lib/postgresql/data --mount type=bind,source=/usr,target=/usr,ro";
         machines[1].swarm.docker(&format!("service create --detach --name shop_db {mounts} postgres:15"));
         ask(&machines[1], "create table orders as select 0 as step");
-        wait_for("the stamp", || if attributes(&machines[1], "data").is_empty() { Err(String::new()) } else { Ok(()) });
+        let record = format!("cat {}/services-state/volumes.json", machines[1].host.dir.display());
+        machines[1].wait_for_text(&record, r#""had_files":true"#);
 
         for (step, programs) in (1..).zip([present_programs(), &released, present_programs()]) {
             let (container, _) = ask(&machines[1], &format!("insert into orders values ({step})"));
+            if step == 1 {
+                // A disk that was away during the last upgrade still has the stamp of gossipd 0.6.0.
+                machines[1].swarm.agent = None;
+                run(&machines[1], "setfattr --name trusted.gossipd.stamp --value 0123456789abcdef data.mnt/data");
+            }
             machines.iter_mut().for_each(|machine| machine.install(programs));
             let home = &machines[1];
-            if programs == present_programs() {
-                wait_for("the end of the stamp", || match attributes(home, "data") {
-                    found if found.is_empty() => Ok(()),
-                    found => Err(found),
-                });
-            }
+            wait_for("the end of the stamp", || match attributes(home, "data") {
+                found if found.is_empty() => Ok(()),
+                found => Err(found),
+            });
             wait_for_replicas(&home.swarm, "shop_db", "1/1");
             assert_eq!(home.containers("shop_db"), [container], "step {step}");
 
