@@ -151,7 +151,7 @@ impl AntiEntropy {
             self.futile();
         }
         let to = members.identity(peer.id).filter(|_| !is_nothing);
-        if !to.is_some_and(|to| fetch(core, store, to, wants, deltas)) {
+        if !to.is_some_and(|to| fetch(core, to, scopes, wants, deltas)) {
             if !is_nothing {
                 self.responders.remove(&peer.id);
             }
@@ -286,14 +286,15 @@ pub(super) fn ask_owners(core: &mut Context, store: &EndpointStore, members: &Me
     for TableId { scope, owner } in tables.into_iter().take(OWNERS_ASKED_MAX) {
         if let Some(to) = members.swim(owner).filter(SwimState::is_active) {
             let everything = IWant { scope, owner, since: Version::NONE };
-            fetch(core, store, to.identity, vec![everything], Vec::new());
+            // While the lists are incomplete, a comparison follows: this fetch must not count as one.
+            let scopes = if core.is_complete { store.scopes_with(owner).count() } else { 0 };
+            fetch(core, to.identity, scopes, vec![everything], Vec::new());
         }
     }
 }
 
-/// Asks a member for deltas, and sends it others.
-fn fetch(core: &mut Context, store: &EndpointStore, to: Identity, wants: Vec<IWant>, deltas: Vec<Delta>) -> bool {
-    let scopes = store.scopes_with(to.id).count();
+/// Asks a member for deltas, and sends it others. `scopes`: how many were compared. Attachments may have added others since.
+fn fetch(core: &mut Context, to: Identity, scopes: usize, wants: Vec<IWant>, deltas: Vec<Delta>) -> bool {
     let request = Request::Endpoints(EndpointRequest::Fetch { wants, deltas });
     core.rpc(to.addr, Some(to.id), RpcPurpose::CompareEndpoints(scopes), &request, TIMEOUT)
 }
