@@ -19,6 +19,7 @@ mod lying_member;
 mod machines;
 mod real;
 mod reference;
+mod restarts;
 mod scenarios;
 mod specs;
 mod stepped;

@@ -1,0 +1,92 @@
+//! When the lists of a node are complete after a restart of one daemon, or of all.
+
+use gossip_sim::scenario::plan::Disk;
+use gossip_sim::scenario::write_workload::{NETWORK, network_id};
+use gossip_sim::{HostId, Setup, World};
+use gossipd::node::{Config, Node};
+use gossipd::record::Status;
+
+use crate::tables::set;
+
+const MS: u64 = 1_000;
+const SECOND: u64 = 1_000 * MS;
+const PROFILES: [Config; 3] = [Config::lan(), Config::patient(), Config::wan()];
+
+/// Five attached nodes. All but the first have an endpoint.
+fn cluster(seed: u64, node: Config) -> (World, Vec<HostId>) {
+    let mut world = World::new(Setup { node, ..Setup::new(seed) });
+    let hosts: Vec<_> = (0..5).map(|_| world.add(0)).collect();
+    for host in &hosts {
+        world.set_contacts(*host, &hosts);
+        world.attach_before_start(*host);
+        world.start(*host);
+        world.run_for(MS);
+    }
+    world.run_until(60 * SECOND, World::has_converged).expect("all know all");
+    hosts[1..].iter().for_each(|host| set(&mut world, *host, &[0], true));
+    world.run_for(12 * SECOND);
+    (world, hosts)
+}
+
+fn is_complete(world: &World, host: HostId) -> bool {
+    world.node(host).is_some_and(Node::is_complete)
+}
+
+fn endpoints(world: &World, host: HostId) -> usize {
+    world.node(host).unwrap().endpoints().endpoints(network_id(NETWORK)).count()
+}
+
+#[test]
+fn one_restart_is_complete_with_its_first_sync_also_beside_a_dead_member() {
+    for (seed, profile) in (1..).zip(PROFILES) {
+        let (mut world, hosts) = cluster(seed, profile);
+        // The other nodes have not noticed the death at the second restart, and have at the third.
+        for (dies, pause_us) in [(false, 0), (true, 0), (false, 20 * SECOND)] {
+            if dies {
+                world.crash(hosts[4]);
+            }
+            world.run_for(pause_us);
+            world.kill(hosts[1]);
+            world.restart_with(hosts[1], Disk::Intact, false);
+            let has_synced = |world: &World| world.node(hosts[1]).is_some_and(Node::is_joined);
+            world.run_until(world.now_us() + 9 * SECOND, has_synced).expect("a sync");
+            assert!(is_complete(&world, hosts[1]), "seed {seed}, {dies}, {pause_us}");
+            world.run_for(2 * SECOND);
+        }
+    }
+}
+
+#[test]
+fn nodes_that_restart_together_are_complete_only_with_the_table_of_a_late_node() {
+    for (seed, profile) in (1..).zip(PROFILES) {
+        let (mut world, hosts) = cluster(seed, profile);
+        hosts.iter().for_each(|host| world.kill(*host));
+        hosts[..4].iter().for_each(|host| world.restart_with(*host, Disk::Intact, false));
+        let start_us = world.now_us();
+        let is_any_complete = |world: &World| hosts.iter().any(|host| is_complete(world, *host));
+        assert_eq!(world.run_until(start_us + 4 * SECOND, is_any_complete), None, "seed {seed}");
+        assert!(hosts[..4].iter().all(|host| endpoints(&world, *host) == 3), "seed {seed}");
+
+        world.restart_with(hosts[4], Disk::Intact, false);
+        let are_all_complete = |world: &World| {
+            assert!(hosts.iter().all(|host| !is_complete(world, *host) || endpoints(world, *host) == 4), "seed {seed}");
+            hosts.iter().all(|host| is_complete(world, *host))
+        };
+        world.run_until(start_us + 8 * SECOND, are_all_complete).expect("complete before the deadline");
+    }
+}
+
+#[test]
+fn nodes_go_on_without_a_member_that_stays_off_after_ten_seconds() {
+    for (seed, profile) in (1..).zip(PROFILES) {
+        let (mut world, hosts) = cluster(seed, profile);
+        hosts.iter().for_each(|host| world.crash(*host));
+        hosts[..4].iter().for_each(|host| world.restart_with(*host, Disk::Intact, false));
+        world.run_for(9_900 * MS);
+        assert!(!hosts.iter().any(|host| is_complete(&world, *host)), "seed {seed}");
+        world.run_for(200 * MS);
+        let has_gone_on =
+            |host: &HostId| is_complete(&world, *host) && world.status(*host, hosts[4]) == Some(Status::Down);
+        assert!(hosts[..4].iter().all(has_gone_on), "seed {seed}");
+    }
+}
