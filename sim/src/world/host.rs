@@ -22,7 +22,7 @@ use gossipd::wire::signed_spec::SignedSpec;
 
 use super::cluster::Cluster;
 use super::node_under_test::{NodeUnderTest, Waiters, Writer};
-use super::services::Services;
+use super::service_state::Services;
 
 /// The wall clock at virtual time zero, in milliseconds since the Unix epoch.
 pub const EPOCH_UNIX_MS: u64 = 1_700_000_000_000;

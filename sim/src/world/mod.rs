@@ -51,6 +51,7 @@ mod operators;
 pub mod oracle;
 pub(crate) mod requests;
 pub mod rng;
+mod service_state;
 mod services;
 mod sim_event;
 mod tcp;

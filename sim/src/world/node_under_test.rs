@@ -11,7 +11,7 @@ use gossipd::node::{
 use gossipd::record::spec::SpecEntry;
 
 use super::foca_baseline::Baseline;
-use super::services::Registration;
+use super::service_state::Registration;
 use crate::results::outcome::Protocol;
 
 /// Who writes endpoints.

@@ -2,10 +2,9 @@
 //!
 //! They use the driver as the API and the health checks of a real daemon do. `oracle::answers` compares the answers of nodes with what runs here.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gossipd::driver::{CheckResults, LeaseId, Terms};
+use gossipd::driver::{CheckResults, Terms};
 use gossipd::node::Write;
 use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkId, Service};
 use gossipd_core::reserved::CHECK_LABEL;
@@ -14,6 +13,7 @@ use gossipd_core::streak::Streak;
 use super::World;
 use super::host::{HostId, Input};
 use super::node_under_test::Writer;
+use super::service_state::{LEASE, Registration};
 use crate::scenario::service_workload::{NETWORKS, ServiceKind, ServicesPlan, network_of};
 use crate::scenario::write_workload::{endpoint_id, network_id};
 
@@ -23,85 +23,6 @@ const BOOT_US: u64 = 2_000_000;
 const FALL: u32 = 2;
 /// The grace time of a lease.
 const GRACE_US: u64 = 3_000_000;
-
-/// What a host asks its daemon for, until that is confirmed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Registration {
-    Network(u8),
-    Service(ServiceKind),
-}
-
-const LEASE: Registration = Registration::Service(ServiceKind::Leased);
-
-/// Whether a service runs.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Life {
-    pub(super) is_running: bool,
-    pub(super) since_us: u64,
-}
-
-/// What ends with the process of the daemon.
-#[derive(Debug, Default)]
-struct Session {
-    /// The request that has no answer yet.
-    asked: Option<Registration>,
-    check: Option<CheckResults>,
-    /// The lease that the service holds, or has asked for.
-    lease: Option<LeaseId>,
-}
-
-/// The services of one host.
-#[derive(Debug, Default)]
-pub(super) struct Services {
-    lives: BTreeMap<ServiceKind, Life>,
-    /// When the daemon has confirmed each registration.
-    confirmed_us: BTreeMap<Registration, u64>,
-    /// No service starts before that.
-    booted_us: Option<u64>,
-    session: Session,
-}
-
-impl Services {
-    pub(super) fn are_played(&self) -> bool {
-        !self.lives.is_empty()
-    }
-
-    pub(super) fn life(&self, kind: ServiceKind) -> Life {
-        self.lives.get(&kind).copied().unwrap_or_default()
-    }
-
-    pub(super) fn confirmed_us(&self, registration: Registration) -> Option<u64> {
-        self.confirmed_us.get(&registration).copied()
-    }
-
-    /// Returns whether that is a change.
-    fn set_running(&mut self, kind: ServiceKind, is_running: bool, now_us: u64) -> bool {
-        let is_change = self.life(kind).is_running != is_running;
-        if is_change {
-            self.lives.insert(kind, Life { is_running, since_us: now_us });
-        }
-        if kind == ServiceKind::Leased && !is_running {
-            self.confirmed_us.remove(&LEASE);
-        }
-        is_change
-    }
-
-    pub(super) fn daemon_ended(&mut self) {
-        self.session = Session::default();
-    }
-
-    pub(super) fn power_lost(&mut self, now_us: u64) {
-        self.booted_us = None;
-        for kind in ServiceKind::ALL {
-            self.set_running(kind, false, now_us);
-        }
-    }
-
-    /// The disk of the daemon no longer has what the daemon has confirmed.
-    pub(super) fn tables_lost(&mut self) {
-        self.confirmed_us.clear();
-    }
-}
 
 /// Above the ids of write loads.
 pub(super) fn id_of(kind: ServiceKind) -> EndpointId {

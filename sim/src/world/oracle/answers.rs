@@ -18,7 +18,7 @@ use crate::scenario::plan::{Disk, Fault, What};
 use crate::scenario::service_workload::{ServiceKind, network_of};
 use crate::world::World;
 use crate::world::host::HostId;
-use crate::world::services::Registration;
+use crate::world::service_state::Registration;
 
 /// The time in which nodes have to agree after a fault.
 const CALM_US: u64 = 30_000_000;
