@@ -4,7 +4,7 @@
 //! | when | what must hold |
 //! |---|---|
 //! | both daemons have run for [`CALM_US`], and nothing but their disks has troubled them or their path | the answer is right. Third nodes may mislead a node for [`MISLED_US`] |
-//! | the whole cluster has had nothing but bad disks and short restarts for that time | a joined node has each service in its lists, from the first moment |
+//! | the whole cluster has had nothing but bad disks and short restarts for that time | a joined node has each service in its lists, from the first moment, unless running nodes have seen its daemon die |
 //! | a node has reached no other for that time | its view is not trusted, or has no service that has ended |
 //!
 //! Each rule begins [`CHANGE_US`] after a service has started or ended.
@@ -38,6 +38,10 @@ struct Troubles {
     absences: u32,
     /// When the last of these has ended, or its daemon has begun or ended a long absence.
     last_us: u64,
+    /// When its daemon has last ended without a goodbye.
+    killed_us: Option<u64>,
+    /// It has lost its peers or its address, and the network has not been sound since. It may have reached no contact yet.
+    is_stranger: bool,
     /// Since when it reaches no other host.
     mute_since_us: Option<u64>,
 }
@@ -56,6 +60,12 @@ impl World {
         let now_us = self.now_us();
         let troubles = self.oracle.answers.troubles.entry(host).or_default();
         let is_short = fault.until_us.is_some_and(|until_us| until_us - fault.at_us < SHORT_RESTART_US);
+        if let What::Kill { disk, new_address, .. } | What::Crash { disk, new_address } = fault.what {
+            troubles.is_stranger |= disk != Disk::Intact || new_address;
+        }
+        if begins && matches!(fault.what, What::Kill { announce_s: None, .. }) {
+            troubles.killed_us = Some(now_us);
+        }
         match fault.what {
             // The network knows its own faults.
             What::Disk { .. } | What::Net { .. } => {}
@@ -71,8 +81,20 @@ impl World {
         }
     }
 
+    fn troubles_of(&self, host: HostId) -> Troubles {
+        self.oracle.answers.troubles.get(&host).copied().unwrap_or_default()
+    }
+
+    /// Whether nodes may lack the services of a host for its own fault: its daemon is away for long, or running nodes have just seen it die.
+    fn is_absent(&self, host: HostId) -> bool {
+        let Troubles { absences, killed_us, .. } = self.troubles_of(host);
+        let has_witness = |at_us| self.running().any(|other| self.host(other).started_us() < at_us);
+        absences > 0 && !self.is_running(host)
+            || killed_us.is_some_and(|at_us| self.now_us() < at_us + SHORT_RESTART_US + MISLED_US && has_witness(at_us))
+    }
+
     fn is_untroubled_since(&self, host: HostId, since_us: u64) -> bool {
-        let troubles = self.oracle.answers.troubles.get(&host).copied().unwrap_or_default();
+        let troubles = self.troubles_of(host);
         troubles.count == 0 && troubles.last_us <= since_us
     }
 
@@ -101,21 +123,23 @@ impl World {
         let Some(view) = self.host(observer).driver().map(|driver| driver.view()) else { return };
         let is_all_calm =
             self.net.is_all_sound_since(calm_us) && self.hosts().all(|host| self.is_untroubled_since(host, calm_us));
+        if is_all_calm {
+            self.oracle.answers.troubles.values_mut().for_each(|troubles| troubles.is_stranger = false);
+        }
 
         for owner in self.hosts() {
             let attached_us =
                 self.host(observer).services.confirmed_us(Registration::Network(network_of(owner.index())));
             let is_concerned = attached_us.is_some_and(|at_us| at_us <= calm_us)
                 && [observer, owner].iter().all(|host| self.is_plain_member(*host));
-            let is_calm = [observer, owner].iter().all(|host| self.has_worked_since(*host, calm_us))
+            let is_calm = [observer, owner]
+                .iter()
+                .all(|host| self.has_worked_since(*host, calm_us) && !self.troubles_of(*host).is_stranger)
                 && self.net.is_sound_since(observer, owner, calm_us);
-            // Only a daemon tells of its services.
-            let is_away =
-                !self.is_running(owner) && self.oracle.answers.troubles.get(&owner).is_some_and(|of| of.absences > 0);
             for kind in ServiceKind::ALL {
                 let truth = self.settled(owner, kind).filter(|_| is_concerned);
                 self.judge_in_calm(observer, (owner, kind), truth.filter(|_| is_calm));
-                if truth == Some(true) && is_all_calm && !is_away && view.is_joined {
+                if truth == Some(true) && is_all_calm && !self.is_absent(owner) && view.is_joined {
                     let name = self.endpoint_of(owner, kind);
                     let is_listed = self.node(observer).is_some_and(|node| node.endpoints().endpoint(name).is_some());
                     self.checks.joined_has(observer, (owner, kind), is_listed, self.now_us());
