@@ -1,9 +1,9 @@
-//! When the lists of a node are complete after a restart of one daemon, or of all.
+//! When a node trusts its lists: after a restart of one daemon or of all, and while it cannot send.
 
 use gossip_sim::scenario::plan::Disk;
 use gossip_sim::scenario::write_workload::{NETWORK, network_id};
 use gossip_sim::{HostId, Setup, World};
-use gossipd::node::{Config, Node};
+use gossipd::node::{Config, Degraded, Node};
 use gossipd::record::Status;
 
 use crate::tables::set;
@@ -89,4 +89,18 @@ fn nodes_go_on_without_a_member_that_stays_off_after_ten_seconds() {
             |host: &HostId| is_complete(&world, *host) && world.status(*host, hosts[4]) == Some(Status::Down);
         assert!(hosts[..4].iter().all(has_gone_on), "seed {seed}");
     }
+}
+
+#[test]
+fn node_that_cannot_send_is_isolated_although_it_keeps_hearing_a_member() {
+    let (mut world, hosts) = cluster(1, Config::patient());
+    world.cut(&hosts[..1], &hosts[1..]);
+    // The second node hears nobody, so it goes on sending its changes to the first.
+    world.cut(&hosts[2..], &hosts[1..2]);
+    for slot in 1..=30 {
+        set(&mut world, hosts[1], &[slot], true);
+        world.run_for(500 * MS);
+    }
+    assert!(endpoints(&world, hosts[0]) > 25);
+    assert!(world.node(hosts[0]).unwrap().health().reasons.contains(&Degraded::Isolated));
 }

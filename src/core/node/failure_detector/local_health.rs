@@ -15,6 +15,8 @@ use crate::node::events::{Degraded, Health};
 use crate::node::time::{Instant, Now, micros};
 use crate::record::NodeId;
 
+/// How long a node that hears members may get no answer. Most of its members may have died, and then its probes fail for a while.
+const UNANSWERED_MAX: Duration = Duration::from_secs(10);
 /// A timer that is later than this shows that the process was stopped.
 pub(in crate::node) const LATE: Duration = Duration::from_millis(200);
 /// How long a node is unreliable after a late timer.
@@ -38,6 +40,8 @@ pub(in crate::node) struct LocalHealth {
     late_members: BTreeSet<NodeId>,
     congested_until: Instant,
     heard: Instant,
+    /// When a member last answered a message of this node.
+    answered: Instant,
     isolated: bool,
     /// When that has last changed.
     isolation_changed: Instant,
@@ -131,7 +135,7 @@ impl LocalHealth {
 
     /// A member has answered a message of this node. Returns whether this node was isolated until now.
     pub(super) fn answered(&mut self, now: Now) -> bool {
-        self.heard(now);
+        (self.heard, self.answered) = (now.mono, now.mono);
         let was_isolated = std::mem::take(&mut self.isolated);
         if was_isolated {
             self.isolation_changed = now.mono;
@@ -142,6 +146,11 @@ impl LocalHealth {
     /// When the last authentic message arrived.
     pub(super) const fn last_heard(&self) -> Instant {
         self.heard
+    }
+
+    /// Whether no member has answered for long, although this process has run. Then it does not help that this node hears some.
+    pub(super) fn is_unanswered(&self, now: Now) -> bool {
+        now.mono > self.answered + UNANSWERED_MAX && self.is_reliable(now)
     }
 
     /// When an isolation of this node has last begun or ended.

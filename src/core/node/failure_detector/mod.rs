@@ -424,7 +424,7 @@ impl Detector {
             && !self.health.is_isolated()
             && members.active_count() > 1
             && self.probes.values().filter(is_missed).count() > 1
-            && silent > core.config.isolated_after
+            && (silent > core.config.isolated_after || self.health.is_unanswered(now))
             // A refusal proves that the network works.
             && !self.probes.values().any(|probe| probe.was_refused && probe.icmp_refused)
         {
