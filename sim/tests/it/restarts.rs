@@ -104,3 +104,14 @@ fn node_that_cannot_send_is_isolated_although_it_keeps_hearing_a_member() {
     assert!(endpoints(&world, hosts[0]) > 25);
     assert!(world.node(hosts[0]).unwrap().health().reasons.contains(&Degraded::Isolated));
 }
+
+#[test]
+fn goodbye_reaches_the_only_member_that_does_not_restart_at_the_same_time() {
+    for seed in 1..=8 {
+        let (mut world, hosts) = crate::cluster(Setup::new(seed), 12);
+        hosts[2..].iter().for_each(|host| world.kill(*host));
+        world.announce_maintenance(hosts[1], 10);
+        world.run_for(8 * SECOND);
+        assert_eq!(world.status(hosts[0], hosts[1]), Some(Status::Ready), "seed {seed}");
+    }
+}

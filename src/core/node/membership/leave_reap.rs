@@ -83,9 +83,11 @@ impl Members {
             return;
         }
         let is_under_way = core.rpcs().any(|purpose| *purpose == RpcPurpose::Leave);
-        if self.leave_pushes < LEAVE_PUSHES_MAX {
-            let target = suspects::choose(core, &self.list, 1);
-            self.push_own_entry(core, &target);
+        if self.leave_pushes.len() < LEAVE_PUSHES_MAX {
+            // If many daemons restart at once, only a few can take the news.
+            let drawn = suspects::choose(core, &self.list, self.leave_pushes.len() + 1);
+            let target = drawn.iter().find(|member| !self.leave_pushes.contains(&member.id)).or(drawn.first());
+            self.push_own_entry(core, target.copied().as_slice());
         } else if !is_under_way {
             self.leave_ended(core, false);
         }

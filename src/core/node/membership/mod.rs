@@ -86,7 +86,7 @@ pub(in crate::node) struct Members {
     started_ms: u64,
     generations: OwnGenerations,
     /// Members told of the leave so far.
-    leave_pushes: usize,
+    leave_pushes: Vec<NodeId>,
 
     metas: MetaExchange,
     sync: SyncSchedule,
@@ -120,7 +120,7 @@ impl Members {
             signed_meta,
             started_ms: now.unix_ms,
             generations: OwnGenerations::new(me.generation),
-            leave_pushes: 0,
+            leave_pushes: Vec::new(),
             metas: MetaExchange::default(),
             sync: SyncSchedule::new(config, now, me.addr, contacts),
             lists: ListMerge::default(),

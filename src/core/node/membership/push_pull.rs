@@ -317,7 +317,7 @@ impl Members {
     /// Sends this node's own entry to `targets` over TLS: it leaves.
     pub(super) fn push_own_entry(&mut self, core: &mut Context, targets: &[Identity]) {
         let request = Request::PushMembers { members: vec![self.own_entry(core)] };
-        self.leave_pushes += targets.len();
+        self.leave_pushes.extend(targets.iter().map(|target| target.id));
         for target in targets {
             core.rpc(target.addr, Some(target.id), RpcPurpose::Leave, &request, TIMEOUT);
         }
