@@ -36,7 +36,9 @@ fn wait_for_end(id: &str) {
 
 /// Starts `gossipctl WORDS "$SCRIPT"` in the foreground of a new terminal. Its stdin is the keyboard.
 fn at_terminal(node: &Node, words: &str, script: &str) -> Running {
-    let mut terminal = command("script");
+    // Tests that were started in the background inherit an ignored SIGINT.
+    let mut terminal = command("env");
+    terminal.args(["--default-signal=INT", "script"]);
     terminal.args(["-qec", &format!("exec {GOSSIPCTL} {words} \"$SCRIPT\""), "/dev/null"]);
     terminal.env("SHELL", "/bin/sh").env("SCRIPT", script).env("GOSSIPD_SOCKET", node.socket());
     Running(terminal.current_dir(node.dir()).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap())
