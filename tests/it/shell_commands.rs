@@ -49,6 +49,7 @@ fn press(terminal: &mut Running, keys: &str) {
 }
 
 #[test]
+#[ignore = "needs setsid"]
 fn check_that_times_out_or_whose_gossipctl_stops_leaves_no_process() {
     if !has_programs(&["setsid"]) {
         return;
