@@ -95,7 +95,7 @@ fn nodes_go_on_without_a_member_that_stays_off_after_ten_seconds() {
 fn node_that_cannot_send_is_isolated_although_it_keeps_hearing_a_member() {
     let (mut world, hosts) = cluster(1, Config::patient());
     world.cut(&hosts[..1], &hosts[1..]);
-    // The second node hears nobody, so it goes on sending its changes to the first.
+    // No packet reaches node 1. So node 1 keeps node 0 in its list, and goes on sending its changes to node 0.
     world.cut(&hosts[2..], &hosts[1..2]);
     for slot in 1..=30 {
         set(&mut world, hosts[1], &[slot], true);

@@ -3,11 +3,11 @@
 //! | the lists are complete | because |
 //! |---|---|
 //! | after a sync with a node whose lists are complete | it *vouches* for the members, and for the networks that it is attached to |
-//! | when this node has the present tables of each member, and has heard of each that was up before the start | nobody else has more |
+//! | when this node has the present tables of each member, and has heard of each that was up before the start | each member is the source of its own tables |
 //! | after [`DEADLINE`] and any sync | the members that are still unheard count as down |
 //!
-//! The first two rows work together: a network that nobody has vouched for needs the tables of its members. A member without a table there
-//! may have no endpoints, or this node may lack the table. Only a sync with that member tells, so this node asks it.
+//! The first two rows work together. If no responder of a sync has vouched for a network, this node needs the table of each member of that network.
+//! If it has no table of a member, the member may have no endpoints, or the table may be missing. Only a sync with that member tells, so this node starts one.
 //!
 //! A node that remembers no member cannot miss any. It relies on other nodes, unless these wait themselves.
 
