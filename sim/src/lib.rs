@@ -19,6 +19,7 @@ pub mod checks;
 pub mod fuzzing;
 #[cfg(feature = "mutants")]
 pub mod mutants;
+mod overlaps;
 pub mod report;
 pub mod results;
 pub mod run;

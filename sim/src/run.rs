@@ -6,6 +6,7 @@ use gossipd::node::Config;
 use gossipd::record::Status;
 use rand::rngs::ChaCha12Rng;
 
+use crate::overlaps::{Overlaps, Part};
 use crate::results::metrics::{self, Measurements};
 use crate::results::outcome::{Matrix, Outcome, Protocol, Requests, Second};
 use crate::results::requests::REQUESTS_FROM_US;
@@ -64,6 +65,7 @@ pub(crate) struct Run {
     pub(crate) world: World,
     /// Whether each fault is on.
     pub(crate) active: Vec<bool>,
+    overlaps: Overlaps,
     /// The random stream of each fault.
     rngs: Vec<ChaCha12Rng>,
     /// Traffic and inputs at the end of the last second.
@@ -190,6 +192,7 @@ impl Run {
             plan: Rc::new(plan),
             world,
             active: Vec::new(),
+            overlaps: Overlaps::default(),
             rngs: Vec::new(),
             last_second: (Sent::default(), 0),
             request_meter: RequestMeter::default(),
@@ -399,18 +402,22 @@ impl Run {
             return;
         }
         *active = on;
+        self.overlaps.switch(fault, on, self.world.now_us());
         match &fault.what {
             What::Kill { .. } | What::Crash { .. } | What::Leave if on => self.stop_nodes(fault),
             What::Kill { .. } | What::Crash { .. } | What::Leave => self.restart_nodes(fault),
             What::Net { path, effect } if on => self.world.begin_net_fault(fault.id, path, *effect),
             What::Net { .. } => self.world.end_net_fault(fault.id),
             What::Freeze if on => self.world.freeze(&ids(&fault.hosts), fault.id),
-            What::Freeze => self.world.thaw(&ids(&fault.hosts), fault.id),
+            What::Freeze => self.thaw(fault),
             What::ForgedSpecs { .. } | What::Lies { .. } => {}
             What::HostilePackets { .. } => ids(&fault.hosts).into_iter().for_each(|host| self.world.tap(host)),
             _ => {
                 for host in ids(&fault.hosts) {
-                    self.switch_host_fault(fault, host, on);
+                    match self.overlaps.successor(fault, host, self.world.now_us()) {
+                        Some(successor) if !on => self.switch_host_fault(&successor, host, true),
+                        _ => self.switch_host_fault(fault, host, on),
+                    }
                 }
             }
         }
@@ -423,6 +430,8 @@ impl Run {
                 world.set_fault(host, HostFault::Paused, id);
                 if on { world.pause(host) } else { world.resume(host) }
             }
+            // It takes the place of a pause.
+            What::Freeze => world.set_fault(host, HostFault::Paused, None),
             What::Link(link) if on => world.shape(host, fault.id, link),
             What::Link(_) => world.unshape(host, fault.id),
             What::Disk { trouble } if on => world.trouble_disk(host, fault.id, trouble),
@@ -452,19 +461,58 @@ impl Run {
         }
     }
 
+    fn thaw(&mut self, fault: &Fault) {
+        let mut hosts = ids(&fault.hosts);
+        hosts.retain(|host| self.overlaps.of(*host, Part::Progress).next().is_none());
+        self.world.thaw(&hosts, fault.id);
+    }
+
     fn restart_nodes(&mut self, fault: &Fault) {
         for host in ids(&fault.hosts) {
+            let Some(ended) = self.overlaps.end_absence(fault, host) else {
+                self.keep_away(host);
+                continue;
+            };
             self.world.set_fault(host, HostFault::Dead, None);
-            if let What::Kill { disk, new_address, .. } | What::Crash { disk, new_address } = fault.what {
+
+            let mut disks = Vec::new();
+            let mut moves = false;
+            for fault in ended {
+                let (What::Kill { disk, new_address, .. } | What::Crash { disk, new_address }) = fault.what else {
+                    continue;
+                };
                 if disk == Disk::Restored && self.world.has_backup(host) {
                     self.world.count_hit(fault.id);
                 }
-                self.world.restart_with(host, disk, new_address);
+                if !disks.contains(&disk) {
+                    disks.push(disk);
+                }
+                moves |= new_address;
+            }
+            if disks.is_empty() {
+                continue;
+            }
+
+            self.world.restart_after(host, &disks, moves);
+            if self.overlaps.of(host, Part::Progress).next().is_some() {
+                self.world.pause(host);
             }
         }
     }
 
+    /// Brings a host without a process into the state that its remaining faults give it.
+    fn keep_away(&mut self, host: HostId) {
+        let faults = || self.overlaps.of(host, Part::Process);
+        self.world.set_fault(host, HostFault::Dead, faults().next().map(|fault| fault.id));
+        self.world.set_power(host, !faults().any(|fault| matches!(fault.what, What::Crash { .. })));
+    }
+
     fn stop_nodes(&mut self, fault: &Fault) {
+        for host in ids(&fault.hosts) {
+            if !self.world.is_running(host) && self.overlaps.of(host, Part::Process).count() > 1 {
+                self.keep_away(host);
+            }
+        }
         let hosts: Vec<_> = ids(&fault.hosts).into_iter().filter(|host| self.world.is_running(*host)).collect();
         let is_observer = |host: &HostId| self.world.is_healthy(*host) && !hosts.contains(host);
         let observers: Vec<_> = self.world.running().filter(is_observer).collect();

@@ -38,6 +38,7 @@ impl World {
     pub fn trouble_disk(&mut self, host: HostId, fault: u64, trouble: DiskTrouble) {
         self.log(host, || format!("has a disk that is {trouble:?}"));
         self.disks.troubles.insert(host, (fault, trouble));
+        self.finish_writes(host);
     }
 
     /// The disk takes the writes that have waited.
@@ -50,9 +51,10 @@ impl World {
         self.finish_writes(host);
     }
 
-    /// Carries out the writes that have waited, if both the disk and the process run.
+    /// Passes on the writes that have waited, unless the disk or the process stands still.
     pub(super) fn finish_writes(&mut self, host: HostId) {
-        if self.disks.troubles.contains_key(&host) || self.host(host).is_paused() {
+        let is_stalled = matches!(self.disks.troubles.get(&host), Some((_, DiskTrouble::Stalled)));
+        if is_stalled || self.host(host).is_paused() {
             return;
         }
         let Some(waiting) = self.disks.waiting.remove(&host) else { return };

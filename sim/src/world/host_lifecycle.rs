@@ -102,6 +102,15 @@ impl World {
         self.host_mut(host).services.power_lost(now_us);
     }
 
+    /// Switches a host without a process on or off.
+    pub(crate) fn set_power(&mut self, host: HostId, is_on: bool) {
+        if is_on {
+            self.host_mut(host).set_up(true);
+        } else if self.host(host).is_up() {
+            self.crash(host);
+        }
+    }
+
     fn stop(&mut self, host: HostId, is_host_down: bool) {
         if !self.is_running(host) {
             return;
@@ -129,10 +138,26 @@ impl World {
 
     /// Restarts the node on `host` with what is left of its disk.
     pub fn restart_with(&mut self, host: HostId, disk: Disk, new_address: bool) {
+        self.restart_after(host, &[disk], new_address);
+    }
+
+    /// As [`World::restart_with`], after several changes of the disk.
+    pub(crate) fn restart_after(&mut self, host: HostId, disks: &[Disk], new_address: bool) {
         self.kill(host);
         if new_address {
             self.hosts.assign_new_address(host);
         }
+        for disk in disks {
+            self.change_disk(host, *disk);
+        }
+        if self.host(host).is_removed() {
+            // The daemon starts without a cluster.
+            return self.host_mut(host).set_up(true);
+        }
+        self.start(host);
+    }
+
+    fn change_disk(&mut self, host: HostId, disk: Disk) {
         match disk {
             Disk::Intact => {}
             Disk::NoPeers => self.host_mut(host).lose_peers(),
@@ -149,11 +174,6 @@ impl World {
                 self.host_mut(host).wipe(member, node_id);
             }
         }
-        if self.host(host).is_removed() {
-            // The daemon starts without a cluster.
-            return self.host_mut(host).set_up(true);
-        }
-        self.start(host);
     }
 
     /// Replaces the generation on the disk of `host`, and the offset of its wall clock, before its next start.

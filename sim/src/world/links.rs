@@ -66,10 +66,13 @@ impl Shaped {
 }
 
 impl World {
-    /// Gives the link of `host` a limit, until [`World::unshape`] names the same fault.
+    /// Gives the link of `host` a limit, until [`World::unshape`] names the same fault. Packets in its queues stay there.
     pub fn shape(&mut self, host: HostId, fault: u64, link: Link) {
         let rng = self.cluster.rng().named(Purpose::Loss, &format!("link {fault} {host} {}", self.now_us()));
-        self.links.0.insert(host, Shaped { fault, link, rng, out_free_us: 0, in_free_us: 0 });
+        let former = self.links.0.get(&host);
+        let out_free_us = former.map_or(0, |former| former.out_free_us);
+        let in_free_us = former.map_or(0, |former| former.in_free_us);
+        self.links.0.insert(host, Shaped { fault, link, rng, out_free_us, in_free_us });
     }
 
     /// Ends a limit.

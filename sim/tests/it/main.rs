@@ -17,6 +17,7 @@ mod late;
 mod links;
 mod lying_member;
 mod machines;
+mod overlaps;
 mod real;
 mod reference;
 mod restarts;

@@ -32,45 +32,58 @@ const SOCKETS_MAX: u64 = 512;
 /// The links that have a limit.
 #[derive(Default)]
 pub(super) struct Links {
-    by_host: BTreeMap<usize, Shaped>,
+    /// The limits of each host, with their faults. The last one counts.
+    limits: BTreeMap<usize, Vec<(usize, Link)>>,
+    downloads: BTreeMap<usize, Download>,
     server: Option<Namespace>,
 }
 
-struct Shaped {
-    fault: usize,
-    download: Option<Child>,
-}
+/// The process that fills a link.
+struct Download(Child);
 
-impl Drop for Shaped {
+impl Drop for Download {
     fn drop(&mut self) {
-        if let Some(download) = &mut self.download {
-            // Both fail only if the process has ended.
-            let _ = download.kill();
-            let _ = download.wait();
-        }
+        // Both fail only if the process has ended.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
 impl Links {
-    /// Gives the link of `host` a limit, in place of an earlier one.
+    /// Gives the link of `host` a limit. An earlier limit counts again when this one ends.
     pub(super) fn shape(&mut self, fleet: &Fleet, host: usize, fault: usize, link: &Link) -> anyhow::Result<()> {
-        let Link { kilobits_per_s, queue_us, download } = *link;
+        self.limits.entry(host).or_default().push((fault, *link));
+        self.apply(fleet, host)
+    }
+
+    /// Ends the limits of a fault.
+    pub(super) fn unshape(&mut self, fleet: &Fleet, fault: usize) -> anyhow::Result<()> {
+        let mut changed = Vec::new();
+        for (host, limits) in &mut self.limits {
+            if limits.last().is_some_and(|(last, _)| *last == fault) {
+                changed.push(*host);
+            }
+            limits.retain(|(other, _)| *other != fault);
+        }
+        changed.into_iter().try_for_each(|host| self.apply(fleet, host))
+    }
+
+    /// Puts the last limit of a host in force.
+    fn apply(&mut self, fleet: &Fleet, host: usize) -> anyhow::Result<()> {
+        self.downloads.remove(&host);
+        let Some(&(_, link)) = self.limits.get(&host).and_then(|limits| limits.last()) else {
+            return on_both_ends(fleet, host, "del", "root");
+        };
+
+        let Link { kilobits_per_s, queue_us, download } = link;
         // A full packet, or what the link carries in 8 ms.
         let burst_bytes = kilobits_per_s.get().max(1_600);
         let tbf = format!("root tbf rate {kilobits_per_s}kbit latency {queue_us}us burst {burst_bytes}");
         on_both_ends(fleet, host, "replace", &tbf)?;
 
-        let download = if download { Some(self.start_download(fleet, host, link)?) } else { None };
-        self.by_host.insert(host, Shaped { fault, download });
-        Ok(())
-    }
-
-    /// Ends the limits of a fault.
-    pub(super) fn unshape(&mut self, fleet: &Fleet, fault: usize) -> anyhow::Result<()> {
-        let of_fault = self.by_host.iter().filter(|(_, shaped)| shaped.fault == fault);
-        for host in of_fault.map(|(host, _)| *host).collect::<Vec<_>>() {
-            self.by_host.remove(&host);
-            on_both_ends(fleet, host, "del", "root")?;
+        if download {
+            let process = self.start_download(fleet, host, &link)?;
+            self.downloads.insert(host, Download(process));
         }
         Ok(())
     }

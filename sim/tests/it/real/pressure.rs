@@ -33,3 +33,16 @@ fn real_machines_that_freeze_or_download_are_suspect_and_not_down() {
         assert!((0..4).all(|host| !was_listed(host, Status::Down)), "real: {is_real}\n{changes:?}");
     }
 }
+
+#[test]
+#[ignore = "needs root and tools"]
+fn slow_real_link_outlasts_a_fast_link_within_it() {
+    let file = File::new(
+        "links",
+        "region = [{ name = 'a', nodes = 3 }]\nrecovery.within_ms = 10_000\n\
+         event = [{ kind = 'link', hosts = 'a-3', at_ms = 5_000, for_ms = 10_000, kilobits_per_s = 1 },\n\
+         { kind = 'link', hosts = 'a-3', at_ms = 5_000, for_ms = 500, kilobits_per_s = 100_000 }]",
+    );
+    let Some(real) = super::real(file.dir(), &["mine.toml"]) else { return };
+    assert!(real.contains("a-3, by "), "{real}");
+}
