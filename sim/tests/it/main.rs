@@ -20,6 +20,7 @@ mod machines;
 mod overlaps;
 mod real;
 mod reference;
+mod requests;
 mod restarts;
 mod scenarios;
 mod specs;

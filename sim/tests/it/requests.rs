@@ -1,0 +1,37 @@
+//! What the clients of a user's file see.
+
+use gossip_sim::results::outcome::{Outcome, Verdict};
+use gossip_sim::scenario::Scenario;
+use gossip_sim::{Plan, run_plan};
+use gossipd::record::Status;
+
+fn plan(file: &str) -> Plan {
+    Scenario::of_user("mine.toml", &format!("profile = 'patient'\n{file}")).unwrap().plan("", 1).unwrap()
+}
+
+fn has_listed(outcome: &Outcome, status: Status) -> bool {
+    outcome.changes.iter().any(|change| change.new == Some(status))
+}
+
+#[test]
+fn only_endpoint_on_a_suspect_node_gets_all_requests() {
+    let outcome = run_plan(&plan(
+        "region = [{ name = 'app', nodes = 2, endpoints = 0, rtt_ms = { db = 1 } }, { name = 'db', nodes = 1 }]\n\
+         [[event]]\nkind = 'link'\nhosts = 'db-1'\nat_ms = 5_000\nfor_ms = 3_000\n\
+         kilobits_per_s = 2_000\nqueue_ms = 1_500\ndownload = true",
+    ));
+    assert!(has_listed(&outcome, Status::Suspect) && !has_listed(&outcome, Status::Down));
+    assert_eq!(outcome.figures["requests_disturbed_us"], 0);
+}
+
+#[test]
+fn bound_on_false_downs_passes_a_short_freeze_and_fails_a_long_freeze() {
+    let verdict = |for_ms: u32| {
+        let file = format!(
+            "region = [{{ name = 'a', nodes = 3 }}]\nexpect.false_downs = 0\n\
+             event = [{{ kind = 'freeze', hosts = 'a-2', at_ms = 5_000, for_ms = {for_ms} }}]"
+        );
+        run_plan(&plan(&file)).verdict
+    };
+    assert_eq!([2_000, 6_000].map(verdict), [Verdict::Passed, Verdict::OutOfBounds]);
+}
