@@ -7,11 +7,11 @@ const BAR = { width: 900, height: 26 };
 function drawShares(canvas, shares, region, spanMs) {
   const pen = canvas.getContext("2d"), colour = name => getComputedStyle(canvas).getPropertyValue(name);
   const [good, bad] = [colour("--ready"), colour("--down")];
-  const x = us => Math.round(us / 1000 / spanMs * BAR.width), every = shares[1]?.at_us - shares[0]?.at_us || 0;
+  const x = us => Math.round(us / 1000 / spanMs * BAR.width);
   pen.clearRect(0, 0, BAR.width, BAR.height);
-  for (const { at_us: at, ppm } of shares) {
+  for (const [n, { at_us: at, ppm }] of shares.entries()) {
     if (ppm[region] === null) continue;
-    const width = Math.max(1, x(at + every) - x(at)), lost = Math.ceil(BAR.height * (1 - ppm[region] / 1e6));
+    const width = Math.max(1, x(shares[n + 1]?.at_us ?? at) - x(at)), lost = Math.ceil(BAR.height * (1 - ppm[region] / 1e6));
     pen.fillStyle = good;
     pen.fillRect(x(at), lost, width, BAR.height - lost);
     // A short or small loss is drawn larger, so that it can be seen.

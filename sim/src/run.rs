@@ -8,8 +8,7 @@ use rand::rngs::ChaCha12Rng;
 
 use crate::overlaps::{Overlaps, Part};
 use crate::results::metrics::{self, Measurements};
-use crate::results::outcome::{Matrix, Outcome, Protocol, Requests, Second};
-use crate::results::requests::REQUESTS_FROM_US;
+use crate::results::outcome::{Matrix, Outcome, Protocol, Second};
 use crate::scenario::plan::{Disk, Fault, Mode, OperatorAction, Plan, What};
 use crate::scenario::service_workload::TURN_US;
 use crate::scenario::watch_workload::WatcherPlan;
@@ -27,8 +26,6 @@ const CORE_POLL_US: u64 = 20_000;
 const MATRIX_HOSTS_MAX: usize = 100;
 /// The whole listing of each node is checked every so many seconds.
 const AUDIT_SECONDS: u64 = 16;
-/// Clients whose requests are measured. Of more nodes, it is a part.
-const CLIENTS_MAX: usize = 100;
 /// Most listings checked in one second.
 const AUDITS_MAX: usize = 32;
 
@@ -53,8 +50,6 @@ pub(crate) enum Step {
     /// Figures count from here.
     Measure,
     Matrix,
-    /// Requests are measured.
-    Sample,
     Recovery,
     Second(u64),
 }
@@ -142,10 +137,6 @@ pub(crate) fn timeline(plan: &Plan) -> Vec<(u64, Step)> {
         steps.extend(fault.until_us.map(|at_us| (at_us, Step::EndFault(n))));
     }
     steps.push((plan.recovery.at_us, Step::Recovery));
-    if let Some(count) = plan.span_us.checked_div(plan.sample_us) {
-        let samples = (1..=count).map(|n| (n * plan.sample_us, Step::Sample));
-        steps.extend(samples.filter(|(at_us, _)| *at_us >= REQUESTS_FROM_US));
-    }
     steps.extend((1..=plan.span_us / SECOND_US).map(|n| (n * SECOND_US, Step::Second(n))));
     steps.retain(|(at_us, _)| *at_us <= plan.span_us);
     // Stable: steps of one time keep the order from above.
@@ -234,9 +225,15 @@ impl Run {
             if next_us > stop_us {
                 return;
             }
-            self.world.run_to(next_us);
+            self.run_world_to(next_us);
         }
-        self.world.run_to(until_us.min(stop_us));
+        self.run_world_to(until_us.min(stop_us));
+    }
+
+    /// Measures requests on the way. A measurement follows the steps of its time.
+    fn run_world_to(&mut self, until_us: u64) {
+        self.request_meter.measure_before(until_us, &self.plan, &mut self.world, &mut self.measured.requests);
+        self.world.run_to(until_us);
     }
 
     fn last_start_us(&self) -> u64 {
@@ -295,7 +292,6 @@ impl Run {
                 self.world.reset_spent();
             }
             Step::Matrix => self.record_matrix(),
-            Step::Sample => self.measure_requests(),
             Step::Recovery => self.begin_recovery(),
             Step::Second(n) => self.end_second(n),
         }
@@ -604,17 +600,6 @@ impl Run {
         });
     }
 
-    fn measure_requests(&mut self) {
-        if !self.request_meter.update(&self.world) {
-            return;
-        }
-        let Self { plan, world, request_meter, .. } = self;
-        let every = plan.hosts.len().div_ceil(CLIENTS_MAX).max(1);
-        let clients = (0..plan.hosts.len()).step_by(every);
-        let shares = clients.filter_map(|n| Some((n, request_meter.successful_ppm(plan, world, HostId::new(n))?)));
-        self.measured.requests.push(Requests::of_clients(plan, world.now_us(), shares));
-    }
-
     fn phase(&self) -> &'static str {
         let now_us = self.world.now_us();
         match self.plan.faults.iter().map(|fault| fault.at_us).min() {
@@ -632,6 +617,8 @@ impl Run {
 
     /// Makes the last checks.
     pub(crate) fn finish(&mut self) -> Outcome {
+        let after_end_us = self.plan.span_us + 1;
+        self.request_meter.measure_before(after_end_us, &self.plan, &mut self.world, &mut self.measured.requests);
         self.measured.agrees_at_end = self.agrees();
         self.world.check_all();
         let (hosts, are_all) = match self.plan.recovery.mode {

@@ -10,7 +10,7 @@ use super::charts::{FOOT, LANE, LEFT, Timeline, WIDTH};
 use super::svg::{Anchor, Svg};
 use super::{Pair, units};
 use crate::results::outcome::{FaultLane, Outcome, Region, Requests, StatusChange, names};
-use crate::results::requests::{Incident, Summary, interval_us};
+use crate::results::requests::{Incident, Summary, with_lengths};
 
 /// Reports about one region that end within this time of each other are shown as one.
 const SAME_US: u64 = 4_000_000;
@@ -67,11 +67,11 @@ pub(super) fn requests(timeline: &Timeline, pair: &Pair<'_>) -> String {
 }
 
 fn draw_shares(timeline: &Timeline, svg: &mut Svg, (region, outcome): (usize, &Outcome), (top, height): (f64, f64)) {
-    let every_us = interval_us(&outcome.requests);
+    let samples: Vec<_> = with_lengths(&outcome.requests).collect();
     let share = |sample: &Requests| sample.ppm.get(region).copied().flatten();
-    for equal in outcome.requests.chunk_by(|earlier, next| share(earlier) == share(next)) {
-        let (Some(first), Some(last)) = (equal.first(), equal.last()) else { continue };
-        let (from, to) = (timeline.x(first.at_us), timeline.x(last.at_us + every_us));
+    for equal in samples.chunk_by(|(earlier, _), (next, _)| share(earlier) == share(next)) {
+        let (Some((first, _)), Some((last, length_us))) = (equal.first(), equal.last()) else { continue };
+        let (from, to) = (timeline.x(first.at_us), timeline.x(last.at_us + length_us));
         let size = |part: f64| (to - from, height * part);
         match share(first) {
             None => svg.rect((from, top), size(1.0), "off share", "no node runs"),

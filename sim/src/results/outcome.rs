@@ -246,7 +246,7 @@ pub struct Outcome {
     /// The regions, if they have names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<Region>,
-    /// Requests over time, if the regions have names.
+    /// Requests over time, if the regions have names. Each sample holds until the next one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<Requests>,
 }

@@ -11,6 +11,9 @@ use crate::scenario::plan::{PPM, Plan};
 /// Requests are measured from this time, when the cluster has formed.
 pub const REQUESTS_FROM_US: u64 = 4_000_000;
 
+/// Time between two measurements, in a run of any length.
+pub const MEASURE_US: u64 = 50_000;
+
 /// Requests count as undisturbed from this share, in parts per million.
 const UNDISTURBED_PPM: u64 = 990_000;
 
@@ -52,6 +55,15 @@ impl Requests {
         let mean = |(sum, count): (u64, u64)| sum.checked_div(count).and_then(|ppm| u32::try_from(ppm).ok());
         Self { at_us, ppm: all.into_iter().map(mean).collect() }
     }
+
+    /// Adds the measurement to the samples if it differs from the last one, or if the plan wants a further sample.
+    pub fn record(self, plan: &Plan, samples: &mut Vec<Self>) {
+        let is_at_end = self.at_us + MEASURE_US > plan.span_us;
+        let repeats = |last: &Self| last.ppm == self.ppm && self.at_us < last.at_us + plan.sample_us;
+        if is_at_end || !samples.last().is_some_and(repeats) {
+            samples.push(self);
+        }
+    }
 }
 
 /// A time in which some requests failed.
@@ -77,25 +89,24 @@ pub struct Summary {
 impl Summary {
     /// The clients in all regions, or in one.
     pub fn of(regions: &[Region], requests: &[Requests], region: Option<usize>) -> Self {
-        let every_us = interval_us(requests);
         let mut summary = Self::default();
-        let mut last_us = 0;
-        for sample in requests {
+        let mut disturbed_until_us = 0;
+        for (sample, length_us) in with_lengths(requests) {
             let ppm = match region {
                 Some(region) => sample.ppm.get(region).copied().flatten().map(u64::from),
                 None => mean(regions, sample),
             };
             match (ppm, summary.incidents.last_mut()) {
-                (None, _) => summary.absent_us += every_us,
+                (None, _) => summary.absent_us += length_us,
                 (Some(UNDISTURBED_PPM..), _) => {}
-                (Some(ppm), Some(incident)) if sample.at_us <= last_us + PAUSE_US => {
-                    incident.disturbed_us += every_us;
+                (Some(ppm), Some(incident)) if sample.at_us < disturbed_until_us + PAUSE_US => {
+                    incident.disturbed_us += length_us;
                     incident.lowest_ppm = incident.lowest_ppm.min(ppm);
-                    last_us = sample.at_us;
+                    disturbed_until_us = sample.at_us + length_us;
                 }
                 (Some(lowest_ppm), _) => {
-                    summary.incidents.push(Incident { from_us: sample.at_us, disturbed_us: every_us, lowest_ppm });
-                    last_us = sample.at_us;
+                    summary.incidents.push(Incident { from_us: sample.at_us, disturbed_us: length_us, lowest_ppm });
+                    disturbed_until_us = sample.at_us + length_us;
                 }
             }
         }
@@ -122,9 +133,11 @@ fn mean(regions: &[Region], sample: &Requests) -> Option<u64> {
     sum.checked_div(nodes)
 }
 
-/// The time between two measurements.
-pub(crate) fn interval_us(requests: &[Requests]) -> u64 {
-    requests.first().zip(requests.get(1)).map_or(0, |(first, next)| next.at_us - first.at_us)
+/// Each sample, and how long it holds: until the next sample, and the last one for a single measurement.
+pub(crate) fn with_lengths(requests: &[Requests]) -> impl Iterator<Item = (&Requests, u64)> {
+    let lengths =
+        requests.iter().zip(requests.iter().skip(1)).map(|(sample, next)| next.at_us.saturating_sub(sample.at_us));
+    requests.iter().zip(lengths.chain([MEASURE_US]))
 }
 
 #[cfg(test)]
@@ -145,6 +158,7 @@ mod tests {
             sample(5, million, million),
             sample(6, million, million),
             sample(7, Some(0), million),
+            sample(8, million, million),
         ];
         let incident = |from_s, disturbed_s, lowest_ppm| {
             let [from_us, disturbed_us] = [from_s, disturbed_s].map(|s: u64| s * 1_000_000);

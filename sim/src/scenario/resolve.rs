@@ -23,6 +23,7 @@ use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, W
 use super::{random_faults, random_pressure, random_regions, random_services, random_turnover};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
+use crate::results::requests::MEASURE_US;
 use crate::world::rng::{Purpose, RngStreams};
 
 const MS: u64 = 1_000;
@@ -32,9 +33,8 @@ const RUN_S_MAX: u64 = 604_800;
 
 /// In a file with `[[region]]`, events begin a little after the nodes have got their endpoints.
 const FIRST_EVENT_MS: u64 = 5_000;
-/// The number of times at which requests are measured: about one for each pixel of a chart.
+/// The number of samples of requests, beside their changes: about one for each pixel of a chart.
 const SAMPLES: u64 = 900;
-const SAMPLE_US_MIN: u64 = 50_000;
 
 /// The plan, and what each event of the file has become in it.
 pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<Steps>), Mistake> {
@@ -73,7 +73,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         regions: regions.names().to_vec(),
         prefers_region: file.prefer == Some(Prefer::Region),
         prefers_zone: file.prefer == Some(Prefer::Zone),
-        sample_us: if has_names { (span_us / SAMPLES).max(SAMPLE_US_MIN) } else { 0 },
+        sample_us: if has_names { (span_us / SAMPLES).max(MEASURE_US) } else { 0 },
         recovery,
         bounds: bounds(file)?,
         faults,

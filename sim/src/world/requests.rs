@@ -12,9 +12,13 @@ use gossipd_core::traffic::Offer;
 
 use super::World;
 use super::host::HostId;
-use crate::results::requests::{are_used, successful_ppm};
+use crate::results::outcome::Requests;
+use crate::results::requests::{MEASURE_US, REQUESTS_FROM_US, are_used, successful_ppm};
 use crate::scenario::plan::Plan;
 use crate::scenario::write_workload::{NETWORK, network_id};
+
+/// Clients whose requests are measured. Of more nodes, it is a part.
+const CLIENTS_MAX: usize = 100;
 
 /// The true state: which endpoints answer, and which cuts exist.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -26,6 +30,8 @@ struct Truth {
 /// Measures the clients of a world. It keeps each result until the client's node, or the true state, has changed.
 #[derive(Debug, Default)]
 pub(crate) struct RequestMeter {
+    /// The number of measurements so far.
+    count: u64,
     truth: Truth,
     /// An endpoint exists, or existed. Before that, there is nothing to request.
     has_begun: bool,
@@ -34,8 +40,32 @@ pub(crate) struct RequestMeter {
 }
 
 impl RequestMeter {
+    /// Runs the world to each measurement that is due before `until_us`, and records the results.
+    pub(crate) fn measure_before(
+        &mut self,
+        until_us: u64,
+        plan: &Plan,
+        world: &mut World,
+        samples: &mut Vec<Requests>,
+    ) {
+        if plan.sample_us == 0 {
+            return;
+        }
+        let every = plan.hosts.len().div_ceil(CLIENTS_MAX).max(1);
+        let next_us = REQUESTS_FROM_US + self.count * MEASURE_US;
+        for at_us in (0..).map(|n| next_us + n * MEASURE_US).take_while(|at_us| *at_us < until_us) {
+            self.count += 1;
+            world.run_to(at_us);
+            if self.update(world) {
+                let clients = (0..plan.hosts.len()).step_by(every);
+                let shares = clients.filter_map(|n| Some((n, self.successful_ppm(plan, world, HostId::new(n))?)));
+                Requests::of_clients(plan, at_us, shares).record(plan, samples);
+            }
+        }
+    }
+
     /// Reads the true state. Returns whether there are requests.
-    pub(crate) fn update(&mut self, world: &World) -> bool {
+    fn update(&mut self, world: &World) -> bool {
         let endpoints = world.running().filter_map(|host| Some((host, answering(world, host)?)));
         let own = |(host, node): (HostId, _)| {
             let own = Node::endpoints(node).endpoints_of(world.node_id(host));
@@ -50,7 +80,7 @@ impl RequestMeter {
     }
 
     /// The share of successful requests by the client on `host`, in parts per million; none: no node runs there.
-    pub(crate) fn successful_ppm(&mut self, plan: &Plan, world: &World, client: HostId) -> Option<u32> {
+    fn successful_ppm(&mut self, plan: &Plan, world: &World, client: HostId) -> Option<u32> {
         let node = answering(world, client)?;
         match self.known.get(&client) {
             Some((revision, ppm)) if *revision == node.revision() => Some(*ppm),

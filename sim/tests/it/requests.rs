@@ -2,7 +2,7 @@
 
 use gossip_sim::results::outcome::{Outcome, Verdict};
 use gossip_sim::scenario::Scenario;
-use gossip_sim::{Plan, run_plan};
+use gossip_sim::{Plan, report, run_plan};
 use gossipd::record::Status;
 
 fn plan(file: &str) -> Plan {
@@ -34,4 +34,16 @@ fn bound_on_false_downs_passes_a_short_freeze_and_fails_a_long_freeze() {
         run_plan(&plan(&file)).verdict
     };
     assert_eq!([2_000, 6_000].map(verdict), [Verdict::Passed, Verdict::OutOfBounds]);
+}
+
+#[test]
+fn short_disturbance_has_the_same_length_in_a_run_with_few_samples() {
+    let short = plan(
+        "region = [{ name = 'a', nodes = 3 }]\nevent = [{ kind = 'freeze', hosts = 'a-2', at_ms = 5_100, for_ms = 2_000 }]",
+    );
+    // A run of an hour has such samples.
+    let long = Plan { sample_us: 4_000_000, ..short.clone() };
+    let [short, long] = [short, long].map(|plan| run_plan(&plan));
+    assert!(short.figures["requests_disturbed_us"] > 0 && long.requests.len() < 20);
+    assert_eq!(report::request_rows(&long), report::request_rows(&short));
 }
