@@ -566,6 +566,7 @@ impl Run {
         let Some(load) = self.plan.write_loads.get(n) else { return };
         for host in ids(&load.writers(turn)) {
             let write = load.write(RngStreams::new(self.plan.seed), turn, host, self.world.addr(host).ip());
+            self.request_meter.note_write(host, &write);
             self.world.write(host, load.id, write);
         }
     }

@@ -164,7 +164,7 @@ fn draw_lane(timeline: &Timeline, svg: &mut Svg, lane: &[&FaultLane], top: f64) 
     let label = format!("{}{times}{size}{open}", units::fault(first));
     timeline.lane_label(svg, first.from_us, top, &label);
     for fault in lane.iter().take(BARS_MAX) {
-        let FaultLane { kind: _, hosts: _, target: _, from_us, to_us, hits } = fault;
+        let FaultLane { kind: _, hosts: _, target: _, from_us, to_us, hits, refused: _ } = fault;
         let end = to_us.map_or_else(|| "the end".to_owned(), units::round_span);
         let tip = format!("{}: {} to {end}, {}", units::fault(fault), units::round_span(*from_us), units::hits(*hits));
         timeline.lane_bar(svg, (*from_us, *to_us), top, ("fault", &tip));
@@ -331,6 +331,7 @@ mod tests {
             from_us,
             to_us,
             hits: 0,
+            refused: 0,
         };
         let faults = [lane(0, None), lane(10, Some(20)), lane(15, Some(30)), lane(50, Some(60)), lane(90, None)];
         assert_eq!(shaded(&faults, 100), [(10, 30), (50, 60), (90, 100)]);

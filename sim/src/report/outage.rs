@@ -437,6 +437,7 @@ mod tests {
             from_us: from_s * S,
             to_us: to_s.map(|s| s * S),
             hits: 1,
+            refused: 0,
         };
         Outcome {
             span_us: 100 * S,

@@ -131,6 +131,7 @@ pub(crate) fn deaf() -> (Outcome, Outcome) {
         from_us: 60 * S,
         to_us: Some(180 * S),
         hits: 24_117,
+        refused: 0,
     };
     let build = |protocol| {
         let mut outcome = blank("one-way-deaf", about, protocol, 64, 300 * S);
@@ -222,6 +223,7 @@ pub(crate) fn split() -> (Outcome, Outcome) {
             from_us: from * S,
             to_us: to,
             hits,
+            refused: 0,
         };
         outcome.faults = vec![
             cut("cut", (0..50).collect(), 60, Some(180 * S), 312_004),
@@ -332,6 +334,7 @@ pub(crate) fn grid() -> Outcome {
             from_us,
             to_us,
             hits: 40 + n,
+            refused: 0,
         });
     }
     outcome.expectations = vec![Expectation {

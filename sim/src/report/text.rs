@@ -71,13 +71,14 @@ fn headline(outcome: &Outcome) -> String {
 fn faults(outcome: &Outcome) -> String {
     let lanes = &outcome.faults;
     let row = |lane: &FaultLane| {
-        let FaultLane { kind, hosts: _, target, from_us, to_us, hits } = lane;
+        let FaultLane { kind, hosts: _, target, from_us, to_us, hits, refused } = lane;
         let to = match to_us {
             Some(to_us) if to_us == from_us => String::new(),
             Some(to_us) => format!("– {}", units::round_span(*to_us)),
             None => "– end".to_owned(),
         };
         let hits = match hits {
+            _ if *refused > 0 => format!("{} refused", units::counted(*refused, "write")),
             0 => "no effect".to_owned(),
             _ if !target.is_empty() => String::new(),
             // Real runs count no packets.

@@ -190,7 +190,7 @@ pub(crate) fn hosts(hosts: &[usize]) -> String {
 
 /// A fault and its hosts: `crash n7`.
 pub(crate) fn fault(lane: &FaultLane) -> String {
-    let FaultLane { kind, hosts: hit, target, from_us: _, to_us: _, hits: _ } = lane;
+    let FaultLane { kind, hosts: hit, target, from_us: _, to_us: _, hits: _, refused: _ } = lane;
     match hit.len() {
         _ if !target.is_empty() => format!("{kind} {target}"),
         0 => format!("{kind} between regions"),

@@ -249,13 +249,15 @@ fn expectation(bound: &Bound, figures: &Figures) -> Expectation {
 
 fn lanes(plan: &Plan, world: &World, measured: &Measurements) -> Vec<FaultLane> {
     let hits = |id| world.hits(id);
-    let faults = plan.faults.iter().zip(&measured.ended_us).map(|(fault, to_us)| (fault.at_us, *to_us, hits(fault.id)));
+    let faults = plan.faults.iter().zip(&measured.ended_us);
+    let faults = faults.map(|(fault, to_us)| (fault.at_us, *to_us, hits(fault.id), 0));
     let actions = plan.operator_actions.iter().zip(&measured.specs_set);
-    let actions = actions.map(|(action, specs)| (action.at_us, Some(action.at_us), *specs));
-    let writes = plan.write_loads.iter();
-    let writes = writes.map(|load| (load.at_us, Some(load.until_us.unwrap_or(load.at_us)), hits(load.id)));
+    let actions = actions.map(|(action, specs)| (action.at_us, Some(action.at_us), *specs, 0));
+    let writes = plan.write_loads.iter().map(|load| {
+        (load.at_us, Some(load.until_us.unwrap_or(load.at_us)), hits(load.id), world.counters().refusals(load.id))
+    });
     let lanes = plan.lanes().into_iter().zip(faults.chain(actions).chain(writes));
-    plan.shown(lanes.map(|(lane, (from_us, to_us, hits))| FaultLane { from_us, to_us, hits, ..lane }))
+    plan.shown(lanes.map(|(lane, (from_us, to_us, hits, refused))| FaultLane { from_us, to_us, hits, refused, ..lane }))
 }
 
 fn latencies(watches: &[&StatusWatch]) -> Vec<u64> {

@@ -87,6 +87,13 @@ pub struct FaultLane {
     pub to_us: Option<u64>,
     /// Packets, timers and calls that it affected.
     pub hits: u64,
+    /// Writes of endpoints that a daemon refused, or that found no daemon.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub refused: u64,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// One node lists another one with a new status, generation or address.

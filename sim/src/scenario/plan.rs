@@ -649,7 +649,7 @@ impl Plan {
         let regions = self.named_regions();
         let lane = |kind: &str, hosts: &[usize], target| {
             let (kind, hosts) = (kind.to_owned(), hosts.to_vec());
-            FaultLane { kind, hosts, target, from_us: 0, to_us: None, hits: 0 }
+            FaultLane { kind, hosts, target, from_us: 0, to_us: None, hits: 0, refused: 0 }
         };
         let of_hosts = |kind: &str, hosts: &[usize]| lane(kind, hosts, names(&regions, hosts));
         let faults = self.faults.iter();

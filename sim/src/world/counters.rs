@@ -27,6 +27,8 @@ pub struct Counters {
     inputs: u64,
     /// How often each fault of a host had an effect, by the fault's id.
     fault_hits: BTreeMap<u64, u64>,
+    /// The writes that were refused, by the id of their load.
+    refusals: BTreeMap<u64, u64>,
     buffer_drops: u64,
     rpc_failures: u64,
     queue_max: usize,
@@ -56,6 +58,15 @@ impl Counters {
     /// The longest queue seen in any node.
     pub const fn queue_max(&self) -> usize {
         self.queue_max
+    }
+
+    /// The writes of a load that a daemon has refused, or that have found no daemon.
+    pub fn refusals(&self, load: u64) -> u64 {
+        self.refusals.get(&load).copied().unwrap_or_default()
+    }
+
+    pub(super) fn count_refusal(&mut self, load: u64) {
+        *self.refusals.entry(load).or_default() += 1;
     }
 
     pub(super) fn fault_hits(&self, fault: u64) -> u64 {

@@ -47,6 +47,8 @@ impl World {
         if self.is_running(host) {
             self.arrive(host, Input::Write { writer: Writer::Load(load), write: with_checks(write) });
         } else {
+            self.log(host, || "has no daemon to take a write".to_owned());
+            self.counters.count_refusal(load);
             self.oracle.endpoints.count_refused();
         }
     }
@@ -72,6 +74,12 @@ impl World {
         self.host_mut(host).own_writes.open -= 1;
         if let Writer::Service(registration) = writer {
             self.registration_ended(host, registration, outcome.is_ok());
+        }
+        if let Err(refusal) = &outcome {
+            self.log(host, || format!("refuses a write: {refusal}"));
+            if let Writer::Load(load) = writer {
+                self.counters.count_refusal(load);
+            }
         }
         if let Ok(Some(version)) = outcome {
             self.follow_tables(host);

@@ -3,11 +3,13 @@
 //! The model: on each running node there is a client. It sends each request to a random endpoint of those that the DNS of its node
 //! would give: the usable endpoints or else the last resort, and of these the nearest. The request succeeds if that endpoint exists, its
 //! process runs, and no cut separates client and endpoint. Latency, load and packet loss play no role.
+//!
+//! A task has ended when its program deletes its endpoint, whether or not the daemon takes that write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use gossipd::node::Node;
-use gossipd::record::network::{Endpoint, EndpointName, NetworkId};
+use gossipd::node::{Node, Write};
+use gossipd::record::network::{Endpoint, EndpointId, EndpointName, NetworkId};
 use gossipd_core::traffic::Offer;
 
 use super::World;
@@ -33,6 +35,8 @@ pub(crate) struct RequestMeter {
     /// The number of measurements so far.
     count: u64,
     truth: Truth,
+    /// The tasks that have ended. A table may still have their endpoints.
+    ended: BTreeSet<(HostId, NetworkId, EndpointId)>,
     /// An endpoint exists, or existed. Before that, there is nothing to request.
     has_begun: bool,
     /// The revision of each client's node, and the share of successful requests.
@@ -40,6 +44,18 @@ pub(crate) struct RequestMeter {
 }
 
 impl RequestMeter {
+    /// The program on `host` has started or ended tasks, and tells its daemon.
+    pub(crate) fn note_write(&mut self, host: HostId, write: &Write) {
+        let Write::Set { network, endpoints } = write else { return };
+        for (id, endpoint) in endpoints {
+            if endpoint.is_some() {
+                self.ended.remove(&(host, *network, *id));
+            } else {
+                self.ended.insert((host, *network, *id));
+            }
+        }
+    }
+
     /// Runs the world to each measurement that is due before `until_us`, and records the results.
     pub(crate) fn measure_before(
         &mut self,
@@ -71,7 +87,9 @@ impl RequestMeter {
             let own = Node::endpoints(node).endpoints_of(world.node_id(host));
             own.map(move |(name, _)| (name, host)).collect::<Vec<_>>()
         };
-        let truth = Truth { endpoints: endpoints.flat_map(own).collect(), cuts: world.net.cuts().collect() };
+        let runs = |(name, host): &(EndpointName, HostId)| !self.ended.contains(&(*host, name.network, name.id));
+        let truth =
+            Truth { endpoints: endpoints.flat_map(own).filter(runs).collect(), cuts: world.net.cuts().collect() };
         if truth != self.truth {
             (self.truth, self.known) = (truth, BTreeMap::new());
         }

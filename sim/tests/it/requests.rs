@@ -47,3 +47,17 @@ fn short_disturbance_has_the_same_length_in_a_run_with_few_samples() {
     assert!(short.figures["requests_disturbed_us"] > 0 && long.requests.len() < 20);
     assert_eq!(report::request_rows(&long), report::request_rows(&short));
 }
+
+#[test]
+fn requests_to_a_task_that_ends_behind_a_full_disk_fail_and_the_report_names_the_refusal() {
+    let outcome = run_plan(&plan(
+        "region = [{ name = 'a', nodes = 3 }]\n\
+         event = [{ kind = 'full-disk', hosts = 'a-3', at_ms = 5_000, for_ms = 2_000 },\n\
+         { kind = 'scale', hosts = 'a-3', count = 0, at_ms = 6_000 },\n\
+         { kind = 'scale', hosts = 'a-3', count = 0, at_ms = 8_000 }]",
+    ));
+    let text = report::text(&outcome);
+    assert!((2_000_000..2_500_000).contains(&outcome.figures["requests_disturbed_us"]), "{text}");
+    let rows = text.lines().filter(|row| row.starts_with("  scale a-3"));
+    assert_eq!(Vec::from_iter(rows.map(|row| row.ends_with("refused"))), [true, false], "{text}");
+}

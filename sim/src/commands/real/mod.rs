@@ -228,8 +228,10 @@ impl<'a> Run<'a> {
                 let now_us = self.now_us();
                 let Some(load) = self.plan.write_loads.get(n) else { return Ok(()) };
                 let hits = self.scale(load);
+                let refused = (load.by.len() as u64).saturating_sub(hits);
                 self.note(faults + actions + n, |lane| {
                     (lane.from_us, lane.to_us, lane.hits) = (now_us, Some(now_us), hits);
+                    lane.refused = refused;
                 });
             }
         }

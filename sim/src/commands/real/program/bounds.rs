@@ -273,6 +273,7 @@ mod tests {
             from_us: from_s * S,
             to_us: Some(to_s * S),
             hits: 1,
+            refused: 0,
         };
         let late_us: Vec<_> = late_s.iter().map(|s| s * S).collect();
         let failures = judge(&Course {
