@@ -7,6 +7,7 @@ use gossipd::record::Status;
 use rand::rngs::ChaCha12Rng;
 
 use crate::overlaps::{Overlaps, Part};
+use crate::report::events;
 use crate::results::metrics::{self, Measurements};
 use crate::results::outcome::{Matrix, Outcome, Protocol, Second};
 use crate::scenario::plan::{Disk, Fault, Mode, OperatorAction, Plan, What};
@@ -159,6 +160,7 @@ impl Run {
         };
         let mut world = World::new(setup);
         world.charge(plan.costs);
+        world.name_hosts(plan.hosts.iter().map(|host| host.name.clone()));
         world.checks_mut().enable(&plan.checks);
         for host in &plan.hosts {
             world.add(host.region);
@@ -317,6 +319,7 @@ impl Run {
     /// Ends all faults, or those that affect the healthy core.
     fn begin_recovery(&mut self) {
         self.is_recovering = true;
+        self.world.log_event(|| "the time for the nodes to agree begins".to_owned());
         let core = ids(&self.plan.recovery.core);
         for (n, fault) in Rc::clone(&self.plan).faults.iter().enumerate() {
             let is_outside =
@@ -398,6 +401,7 @@ impl Run {
             return;
         }
         *active = on;
+        self.world.log_event(|| events::fault(&plan, fault, on));
         self.overlaps.switch(fault, on, self.world.now_us());
         match &fault.what {
             What::Kill { .. } | What::Crash { .. } | What::Leave if on => self.stop_nodes(fault),
@@ -551,6 +555,7 @@ impl Run {
         let Some(action) = self.plan.operator_actions.get(n) else { return };
         let OperatorAction { subjects, reason, wait_for_acks, setting, .. } = action;
         let by = self.plan.operators(action, |host| self.world.is_running(HostId::new(host)));
+        self.world.log_event(|| events::action(&self.plan, action, &by));
         for host in ids(&by) {
             let Ok(specs) = self.world.set_spec(host, &ids(subjects), setting, reason.as_deref()) else { continue };
             if let Some(count) = self.measured.specs_set.get_mut(n) {
@@ -564,6 +569,7 @@ impl Run {
 
     fn write(&mut self, n: usize, turn: u64) {
         let Some(load) = self.plan.write_loads.get(n) else { return };
+        self.world.log_event(|| events::write(&self.plan, load, turn));
         for host in ids(&load.writers(turn)) {
             let write = load.write(RngStreams::new(self.plan.seed), turn, host, self.world.addr(host).ip());
             self.request_meter.note_write(host, &write);

@@ -3,9 +3,10 @@
 //! * [`text`]: one run in full; [`table`]: the summary of a sweep;
 //! * [`html`]: several runs, with their counterparts. The page needs no scripts and no other files.
 //!
-//! The only input are [`Outcome`]s.
+//! Their only input are [`Outcome`]s. `events` words the events of a plan for the log.
 
 mod charts;
+pub(crate) mod events;
 pub(crate) mod figures;
 pub(crate) mod grid;
 mod matrix;

@@ -34,7 +34,7 @@ const TAPPED_MAX: usize = 4_096;
 pub const RECOVERY_US: u64 = 10_000_000;
 
 /// Identifies a host of a world, by the order in which they were added.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostId(usize);
 
 impl HostId {
@@ -45,6 +45,12 @@ impl HostId {
     /// Its number, from 0.
     pub const fn index(self) -> usize {
         self.0
+    }
+}
+
+impl fmt::Debug for HostId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 

@@ -115,7 +115,7 @@ impl World {
         if !self.is_running(host) {
             return;
         }
-        self.log(host, || "stops".to_owned());
+        self.log(host, || if is_host_down { "loses power" } else { "stops" }.to_owned());
         let identity = self.host(host).identity();
         self.oracle.specs.stop(host);
         self.stop_tables(host);

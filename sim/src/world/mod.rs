@@ -22,6 +22,7 @@
 //! | `lying_member` | false claims of a member about others |
 //! | `requests` | what share of requests would reach a healthy endpoint |
 //! | `messages` | a record of messages, for drawing them |
+//! | `names` | the names of hosts in the log and in violations |
 //! | `oracle` | the true state, what each node reported, and the comparison of both |
 //!
 //! Which faults happen when is decided by `scenario::plan` and `run`.
@@ -44,6 +45,7 @@ mod hosts;
 mod links;
 pub mod lying_member;
 pub mod messages;
+mod names;
 pub mod network;
 mod node_driver;
 mod node_under_test;
@@ -147,6 +149,7 @@ pub struct World {
     counters: Counters,
     trace: RunHash,
     recorder: Option<messages::Recorder>,
+    names: Vec<String>,
     logs: Logs,
 }
 
@@ -169,6 +172,7 @@ impl World {
             counters: Counters::default(),
             trace: RunHash::default(),
             recorder: None,
+            names: Vec::new(),
             logs,
         }
     }
@@ -359,11 +363,20 @@ impl World {
     }
 
     fn log(&self, host: HostId, what: impl FnOnce() -> String) {
+        self.log_line(|| format!("{:<6} {}", self.name(host), self.with_names(&what())));
+    }
+
+    /// Logs an event of the plan.
+    pub(crate) fn log_event(&self, what: impl FnOnce() -> String) {
+        self.log_line(|| format!("event  {}", what()));
+    }
+
+    fn log_line(&self, what: impl FnOnce() -> String) {
         if self.logs == Logs::Off {
             return;
         }
         let (s, us) = (self.now_us() / 1_000_000, self.now_us() % 1_000_000);
-        let line = format!("{s:>6}.{us:06} {host:<6} {}", what());
+        let line = format!("{s:>6}.{us:06} {}", what());
         if self.logs == Logs::Stderr {
             use std::io::Write;
             // There is no other place to report a broken standard error.

@@ -41,6 +41,7 @@ impl World {
         reason: Option<&str>,
     ) -> Result<Vec<Arc<SpecEntry>>, String> {
         if self.host(host).is_paused() {
+            self.log(host, || format!("stands still, and cannot set {setting:?}"));
             return Err("the process is stopped".to_owned());
         }
         let change = |subject: &HostId| SpecChange {

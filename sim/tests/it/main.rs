@@ -9,6 +9,7 @@
 )]
 
 mod determinism;
+mod failures;
 mod files;
 mod fuzzing;
 mod goodbyes;

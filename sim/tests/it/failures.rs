@@ -1,0 +1,49 @@
+//! What a user reads to understand a run: the log, and the report of a failure.
+
+use gossip_sim::scenario::kinds::{EventClass, KINDS};
+
+use crate::files::{File, sim};
+
+const REGION: &str = "region = [{ name = 'fra', nodes = 3 }]\n";
+
+/// Panics unless the text has the parts in this order.
+fn assert_in_order(text: &str, parts: &[&str]) {
+    let mut rest = text;
+    for part in parts {
+        rest = rest.split_once(part).unwrap_or_else(|| panic!("{part:?} in:\n{text}")).1;
+    }
+}
+
+fn assert_no_numbered_host(text: &str) {
+    let mut words = text.split(|letter: char| !letter.is_alphanumeric());
+    assert_eq!(words.find(|word| ["n0", "n1", "n2", "HostId"].contains(word)), None, "{text}");
+}
+
+#[test]
+fn log_has_begin_and_end_of_each_kind_of_event_with_the_names_of_the_file() {
+    let fields = |kind| match kind {
+        "link" => "kilobits_per_s = 500",
+        "loss" | "burst" | "reorder" | "duplicate" | "corrupt" | "truncate" | "replay" => "ppm = 1_000",
+        "starve" | "throttle" | "mtu" => "bytes = 2_000",
+        "hostile-packets" | "forged-specs" | "lies" | "endpoints" | "attach" | "detach" => "every_us = 50_000",
+        "set-spec" => "availability = 'drain'",
+        "scale" => "count = 2",
+        _ => "",
+    };
+    let mut file = REGION.to_owned();
+    let mut lines = Vec::new();
+    for (at_ms, (kind, class, _)) in (5_000..).step_by(20).zip(KINDS) {
+        let is_fault = matches!(class, EventClass::HostFault | EventClass::NetworkFault);
+        let length = if is_fault { "for_ms = 10" } else { "" };
+        file += &format!("[[event]]\nkind = '{kind}'\nhosts = 'fra-2'\nat_ms = {at_ms}\n{length}\n{}\n", fields(kind));
+
+        let word = if kind == "set-spec" { "drain" } else { kind };
+        lines.push(format!("5.{:03}000 event  {word} fra-2", at_ms - 5_000));
+        lines.extend(is_fault.then(|| format!("5.{:03}000 event  end of {word} fra-2", at_ms - 4_990)));
+    }
+
+    let (_, _, log) = sim(File::new("log", &file).dir(), &["run", "mine.toml", "--logs"]);
+    assert_in_order(&log, &Vec::from_iter(lines.iter().map(String::as_str)));
+    assert_in_order(&log, &["fra-2  loses power", "kilobits_per_s = 500", "fra-1  has spec Node(fra-2)"]);
+    assert_no_numbered_host(&log);
+}
