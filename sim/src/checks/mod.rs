@@ -98,6 +98,7 @@ struct Entry {
     checked: u64,
     failed: u64,
     examples: Vec<String>,
+    examples_us: Vec<u64>,
 }
 
 /// The results of all rules.
@@ -110,6 +111,8 @@ pub struct Checks {
     clones: BTreeSet<HostId>,
     /// Optional rules that the scenario enables.
     enabled: Vec<String>,
+    /// The time of the world, for violations.
+    now_us: u64,
 }
 
 impl Checks {
@@ -123,7 +126,12 @@ impl Checks {
             },
             clones: BTreeSet::new(),
             enabled: Vec::new(),
+            now_us: 0,
         }
+    }
+
+    pub(crate) const fn set_time(&mut self, now_us: u64) {
+        self.now_us = now_us;
     }
 
     /// Enables optional rules by name.
@@ -162,6 +170,7 @@ impl Checks {
         entry.failed += 1;
         if entry.examples.len() < EXAMPLES_MAX {
             entry.examples.push(what());
+            entry.examples_us.push(self.now_us);
         }
     }
 
@@ -174,8 +183,15 @@ impl Checks {
             .filter(|((rule, ..), _)| self.applies(*rule))
             .filter(|((rule, ..), entry)| entry.checked > 0 || !is_optional(*rule) || self.is_enabled(*rule))
             .map(|((_, name, what), entry)| {
-                let Entry { checked, failed, examples } = entry.clone();
-                CheckResult { name: (*name).to_owned(), what: (*what).to_owned(), checked, failed, examples }
+                let Entry { checked, failed, examples, examples_us } = entry.clone();
+                CheckResult {
+                    name: (*name).to_owned(),
+                    what: (*what).to_owned(),
+                    checked,
+                    failed,
+                    examples,
+                    examples_us,
+                }
             })
             .collect()
     }

@@ -9,6 +9,7 @@ mod charts;
 pub(crate) mod events;
 pub(crate) mod figures;
 pub(crate) mod grid;
+mod history;
 mod matrix;
 mod outage;
 mod page;

@@ -5,7 +5,7 @@
 use super::charts::{self, Timeline};
 use super::style::STYLE;
 use super::units::{self, escape};
-use super::{Pair, figures, matrix, outage, spreads};
+use super::{Pair, figures, history, matrix, outage, spreads};
 use crate::results::compare::ratio;
 use crate::results::outcome::{CHANGES_MAX, CheckResult, Expectation, Outcome, Protocol, Verdict};
 
@@ -184,6 +184,7 @@ fn section(n: usize, pair: &Pair<'_>) -> String {
         ));
     }
     out.push_str(&checks(pair));
+    out.push_str(&before_violation(pair));
     out.push_str(&all_figures(pair));
     out.push_str(&reproduce(pair));
     out.push_str("<p class=\"up\"><a href=\"#top\">↑ all runs</a></p>\n</section>\n");
@@ -365,9 +366,9 @@ fn checks(pair: &Pair<'_>) -> String {
         return String::new();
     }
     let row = |check: &CheckResult| {
-        let CheckResult { name, what, checked, failed, examples } = check;
+        let CheckResult { name, what, checked, failed, .. } = check;
         let examples: String =
-            examples.iter().map(|example| format!("<br/><code>{}</code>", escape(example))).collect();
+            history::examples(check).map(|example| format!("<br/><code>{}</code>", escape(&example))).collect();
         vec![
             mark(*failed == 0).to_owned(),
             escape(name),
@@ -387,6 +388,14 @@ fn checks(pair: &Pair<'_>) -> String {
         units::thousands(failed),
         table(&["", "name", "rule", "checked", "violated"], &rows, &[3, 4])
     )
+}
+
+fn before_violation(pair: &Pair<'_>) -> String {
+    let rows = history::rows(pair.ours);
+    if rows.is_empty() {
+        return String::new();
+    }
+    format!("<h3>Before the first violation</h3>\n{}", table(&["time", "event"], &escaped(rows), &[0]))
 }
 
 fn all_figures(pair: &Pair<'_>) -> String {

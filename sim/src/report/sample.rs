@@ -26,7 +26,14 @@ fn expectation(name: &str, unit: &str, at_most: u64, actual: Option<u64>) -> Exp
 }
 
 fn check(name: &str, what: &str, checked: u64) -> CheckResult {
-    CheckResult { name: name.to_owned(), what: what.to_owned(), checked, failed: 0, examples: Vec::new() }
+    CheckResult {
+        name: name.to_owned(),
+        what: what.to_owned(),
+        checked,
+        failed: 0,
+        examples: Vec::new(),
+        examples_us: Vec::new(),
+    }
 }
 
 fn checks() -> Vec<CheckResult> {
@@ -352,6 +359,7 @@ pub(crate) fn grid() -> Outcome {
         checked: 418,
         failed: 2,
         examples: vec!["n3 about n4 at 17.2 s: ready → suspect → ready <twice>".to_owned()],
+        examples_us: Vec::new(),
     });
     curve(&mut outcome, |half| if half < 2 { 0 } else { 999_000 + u32::try_from(half % 10).unwrap() * 100 });
     traffic(&mut outcome, 60, 800, |_| 0);

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use super::figures::{self, Alarms, Latencies};
 use super::grid::grid;
 use super::outage::{self, DownReport};
-use super::{summary, units};
+use super::{history, summary, units};
 use crate::results::outcome::{Expectation, FaultLane, Outcome, Protocol, Region, Verdict};
 use crate::results::percentile::percentile;
 
 /// The number of faults printed.
 const LANES_MAX: usize = 12;
+/// The same for a run that has failed.
+const FAILED_LANES_MAX: usize = 60;
 
 /// One run in full.
 pub fn text(outcome: &Outcome) -> String {
@@ -42,6 +44,7 @@ fn text_with(outcome: &Outcome, further: &[(&str, String)]) -> String {
         ("listed as down", downs(outcome)),
         ("expected", expected(&outcome.expectations)),
         ("checks", checks(outcome)),
+        ("before the first violation", grid(&history::rows(outcome), &[0], 2)),
     ];
     for (title, body) in parts.iter().chain(further).filter(|(_, body)| !body.is_empty()) {
         out.push_str(&format!("\n{title}\n{body}"));
@@ -69,7 +72,8 @@ fn headline(outcome: &Outcome) -> String {
 }
 
 fn faults(outcome: &Outcome) -> String {
-    let lanes = &outcome.faults;
+    let mut lanes = Vec::from_iter(&outcome.faults);
+    lanes.sort_by_key(|lane| lane.from_us);
     let row = |lane: &FaultLane| {
         let FaultLane { kind, hosts: _, target, from_us, to_us, hits, refused } = lane;
         let to = match to_us {
@@ -87,15 +91,14 @@ fn faults(outcome: &Outcome) -> String {
         };
         vec![units::fault(lane), units::round_span(*from_us), to, hits]
     };
-    let rows: Vec<_> = lanes.iter().take(LANES_MAX).map(row).collect();
-    let mut out = grid(&rows, &[1, 3], 2);
-    out.push_str(&not_shown(lanes.len()));
-    out
+    let most = if outcome.verdict == Verdict::Passed { LANES_MAX } else { FAILED_LANES_MAX };
+    let rows: Vec<_> = lanes.iter().copied().take(most).map(row).collect();
+    grid(&rows, &[1, 3], 2) + &not_shown(lanes.len() - rows.len())
 }
 
-/// How many rows of a list with this length are not shown.
-fn not_shown(len: usize) -> String {
-    match len.saturating_sub(LANES_MAX) {
+/// The line for so many rows that are not shown.
+fn not_shown(count: usize) -> String {
+    match count {
         0 => String::new(),
         more => format!("  and {} more\n", units::thousands(more as u64)),
     }
@@ -123,7 +126,7 @@ pub fn down_rows(outcome: &Outcome) -> (Vec<Vec<String>>, usize) {
 
 fn downs(outcome: &Outcome) -> String {
     let (rows, more) = down_rows(outcome);
-    grid(&rows, &[1], 2) + &not_shown(rows.len() + more)
+    grid(&rows, &[1], 2) + &not_shown(more)
 }
 
 fn expected(expectations: &[Expectation]) -> String {
@@ -148,7 +151,9 @@ fn checks(outcome: &Outcome) -> String {
     for check in outcome.checks.iter().filter(|check| check.failed > 0) {
         let (failed, checked) = (units::thousands(check.failed), units::thousands(check.checked));
         out.push_str(&format!("  ✗ {}: {} ({failed} of {checked})\n", check.name, check.what));
-        check.examples.iter().for_each(|example| out.push_str(&format!("      {example}\n")));
+        for example in history::examples(check) {
+            out.push_str(&format!("      {example}\n"));
+        }
     }
     out
 }
@@ -272,9 +277,10 @@ mod tests {
             checked: 1_000,
             failed: 2,
             examples: vec!["n3 about n4".to_owned()],
+            examples_us: vec![1_500_000],
         });
         let shown = text(&ours);
-        assert!(shown.contains("✗ M2: generations never fall (2 of 1,000)\n      n3 about n4\n"), "{shown}");
+        assert!(shown.contains("✗ M2: generations never fall (2 of 1,000)\n      1.500 s  n3 about n4\n"), "{shown}");
     }
 
     #[test]

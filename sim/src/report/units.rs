@@ -70,6 +70,11 @@ pub(super) fn moment(us: u64) -> String {
     trimmed(&format!("{} s", fraction(us, 1_000_000, 2)))
 }
 
+/// A time on the clock of a run, to the millisecond, for a column: `140.250 s`.
+pub(super) fn clock(us: u64) -> String {
+    format!("{}.{:03} s", us / 1_000_000, us / 1_000 % 1_000)
+}
+
 /// Removes trailing zeros after the decimal point.
 fn trimmed(text: &str) -> String {
     match text.split_once(' ') {

@@ -36,7 +36,7 @@ use super::outcome::{CheckResult, Detection, Expectation, FaultLane, Matrix, Out
 use super::percentile::percentile;
 use super::requests::Summary;
 use crate::report::units;
-use crate::scenario::plan::{Bound, Plan};
+use crate::scenario::plan::{Bound, Plan, Recovery};
 use crate::world::host::{Spent, Totals};
 use crate::world::oracle::observations::{Counts, StatusWatch};
 use crate::world::oracle::specs::{AcceptedSpec, AckRequest};
@@ -155,6 +155,9 @@ pub(crate) fn conclude(plan: &Plan, world: &World, measured: Measurements) -> Ou
     let expectations = expectations(&plan.bounds, &figures);
     let faults = lanes(plan, world, &measured);
     let mut checks = world.checks().results();
+    for example in checks.iter_mut().flat_map(|check| &mut check.examples) {
+        *example = world.with_names(example);
+    }
     checks.push(effective_faults(&faults, plan.idle_faults));
     let converged = measured.agrees_at_end && measured.recovered_us.is_some_and(|us| us <= plan.recovery.within_us);
     checks.push(agreement(plan, world, (measured.recovered_us, converged)));
@@ -209,20 +212,28 @@ fn effective_faults(faults: &[FaultLane], may_be_idle: bool) -> CheckResult {
         checked: faults.len() as u64,
         failed: if may_be_idle { 0 } else { idle.len() as u64 },
         examples: idle.iter().take(8).map(words).collect(),
+        examples_us: Vec::new(),
     }
 }
 
 fn agreement(plan: &Plan, world: &World, (recovered_us, converged): (Option<u64>, bool)) -> CheckResult {
     let mut examples = Vec::new();
+    let mut examples_us = Vec::new();
     if !converged {
-        let within = plan.recovery.within_us;
-        examples.push(match recovered_us {
-            Some(us) if us > within => format!("after {us} µs, limit {within}"),
-            Some(us) => format!("after {us} µs, but not at the end"),
-            None => format!("not within the run, limit {within} µs"),
-        });
-        examples.extend(world.disagreements(6));
-        examples.extend(world.wrong_tables(6));
+        let Recovery { at_us, within_us, .. } = plan.recovery;
+        let limit = units::round_span(within_us);
+        let limit_us = (at_us + within_us).min(world.now_us());
+        let (when_us, what) = match recovered_us {
+            Some(us) if us > within_us => (limit_us, format!("agreed after {}, limit {limit}", units::span(us))),
+            Some(us) => (world.now_us(), format!("agreed after {}, but not at the end", units::span(us))),
+            None => (limit_us, format!("no agreement within the run, limit {limit}")),
+        };
+        examples.push(what);
+        examples_us.push(when_us);
+
+        let at_end = [world.disagreements(6), world.wrong_tables(6)].concat();
+        examples.extend(at_end.iter().map(|example| world.with_names(example)));
+        examples_us.resize(examples.len(), world.now_us());
     }
     CheckResult {
         name: "Recovery".to_owned(),
@@ -230,6 +241,7 @@ fn agreement(plan: &Plan, world: &World, (recovered_us, converged): (Option<u64>
         checked: 1,
         failed: u64::from(!converged),
         examples,
+        examples_us,
     }
 }
 

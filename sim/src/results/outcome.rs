@@ -62,6 +62,9 @@ pub struct CheckResult {
     pub failed: u64,
     /// The first violations.
     pub examples: Vec<String>,
+    /// The time of each of them; empty: they have none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub examples_us: Vec<u64>,
 }
 
 impl CheckResult {

@@ -213,6 +213,7 @@ impl World {
 
     const fn advance_to(&mut self, to_us: u64) {
         let passed_us = self.events.advance_to(to_us);
+        self.checks.set_time(self.events.now_us());
         self.counters.count_node_time(passed_us * self.hosts.running_count());
     }
 

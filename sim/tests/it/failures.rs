@@ -47,3 +47,37 @@ fn log_has_begin_and_end_of_each_kind_of_event_with_the_names_of_the_file() {
     assert_in_order(&log, &["fra-2  loses power", "kilobits_per_s = 500", "fra-1  has spec Node(fra-2)"]);
     assert_no_numbered_host(&log);
 }
+
+#[test]
+fn violation_is_reported_with_its_time_the_names_of_the_file_and_the_events_before_it() {
+    // The crash ends before any node notices it.
+    let events = "checks = ['D1']\nevent = [{ kind = 'crash', hosts = 'fra-3', at_ms = 8_000, for_ms = 10 },\n\
+                  { kind = 'cut', hosts = 'fra-2', at_ms = 5_000, for_ms = 2_000 }]";
+    let file = File::new("violation", &format!("{REGION}{events}"));
+    let (code, text, _) = sim(file.dir(), &["run", "mine.toml"]);
+    assert_eq!(code, 1, "{text}");
+    let parts = [
+        "✗ D1",
+        "14.000 s  1 nodes have not detected the crash of fra-3",
+        "before the first violation",
+        "5.000 s  cut fra-2",
+        "7.000 s  end of cut fra-2",
+        "8.000 s  crash fra-3",
+        "14.000 s  ✗ D1",
+    ];
+    assert_in_order(&text, &parts);
+    assert_no_numbered_host(&text);
+
+    sim(file.dir(), &["report", "mine.toml", "--html", "page.html"]);
+    let page = std::fs::read_to_string(file.dir().join("page.html")).unwrap();
+    assert_in_order(&page, &["Before the first violation", "end of cut fra-2", "crash fra-3"]);
+}
+
+#[test]
+fn missing_agreement_is_reported_with_the_names_of_the_file() {
+    let events = "event = [{ kind = 'cut', hosts = 'fra-2', at_ms = 5_000, for_ms = 2_000 }]\nrecovery.within_ms = 0";
+    let (code, text, _) = sim(File::new("late", &format!("{REGION}{events}")).dir(), &["run", "mine.toml"]);
+    assert!(code > 1, "{text}");
+    assert_in_order(&text, &["fra-1 lists fra-2 as down", "before the first violation", "cut fra-2", " fra-2 as down"]);
+    assert_no_numbered_host(&text);
+}

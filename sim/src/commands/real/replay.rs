@@ -131,6 +131,7 @@ fn agreement(agrees: bool) -> CheckResult {
         checked: 1,
         failed: u64::from(!agrees),
         examples: Vec::new(),
+        examples_us: Vec::new(),
     }
 }
 
@@ -331,6 +332,7 @@ impl<'a> Replay<'a> {
             checked: self.changes.len() as u64,
             failed: wrong.len() as u64,
             examples: wrong.iter().take(8).map(example).collect(),
+            examples_us: wrong.iter().take(8).map(|change| change.at_us).collect(),
         }
     }
 }
