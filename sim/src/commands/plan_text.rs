@@ -3,9 +3,10 @@
 use std::fmt::Write;
 
 use gossip_sim::Plan;
+use gossip_sim::results::outcome::FaultLane;
 use gossip_sim::scenario::plan::Bound;
 
-const FAULTS_MAX: usize = 12;
+const EVENTS_MAX: usize = 12;
 
 fn number(value: u64, unit: &str) -> String {
     match unit {
@@ -20,6 +21,33 @@ fn bound(at_least: Option<u64>, at_most: Option<u64>, unit: &str) -> String {
     [least, most].into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
+/// Faults, operator actions and writes, by their times.
+fn events(plan: &Plan) -> Vec<(u64, String)> {
+    let faults = plan.faults.iter().map(|fault| (fault.at_us, fault.until_us));
+    let actions = plan.operator_actions.iter().map(|action| (action.at_us, Some(action.at_us)));
+    let writes = plan.write_loads.iter().map(|load| (load.at_us, load.until_us.or(Some(load.at_us))));
+    let lanes = plan.lanes().into_iter().zip(faults.chain(actions).chain(writes));
+    let lanes = plan.shown(lanes.map(|(lane, (from_us, to_us))| FaultLane { from_us, to_us, ..lane }));
+
+    let words = |FaultLane { kind, hosts, target, from_us, to_us, .. }| {
+        let target = match target {
+            target if target.is_empty() && hosts.is_empty() => "between regions".to_owned(),
+            target if target.is_empty() => format!("of {} host(s)", hosts.len()),
+            target => target,
+        };
+        let from = number(from_us, "us");
+        let time = match to_us {
+            Some(to_us) if to_us == from_us => format!("at {from}"),
+            Some(to_us) => format!("from {from} to {}", number(to_us, "us")),
+            None => format!("from {from} to the end"),
+        };
+        (from_us, format!("{kind} {target} {time}"))
+    };
+    let mut events: Vec<_> = lanes.into_iter().map(words).collect();
+    events.sort_by_key(|(at_us, _)| *at_us);
+    events
+}
+
 /// What a plan does and expects.
 pub(crate) fn plan(plan: &Plan) -> String {
     let mut text = String::new();
@@ -29,19 +57,12 @@ pub(crate) fn plan(plan: &Plan) -> String {
     if let Some(program) = &plan.program {
         let _ = writeln!(text, "  each host runs {:?}, and the check {:?}", program.run.command, program.run.check);
     }
-    let regions = plan.named_regions();
-    for fault in plan.faults.iter().take(FAULTS_MAX) {
-        let until = fault.until_us.map_or("the end".to_owned(), |us| number(us, "us"));
-        let (word, hosts, from) = (fault.what.word(), fault.hosts.len(), number(fault.at_us, "us"));
-        let target = match plan.target(fault, &regions) {
-            target if target.is_empty() && hosts == 0 => "between regions".to_owned(),
-            target if target.is_empty() => format!("of {hosts} host(s)"),
-            target => target,
-        };
-        let _ = writeln!(text, "  {word} {target} from {from} to {until}");
+    let events = events(plan);
+    for (_, event) in events.iter().take(EVENTS_MAX) {
+        let _ = writeln!(text, "  {event}");
     }
-    if plan.faults.len() > FAULTS_MAX {
-        let _ = writeln!(text, "  and {} more", plan.faults.len() - FAULTS_MAX);
+    if events.len() > EVENTS_MAX {
+        let _ = writeln!(text, "  and {} more", events.len() - EVENTS_MAX);
     }
     let recovery = &plan.recovery;
     let _ = writeln!(

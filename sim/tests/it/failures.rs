@@ -81,3 +81,12 @@ fn missing_agreement_is_reported_with_the_names_of_the_file() {
     assert_in_order(&text, &["fra-1 lists fra-2 as down", "before the first violation", "cut fra-2", " fra-2 as down"]);
     assert_no_numbered_host(&text);
 }
+
+#[test]
+fn show_lists_faults_and_changes_in_the_order_of_their_times() {
+    let events = "event = [{ kind = 'crash', hosts = 'fra-3', at_ms = 8_000 },\n\
+                  { kind = 'scale', hosts = 'fra-1', count = 0, at_ms = 7_000 },\n\
+                  { kind = 'set-spec', hosts = 'fra-2', availability = 'drain', at_ms = 6_000 }]";
+    let (_, text, _) = sim(File::new("show", &format!("{REGION}{events}")).dir(), &["show", "mine.toml"]);
+    assert_in_order(&text, &["drain fra-2 at 6.000 s", "scale fra-1 at 7.000 s", "crash fra-3 from 8.000 s"]);
+}
