@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gossipd::record::NodeId;
-use gossipd::record::near::{Nearness, PREFER_LABEL, Place, Preference};
+use gossipd::record::near::{Nearness, PREFER_LABEL, Place};
 
 use super::outcome::{Region, Requests};
 use crate::scenario::plan::{PPM, Plan};
@@ -29,7 +29,7 @@ pub fn successful_ppm(answers: impl Iterator<Item = bool>) -> u32 {
 
 /// Whether the client on a host uses each of its usable endpoints, by the rule of gossipd's DNS and proxies. `owners`: the host of each
 /// endpoint. `unreached`: the hosts that the client's node does not reach itself.
-pub fn are_used(plan: &Plan, client: usize, owners: &[usize], unreached: &[usize]) -> Vec<bool> {
+pub(crate) fn are_used(plan: &Plan, client: usize, owners: &[usize], unreached: &[usize]) -> Vec<bool> {
     let id = |host: &usize| NodeId::from_bytes((*host as u128).to_be_bytes());
     let names: Vec<_> =
         plan.hosts.iter().map(|host| [host.region, host.zone].map(|number| number.to_string())).collect();
@@ -37,8 +37,8 @@ pub fn are_used(plan: &Plan, client: usize, owners: &[usize], unreached: &[usize
         names.get(host).map_or_else(Place::default, |[region, zone]| Place { region: Some(region), zone: Some(zone) })
     };
     let nearness = Nearness::new(id(&client), place(client), owners.iter().map(|host| (id(host), place(*host))));
-    let wanted = plan.prefers_zone.then_some(Preference::Zone).or(plan.prefers_region.then_some(Preference::Region));
-    let labels = wanted.map(|wanted| (PREFER_LABEL.to_owned(), wanted.word().to_owned())).into_iter().collect();
+    let labels =
+        plan.preference().map(|wanted| (PREFER_LABEL.to_owned(), wanted.word().to_owned())).into_iter().collect();
     let endpoints = owners.iter().map(|host| (id(host), &labels));
     let priorities = nearness.with_unreached(unreached.iter().map(id)).priorities(endpoints);
     priorities.into_iter().map(|priority| priority == 0).collect()

@@ -6,6 +6,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use gossipd::node::Config;
+use gossipd::record::near::Preference;
 use gossipd::record::spec::SpecValue;
 use gossipd::record::{Availability, Role};
 use serde::{Deserialize, Serialize};
@@ -516,6 +517,13 @@ pub struct Bound {
     pub at_most: Option<u64>,
 }
 
+impl Bound {
+    /// Whether it can be violated. Otherwise it only names a figure that sweeps summarise.
+    pub const fn has_limit(&self) -> bool {
+        self.at_least.is_some() || self.at_most.is_some()
+    }
+}
+
 /// A complete plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
@@ -610,6 +618,11 @@ impl Plan {
             "{0} has a [program], which runs only beside real daemons: gossip-sim run {0} --real --allow-program",
             self.scenario
         ))
+    }
+
+    /// Which endpoints clients use first.
+    pub fn preference(&self) -> Option<Preference> {
+        self.prefers_zone.then_some(Preference::Zone).or(self.prefers_region.then_some(Preference::Region))
     }
 
     /// Whether a fault hits the user's program instead of the daemon.

@@ -19,6 +19,7 @@ use testkit::hosts::{self, Namespace};
 use testkit::http::http;
 use testkit::launch::{Launch, wait_for_api};
 
+use super::clients::{self, Answers};
 use super::program::host::{CONFIG, ProgramHost, Setup};
 use super::program::supervisor::{Order, SOCKET};
 
@@ -68,6 +69,8 @@ pub(super) struct Daemon {
     pause: Option<Child>,
     pub(super) id: Option<NodeId>,
     records: Records,
+    /// None: the host has no client.
+    answers: Option<Answers>,
     slow: SlowReports,
 }
 
@@ -89,7 +92,7 @@ impl Daemon {
         let launch = Launch {
             hostname: &self.name,
             profile: self.profile,
-            config: Path::new(if self.user_program.is_some() { CONFIG } else { "/dev/null" }),
+            config: CONFIG.as_ref(),
             state_dir: "/run/state".as_ref(),
             socket: SOCKET.as_ref(),
             listen_addr: &self.ip(),
@@ -162,7 +165,7 @@ impl Daemon {
         serde_json::from_str(&response.body).with_context(|| format!("{}: {method} {path}", self.name))
     }
 
-    /// Records the event stream until the daemon ends.
+    /// Records the event stream, and the answers to the client of the host, until the daemon ends.
     fn record(&self) -> anyhow::Result<()> {
         let mut stream = UnixStream::connect(self.socket()).with_context(|| format!("the API of {}", self.name))?;
         let mut copy = self.user_program.as_ref().map(|program| program.stream.try_clone()).transpose()?;
@@ -187,6 +190,10 @@ impl Daemon {
         });
         if self.user_program.is_some() {
             self.watch_lateness(reader);
+        }
+        if let Some(answers) = &self.answers {
+            clients::ask(&self.socket(), self.host, Arc::clone(answers))
+                .with_context(|| format!("the API of {}", self.name))?;
         }
         Ok(())
     }
@@ -229,6 +236,7 @@ pub(super) fn in_parallel<I: Send, R: Send>(
 pub(super) struct Fleet {
     pub(super) daemons: Vec<Daemon>,
     records: Records,
+    pub(super) answers: Answers,
     pub(super) slow: SlowReports,
     pub(super) switch: Namespace,
 }
@@ -243,6 +251,7 @@ impl Fleet {
     pub(super) fn start(plan: &Plan, program: &Path, setup: Option<&Setup>) -> anyhow::Result<Self> {
         let switch = hosts::switch().map_err(|error| anyhow!(error))?;
         let (records, slow, count) = (Records::default(), SlowReports::default(), plan.hosts.len());
+        let answers = Answers::default();
         let profile = plan.profile.word();
         let new = |host| {
             let name = host_name(plan, host);
@@ -253,6 +262,8 @@ impl Fleet {
             let link = namespace.sh("ip -brief link show eth1").map_err(|error| anyhow!("{name}: {error}"))?;
             let mac = link.split_whitespace().nth(2).context("eth1 has no hardware address")?.to_owned();
             let user_program = setup.map(|setup| ProgramHost::new(setup, &namespace, host, &name)).transpose()?;
+            let configure = format!("umask 022; cat >>{CONFIG} <<'end'\n{}end", clients::location(plan, host));
+            namespace.sh(&configure).map_err(|error| anyhow!("{name}: {error}"))?;
             let (program, records, slow) = (program.to_owned(), Arc::clone(&records), Arc::clone(&slow));
             let (process, pause, id) = (None, None, None);
             let mut daemon = Daemon {
@@ -267,13 +278,14 @@ impl Fleet {
                 pause,
                 id,
                 records,
+                answers: clients::are_needed(plan).then(|| Arc::clone(&answers)),
                 slow,
             };
             daemon.start()?;
             Ok(daemon)
         };
         let daemons = in_parallel(0..count, new)?;
-        let mut fleet = Self { daemons, records, slow, switch };
+        let mut fleet = Self { daemons, records, answers, slow, switch };
         fleet.form_cluster(plan)?;
         in_parallel(&fleet.daemons, Daemon::record)?;
         Ok(fleet)

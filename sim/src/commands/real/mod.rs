@@ -1,9 +1,10 @@
 //! `--real`: carries out a plan on real daemons, in real time. Needs Linux and root.
 //!
 //! Each host of the plan is a set of namespaces on this machine (`hosts`) with a daemon (`daemons`). Faults of the network
-//! are packets that nftables drops. `links` limits links. Other delays are not reproduced. `replay` makes the outcome from the recorded event streams.
-//! `program` adds a program of the user to each host.
+//! are packets that nftables drops. `links` limits links. Other delays are not reproduced. `clients` ask the daemons for endpoints.
+//! `replay` makes the outcome from their answers and the recorded event streams. `program` adds a program of the user to each host.
 
+mod clients;
 mod daemons;
 pub(crate) mod links;
 pub(crate) mod program;
@@ -12,6 +13,7 @@ mod replay;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::sync::PoisonError;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -27,6 +29,7 @@ use testkit::hosts::Namespace;
 use self::daemons::{Daemon, Fleet, in_parallel, micros};
 use self::links::Links;
 use self::program::supervisor::Order;
+use self::replay::{Period, Recording};
 
 /// Their addresses are in one /24 network.
 const HOSTS_MAX: usize = 250;
@@ -155,6 +158,8 @@ struct Run<'a> {
     lanes: Vec<FaultLane>,
     /// A lane for each time that a fault was on.
     periods: Vec<FaultLane>,
+    /// The index of the fault of each period.
+    period_faults: Vec<usize>,
     /// The faults that are on, each with the index of its period.
     active: BTreeMap<usize, usize>,
 }
@@ -170,6 +175,7 @@ impl<'a> Run<'a> {
             began,
             lanes: plan.lanes(),
             periods: Vec::new(),
+            period_faults: Vec::new(),
             active: BTreeMap::new(),
         }
     }
@@ -180,7 +186,19 @@ impl<'a> Run<'a> {
         let of_program = lanes.iter_mut().zip(&self.plan.faults).filter(|(_, fault)| self.plan.hits_program(fault));
         of_program.for_each(|(lane, _)| lane.hosts.clear());
         let ids: Vec<_> = self.fleet.daemons.iter().map(|daemon| daemon.id).collect();
-        replay::outcome(self.plan, lanes, &ids, &self.fleet.records(), self.began)
+        let period = |(n, lane): (&usize, &FaultLane)| {
+            let fault = self.plan.faults.get(*n).filter(|fault| !self.plan.hits_program(fault))?;
+            Some(Period { fault, time: lane.from_us..lane.to_us.unwrap_or(u64::MAX) })
+        };
+        let recording = Recording {
+            began: self.began,
+            ids: &ids,
+            lanes: &lanes,
+            periods: &Vec::from_iter(self.period_faults.iter().zip(&self.periods).filter_map(period)),
+            records: &self.fleet.records(),
+            answers: &self.fleet.answers.lock().unwrap_or_else(PoisonError::into_inner),
+        };
+        replay::outcome(self.plan, &recording)
     }
 
     fn sleep_until(&self, at_us: u64) {
@@ -197,6 +215,7 @@ impl<'a> Run<'a> {
             Step::FaultOn(n) => {
                 let now_us = self.now_us();
                 self.active.insert(n, self.periods.len());
+                self.period_faults.push(n);
                 self.periods.extend(self.lanes.get(n).map(|lane| FaultLane {
                     from_us: now_us,
                     to_us: None,
@@ -364,7 +383,7 @@ impl<'a> Run<'a> {
     /// Sets the number of endpoints. Returns on how many nodes it succeeded.
     fn scale(&mut self, load: &WriteLoad) -> u64 {
         let WriteKind::Scale { count: endpoints } = load.what else { return 0 };
-        let endpoints: Vec<_> = (0..endpoints).map(|slot| json!({ "task": format!("web.{slot}") })).collect();
+        let endpoints: Vec<_> = (0..endpoints).map(|slot| clients::endpoint(self.plan, slot)).collect();
         let body = json!({ "endpoints": endpoints });
         let result =
             self.on(&load.by, |daemon| Ok(count(daemon.request::<Value>("PUT", "/v1/networks/host/endpoints", &body))));

@@ -1,8 +1,10 @@
 //! Makes the outcome of a real run from the recorded event streams.
 //!
-//! Each stream is folded into what its node listed. Requests follow the model of the simulator (`world::requests`).
+//! Each stream is folded into what its node listed. A request goes to an endpoint that the daemon of its client has given, and succeeds
+//! if that task runs and no cut is in the way.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Instant;
 
 use gossip_sim::Plan;
@@ -10,66 +12,84 @@ use gossip_sim::results::metrics::expectations;
 use gossip_sim::results::outcome::{
     CheckResult, Detection, FaultLane, Outcome, Protocol, Requests, StatusChange, Verdict,
 };
-use gossip_sim::results::requests::{REQUESTS_FROM_US, Summary, are_used, successful_ppm};
-use gossip_sim::scenario::plan::{Effect, What};
+use gossip_sim::results::requests::{MEASURE_US, REQUESTS_FROM_US, Summary, successful_ppm};
+use gossip_sim::scenario::plan::{Effect, Fault, What};
+use gossip_sim::scenario::write_workload::WriteKind;
 use gossip_sim::world::host::RECOVERY_US;
 use gossipd::api::watch::{Change, Item, Line, Object, Values};
 use gossipd::api::{Endpoint, Member};
-use gossipd::record::network::{EndpointId, EndpointState};
+use gossipd::record::network::EndpointId;
 use gossipd::record::{NodeId, Status};
-use gossipd_core::traffic::{Announced, Observed, Offer};
 
+use super::clients::{self, Answer};
 use super::daemons::{Record, host_name, micros};
+
+/// A time in which a fault of the daemons was on.
+pub(super) struct Period<'a> {
+    pub(super) fault: &'a Fault,
+    pub(super) time: Range<u64>,
+}
+
+/// What has happened in a run.
+pub(super) struct Recording<'a> {
+    /// Time 0 of the plan.
+    pub(super) began: Instant,
+    /// The node of each host.
+    pub(super) ids: &'a [Option<NodeId>],
+    /// In the order of the plan: faults, operator actions, writes.
+    pub(super) lanes: &'a [FaultLane],
+    pub(super) periods: &'a [Period<'a>],
+    pub(super) records: &'a [Record],
+    pub(super) answers: &'a [Answer],
+}
 
 /// What one node lists.
 #[derive(Default)]
 struct StreamState {
-    members: BTreeMap<NodeId, Observed>,
-    unreached: BTreeSet<NodeId>,
-    endpoints: BTreeMap<(NodeId, EndpointId), EndpointState>,
+    /// The status and the generation of each member.
+    members: BTreeMap<NodeId, (Status, u64)>,
+    endpoints: BTreeSet<(NodeId, EndpointId)>,
 }
 
 impl StreamState {
     fn put_member(&mut self, id: NodeId, member: Option<&Member>) {
-        self.unreached.remove(&id);
-        self.unreached.extend(member.is_some_and(Member::is_unreached).then_some(id));
         match member {
-            Some(member) => {
-                let announced =
-                    Announced::of(member.is_shutting_down(), member.maintenance_s.is_some(), member.cannot_store());
-                self.members.insert(id, Observed { announced, ..Observed::new(member.status, member.availability) });
-            }
+            Some(member) => drop(self.members.insert(id, (member.status, member.generation))),
             None => drop(self.members.remove(&id)),
         }
     }
 
     fn put_endpoint(&mut self, name: (NodeId, EndpointId), endpoint: Option<&Endpoint>) {
-        match endpoint {
-            Some(endpoint) => drop(self.endpoints.insert(name, endpoint.state)),
-            None => drop(self.endpoints.remove(&name)),
+        if endpoint.is_some() {
+            self.endpoints.insert(name);
+        } else {
+            self.endpoints.remove(&name);
         }
     }
 }
 
 struct Replay<'a> {
     plan: &'a Plan,
+    began: Instant,
     lanes: &'a [FaultLane],
+    periods: &'a [Period<'a>],
     hosts: BTreeMap<NodeId, usize>,
     views: Vec<StreamState>,
+    /// The answers that no measurement has seen yet.
+    unread: &'a [Answer],
+    /// The last answer to each client whose daemon gives answers.
+    given: BTreeMap<usize, &'a [Endpoint]>,
+    /// The time of the next measurement of requests.
+    measure_us: u64,
     changes: Vec<StatusChange>,
     requests: Vec<Requests>,
     healed_us: Option<u64>,
 }
 
-/// The outcome of a run that began at `began`. `lanes` are in the order of the plan: faults, operator actions, writes.
-pub(super) fn outcome(
-    plan: &Plan,
-    lanes: Vec<FaultLane>,
-    ids: &[Option<NodeId>],
-    records: &[Record],
-    began: Instant,
-) -> Outcome {
-    let mut replay = Replay::new(plan, &lanes, ids);
+/// The outcome of a run.
+pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
+    let Recording { began, lanes, records, .. } = *recording;
+    let mut replay = Replay::new(plan, recording);
     let recovery_us = lanes.iter().filter_map(|lane| lane.to_us).max().unwrap_or_default();
     for record in records {
         let at_us = micros(began, record.at);
@@ -112,7 +132,7 @@ pub(super) fn outcome(
         expectations,
         figures,
         checks,
-        faults: plan.shown(lanes.into_iter()),
+        faults: plan.shown(lanes.iter().cloned()),
         changes,
         detections,
         convergence: Vec::new(),
@@ -136,12 +156,18 @@ fn agreement(agrees: bool) -> CheckResult {
 }
 
 impl<'a> Replay<'a> {
-    fn new(plan: &'a Plan, lanes: &'a [FaultLane], ids: &[Option<NodeId>]) -> Self {
+    fn new(plan: &'a Plan, recording: &Recording<'a>) -> Self {
+        let Recording { began, ids, lanes, periods, answers, .. } = *recording;
         Self {
             plan,
+            began,
             lanes,
+            periods,
             hosts: ids.iter().enumerate().filter_map(|(host, id)| Some(((*id)?, host))).collect(),
             views: ids.iter().map(|_| StreamState::default()).collect(),
+            unread: answers,
+            given: BTreeMap::new(),
+            measure_us: REQUESTS_FROM_US,
             changes: Vec::new(),
             requests: Vec::new(),
             healed_us: None,
@@ -206,37 +232,46 @@ impl<'a> Replay<'a> {
 
     // ---- true state ----------------------------------------------------------------------------------------------
 
-    /// The faults that are on at a time, with their lanes.
-    fn faults_at(&self, at_us: u64, after_us: u64) -> impl Iterator<Item = (&What, &FaultLane)> {
-        let faults = self.plan.faults.iter().map(|fault| &fault.what).zip(self.lanes);
-        let is_on = move |lane: &FaultLane| {
-            lane.from_us > 0 && lane.from_us <= at_us && lane.to_us.is_none_or(|to_us| at_us < to_us + after_us)
-        };
-        faults.filter(move |(_, lane)| is_on(lane))
+    /// The faults that are on at a time.
+    fn faults_at(&self, at_us: u64) -> impl Iterator<Item = &Fault> {
+        self.periods.iter().filter(move |period| period.time.contains(&at_us)).map(|period| period.fault)
     }
 
+    /// A fault that flaps leaves its hosts unhealthy while it is off, too.
     fn is_healthy(&self, host: usize, at_us: u64) -> bool {
-        !self.faults_at(at_us, RECOVERY_US).any(|(_, lane)| lane.hosts.contains(&host))
+        let mut lanes = self.lanes.iter().take(self.plan.faults.len()).filter(|lane| lane.hosts.contains(&host));
+        !lanes.any(|lane| {
+            lane.from_us > 0 && lane.from_us <= at_us && lane.to_us.is_none_or(|to_us| at_us < to_us + RECOVERY_US)
+        })
     }
 
     fn has_stopped(&self, host: usize, at_us: u64) -> bool {
-        self.faults_at(at_us, 0).any(|(what, lane)| what.ends_process() && lane.hosts.contains(&host))
+        self.faults_at(at_us).any(|fault| fault.what.ends_process() && fault.hosts.contains(&host))
     }
 
     fn answers(&self, host: usize, at_us: u64) -> bool {
-        let is_paused = |(what, lane): (&What, &FaultLane)| {
-            matches!(what, What::Pause | What::Freeze) && lane.hosts.contains(&host)
-        };
-        !self.has_stopped(host, at_us) && !self.faults_at(at_us, 0).any(is_paused)
+        let pauses = |fault: &Fault| matches!(fault.what, What::Pause | What::Freeze) && fault.hosts.contains(&host);
+        !self.has_stopped(host, at_us) && !self.faults_at(at_us).any(pauses)
     }
 
     fn is_open(&self, one: usize, other: usize, at_us: u64) -> bool {
-        !self.faults_at(at_us, 0).any(|(what, _)| match what {
+        !self.faults_at(at_us).any(|fault| match &fault.what {
             What::Net { path, effect: Effect::Cut } => {
                 !path.udp_only && (path.affects(one, other) || path.affects(other, one))
             }
             _ => false,
         })
+    }
+
+    /// Whether a `scale` has ended the task of an endpoint, whether or not its daemon has taken the write.
+    fn has_ended(&self, endpoint: &Endpoint, owner: usize, at_us: u64) -> bool {
+        let lanes = self.lanes.iter().skip(self.plan.faults.len() + self.plan.operator_actions.len());
+        let writes = self.plan.write_loads.iter().zip(lanes);
+        let done = writes.filter(|(load, lane)| load.by.contains(&owner) && (1..=at_us).contains(&lane.from_us));
+        match done.max_by_key(|(_, lane)| lane.from_us).map(|(load, _)| load.what) {
+            Some(WriteKind::Scale { count }) => clients::slot(endpoint).is_some_and(|slot| slot >= count),
+            _ => false,
+        }
     }
 
     // ---- results -------------------------------------------------------------------------------------------------
@@ -246,39 +281,46 @@ impl<'a> Replay<'a> {
         let running = |host: &usize| !self.has_stopped(*host, at_us);
         self.views.iter().enumerate().filter(|(host, _)| running(host)).all(|(_, view)| {
             self.hosts.iter().all(|(id, host)| {
-                let is_ready = view.members.get(id).is_some_and(|member| member.status == Status::Ready);
+                let is_ready = view.members.get(id).is_some_and(|(status, _)| *status == Status::Ready);
                 is_ready == running(host)
             })
         })
     }
 
     fn measure_until(&mut self, until_us: u64) {
-        let every_us = self.plan.sample_us;
-        if self.views.iter().all(|view| view.endpoints.is_empty()) {
-            return;
+        while self.measure_us < until_us.min(self.plan.span_us) {
+            let at_us = self.measure_us;
+            self.measure_us += MEASURE_US;
+            self.read_answers(at_us);
+            // Before the first endpoint, there is nothing to request.
+            if self.requests.is_empty() && self.given.values().all(|endpoints| endpoints.is_empty()) {
+                continue;
+            }
+            let shares = (0..self.views.len()).filter_map(|client| Some((client, self.share(client, at_us)?)));
+            Requests::of_clients(self.plan, at_us, shares).record(self.plan, &mut self.requests);
         }
-        let mut at_us = self.requests.last().map_or(REQUESTS_FROM_US, |last| last.at_us + every_us);
-        while every_us > 0 && at_us < until_us {
-            let clients = 0..self.views.len();
-            let shares = clients.filter_map(|client| Some((client, self.share(client, at_us)?)));
-            self.requests.push(Requests::of_clients(self.plan, at_us, shares));
-            at_us += every_us;
+    }
+
+    fn read_answers(&mut self, until_us: u64) {
+        while let Some((Answer { at, client, endpoints }, later)) = self.unread.split_first()
+            && micros(self.began, *at) <= until_us
+        {
+            self.unread = later;
+            match endpoints {
+                Some(endpoints) => drop(self.given.insert(*client, endpoints)),
+                None => drop(self.given.remove(client)),
+            }
         }
     }
 
     /// The share of successful requests by the client on a host.
     fn share(&self, client: usize, at_us: u64) -> Option<u32> {
-        let view = self.views.get(client).filter(|_| self.answers(client, at_us))?;
-        let enabled = view.endpoints.iter().filter(|(_, state)| **state == EndpointState::Enabled);
-        let offered = enabled.filter_map(|(name, _)| Some((name, view.members.get(&name.0)?.offer()?)));
-        let usable = Offer::best(offered.collect(), |(_, offer)| *offer).into_iter();
-        let host = |id: &NodeId| self.hosts.get(id).copied();
-        let (names, owners): (Vec<_>, Vec<_>) = usable.filter_map(|(name, _)| Some((name, host(&name.0)?))).unzip();
-        let unreached: Vec<_> = view.unreached.iter().filter_map(host).collect();
-        let used = names.into_iter().zip(&owners).zip(are_used(self.plan, client, &owners, &unreached));
-        Some(successful_ppm(used.filter(|(_, is_used)| *is_used).map(|((name, &owner), _)| {
-            let exists = self.views.get(owner).is_some_and(|own| own.endpoints.contains_key(name));
-            exists && self.answers(owner, at_us) && (owner == client || self.is_open(client, owner, at_us))
+        let endpoints = self.given.get(&client).filter(|_| self.answers(client, at_us))?;
+        Some(successful_ppm(endpoints.iter().map(|endpoint| {
+            let Some(&owner) = self.hosts.get(&endpoint.node) else { return false };
+            let exists = self.views.get(owner).is_some_and(|own| own.endpoints.contains(&(endpoint.node, endpoint.id)));
+            let runs = exists && self.answers(owner, at_us) && !self.has_ended(endpoint, owner, at_us);
+            runs && (owner == client || self.is_open(client, owner, at_us))
         })))
     }
 
@@ -343,6 +385,10 @@ mod tests {
 
     use super::*;
 
+    fn recording(ids: &[Option<NodeId>]) -> Recording<'_> {
+        Recording { began: Instant::now(), ids, lanes: &[], periods: &[], records: &[], answers: &[] }
+    }
+
     #[test]
     fn false_down_names_both_hosts_with_and_without_regions() {
         for (file, expected) in
@@ -350,7 +396,8 @@ mod tests {
         {
             let plan = Scenario::of_user("mine.toml", file).unwrap().plan("", 1).unwrap();
             let subject = NodeId::from_bytes([1; 16]);
-            let mut replay = Replay::new(&plan, &[], &[None, Some(subject)]);
+            let ids = [None, Some(subject)];
+            let mut replay = Replay::new(&plan, &recording(&ids));
             replay.note_change((1, 0), (subject, 1), (Some(Status::Ready), Some(Status::Down)));
             assert_eq!(replay.false_downs().examples, [expected]);
         }

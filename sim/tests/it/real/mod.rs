@@ -1,5 +1,6 @@
 //! Simulated events on real daemons (`--real`).
 
+mod figures;
 mod pressure;
 mod programs;
 
