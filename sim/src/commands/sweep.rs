@@ -160,6 +160,11 @@ pub(crate) fn sweep(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8> {
     if flags.real {
         let plans = jobs.iter().flat_map(|job| (from..to).map(|seed| job.scenario.plan(&job.variant, seed)));
         let plans = plans.collect::<Result<Vec<_>, _>>().map_err(|error| anyhow!(error))?;
+        for job in &jobs {
+            for SweepBound { name, .. } in job.scenario.sweep_bounds(&job.variant).unwrap_or_default() {
+                writeln!(out, "not judged on real daemons: {name} in [expect_sweep] of {}", job.name())?;
+            }
+        }
         return program::sweep(&plans, &pool(flags.jobs.max(1))?, flags.allow_program, flags.json.as_deref(), out);
     }
     let (mut outcomes, mut seeds) = (Vec::new(), from..to);

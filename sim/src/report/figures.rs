@@ -152,6 +152,14 @@ pub(crate) fn passed<'a>(outcomes: impl IntoIterator<Item = &'a Outcome>) -> usi
 /// A mark and words for the result. For a user's file, they say what its clients saw. Failed requests get no tick, unless the file has
 /// a bound for them.
 pub(crate) fn verdict(outcome: &Outcome) -> (&'static str, String) {
+    let (mark, words) = verdict_of_judged(outcome);
+    match outcome.not_judged.len() {
+        0 => (mark, words),
+        count => (mark, format!("{words}; {} not judged", units::counted(count as u64, "bound"))),
+    }
+}
+
+fn verdict_of_judged(outcome: &Outcome) -> (&'static str, String) {
     let (mark, word) = units::verdict(outcome.verdict);
     if outcome.verdict != Verdict::Passed || outcome.regions.is_empty() {
         return (mark, word.to_owned());

@@ -205,6 +205,9 @@ fn expected(pair: &Pair<'_>) -> String {
                     row.push(escape(&units::maybe(&other.unit, other.actual)));
                     row.push(mark(other.holds).to_owned());
                 }
+                None if outcome.not_judged.contains(&expectation.name) => {
+                    row.extend(["–".to_owned(), "not judged".to_owned()]);
+                }
                 None => row.extend(["–".to_owned(), String::new()]),
             }
         }

@@ -64,6 +64,7 @@ fn blank(scenario: &str, about: &str, protocol: Protocol, nodes: usize, span_us:
         trace: trace.to_owned(),
         verdict: Verdict::Passed,
         expectations: Vec::new(),
+        not_judged: Vec::new(),
         figures: BTreeMap::new(),
         checks: checks(),
         faults: Vec::new(),

@@ -6,7 +6,7 @@ use super::figures::{self, Alarms, Latencies};
 use super::grid::grid;
 use super::outage::{self, DownReport};
 use super::{history, summary, units};
-use crate::results::outcome::{Expectation, FaultLane, Outcome, Protocol, Region, Verdict};
+use crate::results::outcome::{FaultLane, Outcome, Protocol, Region, Verdict};
 use crate::results::percentile::percentile;
 
 /// The number of faults printed.
@@ -42,7 +42,7 @@ fn text_with(outcome: &Outcome, further: &[(&str, String)]) -> String {
         ("events", faults(outcome)),
         ("requests", grid(&request_rows(outcome), &[], 2)),
         ("listed as down", downs(outcome)),
-        ("expected", expected(&outcome.expectations)),
+        ("expected", expected(outcome)),
         ("checks", checks(outcome)),
         ("before the first violation", grid(&history::rows(outcome), &[0], 2)),
     ];
@@ -129,16 +129,17 @@ fn downs(outcome: &Outcome) -> String {
     grid(&rows, &[1], 2) + &not_shown(more)
 }
 
-fn expected(expectations: &[Expectation]) -> String {
-    let row = |expectation: &Expectation| {
+fn expected(outcome: &Outcome) -> String {
+    let figure =
+        |name: &String| units::meaning(name).map_or_else(|| name.clone(), |meaning| format!("{meaning} ({name})"));
+    let judged = outcome.expectations.iter().map(|expectation| {
         let mark = if expectation.holds { "✓" } else { "✗" };
-        let actual = units::maybe(&expectation.unit, expectation.actual);
-        let name = &expectation.name;
-        let figure = units::meaning(name).map_or_else(|| name.clone(), |meaning| format!("{meaning} ({name})"));
-        vec![mark.to_owned(), figure, actual, format!("wanted {}", units::bound(expectation))]
-    };
-    let rows: Vec<_> = expectations.iter().map(row).collect();
-    grid(&rows, &[2], 2)
+        let actual =
+            expectation.actual.map_or("not measured".to_owned(), |actual| units::value(&expectation.unit, actual));
+        vec![mark.to_owned(), figure(&expectation.name), actual, format!("wanted {}", units::bound(expectation))]
+    });
+    let open = outcome.not_judged.iter().map(|name| vec!["?".to_owned(), figure(name), "not judged".to_owned()]);
+    grid(&Vec::from_iter(judged.chain(open)), &[2], 2)
 }
 
 fn checks(outcome: &Outcome) -> String {

@@ -32,13 +32,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::outcome::{CheckResult, Detection, Expectation, FaultLane, Matrix, Outcome, Requests, Second, Verdict};
+use super::outcome::{
+    CheckResult, Detection, Expectation, FaultLane, Matrix, Outcome, Requests, Second, StatusChange, Verdict,
+};
 use super::percentile::percentile;
 use super::requests::Summary;
 use crate::report::units;
 use crate::scenario::plan::{Bound, Plan, Recovery};
-use crate::world::host::{Spent, Totals};
-use crate::world::oracle::observations::{Counts, StatusWatch};
+use crate::world::host::{HostId, Spent, Totals};
+use crate::world::oracle::observations::{Counts, Observations, StatusWatch};
 use crate::world::oracle::specs::{AcceptedSpec, AckRequest};
 use crate::world::{HEADER_BYTES, Sent, WatcherCounts, World};
 
@@ -176,6 +178,7 @@ pub(crate) fn conclude(plan: &Plan, world: &World, measured: Measurements) -> Ou
         trace: world.trace().to_string(),
         verdict,
         expectations,
+        not_judged: Vec::new(),
         figures,
         checks,
         faults,
@@ -329,19 +332,53 @@ fn figures(plan: &Plan, world: &World, measured: &Measurements) -> Figures {
     figures
 }
 
-fn detection_figures(world: &World, put: &mut impl FnMut(&str, u64)) {
-    let (crashes, leaves): (Vec<_>, Vec<_>) = world.observations().watches().iter().partition(|watch| watch.is_crash());
-    let missed = |watches: &[&StatusWatch]| watches.iter().map(|watch| world.missed(watch) as u64).sum::<u64>();
-    if !crashes.is_empty() {
-        let all = latencies(&crashes);
-        for (name, permille) in [("first", 0), ("median", 500), ("p99", 990), ("max", 1_000)] {
-            percentile(&all, permille).into_iter().for_each(|us| put(&format!("detect_{name}_us"), us));
-        }
-        put("detect_missed", missed(&crashes));
-        if let Some(us) = all.last().filter(|_| missed(&crashes) == 0) {
-            put("detect_full_max_us", *us);
-        }
+/// The figures that follow from changes of status and from detections alone. Real daemons have them, too.
+pub fn figures_of_members(plan: &Plan, changes: &[StatusChange], detections: &[Detection]) -> BTreeMap<String, u64> {
+    const COUNTS: [&str; 9] = [
+        "suspicions",
+        "healthy_suspected",
+        "collateral_suspicions",
+        "suspicions_by_faulty",
+        "false_downs",
+        "healthy_downs",
+        "collateral_downs",
+        "downs_per_pair_max",
+        "flaps",
+    ];
+    let mut observations = Observations::default();
+    for change in changes.iter().filter(|change| change.at_us >= plan.measure_from_us) {
+        observations.note_change(HostId::new(change.observer), change.subject, *change, false, false);
     }
+
+    let mut figures = Figures::new();
+    count_figures(observations.counts(), &mut |name, count| {
+        figures.extend(COUNTS.contains(&name).then(|| (name.to_owned(), count)));
+    });
+    crash_figures(detections, &mut |name, value| figures.extend([(name.to_owned(), value)]));
+    figures
+}
+
+fn crash_figures(detections: &[Detection], put: &mut impl FnMut(&str, u64)) {
+    if detections.is_empty() {
+        return;
+    }
+    let mut all: Vec<_> = detections.iter().flat_map(|detection| &detection.latencies_us).copied().collect();
+    all.sort_unstable();
+    for (name, permille) in [("first", 0), ("median", 500), ("p99", 990), ("max", 1_000)] {
+        percentile(&all, permille).into_iter().for_each(|us| put(&format!("detect_{name}_us"), us));
+    }
+
+    let missed: usize = detections.iter().map(|detection| detection.missed).sum();
+    put("detect_missed", missed as u64);
+    if let Some(us) = all.last().filter(|_| missed == 0) {
+        put("detect_full_max_us", *us);
+    }
+}
+
+fn detection_figures(world: &World, put: &mut impl FnMut(&str, u64)) {
+    crash_figures(&detections(world), put);
+    let leaves: Vec<_> = world.observations().watches().iter().filter(|watch| !watch.is_crash()).collect();
+    let missed = |watches: &[&StatusWatch]| watches.iter().map(|watch| world.missed(watch) as u64).sum::<u64>();
     if !leaves.is_empty() {
         latencies(&leaves).last().into_iter().for_each(|us| put("leave_max_us", *us));
         put("leave_missed", missed(&leaves));

@@ -234,6 +234,9 @@ pub struct Outcome {
     pub verdict: Verdict,
     /// Bounds and measured values.
     pub expectations: Vec<Expectation>,
+    /// The bounds that a run on real daemons has not measured, by their keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_judged: Vec<String>,
     /// All figures, by name.
     pub figures: BTreeMap<String, u64>,
     /// Checks.

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use gossip_sim::Plan;
-use gossip_sim::results::metrics::expectations;
+use gossip_sim::results::metrics::{expectations, figures_of_members};
 use gossip_sim::results::outcome::{
     CheckResult, Detection, FaultLane, Outcome, Protocol, Requests, StatusChange, Verdict,
 };
@@ -88,27 +88,15 @@ struct Replay<'a> {
 
 /// The outcome of a run.
 pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
-    let Recording { began, lanes, records, .. } = *recording;
     let mut replay = Replay::new(plan, recording);
-    let recovery_us = lanes.iter().filter_map(|lane| lane.to_us).max().unwrap_or_default();
-    for record in records {
-        let at_us = micros(began, record.at);
-        replay.measure_until(at_us);
-        replay.apply(at_us, record);
-        if at_us >= recovery_us && replay.healed_us.is_none() && replay.agrees(at_us) {
-            replay.healed_us = Some(at_us - recovery_us);
-        }
-    }
-    replay.measure_until(plan.span_us);
+    replay.play(recording.records);
     let agrees = replay.agrees(plan.span_us);
     let checks = vec![replay.false_downs(), agreement(agrees)];
-    let mut figures = Summary::figures(&plan.named_regions(), &replay.requests);
-    figures.extend(replay.leave_max_us().map(|us| ("leave_max_us".to_owned(), us)));
-    figures.extend(replay.healed_us.map(|us| ("heal_us".to_owned(), us)));
-    let detections = replay.detections();
-    // Most figures exist in the simulator only.
+    let detections = replay.detections(Status::Down, |what| matches!(what, What::Kill { .. } | What::Crash { .. }));
+    let figures = replay.figures(&detections);
     let mut expectations = expectations(&plan.bounds, &figures);
     expectations.retain(|expectation| expectation.actual.is_some());
+    let not_judged = not_judged(plan, &figures);
     let verdict = if !agrees {
         Verdict::NotConverged
     } else if checks.iter().any(|check| check.failed > 0) || expectations.iter().any(|expectation| !expectation.holds) {
@@ -130,9 +118,10 @@ pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
         trace: String::new(),
         verdict,
         expectations,
+        not_judged,
         figures,
         checks,
-        faults: plan.shown(lanes.iter().cloned()),
+        faults: plan.shown(recording.lanes.iter().cloned()),
         changes,
         detections,
         convergence: Vec::new(),
@@ -142,6 +131,20 @@ pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
         regions: plan.named_regions(),
         requests,
     }
+}
+
+/// The keys of the bounds that the run cannot judge. Most figures exist in the simulator only.
+fn not_judged(plan: &Plan, figures: &BTreeMap<String, u64>) -> Vec<String> {
+    let unmeasured = plan.bounds.iter().filter(|bound| bound.has_limit() && !figures.contains_key(&bound.name));
+    unmeasured
+        .map(|bound| bound.name.clone())
+        .chain(is_longer_than_recovery(plan).then(|| "within_ms".to_owned()))
+        .collect()
+}
+
+/// Whether the run goes on after the time limit for agreement. Real daemons have to agree at its end only. Its length is whole seconds.
+const fn is_longer_than_recovery(plan: &Plan) -> bool {
+    plan.span_us >= plan.recovery.at_us + plan.recovery.within_us + 1_000_000
 }
 
 fn agreement(agrees: bool) -> CheckResult {
@@ -176,7 +179,29 @@ impl<'a> Replay<'a> {
 
     // ---- event streams -------------------------------------------------------------------------------------------
 
+    fn play(&mut self, records: &[Record]) {
+        // A fault without an end, such as the loss of a machine, is over when it has begun.
+        let recovery_us = self.lanes.iter().map(|lane| lane.to_us.unwrap_or(lane.from_us)).max().unwrap_or_default();
+        let began = self.began;
+        let (before, after) =
+            records.split_at(records.partition_point(|record| micros(began, record.at) < recovery_us));
+        for record in before {
+            self.apply(micros(began, record.at), record);
+        }
+
+        self.healed_us = self.agrees(recovery_us).then_some(0);
+        for record in after {
+            let at_us = micros(began, record.at);
+            self.apply(at_us, record);
+            if self.healed_us.is_none() && self.agrees(at_us) {
+                self.healed_us = Some(at_us - recovery_us);
+            }
+        }
+        self.measure_until(self.plan.span_us);
+    }
+
     fn apply(&mut self, at_us: u64, record: &Record) {
+        self.measure_until(at_us);
         let observer = record.observer;
         let Some(view) = self.views.get_mut(observer) else { return };
         match &record.line {
@@ -210,13 +235,14 @@ impl<'a> Replay<'a> {
     fn note_change(
         &mut self,
         (at_us, observer): (u64, usize),
-        (subject, generation): (NodeId, u64),
+        (id, generation): (NodeId, u64),
         (old, new): (Option<Status>, Option<Status>),
     ) {
-        let Some(subject) = self.hosts.get(&subject).copied().filter(|subject| *subject != observer && old != new)
-        else {
+        let Some(subject) = self.hosts.get(&id).copied().filter(|subject| *subject != observer && old != new) else {
             return;
         };
+        let own = self.views.get(subject).and_then(|view| view.members.get(&id));
+        let is_present_generation = own.is_some_and(|(_, own)| *own == generation);
         self.changes.push(StatusChange {
             at_us,
             observer,
@@ -224,7 +250,7 @@ impl<'a> Replay<'a> {
             old,
             new,
             generation,
-            subject_runs: !self.has_stopped(subject, at_us),
+            subject_runs: is_present_generation && !self.has_stopped(subject, at_us),
             subject_is_healthy: self.is_healthy(subject, at_us),
             observer_is_healthy: self.is_healthy(observer, at_us),
         });
@@ -324,40 +350,42 @@ impl<'a> Replay<'a> {
         })))
     }
 
-    /// When each node without a fault listed `subject` with `status` for the first time since `from_us`. None: it did not.
-    fn seen(&self, subject: usize, status: Status, from_us: u64) -> Vec<Option<u64>> {
-        let observers = self.hosts.values().filter(|host| **host != subject && self.is_healthy(**host, from_us));
-        let first = |observer: &usize| {
+    /// The times from each fault of a kind until the nodes without a fault listed its host with `status`.
+    fn detections(&self, status: Status, is_meant: fn(&What) -> bool) -> Vec<Detection> {
+        let periods = self.periods.iter().filter(|period| is_meant(&period.fault.what));
+        let stops = periods.flat_map(|period| period.fault.hosts.iter().map(|host| (*host, &period.time)));
+        let of_running = stops.filter(|(host, time)| !self.has_stopped(*host, time.start.saturating_sub(1)));
+        of_running.map(|(host, time)| self.detection(host, status, time)).collect()
+    }
+
+    fn detection(&self, subject: usize, status: Status, time: &Range<u64>) -> Detection {
+        let mut detection = Detection { subject, at_us: time.start, latencies_us: Vec::new(), missed: 0 };
+        for &observer in self.hosts.values().filter(|host| self.is_healthy(**host, time.start)) {
             let is_meant = |change: &&StatusChange| {
-                (change.observer, change.subject, change.new) == (*observer, subject, Some(status))
-                    && change.at_us >= from_us
+                (change.observer, change.subject, change.new) == (observer, subject, Some(status))
+                    && time.contains(&change.at_us)
             };
-            self.changes.iter().find(is_meant).map(|change| change.at_us - from_us)
-        };
-        observers.map(first).collect()
+            match self.changes.iter().find(is_meant) {
+                Some(change) => detection.latencies_us.push(change.at_us - time.start),
+                None => detection.missed += usize::from(!self.has_stopped(observer, self.plan.span_us)),
+            }
+        }
+        detection.latencies_us.sort_unstable();
+        detection
     }
 
-    /// The times from each crash until other nodes listed the host as down.
-    fn detections(&self) -> Vec<Detection> {
-        let detection = |subject: usize, at_us: u64| {
-            let seen = self.seen(subject, Status::Down, at_us);
-            let mut latencies_us: Vec<_> = seen.iter().copied().flatten().collect();
-            latencies_us.sort_unstable();
-            Detection { subject, at_us, missed: seen.len() - latencies_us.len(), latencies_us }
-        };
-        let crashes = self.plan.faults.iter().zip(self.lanes);
-        let crashes = crashes.filter(|(fault, _)| matches!(fault.what, What::Kill { .. } | What::Crash { .. }));
-        crashes.flat_map(|(_, lane)| lane.hosts.iter().map(|host| detection(*host, lane.from_us))).collect()
-    }
+    fn figures(&self, crashes: &[Detection]) -> BTreeMap<String, u64> {
+        let leaves = self.detections(Status::Left, |what| matches!(what, What::Leave));
+        let further = [
+            ("heal_us", self.healed_us),
+            ("leave_max_us", leaves.iter().flat_map(|leave| &leave.latencies_us).copied().max()),
+            ("leave_missed", leaves.iter().map(|leave| leave.missed as u64).reduce(|sum, missed| sum + missed)),
+        ];
 
-    /// The longest time from a leave until another node listed the host as left.
-    fn leave_max_us(&self) -> Option<u64> {
-        let leaves = self.plan.faults.iter().zip(self.lanes).filter(|(fault, _)| matches!(fault.what, What::Leave));
-        let seen = |(_, lane): (_, &FaultLane)| {
-            let from_us = lane.from_us;
-            lane.hosts.iter().flat_map(|host| self.seen(*host, Status::Left, from_us)).flatten().collect::<Vec<_>>()
-        };
-        leaves.flat_map(seen).max()
+        let mut figures = figures_of_members(self.plan, &self.changes, crashes);
+        figures.extend(Summary::figures(&self.plan.named_regions(), &self.requests));
+        figures.extend(further.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+        figures
     }
 
     /// Nodes without a fault must not list each other as down.
@@ -381,12 +409,26 @@ impl<'a> Replay<'a> {
 
 #[cfg(test)]
 mod tests {
+    use gossip_sim::results::metrics::FIGURES;
     use gossip_sim::scenario::Scenario;
 
     use super::*;
 
     fn recording(ids: &[Option<NodeId>]) -> Recording<'_> {
         Recording { began: Instant::now(), ids, lanes: &[], periods: &[], records: &[], answers: &[] }
+    }
+
+    #[test]
+    fn each_bound_of_a_file_is_judged_or_named() {
+        let bounds: String = FIGURES.iter().map(|figure| format!("{figure} = 0\n")).collect();
+        let file = format!("nodes = 1\nseconds = 60\n[expect]\n{bounds}");
+        let plan = Scenario::of_user("mine.toml", &file).unwrap().plan("", 1).unwrap();
+
+        let Outcome { expectations, not_judged, .. } = outcome(&plan, &recording(&[None]));
+        assert!(expectations.iter().any(|bound| bound.name == "false_downs"));
+        let named: BTreeSet<_> =
+            expectations.iter().map(|bound| &bound.name).chain(&not_judged).map(String::as_str).collect();
+        assert_eq!(named, FIGURES.into_iter().chain(["within_ms"]).collect());
     }
 
     #[test]

@@ -189,7 +189,7 @@ impl Observations {
     // ---- changes -------------------------------------------------------------------------------------------------
 
     /// Counts a status change, and keeps it if `is_kept`. `is_away`: the member was leaving or in maintenance.
-    pub(in crate::world) fn note_change(
+    pub(crate) fn note_change(
         &mut self,
         observer: HostId,
         member: usize,

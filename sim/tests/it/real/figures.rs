@@ -32,3 +32,16 @@ fn clients_of_real_daemons_notice_a_cut_between_regions_unless_they_prefer_their
     let mut since_cut = near.requests.iter().filter(|sample| sample.at_us >= 8_000_000);
     assert!(since_cut.all(|sample| sample.ppm == [Some(1_000_000); 2]), "{text}");
 }
+
+#[test]
+#[ignore = "needs root and tools"]
+fn real_run_judges_each_bound_or_names_it() {
+    let file = "region = [{ name = 'a', nodes = 3 }]\nevent = [{ kind = 'crash', hosts = 'a-3', at_ms = 5_000 }]\n\
+                recovery.within_ms = 10_000\n\
+                expect = { detect_max_us = 1, heal_us = 1, false_downs = 100, healthy_downs = 100, queue_max = 1_000 }";
+    let Some((real, text)) = run("bounds", file) else { return };
+    let judged = Vec::from_iter(real.expectations.iter().map(|bound| (bound.name.as_str(), bound.holds)));
+    let expected = [("detect_max_us", false), ("false_downs", true), ("heal_us", false), ("healthy_downs", true)];
+    assert_eq!(judged[..4], expected, "{text}");
+    assert!(text.lines().any(|row| row.contains("queue_max") && row.contains("not judged")), "{text}");
+}

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use gossip_sim::Plan;
 use gossip_sim::report::round_span;
-use gossip_sim::results::outcome::FaultLane;
+use gossip_sim::results::outcome::{Expectation, FaultLane, Outcome};
 use gossip_sim::scenario::program::ProgramPlan;
 use gossip_sim::scenario::write_workload::FORMED_US;
 
@@ -72,8 +72,11 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
             judge.failure(format!("no manager took the event {kind} ({target}): add `managers` to a region"), *from_us),
         );
     }
+    let Outcome { expectations, mut not_judged, .. } = judge.run.outcome();
+    // The bounds of the services take the place of the time limit for agreement.
+    not_judged.retain(|key| plan.bounds.iter().any(|bound| bound.name == *key));
     if is_complete {
-        failures.extend(judge.figures());
+        failures.extend(judge.figures(&expectations));
         failures.extend(judge.check()?);
     }
     let mut failures = [judge.ended(), failures].concat();
@@ -87,6 +90,7 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
         seed: plan.seed,
         verdict: Verdict::of(&failures),
         failures,
+        not_judged,
         hosts: hosts.clone(),
         faults: [judge.shown_periods(), actions].concat(),
         services,
@@ -233,8 +237,8 @@ impl Judge<'_> {
     }
 
     /// The bounds of `[expect]` that the daemons have broken.
-    fn figures(&self) -> Vec<Failure> {
-        let broken = self.run.outcome().expectations.into_iter().filter(|bound| !bound.holds);
+    fn figures(&self, expectations: &[Expectation]) -> Vec<Failure> {
+        let broken = expectations.iter().filter(|bound| !bound.holds);
         let words = broken
             .map(|bound| format!("{} was {} {}, out of its bounds", bound.name, bound.actual.unwrap_or(0), bound.unit));
         words.map(|what| Failure { what, is_certain: self.late_us().is_empty() }).collect()

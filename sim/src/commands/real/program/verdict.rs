@@ -59,6 +59,8 @@ pub(super) struct Trial {
     pub(super) verdict: Verdict,
     /// The certain failures come first.
     pub(super) failures: Vec<Failure>,
+    /// The bounds of `[expect]` that the run has not measured.
+    pub(super) not_judged: Vec<String>,
     pub(super) hosts: Vec<String>,
     pub(super) faults: Vec<FaultLane>,
     pub(super) services: BTreeMap<String, Service>,
@@ -82,6 +84,9 @@ impl Trial {
                 format!(
                     "! {name}: passed, but no task started or ended; let an event hit `hosts = {{ with_task = \"NAME\" }}`, or set `allow_idle`"
                 )
+            }
+            None if !self.not_judged.is_empty() => {
+                format!("✓ {name}: passed; not judged: {}", self.not_judged.join(", "))
             }
             None => format!("✓ {name}: passed"),
             Some(Failure { what, is_certain: true }) => format!("✗ {name}: {what}"),
@@ -115,6 +120,9 @@ impl Trial {
     pub(super) fn text(&self) -> String {
         let mut lines = vec![self.headline(&self.scenario)];
         lines.extend(self.failures.iter().take(FAILURES_MAX).skip(1).map(|failure| format!("and {}", failure.what)));
+        if !self.not_judged.is_empty() {
+            lines.push(format!("this run has measured nothing for {}", self.not_judged.join(", ")));
+        }
         let rows = self.rows();
         lines.extend(rows.iter().take(ROWS_MAX).map(|(at_us, what)| format!("{:5.1} s  {what}", *at_us as f64 / 1e6)));
         lines.extend(
