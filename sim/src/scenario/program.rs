@@ -44,6 +44,8 @@ pub struct ServiceBounds {
     /// Tasks may go missing at any time, not only within `missing_ms` after a fault or a drain.
     #[serde(default)]
     pub allow_missing_without_fault: bool,
+    /// Whether a surplus may arise long after any fault or drain. None: such a run passes with a warning.
+    pub allow_surplus_without_fault: Option<bool>,
     /// Tasks may start on paused and drained nodes.
     #[serde(default)]
     pub allow_start_on_paused: bool,

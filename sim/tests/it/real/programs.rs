@@ -302,6 +302,19 @@ fn program_that_ends_its_task_without_a_fault_fails_unless_the_file_allows_it() 
 
 #[test]
 #[ignore = "needs root"]
+fn surplus_task_without_a_fault_marks_the_run_and_fails_it_if_the_file_forbids_it() {
+    let event = "{ kind = 'set-spec', hosts = 'a-2', label = 'rack=7', at_ms = 5_000 }";
+    let doubles = "if [ $(hostname) = a-1 ]; then add; else await /v1/specs rack; add; remove; fi";
+    let Some((code, text, _)) = script("surplus", event, "", doubles) else { return };
+    assert!(code == 0 && text.starts_with("! mine.toml: passed, but shop rose to 2 of 1 tasks at"), "{text}");
+
+    let key = text.split('`').nth(1).unwrap();
+    let (code, text, _) = script("surplus", event, &format!("{key} = false"), doubles).unwrap();
+    assert!([1, 5].contains(&code) && text.contains("a task on a-2 started"), "{text}");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn task_that_starts_on_a_paused_node_fails_unless_the_file_allows_it() {
     let event = "{ kind = 'set-spec', hosts = 'a-2', availability = 'pause', at_ms = 5_000 }";
     let moves = "case $(hostname) in

@@ -169,6 +169,40 @@ impl Course<'_> {
         failures
     }
 
+    /// Whether a fault lasts that hides tasks, or whether a fault, a change of availability or a removal has begun or ended within
+    /// `bound_us` before a moment. A host that returns may bring its tasks along.
+    fn explains_surplus(&self, at_us: u64, bound_us: u64) -> bool {
+        let moves_tasks = |action: &&FaultLane| matches!(action.kind.as_str(), "drain" | "pause" | "active" | "remove");
+        let events = self.faults.iter().chain(self.actions.iter().filter(moves_tasks));
+        let mut times = events.flat_map(|event| [Some(event.from_us), event.to_us]).flatten();
+        self.hides_tasks(at_us) || times.any(|event_us| (event_us..=event_us.saturating_add(bound_us)).contains(&at_us))
+    }
+
+    /// The moments at which a surplus has arisen or grown without a reason.
+    pub(super) fn needless_surplus(&self, name: &str, bounds: &ServiceBounds, counts: &[Count]) -> Vec<Failure> {
+        if bounds.allow_surplus_without_fault == Some(true) {
+            return Vec::new();
+        }
+        // Two hosts may replace the same task, as late as `missing_ms` allows.
+        let bound_us = u64::from(bounds.missing_ms(self.profile).max(bounds.surplus_after_heal_ms)) * 1_000;
+        let judged = self.time.start + SETTLE_US..self.time.end;
+        let mut failures = Vec::new();
+        for (before, &Count { at_us, all, host, .. }) in counts.iter().zip(counts.iter().skip(1)) {
+            let is_rise = all > before.all.max(bounds.replicas);
+            if is_rise && judged.contains(&at_us) && !self.explains_surplus(at_us, bound_us) {
+                let what = format!(
+                    "{name} rose to {all} of {} tasks at {}: a task on {} started, although no fault or drain had begun or ended in the {} before",
+                    bounds.replicas,
+                    round_span(at_us),
+                    self.host(host),
+                    round_span(bound_us)
+                );
+                failures.push(Failure { what, is_certain: self.was_on_time(at_us) });
+            }
+        }
+        failures
+    }
+
     /// The tasks that have started although their program could know that its node takes none.
     pub(super) fn wrong_starts(&self, bounds: &ServiceBounds, starts: &[Start]) -> Vec<Failure> {
         if bounds.allow_start_on_paused {
@@ -260,6 +294,7 @@ mod tests {
         surplus_after_heal_ms: 5_000,
         surplus_max: Some(2),
         allow_missing_without_fault: false,
+        allow_surplus_without_fault: None,
         allow_start_on_paused: false,
         allow_idle: false,
     };
@@ -316,6 +351,22 @@ mod tests {
         assert_eq!(losses("crash", 50, 3, BOUNDS), ["not judged"]);
         assert!(losses("crash", 19, 4, BOUNDS).is_empty(), "a surplus may end");
         assert!(losses("crash", 19, 3, ServiceBounds { allow_missing_without_fault: true, ..BOUNDS }).is_empty());
+    }
+
+    #[test]
+    fn surplus_may_arise_only_during_a_cut_or_within_the_bound_after_an_event() {
+        let rises = |kind: &str, s: u64, before: usize, bounds: ServiceBounds| {
+            let counts = counted(&[(0, before, before), (s, before + 1, before + 1)]);
+            found(kind, &[50], |course| course.needless_surplus("shop", &bounds, &counts))
+        };
+        let needless = |kind: &str| (3..50).filter(|s| !rises(kind, *s, 3, BOUNDS).is_empty()).collect::<Vec<_>>();
+        assert_eq!(needless("cut"), Vec::from_iter([5..10, 25..30, 36..40, 46..50].into_iter().flatten()));
+        assert_eq!(needless("crash"), Vec::from_iter([5..10, 16..19, 25..30, 36..40, 46..50].into_iter().flatten()));
+
+        assert!(rises("cut", 7, 3, BOUNDS)[0].starts_with("shop rose to 4 of 3 tasks at 7 s: a task on a-1 started"));
+        assert_eq!(rises("cut", 50, 3, BOUNDS), ["not judged"]);
+        assert!(rises("cut", 7, 2, BOUNDS).is_empty(), "a missing task may start");
+        assert!(rises("cut", 7, 3, ServiceBounds { allow_surplus_without_fault: Some(true), ..BOUNDS }).is_empty());
     }
 
     #[test]

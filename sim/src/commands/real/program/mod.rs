@@ -112,6 +112,10 @@ pub(crate) fn sweep(
     if idle > 0 {
         print(out, &format!("! in {idle} of the passed runs, no task started or ended"))?;
     }
+    let warned = trials.iter().filter(|trial| trial.warning().is_some()).count();
+    if warned > 0 {
+        print(out, &format!("! in {warned} of the passed runs, surplus tasks started without a fault"))?;
+    }
     write_json(json, &trials)?;
     Ok(worst.exit_code())
 }

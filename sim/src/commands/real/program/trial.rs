@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use gossip_sim::Plan;
 use gossip_sim::report::round_span;
 use gossip_sim::results::outcome::{Expectation, FaultLane, Outcome};
-use gossip_sim::scenario::program::ProgramPlan;
+use gossip_sim::scenario::program::{ProgramPlan, ServiceBounds};
 use gossip_sim::scenario::write_workload::FORMED_US;
 
 use super::bounds::{Course, Failure, LATE_US};
@@ -56,15 +56,11 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
     };
     let mut services = BTreeMap::new();
     for (name, bounds) in &program.services {
-        let Tasks { counts, starts, last_change_us } = judge.tasks(name);
-        let (worst, broken) = course.judge(name, bounds, &counts);
+        let (service, broken) = judge.service(&course, name, bounds);
         if is_complete {
             failures.extend(broken);
-            failures.extend(course.needless_losses(name, bounds, &counts));
-            failures.extend(course.wrong_starts(bounds, &starts));
         }
-        let is_idle = !bounds.allow_idle && last_change_us.is_none_or(|at_us| at_us < FORMED_US);
-        services.insert(name.clone(), Service { worst, is_idle, counts });
+        services.insert(name.clone(), service);
     }
 
     for FaultLane { kind, target, from_us, .. } in actions.iter().filter(|lane| lane.hits == 0) {
@@ -109,6 +105,25 @@ impl Judge<'_> {
 
     fn tasks(&self, service: &str) -> Tasks {
         Tasks::of(&self.run.fleet.records(), service, self.run.began)
+    }
+
+    /// What a service has had, and the rules that it has broken.
+    fn service(&self, course: &Course<'_>, name: &str, bounds: &ServiceBounds) -> (Service, Vec<Failure>) {
+        let Tasks { counts, starts, last_change_us } = self.tasks(name);
+        let (worst, mut failures) = course.judge(name, bounds, &counts);
+        failures.extend(course.needless_losses(name, bounds, &counts));
+        failures.extend(course.wrong_starts(bounds, &starts));
+
+        let mut warnings = Vec::new();
+        for surplus in course.needless_surplus(name, bounds, &counts) {
+            if bounds.allow_surplus_without_fault.is_some() {
+                failures.push(surplus);
+            } else {
+                warnings.push(surplus.what);
+            }
+        }
+        let is_idle = !bounds.allow_idle && last_change_us.is_none_or(|at_us| at_us < FORMED_US);
+        (Service { worst, is_idle, warnings, counts }, failures)
     }
 
     /// What `pick` finds in the reports of the supervisors, by host.

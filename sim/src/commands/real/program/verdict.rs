@@ -42,6 +42,8 @@ pub(super) struct Service {
     pub(super) worst: Worst,
     /// No task has started or ended after the start, and the file does not allow that.
     pub(super) is_idle: bool,
+    /// Each surplus without a reason, if the file neither allows nor forbids it.
+    pub(super) warnings: Vec<String>,
     pub(super) counts: Vec<Count>,
 }
 
@@ -77,8 +79,21 @@ impl Trial {
         self.failures.is_empty() && !self.services.is_empty() && self.services.values().all(|service| service.is_idle)
     }
 
+    /// The first surplus without a reason, if the run has passed.
+    pub(super) fn warning(&self) -> Option<&String> {
+        if !self.failures.is_empty() {
+            return None;
+        }
+        self.services.values().find_map(|service| service.warnings.first())
+    }
+
     /// The first line, which calls the run `name`.
     pub(super) fn headline(&self, name: &str) -> String {
+        if let Some(warning) = self.warning() {
+            return format!(
+                "! {name}: passed, but {warning}; set `allow_surplus_without_fault` to true, or to false to fail such a run"
+            );
+        }
         match self.failures.first() {
             None if self.is_idle() => {
                 format!(
