@@ -45,6 +45,9 @@ pub(super) struct Failure {
     pub(super) what: String,
     /// False: late daemons can explain it.
     pub(super) is_certain: bool,
+    /// When the rule was broken; none: that has shown at the end of the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) at_us: Option<u64>,
 }
 
 /// What a service has had at worst.
@@ -163,7 +166,7 @@ impl Course<'_> {
                     self.host(host),
                     round_span(bound_us)
                 );
-                failures.push(Failure { what, is_certain: self.was_on_time(at_us) });
+                failures.push(Failure { what, is_certain: self.was_on_time(at_us), at_us: Some(at_us) });
             }
         }
         failures
@@ -197,7 +200,7 @@ impl Course<'_> {
                     self.host(host),
                     round_span(bound_us)
                 );
-                failures.push(Failure { what, is_certain: self.was_on_time(at_us) });
+                failures.push(Failure { what, is_certain: self.was_on_time(at_us), at_us: Some(at_us) });
             }
         }
         failures
@@ -218,7 +221,7 @@ impl Course<'_> {
                 round_span(length(&known))
             );
             let is_certain = length(&known) - self.late_within(&known) > LEARN_US;
-            (length(&known) > LEARN_US).then_some(Failure { what, is_certain })
+            (length(&known) > LEARN_US).then_some(Failure { what, is_certain, at_us: Some(*at_us) })
         };
         starts.iter().filter_map(failure).collect()
     }
@@ -255,6 +258,7 @@ impl Course<'_> {
             (length(time) > bound_us).then(|| Failure {
                 what: format!("{what} (bound: {})", round_span(bound_us)),
                 is_certain: length(time) - self.late_within(time) > bound_us,
+                at_us: Some(time.start + bound_us),
             })
         };
 
@@ -268,7 +272,11 @@ impl Course<'_> {
         let most = replicas.saturating_add(surplus_max.unwrap_or(usize::MAX));
         for episode in self.episodes(counts, |count, _| count.all.saturating_sub(most)) {
             let what = format!("{} (bound: {most} tasks)", had(&episode, &|by| most + by));
-            failures.push(Failure { what, is_certain: self.was_on_time(episode.time.start) });
+            failures.push(Failure {
+                what,
+                is_certain: self.was_on_time(episode.time.start),
+                at_us: Some(episode.time.start),
+            });
         }
 
         let longest = |episodes: &[Episode]| episodes.iter().map(|episode| length(&episode.time)).max().unwrap_or(0);

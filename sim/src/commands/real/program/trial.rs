@@ -134,8 +134,11 @@ impl Judge<'_> {
 
     fn ended(&self) -> Vec<Failure> {
         let ended = self.reports(|report| if let Report::Failed(how) = report { Some(how.clone()) } else { None });
-        let failure =
-            |(host, how)| Failure { what: format!("the program on {} {how}", self.name(host)), is_certain: true };
+        let failure = |(host, how)| Failure {
+            what: format!("the program on {} {how}", self.name(host)),
+            is_certain: true,
+            at_us: None,
+        };
         ended.into_iter().map(failure).collect()
     }
 
@@ -186,7 +189,7 @@ impl Judge<'_> {
             late_us: &late_us,
         }
         .late_within(&time);
-        Failure { what, is_certain: 2 * late <= time.end.saturating_sub(time.start) }
+        Failure { what, is_certain: 2 * late <= time.end.saturating_sub(time.start), at_us: None }
     }
 
     /// Starts the programs, and waits for their tasks. Returns what is missing.
@@ -256,7 +259,7 @@ impl Judge<'_> {
         let broken = expectations.iter().filter(|bound| !bound.holds);
         let words = broken
             .map(|bound| format!("{} was {} {}, out of its bounds", bound.name, bound.actual.unwrap_or(0), bound.unit));
-        words.map(|what| Failure { what, is_certain: self.late_us().is_empty() }).collect()
+        words.map(|what| Failure { what, is_certain: self.late_us().is_empty(), at_us: None }).collect()
     }
 
     /// Runs the check on each host whose daemon answers.
@@ -267,7 +270,11 @@ impl Judge<'_> {
         let hosts: Vec<_> =
             self.run.fleet.daemons.iter().filter(|daemon| daemon.answers()).map(|daemon| daemon.host).collect();
         if hosts.is_empty() {
-            return Ok(vec![Failure { what: "no host was left to run the check".to_owned(), is_certain: true }]);
+            return Ok(vec![Failure {
+                what: "no host was left to run the check".to_owned(),
+                is_certain: true,
+                at_us: None,
+            }]);
         }
         self.run.on(&hosts, |daemon| daemon.order(Order::Check).map(|()| 0))?;
         let results =

@@ -104,7 +104,7 @@ impl Trial {
                 format!("✓ {name}: passed; not judged: {}", self.not_judged.join(", "))
             }
             None => format!("✓ {name}: passed"),
-            Some(Failure { what, is_certain: true }) => format!("✗ {name}: {what}"),
+            Some(Failure { what, is_certain: true, .. }) => format!("✗ {name}: {what}"),
             Some(Failure { what, .. }) => {
                 format!("? {name}: not judged, as daemons were late on this busy machine: {what}")
             }
@@ -139,10 +139,12 @@ impl Trial {
             lines.push(format!("this run has measured nothing for {}", self.not_judged.join(", ")));
         }
         let rows = self.rows();
-        lines.extend(rows.iter().take(ROWS_MAX).map(|(at_us, what)| format!("{:5.1} s  {what}", *at_us as f64 / 1e6)));
-        lines.extend(
-            (rows.len() > ROWS_MAX).then(|| format!("and {} more rows, which --json has", rows.len() - ROWS_MAX)),
-        );
+        let earlier = self.failures.first().map_or(0, |failure| rows_to_skip(&rows, failure.at_us));
+        let later = rows.len().saturating_sub(earlier + ROWS_MAX);
+        lines.extend((earlier > 0).then(|| format!("{earlier} earlier rows, which --json has")));
+        let shown = rows.iter().skip(earlier).take(ROWS_MAX);
+        lines.extend(shown.map(|(at_us, what)| format!("{:5.1} s  {what}", *at_us as f64 / 1e6)));
+        lines.extend((later > 0).then(|| format!("and {later} more rows, which --json has")));
         for (name, Service { worst, .. }) in self.services.iter().filter(|_| self.failures.is_empty()) {
             let [missing, healed] = [worst.missing_us, worst.surplus_after_heal_us].map(round_span);
             lines.push(format!(
@@ -160,5 +162,45 @@ impl Trial {
         ));
         lines.push(format!("seed {} fixes the faults only: node ids and timing differ in each run", self.seed));
         lines.join("\n  ")
+    }
+}
+
+/// How many rows have to give way, so that those before a failure are shown. Without a time, the failure is at the end.
+fn rows_to_skip(rows: &[Row], failure_us: Option<u64>) -> usize {
+    let until_failure = rows.partition_point(|(at_us, _)| failure_us.is_none_or(|failure_us| *at_us <= failure_us));
+    until_failure.saturating_sub(ROWS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_failure_of_a_long_run_is_shown_with_the_rows_before_it() {
+        let drain = |s: u64| FaultLane {
+            kind: "drain".to_owned(),
+            hosts: vec![0],
+            target: format!("a-{s}"),
+            from_us: s * 1_000_000,
+            to_us: Some(s * 1_000_000),
+            hits: 1,
+            refused: 0,
+        };
+        let trial = Trial {
+            scenario: "mine.toml".to_owned(),
+            seed: 1,
+            verdict: Verdict::Failed,
+            failures: vec![Failure { what: String::new(), is_certain: true, at_us: Some(80_500_000) }],
+            not_judged: Vec::new(),
+            hosts: Vec::new(),
+            faults: (1..=100).map(drain).collect(),
+            services: BTreeMap::new(),
+            late_us: Vec::new(),
+            last_output: None,
+            out: PathBuf::new(),
+        };
+
+        let text = trial.text();
+        assert!(text.contains("20 earlier rows") && text.contains("drain: a-80\n  and 20 more rows"), "{text}");
     }
 }
