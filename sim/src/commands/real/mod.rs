@@ -289,7 +289,8 @@ impl<'a> Run<'a> {
             }
             let unless_frozen = |state| if is_frozen && state == Order::Run { Order::Pause } else { state };
             daemon.set_state(unless_frozen(of_daemon))?;
-            daemon.order(unless_frozen(of_program)).map(|()| 1)
+            daemon.order(unless_frozen(of_program))?;
+            daemon.order(if is_frozen { Order::Freeze } else { Order::Thaw }).map(|()| 1)
         })
     }
 

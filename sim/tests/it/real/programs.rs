@@ -194,6 +194,21 @@ fn children_outlive_a_kill_of_the_program_but_no_crash_and_no_kill_of_the_simula
 }
 
 #[test]
+#[ignore = "needs root and tools"]
+fn children_of_a_program_stand_still_while_their_machine_is_frozen() {
+    // The child prints a line when it is continued.
+    let text = r#"event = [{ kind = 'freeze', hosts = 'a-2', at_ms = 6_000, for_ms = 500 },
+          { kind = 'pause', target = 'program', hosts = 'a-1', at_ms = 6_000, for_ms = 500 }]
+        [program]
+        command = ['sh', '-c', 'setsid sh -c "$0" & exec sleep 600', 'trap "echo continued" CONT; while :; do sleep 0.1; done']
+        check = ['sh', '-c', 'while grep -qs "^State:.T" /proc/[0-9]*/status; do sleep 0.1; done']"#;
+    let file = File::new("frozen", &format!("{TWO}{text}"));
+    let Some((code, text)) = run(&mut command(&file, "run")) else { return };
+    assert_eq!(code, 0, "{text}");
+    assert_eq!([log(&file, "a-1"), log(&file, "a-2")], ["", "continued\n"]);
+}
+
+#[test]
 fn program_runs_only_with_both_options() {
     let file = File::new("consent", &format!("{TWO}[program]\ncommand = ['touch', 'ran']\ncheck = ['true']"));
     let simulated: [&[&str]; 4] = [&["run"], &["sweep"], &["shrink"], &["report", "--real", "--html", "page"]];

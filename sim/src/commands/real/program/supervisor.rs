@@ -3,6 +3,8 @@
 //! Orders come on standard input, and reports go to standard output. When the input ends, the kernel ends all processes of the
 //! namespace. So no child of the program outlives a crash of its host, or a `kill -9` of the simulator.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write};
 use std::os::unix::fs::fchown;
 use std::os::unix::process::CommandExt as _;
@@ -38,13 +40,16 @@ pub(crate) struct Job {
     pub(crate) user: Option<User>,
 }
 
-/// The wanted state of the program, or the start of the check.
+/// The wanted state of the program or of its children, or the start of the check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Order {
     Run,
     Pause,
     Kill,
     Check,
+    /// All other processes of the host stand still, or go on. A pause or a kill of the program spares them, as they may be its tasks.
+    Freeze,
+    Thaw,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,6 +151,8 @@ struct Processes {
     wanted: Order,
     program: Option<Child>,
     check: Option<Child>,
+    /// The processes that [`Order::Freeze`] has stopped.
+    frozen: BTreeSet<u32>,
 }
 
 impl Processes {
@@ -153,6 +160,12 @@ impl Processes {
         if order == Order::Check {
             let started = self.job.spawn(&self.job.program.check).map(|check| self.check = Some(check));
             return Ok(started.is_err().then_some(Report::Checked(started)));
+        }
+        if order == Order::Freeze {
+            return self.freeze().map(|()| None);
+        }
+        if order == Order::Thaw {
+            return signal("CONT", &std::mem::take(&mut self.frozen)).map(|()| None);
         }
         if std::mem::replace(&mut self.wanted, order) == order {
             return Ok(None);
@@ -162,9 +175,22 @@ impl Processes {
             program.wait()?;
         }
         let Some(program) = &self.program else { return Ok((order == Order::Run).then(|| self.start())) };
-        let signal = if order == Order::Pause { "STOP" } else { "CONT" };
-        Command::new("sh").args(["-c", &format!("kill -{signal} {}", program.id())]).status()?;
+        signal(if order == Order::Pause { "STOP" } else { "CONT" }, &[program.id()].into())?;
         Ok(None)
+    }
+
+    /// Stops the children of the program, also those in other process groups and those of its earlier starts.
+    fn freeze(&mut self) -> io::Result<()> {
+        // A process may start another one before it stops.
+        loop {
+            let mut running = other_processes()?;
+            running.retain(|pid| !self.frozen.contains(pid) && self.program.as_ref().map(Child::id) != Some(*pid));
+            if running.is_empty() {
+                return Ok(());
+            }
+            signal("STOP", &running)?;
+            self.frozen.append(&mut running);
+        }
     }
 
     fn start(&mut self) -> Report {
@@ -190,9 +216,30 @@ impl Processes {
     }
 }
 
+/// The processes of the host, without its process 1 and the supervisor.
+fn other_processes() -> io::Result<BTreeSet<u32>> {
+    // Anywhere else, these would be the processes of the whole machine.
+    if !fs::read_to_string("/proc/1/cmdline")?.contains(MOUNT_BOOT_ID) {
+        return Err(io::Error::other("the supervisor does not run on a host of --real"));
+    }
+    let pids = fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    Ok(pids.filter(|pid| ![1, std::process::id()].contains(pid)).collect())
+}
+
+/// Sends a signal to those of the processes that still exist.
+fn signal(name: &str, pids: &BTreeSet<u32>) -> io::Result<()> {
+    if pids.is_empty() {
+        return Ok(());
+    }
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("kill -{name} \"$@\""), "kill"]).args(pids.iter().map(u32::to_string));
+    shell.stderr(Stdio::null()).status().map(drop)
+}
+
 /// The hidden command `supervise`.
 pub(crate) fn supervise(job: &str, out: &mut impl Write) -> anyhow::Result<u8> {
-    let mut processes = Processes { job: serde_json::from_str(job)?, wanted: Order::Kill, program: None, check: None };
+    let job = serde_json::from_str(job)?;
+    let mut processes = Processes { job, wanted: Order::Kill, program: None, check: None, frozen: BTreeSet::new() };
     let (sender, orders) = mpsc::sync_channel(0);
     thread::spawn(move || io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
     loop {
