@@ -21,6 +21,7 @@ pub(crate) enum Part {
     Buffer,
     Disk,
     Clock,
+    Descriptors,
 }
 
 impl Part {
@@ -35,6 +36,7 @@ impl Part {
             What::Starve { .. } => Self::Buffer,
             What::Disk { .. } => Self::Disk,
             What::Clock { .. } => Self::Clock,
+            What::NoDescriptors => Self::Descriptors,
             What::ChangeAddress
             | What::Net { .. }
             | What::HostilePackets { .. }

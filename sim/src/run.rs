@@ -13,7 +13,9 @@ use crate::results::outcome::{Matrix, Outcome, Protocol, Second};
 use crate::scenario::plan::{Disk, Fault, Mode, OperatorAction, Plan, What};
 use crate::scenario::service_workload::TURN_US;
 use crate::scenario::watch_workload::WatcherPlan;
+use crate::scenario::write_workload::WriteKind;
 use crate::world::host::{BUFFER_BYTES, HostFault, HostId};
+use crate::world::promises::LOOK_US;
 use crate::world::requests::RequestMeter;
 use crate::world::rng::RngStreams;
 use crate::world::{Logs, Sent, Setup, World};
@@ -48,6 +50,9 @@ pub(crate) enum Step {
     PollWatcher(usize),
     /// A turn of the services on all hosts.
     Services,
+    Call(usize),
+    /// A hunt looks at all nodes, and daemons follow a CA rotation.
+    Look,
     /// Figures count from here.
     Measure,
     Matrix,
@@ -137,6 +142,10 @@ pub(crate) fn timeline(plan: &Plan) -> Vec<(u64, Step)> {
         }
         steps.extend(fault.until_us.map(|at_us| (at_us, Step::EndFault(n))));
     }
+    if let Some(hunt) = &plan.hunt {
+        steps.extend(hunt.calls.iter().enumerate().map(|(n, call)| (call.at_us, Step::Call(n))));
+        steps.extend((1..=plan.span_us / LOOK_US).map(|n| (n * LOOK_US, Step::Look)));
+    }
     steps.push((plan.recovery.at_us, Step::Recovery));
     steps.extend((1..=plan.span_us / SECOND_US).map(|n| (n * SECOND_US, Step::Second(n))));
     steps.retain(|(at_us, _)| *at_us <= plan.span_us);
@@ -162,6 +171,10 @@ impl Run {
         world.charge(plan.costs);
         world.name_hosts(plan.hosts.iter().map(|host| host.name.clone()));
         world.checks_mut().enable(&plan.checks);
+        if let Some(hunt) = &plan.hunt {
+            world.judge_promises();
+            world.set_disk_latency(hunt.disk_us);
+        }
         for host in &plan.hosts {
             world.add(host.region);
         }
@@ -232,10 +245,24 @@ impl Run {
         self.run_world_to(until_us.min(stop_us));
     }
 
-    /// Measures requests on the way. A measurement follows the steps of its time.
+    /// Measures requests on the way, and begins the aimed faults whose moments come. A measurement follows the steps of its time.
     fn run_world_to(&mut self, until_us: u64) {
+        self.begin_due_faults();
         self.request_meter.measure_before(until_us, &self.plan, &mut self.world, &mut self.measured.requests);
         self.world.run_to(until_us);
+        while self.begin_due_faults() {
+            self.world.run_to(until_us);
+        }
+    }
+
+    /// Returns whether any fault was due.
+    fn begin_due_faults(&mut self) -> bool {
+        let mut is_any = false;
+        while let due @ [_, ..] = self.world.take_due_faults().as_slice() {
+            due.iter().for_each(|n| self.begin_fault(*n));
+            is_any = true;
+        }
+        is_any
     }
 
     fn last_start_us(&self) -> u64 {
@@ -259,6 +286,7 @@ impl Run {
 
     fn agrees(&mut self) -> bool {
         match self.plan.recovery.mode {
+            Mode::Core if self.is_recovering && self.plan.recovery.core.is_empty() => true,
             Mode::Core if self.is_recovering => {
                 let core = ids(&self.plan.recovery.core);
                 self.world.agree(&core) && self.world.specs_agree(&core, false) && self.world.endpoints_agree(&core)
@@ -274,7 +302,7 @@ impl Run {
         match *step {
             Step::StartNode(n) => self.start_node(n),
             Step::StartPreformed => self.start_preformed(),
-            Step::BeginFault(n) => self.begin_fault(n),
+            Step::BeginFault(n) => self.begin_or_aim(n),
             Step::EndFault(n) => self.end_fault(n),
             Step::FaultOn(n) => self.switch_fault(n, true),
             Step::FaultOff(n) => self.switch_fault(n, false),
@@ -286,6 +314,15 @@ impl Run {
                 if let Some(services) = &self.plan.services {
                     self.world.run_services(services);
                 }
+            }
+            Step::Call(n) => {
+                if let Some(call) = self.plan.hunt.as_ref().and_then(|hunt| hunt.calls.get(n)) {
+                    self.world.call(HostId::new(call.host), call.what);
+                }
+            }
+            Step::Look => {
+                self.world.follow_ca_rotation();
+                self.world.look_at_promises();
             }
             Step::Measure => {
                 self.measured.measured_from = self.world.sent();
@@ -301,6 +338,10 @@ impl Run {
 
     fn start_node(&mut self, n: usize) {
         let host = HostId::new(n);
+        // A fault that has ended before this time has started the node.
+        if self.world.is_running(host) {
+            return;
+        }
         if let Some(other) = self.plan.hosts.get(n).and_then(|plan| plan.clone_of) {
             self.world.copy_disk(HostId::new(other), host);
         }
@@ -367,8 +408,17 @@ impl Run {
 
     // ---- faults --------------------------------------------------------------------------------------------------
 
+    fn begin_or_aim(&mut self, n: usize) {
+        let Some(fault) = self.plan.faults.get(n) else { return };
+        match self.plan.hunt.iter().flat_map(|hunt| &hunt.aims).find(|aim| aim.fault == fault.id) {
+            Some(aim) => self.world.aim(n, ids(&fault.hosts), *aim),
+            None => self.begin_fault(n),
+        }
+    }
+
     fn begin_fault(&mut self, n: usize) {
         let Some(fault) = self.plan.faults.get(n) else { return };
+        self.world.note_disturbance(fault, true);
         for host in ids(&fault.hosts) {
             self.world.begin_fault(host);
             self.world.note_trouble(host, fault, true);
@@ -383,10 +433,13 @@ impl Run {
         if !has_begun || self.measured.ended_us.get(n).copied().flatten().is_some() {
             return;
         }
-        self.switch_fault(n, false);
-        for host in ids(&fault.hosts) {
-            self.world.end_fault(host);
-            self.world.note_trouble(host, fault, false);
+        if !self.world.drop_aim(n) {
+            self.switch_fault(n, false);
+            self.world.note_disturbance(fault, false);
+            for host in ids(&fault.hosts) {
+                self.world.end_fault(host);
+                self.world.note_trouble(host, fault, false);
+            }
         }
         if let Some(ended) = self.measured.ended_us.get_mut(n) {
             *ended = Some(self.world.now_us());
@@ -448,6 +501,7 @@ impl Run {
                 world.set_fault(host, HostFault::Throttled, id);
                 world.throttle(host, on.then_some(bytes_per_s));
             }
+            What::NoDescriptors => world.set_fault(host, HostFault::NoDescriptors, id),
             What::Clock { step_ms, drift_ppm } => {
                 world.set_fault(host, HostFault::Clock, id);
                 let (step_ms, drift_ppm) = if on { (step_ms, drift_ppm) } else { (0, 0) };
@@ -557,12 +611,9 @@ impl Run {
         let by = self.plan.operators(action, |host| self.world.is_running(HostId::new(host)));
         self.world.log_event(|| events::action(&self.plan, action, &by));
         for host in ids(&by) {
-            let Ok(specs) = self.world.set_spec(host, &ids(subjects), setting, reason.as_deref()) else { continue };
-            if let Some(count) = self.measured.specs_set.get_mut(n) {
+            let set = self.world.set_spec_and_wait(host, &ids(subjects), setting, reason.as_deref(), *wait_for_acks);
+            if let Some((count, specs)) = self.measured.specs_set.get_mut(n).zip(set.ok()) {
                 *count += specs.len() as u64;
-            }
-            if *wait_for_acks {
-                self.world.wait_for_acks(host, &specs);
             }
         }
     }
@@ -573,7 +624,10 @@ impl Run {
         for host in ids(&load.writers(turn)) {
             let write = load.write(RngStreams::new(self.plan.seed), turn, host, self.world.addr(host).ip());
             self.request_meter.note_write(host, &write);
-            self.world.write(host, load.id, write);
+            match load.what {
+                WriteKind::Mixed { waits, .. } => self.world.write_as_program(host, load.id, waits, write),
+                _ => self.world.write(host, load.id, write),
+            }
         }
     }
 
@@ -628,6 +682,7 @@ impl Run {
         self.request_meter.measure_before(after_end_us, &self.plan, &mut self.world, &mut self.measured.requests);
         self.measured.agrees_at_end = self.agrees();
         self.world.check_all();
+        self.world.hosts().for_each(|host| self.world.reach_by_counters(host));
         let (hosts, are_all) = match self.plan.recovery.mode {
             Mode::Core => (ids(&self.plan.recovery.core), false),
             Mode::Heal => (self.world.hosts().collect(), true),

@@ -9,8 +9,6 @@ use crate::world::oracle::observed_members::Row;
 /// One node lists another one differently. The oracle adds the true state.
 #[derive(Debug)]
 pub struct StatusTransition<'a> {
-    /// When.
-    pub at_us: u64,
     /// The host of the node that lists.
     pub observer: HostId,
     /// The host of the listed node.
@@ -27,6 +25,8 @@ pub struct StatusTransition<'a> {
     pub incarnation_max: Option<u16>,
     /// The subject has left in this generation.
     pub has_left: bool,
+    /// No fault can have kept the news of that leave from the observer.
+    pub must_know_leave: bool,
     /// The observer lists another active node at the same address.
     pub shares_address: bool,
     /// Both nodes are healthy, and the network has no loss and no faults.
@@ -44,8 +44,8 @@ impl StatusTransition<'_> {
                 },
             )
         };
-        let Self { at_us, observer, subject, old, new, .. } = self;
-        format!("at {at_us} µs {observer} lists {subject}: {} -> {}", row(*old), row(*new))
+        let Self { observer, subject, old, new, .. } = self;
+        format!("{observer} lists {subject}: {} -> {}", row(*old), row(*new))
     }
 
     /// M1. A new identity may have any status: the observer may have missed earlier ones.
@@ -93,7 +93,10 @@ impl Checks {
         let is_suspected = matches!(new.status, Status::Suspect | Status::Down);
         if new.status == Status::Left {
             self.check(Rule::M1, transition.has_left, || format!("{}, it has not left", transition.words()));
-        } else if transition.has_left {
+        } else if transition.has_left
+            && transition.must_know_leave
+            && transition.old.is_none_or(|old| old.status != new.status)
+        {
             self.check(Rule::M10, !is_suspected, words);
         }
         if transition.is_calm && self.is_enabled(Rule::D3) {
@@ -102,9 +105,9 @@ impl Checks {
     }
 
     /// The probes of a healthy node have given a status to a healthy node behind a broken link. `bridge` reaches both.
-    pub(crate) fn bridged(&mut self, at_us: u64, [observer, subject, bridge]: [HostId; 3], status: Status) {
+    pub(crate) fn bridged(&mut self, [observer, subject, bridge]: [HostId; 3], status: Status) {
         self.check(Rule::D8, status != Status::Down, || {
-            format!("at {at_us} µs {observer} declares {subject} down, although {bridge} reaches both")
+            format!("{observer} declares {subject} down, although {bridge} reaches both")
         });
     }
 
@@ -154,8 +157,8 @@ impl Checks {
     }
 
     /// The member list of a node was compared with foca's.
-    pub(crate) fn mirror(&mut self, host: HostId, at_us: u64, errors: &[String]) {
-        self.check(Rule::Mirror, errors.is_empty(), || format!("{host} at {at_us} µs: {}", errors.join("; ")));
+    pub(crate) fn mirror(&mut self, host: HostId, errors: &[String]) {
+        self.check(Rule::Mirror, errors.is_empty(), || format!("{host}: {}", errors.join("; ")));
     }
 
     /// The whole listing of a node was compared with its events. `existing`: the number of nodes that ever existed.

@@ -9,7 +9,7 @@
 //! * `answers`: whether what nodes say about services agrees with what runs;
 //! * `resources`: sizes, queues and traffic.
 //!
-//! Bounds on figures are part of a scenario (`results::metrics`).
+//! The rules that only a hunt has are in `world::promises`. Bounds on figures are part of a scenario (`results::metrics`).
 
 mod answers;
 mod membership;
@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 use gossipd::node::Config;
 
 pub use self::membership::StatusTransition;
+pub(crate) use self::specs::{maybe as maybe_entry, words as entry_words};
 use crate::results::outcome::{CheckResult, Protocol};
 use crate::world::foca_baseline;
 use crate::world::host::HostId;
@@ -45,7 +46,7 @@ rules! {
     M2: "the generation of a member never decreases at an observer, nor does the incarnation within a generation",
     M3: "no node lists an incarnation that the member never had",
     M4: "a running node never lists itself as down",
-    M5: "an observer lists one active node per address, except for two seconds after the address changed its owner",
+    M5: "an observer lists one active node per address, except while it detects that the former owner of the address is gone",
     M6: "the event stream, replayed, equals the listing",
     M7: "every listed identity existed",
     M8: "hostile packets change nothing",
@@ -82,6 +83,11 @@ rules! {
     P4: "a watcher that resumes gets exactly what it missed, or an error",
     P5: "an endpoint that has ended, or has died with its machine, is not usable again unless its owner says so anew",
     Answers: "a trusted view, and each answer, lacks nothing that has been running and reachable for a while, and has nothing that ended a while ago",
+    Told: "what a node has confirmed to an operator or a program is true, also on the disks, and what it refuses is not allowed",
+    Calm: "nodes that no fault touches have each other's status, metadata, spec entries and tables in time",
+    Late: "a failure, a wait and the end of a service show within the time that the constants give",
+    Early: "no member is suspected, down or forgotten without a reason, or before the time of the profile",
+    Rest: "a cluster without changes has its lists on its disks, and sends little",
     D1: "every crash is detected by every healthy node",
     D3: "without loss and slow nodes, no healthy node is suspected",
     D7: "an isolated node reports this, and suspects no healthy node",
@@ -109,6 +115,8 @@ pub struct Checks {
     datagram_bytes_max: usize,
     /// Hosts whose node id another host has too.
     clones: BTreeSet<HostId>,
+    /// The host of each member, by its index.
+    owners: Vec<HostId>,
     /// Optional rules that the scenario enables.
     enabled: Vec<String>,
     /// The time of the world, for violations.
@@ -125,6 +133,7 @@ impl Checks {
                 Protocol::Foca => foca_baseline::DATAGRAM_BYTES_MAX,
             },
             clones: BTreeSet::new(),
+            owners: Vec::new(),
             enabled: Vec::new(),
             now_us: 0,
         }
@@ -176,7 +185,10 @@ impl Checks {
 
     /// The results of all rules that apply. Optional ones are listed if they were checked or enabled.
     pub fn results(&self) -> Vec<CheckResult> {
-        let is_optional = |rule| matches!(rule, Rule::Answers | Rule::D1 | Rule::D3 | Rule::D7 | Rule::D8);
+        let is_optional = |rule| {
+            use Rule::{Answers, Calm, D1, D3, D7, D8, Early, Late, Rest, Told};
+            matches!(rule, Answers | Told | Calm | Late | Early | Rest | D1 | D3 | D7 | D8)
+        };
         RULES
             .iter()
             .zip(&self.entries)

@@ -11,8 +11,9 @@ impl Checks {
     /// An endpoint is usable again at `host`. `written`: the last version in which its owner has written it so.
     pub(crate) fn revived(&mut self, host: HostId, revival: &Revival, written: Option<Version>) {
         let Revival { table, key, dead_at, .. } = revival;
+        let table = self.name(*table);
         self.check(Rule::P5, written.is_some_and(|written| written > *dead_at), || {
-            format!("{host} shows {key:?} of {table:?} as usable again: it was written at {written:?}, and dead at {dead_at:?}")
+            format!("{host} shows the record {key:?} of {table} as usable again: it was written at {written:?}, and dead at {dead_at:?}")
         });
     }
 }

@@ -1,16 +1,15 @@
 //! Rules about specs: only authorized signers set them, none is lost, no deleted one returns, and all nodes have the same.
 
-use gossipd::record::spec::{SpecEntry, SpecKey};
+use gossipd::record::spec::{SpecEntry, SpecKey, SpecText};
 
 use super::{Checks, Rule};
 use crate::world::host::HostId;
 
-fn words(spec: &SpecEntry) -> String {
-    let SpecEntry { subject, value, timestamp, .. } = spec;
-    format!("{value:?} for {subject:?}, signed at {:?} by {}", timestamp.at, timestamp.signer)
+pub(crate) fn words(spec: &SpecEntry) -> String {
+    format!("the entry \"{}\" of {:?}", SpecText(spec), spec.timestamp.at)
 }
 
-fn maybe(spec: Option<&SpecEntry>) -> String {
+pub(crate) fn maybe(spec: Option<&SpecEntry>) -> String {
     spec.map_or_else(|| "no spec".to_owned(), words)
 }
 

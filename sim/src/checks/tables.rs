@@ -1,13 +1,39 @@
 //! Rules about endpoint tables: nodes have what the owners wrote, version by version, with the right marks.
 
+use std::fmt;
+
 use gossipd::record::Version;
 use gossipd::wire::endpoint_delta::{Delta, Scope};
 
 use super::{Checks, Rule};
+use crate::scenario::write_workload::ATTACHMENTS;
 use crate::world::host::HostId;
 use crate::world::oracle::observed_endpoints::TableId;
 
+/// A table, by the host of its owner and its network.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TableName(Option<HostId>, u8);
+
+impl fmt::Display for TableName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.1 {
+            ATTACHMENTS => f.write_str("the attachments")?,
+            network => write!(f, "the table in network {network}")?,
+        }
+        self.0.map_or(Ok(()), |host| write!(f, " of {host}"))
+    }
+}
+
 impl Checks {
+    /// The next member runs on this host.
+    pub(crate) fn add_owner(&mut self, host: HostId) {
+        self.owners.push(host);
+    }
+
+    pub(crate) fn name(&self, (owner, network): TableId) -> TableName {
+        TableName(self.owners.get(owner as usize).copied(), network)
+    }
+
     /// An owner has put a delta in force. `follows`: it continues the previous version.
     pub(crate) fn delta_stored(&mut self, host: HostId, follows: bool, delta: &Delta) {
         self.check(Rule::E2, follows, || format!("{host} writes {:?} after {:?}", delta.history, delta.since));
@@ -37,12 +63,14 @@ impl Checks {
 
     /// An event contains the previous record.
     pub(crate) fn record_before(&mut self, host: HostId, is_same: bool, table: &TableId) {
-        self.check(Rule::Tables, is_same, || format!("{host}: wrong old value of a record of {table:?}"));
+        let table = self.name(*table);
+        self.check(Rule::Tables, is_same, || format!("{host}: wrong old value of a record of {table}"));
     }
 
     /// A record has the mark that belongs to the status of its owner.
     pub(crate) fn marked(&mut self, host: HostId, is_right: bool, table: &TableId) {
-        self.check(Rule::E4, is_right, || format!("{host} has a wrong mark in {table:?}"));
+        let table = self.name(*table);
+        self.check(Rule::E4, is_right, || format!("{host} has a wrong mark in {table}"));
     }
 
     /// A node has records of a network.
@@ -52,18 +80,21 @@ impl Checks {
 
     /// The version of a table at a node has changed.
     pub(crate) fn version(&mut self, host: HostId, grows: bool, table: TableId, versions: (Version, Version)) {
-        self.check(Rule::E2, grows, || format!("{host}, {table:?}: {versions:?}"));
+        let table = self.name(table);
+        self.check(Rule::E2, grows, || format!("{host}, {table}: {versions:?}"));
     }
 
     /// A table has the content that its owner wrote at that version.
     pub(crate) fn content(&mut self, host: HostId, is_same: bool, table: TableId, held: Version) {
-        self.check(Rule::E2, is_same, || format!("{host} has another content of {table:?} at {held:?}"));
+        let table = self.name(table);
+        self.check(Rule::E2, is_same, || format!("{host} has another content of {table} at {held:?}"));
     }
 
     /// A record has appeared. `deleted`: the version that had deleted it.
     pub(crate) fn resurrected(&mut self, host: HostId, deleted: Option<Version>, table: TableId, held: Version) {
+        let table = self.name(table);
         self.check(Rule::E3, deleted.is_none(), || {
-            format!("{host} shows a record of {table:?} at {held:?} that was deleted at {deleted:?}")
+            format!("{host} shows a record of {table} at {held:?} that was deleted at {deleted:?}")
         });
     }
 
@@ -94,6 +125,9 @@ impl Checks {
 
     /// The tables of a node equal its events. `odd`: a table that differs.
     pub(crate) fn tables_equal_events(&mut self, host: HostId, is_same: bool, odd: Option<TableId>) {
-        self.check(Rule::Tables, is_same, || format!("{host}: {odd:?}"));
+        let table = self.name(odd.unwrap_or_default());
+        self.check(Rule::Tables, is_same, || {
+            format!("{host} has other records than its events tell, such as in {table}")
+        });
     }
 }

@@ -26,7 +26,8 @@ fn events(plan: &Plan) -> Vec<(u64, String)> {
     let faults = plan.faults.iter().map(|fault| (fault.at_us, fault.until_us));
     let actions = plan.operator_actions.iter().map(|action| (action.at_us, Some(action.at_us)));
     let writes = plan.write_loads.iter().map(|load| (load.at_us, load.until_us.or(Some(load.at_us))));
-    let lanes = plan.lanes().into_iter().zip(faults.chain(actions).chain(writes));
+    let calls = plan.calls().map(|call| (call.at_us, Some(call.at_us)));
+    let lanes = plan.lanes().into_iter().zip(faults.chain(actions).chain(writes).chain(calls));
     let lanes = plan.shown(lanes.map(|(lane, (from_us, to_us))| FaultLane { from_us, to_us, ..lane }));
 
     let words = |FaultLane { kind, hosts, target, from_us, to_us, .. }| {
@@ -65,12 +66,10 @@ pub(crate) fn plan(plan: &Plan) -> String {
         let _ = writeln!(text, "  and {} more", events.len() - EVENTS_MAX);
     }
     let recovery = &plan.recovery;
-    let _ = writeln!(
-        text,
-        "  faults end at {}, agreement within {}",
-        number(recovery.at_us, "us"),
-        number(recovery.within_us, "us")
-    );
+    if plan.hunt.is_none() {
+        let (at, within) = (number(recovery.at_us, "us"), number(recovery.within_us, "us"));
+        let _ = writeln!(text, "  faults end at {at}, agreement within {within}");
+    }
     for Bound { name, at_least, at_most } in &plan.bounds {
         let unit = if name.ends_with("_us") { "us" } else { "" };
         let _ = writeln!(text, "  {name}: {}", bound(*at_least, *at_most, unit));

@@ -13,6 +13,7 @@ mod history;
 mod matrix;
 mod outage;
 mod page;
+mod rare_states;
 #[cfg(test)]
 pub(crate) mod sample;
 mod spreads;
@@ -25,6 +26,7 @@ pub(crate) mod units;
 pub use self::figures::argument;
 pub use self::outage::{DownReport, down_reports};
 pub use self::page::html;
+pub use self::rare_states::rare_states;
 pub use self::text::{brief_text, down_rows, idle_checks, request_rows, table, text};
 pub use self::units::round_span;
 use crate::results::outcome::Outcome;

@@ -7,6 +7,8 @@ use gossipd::record::Status;
 use super::outage::stops;
 use super::units::{self, counted, moment};
 use crate::results::outcome::{CHANGES_MAX, FaultLane, Outcome, StatusChange, Verdict};
+use crate::scenario::hunt::parts::CallKind;
+use crate::world::rare_states::FIGURE_PREFIX;
 
 pub(super) fn sentences(outcome: &Outcome) -> [String; 3] {
     [what_happened(outcome), who_noticed(outcome), agreement(outcome)]
@@ -34,8 +36,8 @@ fn is_write(lane: &FaultLane) -> bool {
     match lane.kind.as_str() {
         "pause" => lane.to_us == Some(lane.from_us),
         "active" | "drain" | "promote" | "demote" | "label" | "remove" | "attach" | "detach" | "scale"
-        | "endpoints" => true,
-        _ => false,
+        | "endpoints" | "register" | "token" => true,
+        kind => CallKind::ALL.iter().any(|call| call.word() == kind),
     }
 }
 
@@ -101,6 +103,9 @@ fn marks(changes: &[&StatusChange], status: &str) -> Option<String> {
 }
 
 fn agreement(outcome: &Outcome) -> String {
+    if outcome.figures.keys().any(|figure| figure.starts_with(FIGURE_PREFIX)) {
+        return "The nodes were judged in each calm between the faults.".to_owned();
+    }
     // A violated check hides the missing agreement in the verdict.
     let has_failed = outcome.checks.iter().any(|check| check.name == "Recovery" && check.failed > 0);
     if has_failed || outcome.verdict == Verdict::NotConverged {

@@ -162,7 +162,7 @@ pub(crate) fn conclude(plan: &Plan, world: &World, measured: Measurements) -> Ou
     }
     checks.push(effective_faults(&faults, plan.idle_faults));
     let converged = measured.agrees_at_end && measured.recovered_us.is_some_and(|us| us <= plan.recovery.within_us);
-    checks.push(agreement(plan, world, (measured.recovered_us, converged)));
+    checks.extend(plan.hunt.is_none().then(|| agreement(plan, world, (measured.recovered_us, converged))));
     let verdict = verdict(&checks, converged, &expectations);
     let Measurements { seconds, convergence, matrices, requests, .. } = measured;
     Outcome {
@@ -265,13 +265,15 @@ fn expectation(bound: &Bound, figures: &Figures) -> Expectation {
 fn lanes(plan: &Plan, world: &World, measured: &Measurements) -> Vec<FaultLane> {
     let hits = |id| world.hits(id);
     let faults = plan.faults.iter().zip(&measured.ended_us);
-    let faults = faults.map(|(fault, to_us)| (fault.at_us, *to_us, hits(fault.id), 0));
+    let faults =
+        faults.map(|(fault, to_us)| (world.begun_us(fault.id).unwrap_or(fault.at_us), *to_us, hits(fault.id), 0));
     let actions = plan.operator_actions.iter().zip(&measured.specs_set);
     let actions = actions.map(|(action, specs)| (action.at_us, Some(action.at_us), *specs, 0));
     let writes = plan.write_loads.iter().map(|load| {
         (load.at_us, Some(load.until_us.unwrap_or(load.at_us)), hits(load.id), world.counters().refusals(load.id))
     });
-    let lanes = plan.lanes().into_iter().zip(faults.chain(actions).chain(writes));
+    let calls = plan.calls().map(|call| (call.at_us, Some(call.at_us), 1, 0));
+    let lanes = plan.lanes().into_iter().zip(faults.chain(actions).chain(writes).chain(calls));
     plan.shown(lanes.map(|(lane, (from_us, to_us, hits, refused))| FaultLane { from_us, to_us, hits, refused, ..lane }))
 }
 
@@ -304,7 +306,7 @@ fn figures(plan: &Plan, world: &World, measured: &Measurements) -> Figures {
     // A run without faults only waits for the cluster to form.
     let formed_us = measured.formed_us.or(measured.recovered_us.filter(|_| plan.faults.is_empty()));
     formed_us.into_iter().for_each(|us| put("formed_us", us));
-    measured.recovered_us.into_iter().for_each(|us| put("heal_us", us));
+    measured.recovered_us.into_iter().filter(|_| plan.hunt.is_none()).for_each(|us| put("heal_us", us));
     traffic_figures(world, measured, &mut put);
     if plan.costs.is_some() {
         cost_figures(world, plan.span_us.saturating_sub(plan.measure_from_us).max(1), &mut put);
@@ -323,6 +325,9 @@ fn figures(plan: &Plan, world: &World, measured: &Measurements) -> Figures {
     let yielded: BTreeSet<_> = conflicts.iter().filter(|(_, yields)| *yields).map(|(host, _)| host.index()).collect();
     put("conflicts", reporters.len() as u64);
     put("yielded", yielded.len() as u64);
+    if plan.hunt.is_some() {
+        world.reached_states().for_each(|(name, count)| put(&name, count));
+    }
     let counters = world.counters();
     put("buffer_drops", counters.buffer_drops());
     put("rpc_failures", counters.rpc_failures());

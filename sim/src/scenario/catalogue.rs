@@ -75,6 +75,7 @@ const FILES: &[&str] = files![
     "S47-exhaustive-partitions",
     "S48-lying-member",
     "S50-replay-across-restart",
+    "S51-hunt",
 ];
 
 /// A name for a variant that a newcomer wants to see first: a small cluster with the daemon's default profile.

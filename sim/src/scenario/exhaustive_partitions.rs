@@ -139,6 +139,7 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         }],
         history: 256,
         program: None,
+        hunt: None,
         hosts: (0..nodes).map(host).collect(),
     })
 }

@@ -367,7 +367,7 @@ pub struct File {
     /// One sentence about the purpose.
     #[serde(default)]
     pub about: String,
-    /// The generator: `random-faults` or `exhaustive-partitions`.
+    /// The generator: `hunt`, `random-faults` or `exhaustive-partitions`.
     pub generate: Option<String>,
     /// With `random-faults`: in some runs, new managers found the cluster apart from each other.
     #[serde(default)]

@@ -5,13 +5,14 @@
 //!
 //! * `file`: the format; `kinds`: the kinds of events; `mistake`: errors with their line and the nearest valid word;
 //! * `regions`, `select`: hosts by region and by selector; `resolve`: from a file to a plan;
-//! * `random_faults`, `random_pressure`, `random_regions`, `random_services`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
+//! * `hunt`, `random_faults`, `random_pressure`, `random_regions`, `random_services`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
 //! * `catalogue`: the list of all scenarios;
 //! * `plan`: the plan; `write_workload`, `service_workload`, `watch_workload`: its writes, services and local watchers; `program`, `task_hosts`: a user's program.
 
 pub mod catalogue;
 pub mod exhaustive_partitions;
 pub mod file;
+pub mod hunt;
 pub mod kinds;
 mod mistake;
 pub mod plan;

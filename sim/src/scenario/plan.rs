@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use gossipd::node::Config;
 use gossipd::record::near::Preference;
-use gossipd::record::spec::SpecValue;
+use gossipd::record::spec::{SpecValue, TokenLimits};
 use gossipd::record::{Availability, Role};
 use serde::{Deserialize, Serialize};
 
+use super::hunt::parts::{Call, Hunt};
 use super::program::ProgramPlan;
 use super::service_workload::ServicesPlan;
 use super::watch_workload::WatcherPlan;
@@ -312,6 +313,8 @@ pub enum What {
         /// Bytes a second.
         bytes_per_s: u64,
     },
+    /// The process cannot open connections, as it has no file descriptor left.
+    NoDescriptors,
     /// The wall clock steps and drifts until the fault ends.
     Clock {
         /// Step, in milliseconds.
@@ -367,6 +370,7 @@ impl What {
             Self::Slow { .. } => "slow",
             Self::Starve { .. } => "starve",
             Self::Throttle { .. } => "throttle",
+            Self::NoDescriptors => "no-descriptors",
             Self::Clock { .. } => "clock",
             Self::Leave => "leave",
             Self::ChangeAddress => "change-address",
@@ -438,6 +442,20 @@ pub enum SpecSetting {
     },
     /// The node is removed from the cluster.
     Remove,
+    /// A register of the cluster.
+    Register {
+        /// Its name.
+        name: String,
+        /// Its value; none: the register is deleted.
+        value: Option<String>,
+    },
+    /// A join token of the cluster.
+    Token {
+        /// The role of the nodes that join with it.
+        role: Role,
+        /// How often it may be used.
+        uses: u32,
+    },
 }
 
 impl SpecSetting {
@@ -448,7 +466,17 @@ impl SpecSetting {
             Self::Role { to } => SpecValue::Role(*to),
             Self::Label { key, value } => SpecValue::Label(key.clone(), value.clone()),
             Self::Remove => SpecValue::Removed,
+            Self::Register { name, value } => SpecValue::Register(name.clone(), value.clone()),
+            Self::Token { role, uses } => SpecValue::Token(
+                *role,
+                TokenLimits { secret_digest: Some([0; 32]), expires_at_ms: None, max_uses: Some(*uses) },
+            ),
         }
+    }
+
+    /// Whether it is a setting of the cluster, and not of nodes.
+    pub const fn is_of_cluster(&self) -> bool {
+        matches!(self, Self::Register { .. } | Self::Token { .. })
     }
 
     /// Its name in reports.
@@ -459,6 +487,8 @@ impl SpecSetting {
             Self::Role { to: Role::Worker } => "demote",
             Self::Label { .. } => "label",
             Self::Remove => "remove",
+            Self::Register { .. } => "register",
+            Self::Token { .. } => "token",
         }
     }
 }
@@ -596,6 +626,9 @@ pub struct Plan {
     /// A program of the user on each host.
     #[serde(default, skip_serializing_if = "is_default")]
     pub program: Option<ProgramPlan>,
+    /// What only a hunt has.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hunt: Option<Hunt>,
     /// Hosts.
     pub hosts: Vec<HostPlan>,
 }
@@ -603,7 +636,8 @@ pub struct Plan {
 impl Plan {
     /// The configuration of all nodes.
     pub fn config(&self) -> Config {
-        Config { forget_after: self.forget_after_us.map(Duration::from_micros), ..self.profile.config() }
+        let config = Config { forget_after: self.forget_after_us.map(Duration::from_micros), ..self.profile.config() };
+        self.hunt.as_ref().map(|hunt| hunt.constants).unwrap_or_default().over(config)
     }
 
     /// The plan, for a run in virtual time.
@@ -657,7 +691,12 @@ impl Plan {
         self.regions.iter().enumerate().map(|(n, name)| Region { name: name.clone(), hosts: hosts(n) }).collect()
     }
 
-    /// A lane for each fault, then for each operator action, then for each write, without times and hits.
+    /// The calls of a hunt.
+    pub fn calls(&self) -> impl Iterator<Item = &Call> {
+        self.hunt.iter().flat_map(|hunt| &hunt.calls)
+    }
+
+    /// A lane for each fault, then for each operator action, then for each write and each call, without times and hits.
     pub fn lanes(&self) -> Vec<FaultLane> {
         let regions = self.named_regions();
         let lane = |kind: &str, hosts: &[usize], target| {
@@ -669,7 +708,8 @@ impl Plan {
         let faults = faults.map(|fault| lane(fault.what.word(), &fault.hosts, self.target(fault, &regions)));
         let actions = self.operator_actions.iter().map(|action| of_hosts(action.setting.word(), &action.subjects));
         let writes = self.write_loads.iter().map(|load| of_hosts(load.what.word(), &load.by));
-        faults.chain(actions).chain(writes).collect()
+        let calls = self.calls().map(|call| of_hosts(call.what.word(), &[call.host]));
+        faults.chain(actions).chain(writes).chain(calls).collect()
     }
 
     /// The lanes of a report, made from [`Self::lanes`]. The first endpoints of nodes are no event. With named regions,
@@ -760,6 +800,7 @@ impl Plan {
                 return Err("a watcher: time has to pass between two polls".to_owned());
             }
         }
+        known("a call", Box::new(self.calls().map(|call| call.host)))?;
         known("recovery", Box::new(self.recovery.core.iter().copied()))
     }
 }

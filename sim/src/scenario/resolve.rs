@@ -20,7 +20,7 @@ use super::select::SelectorContext;
 use super::task_hosts::{Steps, TaskHost};
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, WriteKind, WriteLoad};
-use super::{random_faults, random_pressure, random_regions, random_services, random_turnover};
+use super::{hunt, random_faults, random_pressure, random_regions, random_services, random_turnover};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
 use crate::results::requests::MEASURE_US;
@@ -83,10 +83,14 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         watchers: file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<_, _>>()?,
         services: None,
         program: None,
+        hunt: None,
         hosts,
     };
     if is_random {
         vary(&mut plan, file, rng, has_names);
+    }
+    if file.generate.as_deref() == Some("hunt") {
+        plan = hunt::draw(Plan { hosts: Vec::new(), ..plan });
     }
     Ok((plan, steps))
 }

@@ -57,6 +57,15 @@ pub enum WriteKind {
         /// Additional size of an endpoint, in bytes.
         bytes: u32,
     },
+    /// Any write that the API has. `world::promises` judges the answers.
+    Mixed {
+        /// The number of endpoints that the owner can have.
+        slots: u32,
+        /// Additional size of an endpoint, in bytes.
+        bytes: u32,
+        /// The program waits until all members have each write.
+        waits: bool,
+    },
 }
 
 impl WriteKind {
@@ -66,7 +75,7 @@ impl WriteKind {
             Self::Attach => "attach",
             Self::Detach => "detach",
             Self::Scale { .. } => "scale",
-            Self::Endpoints { .. } => "endpoints",
+            Self::Endpoints { .. } | Self::Mixed { .. } => "endpoints",
         }
     }
 }
@@ -133,8 +142,42 @@ impl WriteLoad {
                 let endpoints = (first..first + count.min(slots)).map(|slot| of_slot(slot % slots, &mut rng)).collect();
                 Write::Set { network, endpoints }
             }
+            WriteKind::Mixed { slots, bytes, .. } => {
+                let attach = Write::Attach { network, name: format!("net{}", self.network), vtep, mac: None };
+                let mut rng = rng.for_write(self.id, turn, host);
+                // The first turns attach the owners, so that most later writes are taken.
+                let is_first = turn < self.by.len() as u64 && self.network != NETWORK;
+                any_write(&mut rng, (host, network), slots, bytes).filter(|_| !is_first).unwrap_or(attach)
+            }
         }
     }
+}
+
+/// A random write; none: an attachment.
+fn any_write(rng: &mut ChaCha12Rng, (host, network): (HostId, NetworkId), slots: u32, bytes: u32) -> Option<Write> {
+    let slot = rng.random_range(0..slots.max(1));
+    let id = endpoint_id(slot);
+    let some = |rng: &mut ChaCha12Rng| {
+        let of_slot = |slot| {
+            let new =
+                if rng.random_ratio(1, 8) { plain_endpoint(host, slot) } else { endpoint(rng, host, slot, bytes) };
+            (endpoint_id(slot), rng.random_ratio(2, 3).then_some(new))
+        };
+        (slot..slots).map(of_slot).collect::<Vec<_>>()
+    };
+    Some(match rng.random_range(0..20_u32) {
+        0 | 1 => return None,
+        2 => Write::Detach(network),
+        3 | 4 => Write::SetState { network, id, state: EndpointState::Disabled },
+        5 => Write::SetState { network, id, state: EndpointState::Enabled },
+        6..=8 => Write::SetHealth { network, id, failure: rng.random::<bool>().then(|| "refused".to_owned()) },
+        9 => Write::Replace {
+            network,
+            endpoints: some(rng).into_iter().filter_map(|(id, new)| Some((id, new?))).collect(),
+        },
+        10..=14 => Write::Set { network, endpoints: some(rng).into_iter().take(1).collect() },
+        _ => Write::Set { network, endpoints: some(rng) },
+    })
 }
 
 /// The id of a network, by its number.

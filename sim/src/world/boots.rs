@@ -52,11 +52,14 @@ impl World {
         self.host_mut(host).own_writes.followed = versions.collect();
         self.oracle.endpoints.note_start(owner, node.identity().generation, has_booted);
         if !self.oracle.endpoints.is_ambiguous(owner) {
-            for delta in node.unstored_deltas() {
-                // The disk may have missed what the last process has put in force, so the whole table counts.
-                let Some(whole) = node.endpoints().delta_since(delta.scope, delta.owner, Version::NONE) else {
-                    continue;
-                };
+            // The disk may have missed what the last process has put in force, or have more than that. So the whole table counts.
+            let (tables, id) = (node.endpoints(), node.identity().id);
+            let is_new = |scope: &Scope| {
+                node.unstored_deltas().any(|delta| delta.scope == *scope)
+                    || tables.version(*scope, id) > self.oracle.endpoints.version((owner, scope_number(*scope)))
+            };
+            let new: Vec<_> = own_scopes(tables).filter(is_new).collect();
+            for whole in new.into_iter().filter_map(|scope| tables.delta_since(scope, id, Version::NONE)) {
                 self.oracle.endpoints.start_with(owner, &whole);
             }
         }

@@ -3,8 +3,10 @@
 use gossipd::node::{Config, Now, SharedCache};
 use gossipd::record::ClusterId;
 use gossipd::wire::KeyAgreement;
+use gossipd::wire::certificate::{Anchors, ca_tag};
 use rand::Rng;
 
+use super::certificates::Trust;
 use super::host::{Host, HostId};
 use super::node_under_test::NodeUnderTest;
 use super::rng::{Purpose, RngStreams};
@@ -17,6 +19,8 @@ pub(super) struct Cluster {
     config: Config,
     id: ClusterId,
     ca: TestCa,
+    /// The CAs that rotations have made.
+    later_cas: Vec<TestCa>,
     /// Node metadata that all nodes keep in memory once.
     cache: SharedCache,
     rng: RngStreams,
@@ -29,7 +33,15 @@ impl Cluster {
         let mut id = [0; 16];
         names.fill_bytes(&mut id);
         let id = ClusterId::from_bytes(id);
-        Self { protocol, config, id, ca: TestCa::new(id), cache: SharedCache::new(agreement), rng }
+        Self {
+            protocol,
+            config,
+            id,
+            ca: TestCa::new(id),
+            later_cas: Vec::new(),
+            cache: SharedCache::new(agreement),
+            rng,
+        }
     }
 
     pub(super) const fn is_gossipd(&self) -> bool {
@@ -46,6 +58,36 @@ impl Cluster {
 
     pub(super) const fn ca(&self) -> &TestCa {
         &self.ca
+    }
+
+    pub(super) fn ca_numbered(&self, number: usize) -> &TestCa {
+        number.checked_sub(1).and_then(|later| self.later_cas.get(later)).unwrap_or(&self.ca)
+    }
+
+    /// Makes a CA. Returns its number.
+    pub(super) fn add_ca(&mut self) -> usize {
+        let number = self.later_cas.len() + 1;
+        self.later_cas.push(TestCa::numbered(self.id, u8::try_from(number).unwrap_or(u8::MAX)));
+        number
+    }
+
+    pub(super) const fn has_several_cas(&self) -> bool {
+        !self.later_cas.is_empty()
+    }
+
+    pub(super) fn number_of(&self, certificate: &[u8]) -> Option<usize> {
+        (0..=self.later_cas.len()).find(|number| self.ca_numbered(*number).certificate() == certificate)
+    }
+
+    pub(super) fn anchors(&self, trust: &Trust) -> Anchors {
+        let trusted: Vec<_> = trust.trusted.iter().map(|number| self.ca_numbered(*number).certificate()).collect();
+        Anchors::new(&trusted).unwrap_or_else(|_| self.ca.anchor().into())
+    }
+
+    /// The tags of the CA in use and of the reserve, as node metadata has them. Before the first rotation, no node reads them.
+    pub(super) fn tags(&self, trust: &Trust) -> (u32, u32) {
+        let tag = |number| if self.has_several_cas() { ca_tag(self.ca_numbered(number).certificate()) } else { 0 };
+        (tag(trust.in_use), trust.reserve.map_or(0, tag))
     }
 
     pub(super) const fn cache(&self) -> &SharedCache {

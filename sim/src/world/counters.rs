@@ -32,9 +32,16 @@ pub struct Counters {
     buffer_drops: u64,
     rpc_failures: u64,
     queue_max: usize,
+    writes: u64,
 }
 
 impl Counters {
+    /// The number of the next write of a program.
+    pub(super) const fn next_write(&mut self) -> u64 {
+        self.writes += 1;
+        self.writes
+    }
+
     /// Traffic so far.
     pub const fn sent(&self) -> Sent {
         self.sent

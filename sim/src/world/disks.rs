@@ -1,4 +1,4 @@
-//! Disks: they take a write at once, or refuse it because they are full, or let it wait because they are stalled. What waits is lost with
+//! Disks: they take a write at once or after their latency, or refuse it because they are full, or let it wait because they are stalled. What waits is lost with
 //! the process. The driver of the node decides what follows from that.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,9 @@ use gossipd::driver::{Batch, InSlot};
 
 use super::World;
 use super::endpoint_writes::without_health;
-use super::host::HostId;
+use super::host::{HostId, Input};
+use super::sim_event::SimEvent;
+use crate::scenario::hunt::parts::Moment;
 use crate::scenario::plan::DiskTrouble;
 
 /// What a driver has asked its disk for.
@@ -18,15 +20,27 @@ pub(super) enum DiskWrite {
     Boot,
 }
 
+/// What a disk tells a driver.
+pub(crate) enum Confirmation {
+    Batch(Result<(), String>),
+    Generation { is_stored: bool },
+}
+
 /// The disks that take no writes, and what waits because of them, by host.
 #[derive(Default)]
 pub(super) struct Disks {
     /// With the id of the fault.
     troubles: BTreeMap<HostId, (u64, DiskTrouble)>,
     waiting: BTreeMap<HostId, Vec<DiskWrite>>,
+    /// The time of each write. The data is safe after half of that time.
+    latency_us: u64,
 }
 
 impl Disks {
+    pub(super) const fn latency_us(&self) -> u64 {
+        self.latency_us
+    }
+
     /// The process on `host` has ended.
     pub(super) fn forget_waiting(&mut self, host: HostId) {
         self.waiting.remove(&host);
@@ -34,6 +48,11 @@ impl Disks {
 }
 
 impl World {
+    /// From now on, each write takes this time.
+    pub(crate) const fn set_disk_latency(&mut self, latency_us: u64) {
+        self.disks.latency_us = latency_us;
+    }
+
     /// The disk of `host` takes no writes, until [`World::mend_disk`] names the same fault.
     pub fn trouble_disk(&mut self, host: HostId, fault: u64, trouble: DiskTrouble) {
         self.log(host, || format!("has a disk that is {trouble:?}"));
@@ -66,6 +85,21 @@ impl World {
 
     /// Passes a write to the disk of `host`, and its result to the driver.
     pub(super) fn write_to_disk(&mut self, host: HostId, write: DiskWrite) {
+        self.note_moment(host, Moment::Storing);
+        let process = self.host(host).process();
+        match self.disks.latency_us / 2 {
+            0 => self.reach_disk(host, process, write),
+            half_us => {
+                self.schedule(self.now_us() + half_us, SimEvent::Store { host, process, write: Box::new(write) })
+            }
+        }
+    }
+
+    /// A write reaches the disk, unless its process has ended.
+    pub(super) fn reach_disk(&mut self, host: HostId, process: u64, write: DiskWrite) {
+        if self.host(host).process() != process || !self.is_running(host) {
+            return;
+        }
         let trouble = self.disks.troubles.get(&host).copied();
         if let Some((fault, _)) = trouble {
             self.count_hit(fault);
@@ -79,12 +113,26 @@ impl World {
             }
         };
 
+        let confirmation = match write {
+            DiskWrite::Batch(_) => Confirmation::Batch(outcome),
+            DiskWrite::Generation(_) => Confirmation::Generation { is_stored: outcome.is_ok() },
+            DiskWrite::Boot => return,
+        };
+        match self.disks.latency_us / 2 {
+            0 => self.confirm_write(host, confirmation),
+            half_us => {
+                self.note_moment(host, Moment::Stored);
+                self.schedule_input(host, half_us, Input::Stored(confirmation));
+            }
+        }
+    }
+
+    pub(super) fn confirm_write(&mut self, host: HostId, confirmation: Confirmation) {
         let now = self.host(host).now(self.now_us());
         let Some(driver) = self.host_mut(host).driver_mut() else { return };
-        match write {
-            DiskWrite::Batch(_) => driver.stored(outcome),
-            DiskWrite::Generation(_) => driver.generation_stored(now, outcome.is_ok()),
-            DiskWrite::Boot => {}
+        match confirmation {
+            Confirmation::Batch(outcome) => driver.stored(outcome),
+            Confirmation::Generation { is_stored } => driver.generation_stored(now, is_stored),
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! What was written is kept by `oracle::endpoints`; whole nodes are compared in `oracle::audit_endpoints`.
 
-use gossipd::driver::Refusal;
+use gossipd::driver::{Refusal, StoreError};
 use gossipd::node::endpoints::store::{EndpointStore, RecordChange};
 use gossipd::node::{Node, Write};
 use gossipd::record::network::{Attachment, Endpoint, EndpointState};
@@ -16,12 +16,16 @@ use super::node_under_test::{NodeUnderTest, Writer};
 use super::oracle::endpoints::LostTables;
 use super::oracle::observed_endpoints::{ObservedEndpoints, Record, RecordKey, TableId, hash_of};
 use super::oracle::observed_members::Row;
+use super::promises::Awaited;
+use super::rare_states::Rare;
 use super::services::id_of;
 use crate::scenario::service_workload::ServiceKind;
 use crate::scenario::write_workload::{self, ATTACHMENTS, scope_number};
 
 /// No datagram or RPC is under way longer than this, in microseconds.
 const FLIGHT_US: u64 = 12_000_000;
+/// The same while only processes stand still: a node that wakes drops what has waited for 3 s.
+const SWIFT_FLIGHT_US: u64 = 4_000_000;
 /// A process that was slow may have old input in its buffer for this long, in microseconds.
 const BACKLOG_US: u64 = 10_000_000;
 
@@ -53,12 +57,32 @@ impl World {
         }
     }
 
+    /// The same for a program that relies on the answer. `waits`: until all members have the write.
+    pub(crate) fn write_as_program(&mut self, host: HostId, load: u64, waits: bool, write: Write) {
+        let writer = Writer::Program { load, number: self.counters.next_write(), at_us: self.now_us(), waits };
+        if self.is_running(host) {
+            self.arrive(host, Input::Write { writer, write: with_checks(write) });
+        }
+    }
+
+    pub(super) fn wait_for_table(&mut self, host: HostId, version: VersionRef, written_us: u64) {
+        let nonce = self.with_node(host, |node, now| node.gossipd_mut()?.handle_await_endpoint_acks(now, version));
+        self.note_wait(host, nonce.flatten(), Awaited::Table(version, written_us));
+    }
+
     pub(super) fn handle_write(&mut self, host: HostId, writer: Writer, write: Write) {
+        if let Writer::Program { number, .. } = writer {
+            self.note_open_write(host, number, &write);
+        }
+        let health = (matches!(write, Write::SetHealth { .. }) && self.promises.are_judged()).then(|| write.clone());
         self.host_mut(host).own_writes.open += 1;
         let terms = self.terms_of(host, writer);
         let accepted = self.with_node(host, |node, now| Some(node.driver_mut()?.write(now, write, terms, writer)));
+        if let Some((health, Some(Some(Ok(()))))) = health.zip(Some(&accepted)) {
+            self.judge_health(host, &health);
+        }
         match (accepted.flatten(), writer) {
-            (Some(Ok(())), Writer::Load(load)) => self.count_hit(load),
+            (Some(Ok(())), Writer::Load(load) | Writer::Program { load, .. }) => self.count_hit(load),
             (Some(Ok(())), Writer::Service(_) | Writer::Check) => {}
             (Some(Err(refusal)), _) => {
                 self.oracle.endpoints.count_refused();
@@ -77,8 +101,15 @@ impl World {
         }
         if let Err(refusal) = &outcome {
             self.log(host, || format!("refuses a write: {refusal}"));
-            if let Writer::Load(load) = writer {
+            if let Writer::Load(load) | Writer::Program { load, .. } = writer {
                 self.counters.count_refusal(load);
+            }
+        }
+        self.reach_if(Rare::WriteFailed, matches!(outcome, Err(Refusal::Store(StoreError::Disk(_)))));
+        if let Writer::Program { number, at_us, waits, .. } = writer {
+            self.judge_written(host, number, outcome.is_ok());
+            if let (Ok(Some(version)), true) = (&outcome, waits) {
+                self.schedule_input(host, 0, Input::Wait(Awaited::Table(*version, at_us)));
             }
         }
         if let Ok(Some(version)) = outcome {
@@ -202,6 +233,7 @@ impl World {
         let generation = self.host(host).next_generation(now_us);
         self.oracle.endpoints.lose(LostTables { owner, generation, stays_down, at_us: now_us, shown_by });
         self.host_mut(host).lose_tables();
+        self.forget_told_writes(host);
     }
 
     /// Notes which lost tables of `owner` the observer no longer shows.
@@ -282,8 +314,9 @@ impl World {
         }
         if let Some(hash) = new {
             let was_written = self.oracle.endpoints.was_written(table, &key, hash);
-            self.checks.record_written(observer, was_written, || format!("{key:?} of {table:?}"));
-            if table.1 != ATTACHMENTS {
+            let name = self.checks.name(table);
+            self.checks.record_written(observer, was_written, || format!("the record {key:?} of {name}"));
+            if table.1 != ATTACHMENTS && !self.is_cloned(observer) {
                 let is_attached = self.oracle.endpoints.is_attached(self.owner(observer), table.1);
                 self.checks.attached(observer, is_attached, table.1);
             }
@@ -345,7 +378,8 @@ impl World {
         };
         let has_it = |host| self.version_at(host, table).is_some_and(|version| lifetime.contains(&version));
         let is_held = self.running().any(|other| other != observer && has_it(other));
-        let since_us = self.now_us().saturating_sub(FLIGHT_US);
+        let since_us =
+            self.now_us().saturating_sub(if self.is_all_swift(FLIGHT_US) { SWIFT_FLIGHT_US } else { FLIGHT_US });
         let was_held = self.oracle.endpoints.was_held_since(table, lifetime.clone(), since_us);
         let knew_deletion = self.oracle.view(observer).endpoints().version(table) >= lifetime.end;
         let is_resurrected = knew_deletion || !is_held && !was_held;
@@ -374,11 +408,13 @@ pub(super) fn own_scopes(tables: &EndpointStore) -> impl Iterator<Item = Scope> 
 
 /// Gives the endpoints of services the label of a health check, so that a boot withdraws them. Write loads stand for its results.
 fn with_checks(mut write: Write) -> Write {
-    if let Write::Set { endpoints, .. } = &mut write {
-        let present = endpoints.iter_mut().filter_map(|(_, endpoint)| endpoint.as_mut());
-        for endpoint in present.filter(|endpoint| endpoint.service.is_some()) {
-            endpoint.labels.insert(CHECK_LABEL.to_owned(), String::new());
-        }
+    let present: Vec<_> = match &mut write {
+        Write::Set { endpoints, .. } => endpoints.iter_mut().filter_map(|(_, endpoint)| endpoint.as_mut()).collect(),
+        Write::Replace { endpoints, .. } => endpoints.values_mut().collect(),
+        _ => Vec::new(),
+    };
+    for endpoint in present.into_iter().filter(|endpoint| endpoint.service.is_some()) {
+        endpoint.labels.insert(CHECK_LABEL.to_owned(), String::new());
     }
     write
 }

@@ -1,6 +1,6 @@
 //! Specs that nodes must refuse: forged, altered, outdated, or signed by a node without the right to do so.
 
-use gossipd::node::Peer;
+use gossipd::node::{Node, Peer};
 use gossipd::record::spec::{CLOCK_MS_MAX, Hlc, SpecEntry, SpecField, SpecValue, Subject, Timestamp};
 use gossipd::record::{Availability, ClusterId, NodeId, Role};
 use gossipd::wire::certificate::Credential;
@@ -30,7 +30,9 @@ impl World {
         // The sender has a certificate, but not the keys of the CA.
         let sender = self.running().find(|other| *other != host).unwrap_or(host);
         let peer: Peer = self.host(sender).peer();
-        let state = |world: &Self| world.node(host).map(|node| (node.specs(), node.members(), node.revision()));
+        // A manager answers an old value by signing its deletion again, whoever offers the value.
+        let values = |node: &Node| node.specs().into_iter().filter(|spec| !spec.is_deletion()).collect::<Vec<_>>();
+        let state = |world: &Self| world.node(host).map(|node| (values(node), node.members()));
         let before = state(self);
         self.with_node(host, |node, now| node.handle_request(now, peer, &request, None));
         let is_unchanged = state(self) == before;

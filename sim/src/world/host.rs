@@ -14,15 +14,19 @@ use gossipd::node::{
     Write,
 };
 use gossipd::record::format::Since;
-use gossipd::record::spec::Hlc;
+use gossipd::record::spec::{Hlc, Timestamp};
 use gossipd::record::{Availability, Details, NodeId, NodeMeta, Role, Version};
-use gossipd::wire::certificate::Certified;
+use gossipd::wire::certificate::{Certified, Credential};
 use gossipd::wire::endpoint_delta::{Delta, Key, Scope};
 use gossipd::wire::signed_spec::SignedSpec;
 
+use super::certificates::Trust;
 use super::cluster::Cluster;
+use super::disks::Confirmation;
 use super::node_under_test::{NodeUnderTest, Waiters, Writer};
+use super::promises::Awaited;
 use super::service_state::Services;
+use crate::scenario::hunt::parts::CallKind;
 
 /// The wall clock at virtual time zero, in milliseconds since the Unix epoch.
 pub const EPOCH_UNIX_MS: u64 = 1_700_000_000_000;
@@ -148,6 +152,12 @@ pub(crate) enum Input {
     Refused { to: SocketAddr },
     /// A local program writes endpoints.
     Write { writer: Writer, write: Write },
+    /// Another call of a program or an operator.
+    Call(CallKind),
+    /// A caller begins to wait until all members have its change.
+    Wait(Awaited),
+    /// The disk has ended a write.
+    Stored(Confirmation),
 }
 
 /// Receive buffer of a host, in bytes.
@@ -255,13 +265,14 @@ pub(crate) enum HostFault {
     SmallBuffer,
     Throttled,
     Clock,
+    NoDescriptors,
 }
 
 /// The faults of a host.
 #[derive(Default)]
 struct Faults {
     /// Ids of the faults in effect, by [`HostFault`].
-    by_kind: [Option<u64>; 6],
+    by_kind: [Option<u64>; 7],
     /// Faults of any kind, those of its network paths included.
     count: u32,
     healthy_from_us: u64,
@@ -279,8 +290,10 @@ pub(super) struct OwnWrites {
     pub(super) followed: BTreeMap<Scope, Version>,
     /// All records that its disk has had, without their health.
     pub(super) stored: BTreeSet<StoredChange>,
-    /// Spec entries that wait for the disk, each with the certificate that has signed it.
+    /// Spec entries that the node has not confirmed, each with the certificate that has signed it.
     pub(super) signed: Vec<(SignedSpec, Certified)>,
+    /// Those of them for which the operator waits until all members have them.
+    pub(super) awaited: BTreeSet<Timestamp>,
 }
 
 /// One host.
@@ -291,14 +304,15 @@ pub(crate) struct Host {
     role: Role,
     /// When the role in its certificate was set.
     role_set_at: Hlc,
+    pub(super) trust: Trust,
     addr: SocketAddr,
     /// Configured addresses of other nodes.
     contacts: Vec<SocketAddr>,
     disk: Disk,
     /// A copy of the disk, taken when its node learned that it was removed.
     backup: Option<Box<Disk>>,
-    /// The node has a reason to write its tables again without a request: it lost them once, or a lying member has claimed
-    /// later versions of them.
+    /// The node has a reason to write its tables again without a request: it lost them once, it has a new key, or a lying member
+    /// has claimed later versions of them.
     may_repeat_tables: bool,
     is_removed: bool,
     clock: WallClock,
@@ -335,6 +349,7 @@ impl Host {
             node_id,
             role,
             role_set_at: Hlc::default(),
+            trust: Trust::default(),
             addr: address(0),
             contacts: Vec::new(),
             disk: Disk::default(),
@@ -404,6 +419,17 @@ impl Host {
         (self.role, self.role_set_at) = (role, set_at);
     }
 
+    /// Its certificate and its key.
+    pub(super) fn credential(&self, cluster: &Cluster) -> Credential {
+        cluster.ca_numbered(self.trust.in_use).issue(
+            self.node_id,
+            self.role,
+            self.role_set_at,
+            self.node_id,
+            self.trust.key,
+        )
+    }
+
     pub(super) const fn addr(&self) -> SocketAddr {
         self.addr
     }
@@ -470,6 +496,19 @@ impl Host {
         self.disk.specs.insert(slot, spec);
     }
 
+    pub(super) fn stored_spec(&self, slot: u64) -> Option<&SignedSpec> {
+        self.disk.specs.get(&slot).map(|spec| &**spec)
+    }
+
+    pub(super) fn stored_specs(&self) -> impl Iterator<Item = &SignedSpec> {
+        self.disk.specs.values().map(|spec| &**spec)
+    }
+
+    /// The time of a collected deletion.
+    pub(super) fn stored_deletion(&self, slot: u64) -> Option<Hlc> {
+        self.disk.collected.get(&slot).copied()
+    }
+
     pub(super) fn delete_spec(&mut self, slot: u64, deleted_at: Option<Hlc>) {
         self.disk.specs.remove(&slot);
         match deleted_at {
@@ -503,7 +542,7 @@ impl Host {
         self.may_repeat_tables
     }
 
-    pub(super) const fn claim_false_versions(&mut self) {
+    pub(super) const fn allow_repeated_tables(&mut self) {
         self.may_repeat_tables = true;
     }
 
@@ -511,6 +550,11 @@ impl Host {
         (self.disk.tables, self.may_repeat_tables) = (PersistedTables::default(), true);
         self.disk.leases.clear();
         self.services.tables_lost();
+    }
+
+    /// Whether its last process has listed this node.
+    pub(super) fn remembers(&self, id: NodeId) -> bool {
+        self.disk.members.iter().any(|member| member.meta.head.owner == id)
     }
 
     pub(super) fn lose_peers(&mut self) {
@@ -524,7 +568,7 @@ impl Host {
     /// Becomes a new node with an empty disk.
     pub(super) fn wipe(&mut self, member: usize, node_id: NodeId) {
         (self.member, self.node_id) = (member, node_id);
-        self.disk = Disk::default();
+        (self.disk, self.backup) = (Disk::default(), None);
         (self.role_set_at, self.is_removed) = (Hlc::default(), false);
     }
 
@@ -532,6 +576,7 @@ impl Host {
     pub(super) fn clone_disk(&mut self, other: &Self) {
         (self.member, self.node_id) = (other.member, other.node_id);
         self.set_role(other.role, other.role_set_at);
+        self.trust.clone_from(&other.trust);
         self.contacts.clone_from(&other.contacts);
         let (contacts, members) = (std::mem::take(&mut self.disk.contacts), std::mem::take(&mut self.disk.members));
         self.disk = Disk { contacts, members, ..other.disk.clone() };
@@ -631,14 +676,16 @@ impl Host {
 
     /// The input with which its node starts.
     pub(super) fn start(&self, id: HostId, now: Now, cluster: &Cluster) -> Start {
+        let mut meta = node_meta(&id.to_string(), self.role, self.addr, now);
+        (meta.details.certificate_ca, meta.details.reserve_ca) = cluster.tags(&self.trust);
         Start {
             cluster: cluster.id(),
             id: self.node_id,
             generation: self.disk.generation,
             addr: self.addr,
-            meta: node_meta(&id.to_string(), self.role, self.addr, now),
-            anchors: cluster.ca().anchor().into(),
-            credential: cluster.ca().credential(self.node_id, self.role, self.role_set_at),
+            meta,
+            anchors: cluster.anchors(&self.trust),
+            credential: self.credential(cluster),
             specs: self
                 .disk
                 .specs
@@ -708,7 +755,10 @@ impl Host {
     /// Decides what becomes of an input that arrives now.
     pub(super) fn admit(&mut self, now_us: u64, input: Input) -> Admission {
         let inputs = &mut self.inputs;
-        if !inputs.is_paused && !inputs.is_busy && inputs.service_us == 0 && inputs.ready_us() <= now_us {
+        // A driver that waits for its disk leaves only the sockets alone.
+        let is_awaited = matches!(input, Input::Stored(_)) && inputs.held_until_us > now_us;
+        let is_free = !inputs.is_busy && inputs.service_us == 0 && inputs.ready_us() <= now_us;
+        if !inputs.is_paused && (is_free || is_awaited) {
             return Admission::Handle(input);
         }
         let bytes = input.buffer_bytes();
@@ -874,6 +924,10 @@ impl Host {
     /// Starts to keep copies of delivered datagrams.
     pub(super) fn tap(&mut self) {
         self.tap.get_or_insert_default();
+    }
+
+    pub(super) const fn is_tapped(&self) -> bool {
+        self.tap.is_some()
     }
 
     pub(super) fn record_datagram(&mut self, bytes: &[u8]) {

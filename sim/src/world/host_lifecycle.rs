@@ -18,6 +18,7 @@ use super::operators::RENEW_US;
 use super::oracle::observed_members::Row;
 use super::rng::Purpose;
 use super::sim_event::SimEvent;
+use crate::scenario::hunt::parts::Moment;
 use crate::scenario::plan::{Disk, Effect, Path};
 
 /// Longest time from the announcement of maintenance to the end of the process, in microseconds.
@@ -34,6 +35,7 @@ impl World {
         self.cluster.rng().for_host(Purpose::Names, id).fill_bytes(&mut node_id);
         let node_id = NodeId::from_bytes(node_id);
         let member = self.oracle.members.add(node_id, id);
+        self.checks.add_owner(id);
         self.oracle.add_view();
         self.net.attach(self.cluster.rng(), id, region);
         self.hosts.add(Host::new(member, node_id, role))
@@ -116,6 +118,7 @@ impl World {
             return;
         }
         self.log(host, || if is_host_down { "loses power" } else { "stops" }.to_owned());
+        self.judge_stop(host);
         let identity = self.host(host).identity();
         self.oracle.specs.stop(host);
         self.stop_tables(host);
@@ -160,7 +163,10 @@ impl World {
     fn change_disk(&mut self, host: HostId, disk: Disk) {
         match disk {
             Disk::Intact => {}
-            Disk::NoPeers => self.host_mut(host).lose_peers(),
+            Disk::NoPeers => {
+                self.host_mut(host).lose_peers();
+                self.forget_address(host, None);
+            }
             Disk::OldGeneration => self.host_mut(host).lose_generation(),
             Disk::Restored => self.host_mut(host).restore_backup(),
             Disk::NoTables => self.lose_tables(host, false),
@@ -171,7 +177,10 @@ impl World {
                 self.cluster.rng().named(Purpose::Names, &name).fill_bytes(&mut node_id);
                 let node_id = NodeId::from_bytes(node_id);
                 let member = self.oracle.members.add(node_id, host);
+                self.checks.add_owner(host);
                 self.host_mut(host).wipe(member, node_id);
+                self.forget_address(host, None);
+                self.issue_first_certificate(host);
             }
         }
     }
@@ -183,6 +192,9 @@ impl World {
 
     /// Starts the node on `host`.
     pub fn start(&mut self, host: HostId) {
+        if self.host(host).process() == 0 && !self.oracle.endpoints.is_ambiguous(self.owner(host)) {
+            self.issue_first_certificate(host);
+        }
         self.admit(host);
         let node = self.new_node(host);
         self.run_node(host, node);
@@ -202,12 +214,14 @@ impl World {
         self.hosts.run_node(host, node);
         self.open_stream(host);
         self.follow_start(host, view);
+        self.judge_start(host);
+        self.note_moment(host, Moment::Started);
         self.schedule_renewal(host, RENEW_US);
         self.schedule_timer(host);
         // A node that forgets a member also forgets its address, unless that is a seed.
         if self.cluster.config().forget_after.is_some() {
             let seeds = self.host(host).contacts().to_vec();
-            self.with_node(host, |node, now| node.handle_command(now, Command::Seeds(seeds)));
+            self.command(host, Command::Seeds(seeds));
         }
     }
 
@@ -241,7 +255,8 @@ impl World {
             let member = self.host(host).member();
             self.oracle.members.leave(member, identity.generation);
         }
-        self.with_node(host, |node, now| node.handle_command(now, Command::Leave));
+        self.note_goodbye(host, 0);
+        self.command(host, Command::Leave);
     }
 
     /// The node on `host` announces a maintenance window. Its process ends when that is done, or soon after.
@@ -253,20 +268,22 @@ impl World {
         }
         let process = self.host(host).process();
         self.schedule(self.now_us() + MAINTENANCE_DELAY_US, SimEvent::EndMaintenance { host, process });
-        self.with_node(host, |node, now| node.handle_command(now, Command::Maintenance(seconds)));
+        self.note_goodbye(host, seconds);
+        self.command(host, Command::Maintenance(seconds));
     }
 
     /// The node on `host` announces that its machine shuts down. Its process goes on.
     pub fn announce_shutdown(&mut self, host: HostId) {
         self.log(host, || "announces a shutdown".to_owned());
-        self.with_node(host, |node, now| node.handle_command(now, Command::Shutdown));
+        self.note_shutdown(host);
+        self.command(host, Command::Shutdown);
     }
 
     /// The host gets a new address, and its node is told.
     pub fn change_address(&mut self, host: HostId) {
         let addr: SocketAddr = self.hosts.assign_new_address(host);
         self.log(host, || format!("moves to {addr}"));
-        self.with_node(host, |node, now| node.handle_command(now, Command::ChangeAddress(addr)));
+        self.command(host, Command::ChangeAddress(addr));
     }
 
     // ---- faults of a host ----------------------------------------------------------------------------------------

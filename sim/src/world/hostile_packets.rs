@@ -56,7 +56,7 @@ impl World {
         self.host_mut(host).tap();
     }
 
-    /// The datagrams delivered to `host` since the last call.
+    /// The datagrams that `host` has read since the last call.
     pub fn tapped(&mut self, host: HostId) -> Vec<Vec<u8>> {
         self.host_mut(host).take_tapped()
     }

@@ -69,7 +69,7 @@ impl World {
     pub fn lie(&mut self, liar: HostId, victim: HostId, lie: Lie) {
         self.record_message(liar, victim, Content::Lie { claim: lie.word() });
         if lie == Lie::OverlayAddress {
-            self.host_mut(victim).claim_false_versions();
+            self.host_mut(victim).allow_repeated_tables();
         }
         let own = self.cluster.ca().credential(self.node_id(liar), Role::Worker, Hlc::default());
         let honest: Vec<_> = self.running().filter(|host| *host != liar).collect();

@@ -16,6 +16,7 @@
 //! | `disks` | disks that are full or stalled |
 //! | `costs` | the time that work and bytes take |
 //! | `operators`, `endpoint_writes`, `boots` | spec changes; writes of endpoints; what a boot does to them |
+//! | `calls`, `certificates` | other calls of daemons; renewals of certificates, and CA rotations |
 //! | `services` | programs with checks and leases beside the daemons |
 //! | `event_streams`, `watchers` | event streams of nodes; local subscribers that read them |
 //! | `hostile_packets`, `forged_specs` | input that nodes must refuse |
@@ -24,10 +25,14 @@
 //! | `messages` | a record of messages, for drawing them |
 //! | `names` | the names of hosts in the log and in violations |
 //! | `oracle` | the true state, what each node reported, and the comparison of both |
+//! | `promises`, `aims`, `rare_states` | for a hunt: its further rules, its aimed faults, and what it has reached |
 //!
 //! Which faults happen when is decided by `scenario::plan` and `run`.
 
+mod aims;
 mod boots;
+mod calls;
+mod certificates;
 mod cluster;
 mod connections;
 mod costs;
@@ -51,6 +56,8 @@ mod node_driver;
 mod node_under_test;
 mod operators;
 pub mod oracle;
+pub(crate) mod promises;
+pub mod rare_states;
 pub(crate) mod requests;
 pub mod rng;
 mod service_state;
@@ -66,6 +73,7 @@ use gossipd::node::{Config, Node};
 use gossipd::record::{NodeId, Status};
 use gossipd::wire::KeyAgreement;
 
+use self::aims::Aims;
 use self::cluster::Cluster;
 use self::connections::Connections;
 pub use self::counters::{Counters, HEADER_BYTES, Sent};
@@ -82,6 +90,8 @@ use self::oracle::endpoints::EndpointOracle;
 use self::oracle::observations::Observations;
 use self::oracle::observed_members::Row;
 use self::oracle::specs::SpecOracle;
+use self::promises::Promises;
+use self::rare_states::Reached;
 use self::sim_event::SimEvent;
 use crate::checks::Checks;
 use crate::results::outcome::Protocol;
@@ -144,7 +154,10 @@ pub struct World {
     costs: Option<Costs>,
     connections: Connections,
     watchers: Watchers,
+    aims: Aims,
     oracle: Oracle,
+    promises: Promises,
+    reached: Reached,
     checks: Checks,
     counters: Counters,
     trace: RunHash,
@@ -168,7 +181,10 @@ impl World {
             costs: None,
             connections: Connections::default(),
             watchers: Watchers::default(),
+            aims: Aims::default(),
             oracle: Oracle::default(),
+            promises: Promises::default(),
+            reached: Reached::default(),
             counters: Counters::default(),
             trace: RunHash::default(),
             recorder: None,
@@ -184,11 +200,14 @@ impl World {
         self.events.now_us()
     }
 
-    /// Runs until virtual time `until_us`.
+    /// Runs until virtual time `until_us`, or until the moment of an aimed fault.
     pub fn run_to(&mut self, until_us: u64) {
         while let Some((at_us, event)) = self.events.pop(until_us) {
             self.advance_to(at_us);
             self.handle(event);
+            if self.aims.is_any_due() {
+                return;
+            }
         }
         self.advance_to(until_us);
     }

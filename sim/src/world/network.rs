@@ -197,6 +197,15 @@ impl Net {
         self.regions.push(region);
     }
 
+    /// The paths without faults.
+    pub(crate) const fn network(&self) -> &Network {
+        &self.network
+    }
+
+    pub(crate) const fn has_regions(&self) -> bool {
+        self.network.latency_us.len() > 1
+    }
+
     /// Whether packets are lost only through faults.
     pub(crate) const fn is_lossless(&self) -> bool {
         self.network.loss_ppm == 0

@@ -12,8 +12,11 @@ use super::disks::DiskWrite;
 use super::host::{Admission, HostFault, HostId, Input};
 use super::messages::Content;
 use super::node_under_test::{NodeUnderTest, Waiters};
+use super::promises::Awaited;
+use super::rare_states::Rare;
 use super::sim_event::SimEvent;
 use super::{HEADER_BYTES, World};
+use crate::scenario::hunt::parts::Moment;
 
 /// Least number of inputs between two comparisons of a node's member list with foca's.
 const MIRROR_INPUTS_MIN: u64 = 64;
@@ -34,6 +37,9 @@ impl World {
             }
             SimEvent::Retransmit { connection, segment, attempt } => self.send_segment(connection, segment, attempt),
             SimEvent::ConnectTimeout { connection } => self.stop_connecting(connection),
+            SimEvent::NotSent { connection } => self.finish_rpc(connection, Err(RpcError::NotSent)),
+            SimEvent::Store { host, process, write } => self.reach_disk(host, process, *write),
+            SimEvent::Input { host, process, input } => self.arrive_for(host, process, *input),
             SimEvent::RpcTimeout { connection } => self.time_out(connection),
             SimEvent::RenewCertificate { host, process } => self.renew_certificate(host, process),
             SimEvent::EndMaintenance { host, process } => {
@@ -72,6 +78,12 @@ impl World {
         self.schedule_timer(host);
     }
 
+    /// The present process of `host` gets an input after this time.
+    pub(super) fn schedule_input(&mut self, host: HostId, after_us: u64, input: Input) {
+        let process = self.host(host).process();
+        self.schedule(self.now_us() + after_us, SimEvent::Input { host, process, input: Box::new(input) });
+    }
+
     /// Delivers an input that is meant for one process only.
     pub(super) fn arrive_for(&mut self, host: HostId, process: u64, input: Input) {
         if self.host(host).process() == process && self.is_running(host) {
@@ -92,6 +104,7 @@ impl World {
             Admission::WaitPaused => self.hit(host, &[HostFault::Paused]),
             Admission::Drop => {
                 self.counters.count_buffer_drop();
+                self.reach(Rare::BufferOverflow);
                 self.hit(host, &[HostFault::SmallBuffer, HostFault::Paused, HostFault::Slow]);
             }
         }
@@ -129,11 +142,15 @@ impl World {
         match input {
             Input::Datagram { from, mut bytes, is_altered } => {
                 self.trace_delivery(from, host, &bytes);
-                self.host_mut(host).record_datagram(&bytes);
+                let copy = self.host(host).is_tapped().then(|| (bytes.clone(), self.drops(host)));
                 if is_altered {
                     self.handle_hostile_datagram(host, bytes);
                 } else {
                     self.with_node(host, |node, now| node.handle_datagram(now, &mut bytes));
+                }
+                // The copy of a datagram that the node could not read would be a late datagram, and no replay.
+                if let Some((bytes, _)) = copy.filter(|(_, drops)| *drops == self.drops(host)) {
+                    self.host_mut(host).record_datagram(&bytes);
                 }
             }
             Input::Handshake { connection } => {
@@ -143,6 +160,13 @@ impl World {
             }
             Input::Request { connection } => self.answer(host, connection),
             Input::Write { writer, write } => self.handle_write(host, writer, write),
+            Input::Call(call) => self.handle_call(host, call),
+            Input::Wait(Awaited::Specs(specs)) => self.wait_for_acks(host, &specs),
+            Input::Wait(Awaited::Table(version, written_us)) => self.wait_for_table(host, version, written_us),
+            Input::Stored(confirmation) => {
+                self.confirm_write(host, confirmation);
+                self.with_node(host, |_, _| ());
+            }
             Input::RpcResult { id, result } => self.handle_rpc_result(host, id, &result),
             Input::Refused { to } => {
                 self.with_node(host, |node, now| node.handle_refused(now, to));
@@ -151,8 +175,9 @@ impl World {
     }
 
     fn handle_rpc_result(&mut self, host: HostId, id: RpcId, result: &Result<(Peer, Vec<u8>), RpcError>) {
-        if let Ok((_, reply)) = result {
-            self.trace_delivery(host, host, reply);
+        match result {
+            Ok((_, reply)) => self.trace_delivery(host, host, reply),
+            Err(error) => self.note_input("RpcError", error),
         }
         self.with_node(host, |node, now| match result {
             Ok((peer, reply)) => node.handle_reply(now, id, Ok((*peer, reply))),
@@ -163,15 +188,19 @@ impl World {
         }
     }
 
+    /// How many datagrams the node on `host` has dropped.
+    fn drops(&self, host: HostId) -> u64 {
+        self.host(host).node().map_or(0, |node| node.stats().drops().map(|(_, count)| count).sum())
+    }
+
     /// Delivers a datagram that no member sent in this form, and checks that it changes nothing but a drop counter.
     pub(super) fn handle_hostile_datagram(&mut self, host: HostId, mut bytes: Vec<u8>) {
-        let drops = |node: &NodeUnderTest| node.stats().drops().map(|(_, count)| count).sum::<u64>();
         let Some(node) = self.host(host).node() else { return };
-        let (members, revision, dropped) = (node.members(), node.revision(), drops(node));
+        let (members, revision, dropped) = (node.members(), node.revision(), self.drops(host));
         self.with_node(host, |node, now| node.handle_datagram(now, &mut bytes));
         let Some(node) = self.host(host).node() else { return };
         let is_unchanged = members == node.members() && revision == node.revision();
-        let is_counted = drops(node) == dropped + 1;
+        let is_counted = self.drops(host) == dropped + 1;
         self.checks.hostile_datagram(host, is_unchanged, is_counted);
     }
 
@@ -199,6 +228,7 @@ impl World {
         }
         self.follow_identity(host);
         self.follow_tables(host);
+        self.judge_acknowledgements(host);
         if self.host(host).has_left() {
             self.kill(host);
             return Some(result);
@@ -236,6 +266,7 @@ impl World {
             Action::Event(event) => self.take_event(host, event),
             Action::View(view) => {
                 self.log(host, || format!("tells its programs {view:?}"));
+                self.judge_new_view(host, view);
                 // A view may be wrong for less than a turn of the services.
                 if self.host(host).services.are_played() {
                     self.judge_answers(host);
@@ -243,7 +274,8 @@ impl World {
             }
             Action::Written { writer, outcome } => self.write_ended(host, writer, outcome.map_err(Into::into)),
             Action::SpecsStored { operator, outcome } => _ = operator.set(self.specs_ended(host, outcome)),
-            Action::Send(Outgoing::Answer { to: None, .. }) | Action::LeaseSuperseded | Action::Log(_) => {}
+            Action::Log(notice) => self.reach_by_notice(&notice),
+            Action::Send(Outgoing::Answer { to: None, .. }) | Action::LeaseSuperseded => {}
         }
     }
 
@@ -253,8 +285,10 @@ impl World {
             Event::LeaveDone { .. } => self.host_mut(host).set_left(),
             Event::Removed(_) => self.host_mut(host).set_removed(),
             Event::Endpoints { .. } => self.follow_own_tables(host),
+            Event::Joined { .. } => self.note_moment(host, Moment::Joined),
             _ => {}
         }
+        self.judge_event(host, &event);
         self.note_event(host, event);
     }
 

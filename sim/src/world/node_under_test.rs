@@ -19,6 +19,13 @@ use crate::results::outcome::Protocol;
 pub(crate) enum Writer {
     /// The write load with this id.
     Load(u64),
+    /// A write load whose answers are judged, and when it has sent this write.
+    Program {
+        load: u64,
+        number: u64,
+        at_us: u64,
+        waits: bool,
+    },
     Service(Registration),
     /// The health check of a service.
     Check,

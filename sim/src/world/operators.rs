@@ -14,10 +14,12 @@ use gossipd::wire::certificate::Certified;
 use gossipd::wire::signed_spec::{SignedSpec, SpecVersion, slot_hash};
 
 use super::World;
-use super::host::HostId;
+use super::host::{HostId, Input};
 use super::node_under_test::NodeUnderTest;
 use super::oracle::observed_members::{ObservedNode, spec_hash};
 use super::oracle::specs::AckRequest;
+use super::promises::Awaited;
+use super::rare_states::Rare;
 use super::sim_event::SimEvent;
 use crate::scenario::plan::SpecSetting;
 
@@ -40,48 +42,73 @@ impl World {
         setting: &SpecSetting,
         reason: Option<&str>,
     ) -> Result<Vec<Arc<SpecEntry>>, String> {
-        if self.host(host).is_paused() {
-            self.log(host, || format!("stands still, and cannot set {setting:?}"));
-            return Err("the process is stopped".to_owned());
-        }
+        self.set_spec_and_wait(host, subjects, setting, reason, false)
+    }
+
+    /// The same. `waits`: the daemon then waits until all members have the change.
+    pub(crate) fn set_spec_and_wait(
+        &mut self,
+        host: HostId,
+        subjects: &[HostId],
+        setting: &SpecSetting,
+        reason: Option<&str>,
+        waits: bool,
+    ) -> Result<Vec<Arc<SpecEntry>>, String> {
         let change = |subject: &HostId| SpecChange {
-            subject: Subject::Node(self.node_id(*subject)),
+            subject: if setting.is_of_cluster() { Subject::Cluster } else { Subject::Node(self.node_id(*subject)) },
             value: setting.value(),
             reason: reason.map(str::to_owned),
             deadline_ms: None,
         };
-        let changes: Vec<_> = subjects.iter().map(change).collect();
-        let signed = self.with_node(host, |node, now| Some(node.gossipd_mut()?.handle_spec_changes(now, changes)));
-        let signed = match signed.flatten() {
-            None => return Err("no gossipd node runs on this host".to_owned()),
-            Some(Err(error)) => {
-                self.oracle.specs.count_refused();
-                self.log(host, || format!("refuses to set {setting:?}: {error}"));
-                return Err(error.to_string());
-            }
-            Some(Ok(signed)) => signed,
-        };
-        let specs = signed.iter().filter_map(|signed| signed.entry().ok()).map(Arc::new).collect();
+        let changes = subjects.iter().map(change).collect();
+        self.change_specs(host, changes, waits)
+    }
+
+    pub(super) fn change_specs(
+        &mut self,
+        host: HostId,
+        changes: Vec<SpecChange>,
+        waits: bool,
+    ) -> Result<Vec<Arc<SpecEntry>>, String> {
+        if self.host(host).is_paused() {
+            self.log(host, || "stands still, and cannot take the change".to_owned());
+            return Err("the process is stopped".to_owned());
+        }
+        let answer =
+            self.with_node(host, |node, now| Some(node.gossipd_mut()?.handle_spec_changes(now, changes.clone())));
+        let answer = answer.flatten().ok_or("no gossipd node runs on this host")?;
+        self.judge_signing(host, &changes, &answer);
+        let signed = answer.map_err(|error| {
+            self.oracle.specs.count_refused();
+            self.log(host, || format!("refuses the change: {error}"));
+            error.to_string()
+        })?;
+        let specs: Vec<_> = signed.iter().filter_map(|signed| signed.entry().ok()).map(Arc::new).collect();
         let signer = self.host_mut(host);
         let certified = Certified { id: signer.node_id(), role: signer.role(), role_assigned_at: signer.role_set_at() };
         signer.own_writes.signed.extend(signed.iter().map(|signed| (signed.clone(), certified)));
 
-        self.log(host, || format!("sets {setting:?} for {subjects:?}"));
         let outcome = Arc::default();
         self.with_node(host, |node, _| {
             node.driver_mut().map(|driver| driver.store_specs(signed, Arc::clone(&outcome)))
         });
         match outcome.get() {
-            Some(Ok(())) => Ok(specs),
-            Some(Err(error)) => Err(error.to_string()),
-            None => Err("the change waits for the disk".to_owned()),
+            Some(Ok(())) if waits => self.wait_for_acks(host, &specs),
+            Some(Ok(())) => {}
+            Some(Err(error)) => return Err(error.to_string()),
+            None => {
+                let awaited = specs.iter().map(|spec| spec.timestamp).filter(|_| waits);
+                self.host_mut(host).own_writes.awaited.extend(awaited);
+                return Err("the change waits for the disk".to_owned());
+            }
         }
+        Ok(specs)
     }
 
     /// The disk of `host` takes an entry that its node has signed. From now on, the entry counts.
     pub(super) fn store_own_spec(&mut self, host: HostId, signed: &SignedSpec) {
-        let waiting = &mut self.host_mut(host).own_writes.signed;
-        let Some((_, certified)) = waiting.extract_if(.., |(waiting, _)| waiting == signed).next() else { return };
+        let waiting = &self.host(host).own_writes.signed;
+        let Some(&(_, certified)) = waiting.iter().find(|(waiting, _)| waiting == signed) else { return };
         let Ok(spec) = signed.entry() else { return };
         self.trace.bytes(&signed.to_bytes());
         self.host_mut(host).store_spec(slot_hash(&spec.slot()), Arc::new(signed.clone()));
@@ -97,9 +124,20 @@ impl World {
         host: HostId,
         outcome: Result<Vec<SignedSpec>, StoreError>,
     ) -> Result<(), StoreError> {
-        for spec in outcome?.iter().filter_map(|signed| signed.entry().ok()) {
+        self.reach_if(Rare::WriteQueueFull, matches!(outcome, Err(StoreError::Busy)));
+        let made = outcome?;
+        self.host_mut(host).own_writes.signed.retain(|(signed, _)| !made.contains(signed));
+        self.judge_confirmation(host, &made);
+        let mut awaited = Vec::new();
+        for spec in made.iter().filter_map(|signed| signed.entry().ok()) {
             let holds = self.holds(host, &spec);
             self.checks.accepted(host, holds, &spec);
+            if self.host_mut(host).own_writes.awaited.remove(&spec.timestamp) {
+                awaited.push(Arc::new(spec));
+            }
+        }
+        if !awaited.is_empty() {
+            self.schedule_input(host, 0, Input::Wait(Awaited::Specs(awaited)));
         }
         Ok(())
     }
@@ -113,11 +151,12 @@ impl World {
         let target = self.host_mut(host);
         let (now, process) = (target.now(now_us), target.process());
         let node = target.node_mut().and_then(NodeUnderTest::gossipd_mut);
-        let nonce = node.and_then(|node| node.handle_await_spec_acks(now, versions)).unwrap_or_default();
+        let nonce = node.and_then(|node| node.handle_await_spec_acks(now, versions));
+        self.note_wait(host, nonce, Awaited::Specs(specs.to_vec()));
         let request = AckRequest {
             by: host,
             process,
-            nonce,
+            nonce: nonce.unwrap_or_default(),
             at_us: now_us,
             timestamps: specs.iter().map(|spec| spec.timestamp).collect(),
             members: self.listed_active(host).into_iter().map(|member| (member, self.node_id(member))).collect(),
@@ -129,7 +168,7 @@ impl World {
     }
 
     fn listed_active(&self, host: HostId) -> Vec<HostId> {
-        let others = self.running().filter(|other| *other != host);
+        let others = self.running().filter(|other| *other != host && !self.is_cloned(*other));
         others.filter(|other| self.status(host, *other).is_some_and(Status::is_up)).collect()
     }
 
@@ -240,10 +279,19 @@ impl World {
         self.log(host, || "has joined".to_owned());
         let members = &self.oracle.members;
         let Some(peer) = members.find(with).and_then(|member| members.host(member)) else { return };
+        if self.is_cloned(peer) {
+            return;
+        }
         let started_us = self.host(host).started_us();
         let view = self.oracle.view(peer);
         let known = view.specs().map(|(_, observed)| observed).filter(|observed| observed.since_us <= started_us);
-        let missing = known.into_iter().find(|observed| !self.holds(host, &observed.spec));
+        // A sync with a third node may have brought a value after the peer has looked for values to delete.
+        let is_contested = |spec: &SpecEntry| {
+            spec.is_deletion() && self.running().any(|third| third != host && !self.holds(third, spec))
+        };
+        let is_missing =
+            |spec: &SpecEntry| !self.holds(host, spec) && !is_contested(spec) && !self.is_unproven(peer, spec);
+        let missing = known.into_iter().find(|observed| is_missing(&observed.spec));
         let missing = missing.map(|observed| Arc::clone(&observed.spec));
         if view.specs().next().is_some() {
             self.checks.joined(host, missing.as_deref());
@@ -271,10 +319,11 @@ impl World {
         SpecKey { subject: Subject::Node(self.node_id(host)), field: SpecField::Role }
     }
 
-    /// The role that the node on `host` should have, by its own specs, if its certificate has another one.
+    /// The role that the node on `host` should have, by its own specs, if its certificate has another role or is older.
     fn new_role(&self, host: HostId) -> Option<Role> {
-        let role = self.node(host)?.node_spec(self.node_id(host)).role()?;
-        (role != self.host(host).role()).then_some(role)
+        let spec = self.node(host)?.node_spec(self.node_id(host));
+        let (role, set_at) = (spec.role()?, spec.role.as_ref()?.timestamp.at);
+        (role != self.host(host).role() || self.host(host).role_set_at() < set_at).then_some(role)
     }
 
     /// Schedules the request of a certificate, if the node needs one for a new role.
@@ -290,11 +339,8 @@ impl World {
         let Some(role) = self.new_role(host).filter(|_| self.host(host).process() == process) else { return };
         let node_id = self.node_id(host);
         let can_issue = |other: &HostId| {
-            let target = self.host(*other);
             *other != host
-                && target.role() == Role::Manager
-                && !target.is_paused()
-                && self.net.is_open(host, *other, false)
+                && self.can_issue(*other, host)
                 && self.node(*other).is_some_and(|node| node.node_spec(node_id).role() == Some(role))
         };
         let Some(issuer) = self.running().find(can_issue).filter(|_| !self.host(host).is_paused()) else {
@@ -304,8 +350,8 @@ impl World {
         let set_at = spec.map(|spec| spec.timestamp.at).unwrap_or_default();
         self.log(host, || format!("gets a certificate as {role} from {issuer}"));
         self.host_mut(host).set_role(role, set_at);
-        let credential = self.cluster.ca().credential(node_id, role, set_at);
-        self.with_node(host, |node, now| node.handle_command(now, Command::Credential(credential)));
+        let credential = self.host(host).credential(&self.cluster);
+        self.command(host, Command::Credential(credential));
     }
 
     /// The node on `host` has learned that it was removed: its process ends, and its disk is cleared.
@@ -313,6 +359,7 @@ impl World {
         self.log(host, || "deletes the state of the cluster, as it was removed".to_owned());
         self.kill(host);
         self.host_mut(host).forget_cluster();
+        self.forget_told_writes(host);
     }
 
     // ---- agreement -----------------------------------------------------------------------------------------------

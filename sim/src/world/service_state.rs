@@ -40,6 +40,8 @@ pub(super) struct Services {
     pub(super) confirmed_us: BTreeMap<Registration, u64>,
     /// No service starts before that.
     pub(super) booted_us: Option<u64>,
+    /// When a lease was last closed.
+    pub(super) leased_until_us: Option<u64>,
     pub(super) session: Session,
 }
 

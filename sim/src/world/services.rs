@@ -20,9 +20,9 @@ use crate::scenario::write_workload::{endpoint_id, network_id};
 /// Services start so long after the boot of their machine.
 const BOOT_US: u64 = 2_000_000;
 /// Failed checks in a row that make an endpoint unhealthy.
-const FALL: u32 = 2;
+pub(super) const FALL: u32 = 2;
 /// The grace time of a lease.
-const GRACE_US: u64 = 3_000_000;
+pub(super) const GRACE_US: u64 = 3_000_000;
 
 /// Above the ids of write loads.
 pub(super) fn id_of(kind: ServiceKind) -> EndpointId {
@@ -112,6 +112,7 @@ impl World {
         let is_closed = !services.life(ServiceKind::Leased).is_running && services.session.asked != Some(LEASE);
         if let Some(lease) = services.session.lease.take_if(|_| is_closed) {
             let grace = Duration::from_micros(GRACE_US);
+            self.host_mut(host).services.leased_until_us = Some(self.now_us());
             self.with_node(host, |node, now| node.driver_mut().map(|driver| driver.release(now, lease, grace)));
         }
     }

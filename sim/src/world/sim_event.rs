@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 use super::connections::Segment;
-use super::host::HostId;
+use super::disks::DiskWrite;
+use super::host::{HostId, Input};
 
 /// A scheduled event. `process`: it is void if the host runs another process by then.
 pub(super) enum SimEvent {
@@ -21,6 +22,12 @@ pub(super) enum SimEvent {
     Retransmit { connection: u64, segment: Segment, attempt: u32 },
     /// The time to connect is over.
     ConnectTimeout { connection: u64 },
+    /// A process learns that it cannot open a connection.
+    NotSent { connection: u64 },
+    /// A write reaches the disk.
+    Store { host: HostId, process: u64, write: Box<DiskWrite> },
+    /// An input for one process.
+    Input { host: HostId, process: u64, input: Box<Input> },
     /// An RPC times out.
     RpcTimeout { connection: u64 },
     /// The process of a node that announced maintenance is killed.

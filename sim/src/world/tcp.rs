@@ -16,6 +16,7 @@ use super::costs::HANDSHAKE_NS;
 use super::host::{HostFault, HostId, Input};
 use super::links::Crossing;
 use super::sim_event::SimEvent;
+use crate::scenario::hunt::parts::Moment;
 
 /// The daemon gives up a connection that no kernel has accepted by then, whatever the time-out of its RPC.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -33,6 +34,7 @@ impl World {
     ) {
         self.counters.count_rpc();
         self.count_rpc_bytes(client, request.len());
+        self.note_request(client, Moment::Asking, &request);
         let deadline_us = self.now_us().saturating_add(micros(timeout));
         let client_process = self.host(client).process();
         let state = Connection {
@@ -51,6 +53,10 @@ impl World {
         self.connections.opened += 1;
         let connection = self.connections.opened;
         self.connections.open.insert(connection, state);
+        if self.host(client).fault(HostFault::NoDescriptors).is_some() {
+            self.hit(client, &[HostFault::NoDescriptors]);
+            return self.schedule(self.now_us(), SimEvent::NotSent { connection });
+        }
         self.schedule(deadline_us, SimEvent::RpcTimeout { connection });
         if timeout > CONNECT_DEADLINE {
             self.schedule(self.now_us() + micros(CONNECT_DEADLINE), SimEvent::ConnectTimeout { connection });
@@ -147,7 +153,7 @@ impl World {
             Segment::ServerHello => {
                 self.host_mut(to).begin_step();
                 self.work(to, HANDSHAKE_NS);
-                self.verify_server(connection, from);
+                self.verify_server(connection, [to, from]);
             }
             Segment::Request => self.arrive_at_server(to, connection, Input::Request { connection }),
             Segment::Reply => {
@@ -167,7 +173,10 @@ impl World {
         }
     }
 
-    fn verify_server(&mut self, connection: u64, server: HostId) {
+    fn verify_server(&mut self, connection: u64, [client, server]: [HostId; 2]) {
+        if !self.trust_each_other(client, server) {
+            return self.finish_rpc(connection, Err(RpcError::Untrusted));
+        }
         let expected = self.connections.open.get(&connection).and_then(|state| state.peer);
         if expected.is_some_and(|peer| peer != self.node_id(server)) {
             return self.finish_rpc(connection, Err(RpcError::WrongPeer));
@@ -182,6 +191,7 @@ impl World {
         self.trace_delivery(client, host, &request);
         let peer = self.host(client).peer();
         self.with_node(host, |node, now| node.handle_request(now, peer, &request, Some(connection)));
+        self.note_request(host, Moment::Answering, &request);
     }
 
     /// The node on `host` has answered the request on a connection; none: it has refused the request.
@@ -208,7 +218,7 @@ impl World {
         }
     }
 
-    fn finish_rpc(&mut self, connection: u64, result: Result<(Peer, Vec<u8>), RpcError>) {
+    pub(super) fn finish_rpc(&mut self, connection: u64, result: Result<(Peer, Vec<u8>), RpcError>) {
         let Some(state) = self.connections.open.remove(&connection) else { return };
         if result.is_err() {
             self.counters.count_rpc_failure();

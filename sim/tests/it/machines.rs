@@ -138,3 +138,24 @@ fn all_partitions_of_three_nodes_pass_all_checks() {
         assert_ne!(outcome.verdict, Verdict::Violated, "{name}: {:?}", outcome.checks);
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn far_node_that_has_missed_a_replacement_lists_both_nodes_no_longer_than_a_detection_takes() {
+    let text = r#"
+        profile = "patient"
+        seconds = 55
+        region = [{ name = "home", nodes = 2, managers = 2, rtt_ms = { far = 230 } }, { name = "far", nodes = 1 }, { name = "near", nodes = 1 }]
+        event = [
+            { kind = "crash", hosts = "near-1", at_ms = 6_000 },
+            { kind = "cut", from = "home", to = "far", both = true, at_ms = 16_000, for_ms = 24_000 },
+            { kind = "crash", hosts = "home-1", disk = "wiped", at_ms = 16_000, for_ms = 7_000 },
+        ]
+    "#;
+    let scenario = gossip_sim::scenario::Scenario::of_user("replaced.toml", text).unwrap();
+    for seed in 1..9 {
+        let outcome = run_plan(&scenario.plan("", seed).unwrap());
+        let rule = outcome.checks.iter().find(|check| check.name == "M5").unwrap();
+        assert_eq!(rule.examples, [""; 0], "seed {seed}");
+    }
+}

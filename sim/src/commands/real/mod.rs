@@ -81,6 +81,9 @@ fn check(plan: &Plan) -> anyhow::Result<()> {
     if plan.hosts.len() > HOSTS_MAX || !plan.hosts.iter().all(host) {
         bail!("--real runs up to {HOSTS_MAX} nodes, each with its own id and address");
     }
+    if plan.hunt.is_some() || plan.operator_actions.iter().any(|action| action.setting.is_of_cluster()) {
+        bail!("--real cannot carry out a hunt, or set registers and tokens; run this plan without --real");
+    }
     // A name goes into scripts and into the names of files.
     let is_plain = |name: &str| name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter));
     if let Some(host) = plan.hosts.iter().find(|host| !is_plain(&host.name)) {
@@ -368,6 +371,8 @@ impl<'a> Run<'a> {
             SpecSetting::Label { key, value: Some(value) } => ("update", json!({ "labels_add": { (key): value } })),
             SpecSetting::Label { key, value: None } => ("update", json!({ "labels_rm": [key] })),
             SpecSetting::Remove => ("remove", json!({ "force": true })),
+            // `check` has refused them.
+            SpecSetting::Register { .. } | SpecSetting::Token { .. } => return 0,
         };
         let mut accepted = 0;
         let by = self.plan.operators(action, |host| self.fleet.daemons.get(host).is_some_and(Daemon::answers));

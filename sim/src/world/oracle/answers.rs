@@ -90,6 +90,7 @@ impl World {
         let Troubles { absences, killed_us, .. } = self.troubles_of(host);
         let has_witness = |at_us| self.running().any(|other| self.host(other).started_us() < at_us);
         absences > 0 && !self.is_running(host)
+            || self.was_given_up_since(host, self.now_us().saturating_sub(SHORT_RESTART_US + MISLED_US))
             || killed_us.is_some_and(|at_us| self.now_us() < at_us + SHORT_RESTART_US + MISLED_US && has_witness(at_us))
     }
 
@@ -102,9 +103,9 @@ impl World {
         self.is_running(host) && self.host(host).started_us() <= since_us && self.is_untroubled_since(host, since_us)
     }
 
-    /// Whether the node on `host` has its id for itself, and still is a member.
+    /// Whether the node on `host` has its id for itself, and is a member that stays.
     fn is_plain_member(&self, host: HostId) -> bool {
-        !self.oracle.endpoints.is_ambiguous(self.owner(host)) && !self.oracle.specs.is_removed(self.node_id(host))
+        !self.is_cloned(host) && !self.oracle.specs.is_removed(self.node_id(host)) && !self.shuts_down(host)
     }
 
     /// Notes whether `host` reaches any other host. Returns whether it has reached none since that time.
@@ -124,14 +125,17 @@ impl World {
         let is_all_calm =
             self.net.is_all_sound_since(calm_us) && self.hosts().all(|host| self.is_untroubled_since(host, calm_us));
         if is_all_calm {
-            self.oracle.answers.troubles.values_mut().for_each(|troubles| troubles.is_stranger = false);
+            let running: Vec<_> = self.running().collect();
+            let troubles = self.oracle.answers.troubles.iter_mut().filter(|(host, _)| running.contains(host));
+            troubles.for_each(|(_, troubles)| troubles.is_stranger = false);
         }
 
         for owner in self.hosts() {
             let attached_us =
                 self.host(observer).services.confirmed_us(Registration::Network(network_of(owner.index())));
             let is_concerned = attached_us.is_some_and(|at_us| at_us <= calm_us)
-                && [observer, owner].iter().all(|host| self.is_plain_member(*host));
+                && [observer, owner].iter().all(|host| self.is_plain_member(*host))
+                && self.can_meet_since(observer, owner, calm_us);
             let is_calm = [observer, owner]
                 .iter()
                 .all(|host| self.has_worked_since(*host, calm_us) && !self.troubles_of(*host).is_stranger)
@@ -142,12 +146,12 @@ impl World {
                 if truth == Some(true) && is_all_calm && !self.is_absent(owner) && view.is_joined {
                     let name = self.endpoint_of(owner, kind);
                     let is_listed = self.node(observer).is_some_and(|node| node.endpoints().endpoint(name).is_some());
-                    self.checks.joined_has(observer, (owner, kind), is_listed, self.now_us());
+                    self.checks.joined_has(observer, (owner, kind), is_listed);
                 }
                 if truth == Some(false) && is_mute && owner != observer && self.has_worked_since(observer, calm_us) {
                     let is_given = matches!(self.who_serves(observer, owner, kind), Answer::Found(()));
                     let is_trusted = view.is_joined && !view.is_isolated;
-                    self.checks.mute_trusts(observer, (owner, kind), is_trusted && is_given, self.now_us());
+                    self.checks.mute_trusts(observer, (owner, kind), is_trusted && is_given);
                 }
             }
         }
@@ -188,6 +192,6 @@ impl World {
         let since_us =
             if is_right { wrong_since_us.remove(&key) } else { Some(*wrong_since_us.entry(key).or_insert(now_us)) };
         let has_lasted = !is_right && since_us.is_some_and(|since_us| now_us >= since_us + MISLED_US);
-        self.checks.answered(observer, (owner, kind), has_lasted.then_some(answer), now_us);
+        self.checks.answered(observer, (owner, kind), has_lasted.then_some(answer));
     }
 }

@@ -161,7 +161,9 @@ impl World {
                     (*is_up && *is_up_there).then_some((*table, *other))
                 })
                 .collect();
-            let is_complete = both.len() == mine.len() && both.len() == theirs.len();
+            // The tables of a cloned node count in digests, and not here.
+            let is_complete =
+                both.len() == mine.len() && both.len() == theirs.len() && !self.oracle.endpoints.has_ambiguous();
             let same_tables = both.iter().all(|(left, right)| left == right);
             found.push((scope, !same_digest || same_tables, same_digest || !same_tables || !is_complete));
         }

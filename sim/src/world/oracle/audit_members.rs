@@ -11,8 +11,8 @@ use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::node_under_test::NodeUnderTest;
 
-/// How long an observer may list two active nodes at one address, in microseconds. A new node may have taken the address
-/// of one whose failure is not detected yet.
+/// How long an observer may list two active nodes at one address within one region, in microseconds. A new node may have taken the address
+/// of a node whose failure is not detected yet.
 const SHARED_ADDRESS_US: u64 = 2_000_000;
 
 impl World {
@@ -63,14 +63,17 @@ impl World {
     /// Compares the member list of one node with foca's.
     pub(in crate::world) fn check_mirror(&mut self, id: HostId) {
         let Some(errors) = self.host(id).node().map(NodeUnderTest::member_list_errors) else { return };
-        self.checks.mirror(id, self.now_us(), &errors);
+        self.checks.mirror(id, &errors);
     }
 
     /// Reports pairs of active members that a healthy observer has listed at one address for too long. While that host is
     /// cut off, only time-outs show which of them is gone. Without other healthy nodes, no prober confirms the failure soon.
     pub(crate) fn check_shared_addresses(&mut self) {
         let now_us = self.now_us();
-        let since_us = now_us.saturating_sub(SHARED_ADDRESS_US);
+        // Far probers may answer too late to count. Then the old node is down only as a silent machine is.
+        let limit_us =
+            if self.net.has_regions() { SHARED_ADDRESS_US + self.deadlines().down_us } else { SHARED_ADDRESS_US };
+        let since_us = now_us.saturating_sub(limit_us);
         for ((observer, one, other), from_us) in self.oracle.members.take_shared_addresses(since_us) {
             let members = &self.oracle.members;
             let (Some(one), Some(other)) = (members.host(one), members.host(other)) else { continue };
@@ -78,7 +81,11 @@ impl World {
             let others = self.hosts().filter(|host| !involved.contains(host) && self.is_running(*host));
             let (probers, faulty): (Vec<_>, Vec<_>) = others.partition(|host| self.is_healthy(*host));
             let is_decided_soon = faulty.is_empty() || probers.len() >= 2;
-            if self.is_running(observer) && involved.iter().all(|host| self.is_healthy(*host)) && is_decided_soon {
+            if self.is_running(observer)
+                && !self.is_cloned(observer)
+                && involved.iter().all(|host| self.is_healthy(*host))
+                && is_decided_soon
+            {
                 self.checks.shared_address(observer, [one, other], now_us - from_us);
             }
         }

@@ -17,7 +17,7 @@ impl World {
         let running = members.find(identity.id).filter(|member| members.running(*member) == Some(identity));
         let Some(subject) = running.and_then(|member| members.host(member)) else { return };
         if let Some(bridge) = self.bridge(observer, subject) {
-            self.checks.bridged(self.now_us(), [observer, subject, bridge], member.status);
+            self.checks.bridged([observer, subject, bridge], member.status);
         }
     }
 

@@ -73,7 +73,11 @@ impl World {
     /// A node must not take a value whose deletion it has had.
     pub(in crate::world) fn check_not_deleted(&mut self, host: HostId, value: &Arc<SpecEntry>) {
         let deletion = self.oracle.specs.final_deletion(&value.key());
-        if deletion.is_some_and(|deletion| self.oracle.specs.has_had((host, self.node_id(host)), deletion)) {
+        let unconfirmed = self.host(host).own_writes.signed.iter().filter_map(|(signed, _)| signed.entry().ok());
+        let is_pending = |deletion: &SpecEntry| unconfirmed.into_iter().any(|own| own.timestamp == deletion.timestamp);
+        if deletion.is_some_and(|deletion| {
+            self.oracle.specs.has_had((host, self.node_id(host)), deletion) && !is_pending(deletion)
+        }) {
             self.checks.stays_deleted(host, Some(&**value).filter(|value| !value.is_deletion()));
         }
     }

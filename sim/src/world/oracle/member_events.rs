@@ -9,6 +9,7 @@ use super::observations::StatusWatch;
 use super::observed_members::{ObservedNode, Row};
 use crate::checks::StatusTransition;
 use crate::results::outcome::StatusChange;
+use crate::scenario::hunt::parts::Moment;
 use crate::world::World;
 use crate::world::host::{Host, HostId};
 use crate::world::node_under_test::NodeUnderTest;
@@ -105,6 +106,7 @@ impl World {
         let Some((before, identity)) = self.host_mut(host).identity_change() else { return };
         if before.addr == identity.addr {
             self.log(host, || format!("takes the new generation {}", identity.generation));
+            self.note_moment(host, Moment::Returning);
             let is_healthy = self.is_healthy(host);
             self.oracle.observations.note_new_generation(is_healthy);
         }
@@ -234,16 +236,19 @@ impl World {
             view.get(other).is_some_and(|other| is_active(other) && other.identity.addr == row.identity.addr)
         };
         let other = active.and_then(|row| members.others_at(member, row).find(|other| shares_address(row, *other)));
+        let is_cloned = self.is_cloned(subject);
         let transition = StatusTransition {
-            at_us: self.now_us(),
             observer,
             subject,
             reported,
             old,
             new,
             identity_existed: new.is_none_or(|row| is_remembered(row) || members.had_identity(member, row.identity)),
-            incarnation_max: new.and_then(|row| members.incarnation(member, row.identity.generation)),
+            incarnation_max: new
+                .and_then(|row| members.incarnation(member, row.identity.generation))
+                .filter(|_| !is_cloned),
             has_left: new.is_some_and(|row| !is_remembered(row) && members.has_left(member, row.identity.generation)),
+            must_know_leave: old.is_some_and(|old| old.status == Status::Left) || self.is_goodbye_undisturbed(subject),
             shares_address: other.is_some(),
             is_calm: self.net.is_lossless()
                 && self.net.is_clear()

@@ -4,6 +4,7 @@
 //! correctly, so that convergence can be asked for at any time.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use gossipd::node::Identity;
@@ -128,6 +129,10 @@ impl MemberOracle {
 
     pub(in crate::world) fn had_identity(&self, member: usize, identity: Identity) -> bool {
         self.nodes.get(member).is_some_and(|node| node.identities.contains(&identity))
+    }
+
+    pub(in crate::world) fn had_address(&self, member: usize, addr: SocketAddr) -> bool {
+        self.nodes.get(member).is_some_and(|node| node.identities.iter().any(|identity| identity.addr == addr))
     }
 
     /// Whether this generation, or a later one, has left.

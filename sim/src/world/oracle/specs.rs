@@ -304,7 +304,8 @@ impl SpecOracle {
             let AcceptedSpec { spec, certified, .. } = accepted;
             let key = spec.key();
             let is_permanent = matches!(key.field, SpecField::Role | SpecField::Removed);
-            if !is_permanent && self.may_be_dropped(spec) {
+            // A step of a rotation may lose its proof with the last step of a rival rotation.
+            if key.field == SpecField::Ca || !is_permanent && self.may_be_dropped(spec) {
                 expected.uncertain.insert(key.clone());
             }
             if !is_authorized(&demotions, *certified, spec) {

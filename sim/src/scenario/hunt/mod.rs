@@ -1,0 +1,209 @@
+//! Generates the scenario `hunt`: short, dense runs that look for faults of the core.
+//!
+//! Each seed draws its own cluster, constants, and a few kinds of faults and of work. A run with all kinds at once would hide most
+//! bugs, as each kind undoes what another kind builds up (Groce et al.: *Swarm Testing*, 2012).
+//!
+//! A run has rounds. Each round is a storm and then a calm, which outlasts the deadlines of `world::promises`. Work at the end of
+//! the calm has to take effect at once.
+//!
+//! | module | draws |
+//! |---|---|
+//! | `cluster` | hosts, regions and constants |
+//! | `faults` | the faults of a storm |
+//! | `work` | what operators and programs do |
+//! | `parts` | nothing: the types of a plan that only a hunt has |
+
+mod cluster;
+mod faults;
+pub mod parts;
+mod work;
+
+use std::ops::Range;
+
+use rand::RngExt;
+use rand::rngs::ChaCha12Rng;
+use rand::seq::SliceRandom;
+
+use self::faults::FaultKind;
+use self::parts::Hunt;
+use self::work::WorkKind;
+use super::plan::{Mode, Plan, Recovery};
+use crate::world::promises::deadlines::Deadlines;
+use crate::world::rng::{Purpose, RngStreams};
+
+const MS: u64 = 1_000;
+const SECOND_US: u64 = 1_000_000;
+
+/// A plan that is being drawn.
+struct Draft {
+    rng: ChaCha12Rng,
+    plan: Plan,
+    hunt: Hunt,
+    /// The hosts of the cluster. Clones come after them.
+    nodes: usize,
+    managers: usize,
+    /// The kinds that this seed has.
+    fault_kinds: Vec<FaultKind>,
+    work_kinds: Vec<WorkKind>,
+    /// The share of the faults that are aimed.
+    aimed_percent: u32,
+    /// When the last fault or piece of work begins.
+    last_us: u64,
+    /// The id of the last fault or write load.
+    last_id: u64,
+}
+
+/// Fills a plan that has neither hosts nor events.
+pub(super) fn draw(plan: Plan) -> Plan {
+    let rng = RngStreams::new(plan.seed).named(Purpose::RandomFaults, "hunt");
+    let (fault_kinds, work_kinds) = (Vec::new(), Vec::new());
+    let mut draft = Draft {
+        rng,
+        plan,
+        hunt: Hunt::default(),
+        nodes: 0,
+        managers: 0,
+        fault_kinds,
+        work_kinds,
+        aimed_percent: 0,
+        last_us: 0,
+        last_id: 0,
+    };
+
+    // Long runs are small, and outlast session keys and retention times.
+    let is_long = draft.chance(6);
+    draft.draw_cluster(is_long);
+    draft.work_kinds = draft.some_of(&WorkKind::ALL);
+    draft.fault_kinds = draft.some_of(&FaultKind::ALL);
+    draft.keep_compatible_kinds();
+    draft.aimed_percent = draft.one_of(&[0, 20, 80]);
+
+    let settle_us = Deadlines::new(&draft.plan.config(), &draft.plan.network).settle_us;
+    draft.first_work();
+    let mut at_us = if draft.chance(50) { settle_us + SECOND_US } else { draft.within(0..3 * SECOND_US) };
+    let rounds = match draft.nodes {
+        _ if is_long => draft.within(6..9),
+        ..10 => draft.within(1..4),
+        _ => 1,
+    };
+    for _ in 0..rounds {
+        at_us = draft.round(at_us, settle_us);
+    }
+
+    let Draft { plan, hunt, .. } = draft;
+    // No host has to agree at the end: `world::promises` knows which hosts can.
+    let recovery = Recovery { at_us, within_us: 0, mode: Mode::Core, core: Vec::new() };
+    Plan { span_us: at_us, matrices_us: vec![at_us], recovery, hunt: Some(hunt), ..plan }
+}
+
+impl Draft {
+    /// Adds a storm and a calm. Returns when the calm ends.
+    fn round(&mut self, at_us: u64, settle_us: u64) -> u64 {
+        let is_repetition = self.chance(15);
+        let storm = at_us..if is_repetition {
+            self.repetition(at_us)
+        } else {
+            at_us + self.around(2 * SECOND_US..16 * SECOND_US)
+        };
+        let settled_us = storm.end + settle_us + SECOND_US;
+        let busy = settled_us..settled_us + self.within(SECOND_US..3 * SECOND_US);
+        let end_us = busy.end + self.within(4 * SECOND_US..8 * SECOND_US);
+
+        for _ in 0..self.below(4) {
+            self.work(&storm);
+        }
+        if !is_repetition {
+            self.storm(&storm, end_us);
+        }
+        for (time, most) in [(storm, 14), (busy, 6)] {
+            for _ in 0..self.below(most) {
+                self.work(&time);
+            }
+        }
+        end_us
+    }
+
+    /// A liar could sign in the name of its clone. Nodes that trust other CAs refuse each other for good, so a rotation excludes what makes a node miss it. Liars and forgers
+    /// have certificates of the first CA only.
+    fn keep_compatible_kinds(&mut self) {
+        if self.fault_kinds.contains(&FaultKind::Clone) {
+            self.fault_kinds.retain(|kind| *kind != FaultKind::Lies);
+        }
+        if self.work_kinds.contains(&WorkKind::CaRotation) {
+            self.fault_kinds
+                .retain(|kind| !matches!(kind, FaultKind::Lies | FaultKind::ForgedSpecs | FaultKind::Clone));
+            (self.plan.forget_after_us, self.hunt.constants.retention_s) = (None, None);
+        }
+    }
+
+    // ---- random choices ------------------------------------------------------------------------------------------
+
+    fn chance(&mut self, percent: u32) -> bool {
+        self.rng.random_range(0..100) < percent
+    }
+
+    fn within(&mut self, range: Range<u64>) -> u64 {
+        self.rng.random_range(range.start..range.end.max(range.start + 1))
+    }
+
+    /// A time within `time`. Half of the times closely follow the beginning or the end of an earlier event, as bugs need coincidences.
+    fn moment_in(&mut self, time: &Range<u64>) -> u64 {
+        let fault = self.below(self.plan.faults.len());
+        let edges = self
+            .plan
+            .faults
+            .get(fault)
+            .map(|fault| [fault.at_us, fault.until_us.unwrap_or_default()])
+            .unwrap_or_default();
+        let [begin_us, end_us] = edges;
+        let near_us = self.one_of(&[begin_us, end_us, self.last_us]) + self.around(100..2 * SECOND_US);
+        self.last_us = if time.contains(&near_us) && self.chance(70) { near_us } else { self.within(time.clone()) };
+        self.last_us
+    }
+
+    fn below(&mut self, count: usize) -> usize {
+        self.rng.random_range(0..count.max(1))
+    }
+
+    /// A number for which each order of magnitude in `range` is equally likely.
+    fn around(&mut self, range: Range<u64>) -> u64 {
+        let doublings = (range.end / range.start.max(1)).max(1).ilog2();
+        let from = range.start << self.rng.random_range(0..=doublings);
+        self.within(from.min(range.end - 1)..(2 * from).min(range.end))
+    }
+
+    fn one_of<T: Copy + Default>(&mut self, all: &[T]) -> T {
+        all.get(self.below(all.len())).copied().unwrap_or_default()
+    }
+
+    /// Two or more of `all`, mostly few.
+    fn some_of<T: Copy>(&mut self, all: &[T]) -> Vec<T> {
+        let mut some = all.to_vec();
+        some.shuffle(&mut self.rng);
+        some.truncate(2 + self.below(all.len()).min(self.below(all.len())));
+        some
+    }
+
+    fn any_host(&mut self) -> usize {
+        self.below(self.nodes)
+    }
+
+    /// Mostly one host, and sometimes all, all but one, or some.
+    fn some_hosts(&mut self) -> Vec<usize> {
+        let mut hosts: Vec<_> = (0..self.nodes).collect();
+        hosts.shuffle(&mut self.rng);
+        hosts.truncate(match self.below(10) {
+            0..6 => 1,
+            6 => self.nodes - 1,
+            7 => self.nodes,
+            _ => 1 + self.below(self.nodes),
+        });
+        hosts.sort_unstable();
+        hosts
+    }
+
+    const fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+}

@@ -1,0 +1,142 @@
+//! A settled cluster in which no list changes: its nodes have the same lists, their disks have what is in force, and they send little.
+
+use gossipd::node::{Node, PacketKind, micros};
+use gossipd::record::Status;
+
+use super::calm::{Harm, Look};
+use super::deadlines::REAP_US;
+use crate::checks::Rule;
+use crate::report::units::span;
+use crate::scenario::plan::What;
+use crate::world::World;
+use crate::world::host::HostId;
+use crate::world::rare_states::Rare;
+
+/// A cluster is at rest after this time without a change, beside the time in which a change spreads. A failed write is tried again within it.
+const STILL_US: u64 = 2_000_000;
+/// Nodes repeat each spec entry a dozen times, some tens of entries in a round of gossip.
+const REPEATS_US: u64 = 50_000;
+/// Traffic is counted for this time.
+const COUNTED_US: u64 = 3_000_000;
+
+/// The present time without changes.
+#[derive(Debug, Default)]
+pub(super) struct Rest {
+    /// The sum of all revisions.
+    revisions: u64,
+    since_us: u64,
+    /// When the lists were compared, and the traffic until then.
+    audit: Option<(u64, Traffic)>,
+}
+
+/// What all running nodes have done.
+#[derive(Debug, Clone, Copy, Default)]
+struct Traffic {
+    /// Datagrams with news about members, spec entries or metadata.
+    news: u64,
+    datagrams: u64,
+    answers: u64,
+}
+
+impl World {
+    /// A daemon is called, which may change nothing that is listed.
+    pub(in crate::world) fn end_rest(&mut self) {
+        self.promises.rest = Rest { since_us: self.now_us(), audit: None, ..self.promises.rest };
+    }
+
+    pub(super) fn judge_rest(&mut self, look: &Look) {
+        let now_us = self.now_us();
+        let revisions =
+            self.running().filter_map(|host| self.node(host)).map(Node::revision).fold(0, u64::wrapping_add);
+        let is_still = look.is_settled
+            && self
+                .promises
+                .calm
+                .disturbances
+                .iter()
+                .all(|fault| fault.harm == Harm::Process || !fault.lasts_after(now_us - 1))
+            && self.running().all(|host| !self.shuts_down(host))
+            && !self.has_open_calls();
+        if !is_still || revisions != self.promises.rest.revisions {
+            self.promises.rest = Rest { revisions, since_us: now_us, audit: None };
+        }
+
+        let repeats_us = self.oracle.specs.all().len() as u64 * REPEATS_US;
+        match self.promises.rest.audit {
+            None if now_us >= self.promises.rest.since_us + look.deadlines.spread_us + STILL_US + repeats_us => {
+                self.audit();
+                self.promises.rest.audit = Some((now_us, self.traffic()));
+            }
+            Some((at_us, before)) if now_us >= at_us + COUNTED_US => {
+                self.judge_traffic(before);
+                self.promises.rest.audit = Some((now_us, self.traffic()));
+            }
+            _ => {}
+        }
+    }
+
+    fn audit(&mut self) {
+        self.reach(Rare::Audit);
+        let running: Vec<_> = self.running().collect();
+        self.check_all();
+        self.check_specs_agree(&running, true);
+        self.check_endpoints_agree(&running);
+        for host in running {
+            self.judge_stored_specs(host);
+            self.judge_stored_tables(host);
+            self.judge_retention(host);
+        }
+    }
+
+    /// Members that are down or have left do not outstay their retention time.
+    fn judge_retention(&mut self, observer: HostId) {
+        let has_clock_fault =
+            self.disturbances(Harm::Nothing).any(|fault| matches!(fault.fault.what, What::Clock { .. }));
+        let (config, host) = (self.cluster.config(), self.host(observer));
+        let limit_us = micros(config.down_retention.max(config.left_retention)) + REAP_US + STILL_US;
+        let listed_us = |since_ms: u64| host.now(self.now_us()).unix_ms.saturating_sub(since_ms) * 1_000;
+        let old = self.oracle.view(observer).iter().find(|(_, row)| {
+            matches!(row.status, Status::Down | Status::Left)
+                && row.identity.generation > 0
+                && listed_us(row.since_ms).min(self.now_us() - host.started_us()) > limit_us
+        });
+        let old = old.and_then(|(member, _)| self.oracle.members.host(member)).filter(|_| !has_clock_fault);
+        self.promise(Rule::Rest, old.is_none(), |_| {
+            format!("{observer} lists {} beyond its retention time", old.unwrap_or(observer))
+        });
+    }
+
+    fn traffic(&self) -> Traffic {
+        let mut all = Traffic::default();
+        for stats in self.running().filter_map(|host| self.node(host)).map(Node::stats) {
+            for (kind, sent) in stats.sent() {
+                all.datagrams += sent.datagrams;
+                all.news += if matches!(kind, PacketKind::Specs | PacketKind::Metadata | PacketKind::TurnUndead) {
+                    sent.datagrams
+                } else {
+                    0
+                };
+            }
+            all.answers += stats.rpcs_answered;
+        }
+        all
+    }
+
+    fn judge_traffic(&mut self, before: Traffic) {
+        let (after, nodes, config) = (self.traffic(), self.running_count(), self.cluster.config());
+        let (news, datagrams, answers) =
+            (after.news - before.news, after.datagrams - before.datagrams, after.answers - before.answers);
+        // A heartbeat and a ping of foca's, each with its ack, and as much again for digests and for members that are down.
+        let datagrams_max = nodes * 4 * (COUNTED_US / micros(config.probe_period) + COUNTED_US / 1_000_000);
+        // Syncs are a second apart at least.
+        let answers_max = nodes * COUNTED_US / 1_000_000;
+        let may_announce_key = self.now_us() >= micros(config.session_key_ttl) * 3 / 4;
+        let is_little = (news <= nodes || may_announce_key) && datagrams <= datagrams_max && answers <= answers_max;
+        // An isolated node goes on calling all members that it lists.
+        let is_any_isolated =
+            self.running().filter_map(|host| self.host(host).driver()).any(|driver| driver.view().is_isolated);
+        self.promise(Rule::Rest, is_little || is_any_isolated || !self.net.is_lossless(), |_| {
+            format!("{nodes} nodes at rest have sent {datagrams} datagrams, {news} of them news, and answered {answers} requests in {}", span(COUNTED_US))
+        });
+    }
+}

@@ -1,0 +1,47 @@
+//! The times that nodes have, as they follow from their constants and from the manual (`docs/limits.md`, "Failure detection").
+
+use gossipd::node::{Config, micros};
+
+use crate::scenario::plan::Network;
+
+const SECOND_US: u64 = 1_000_000;
+/// The longest time-out of an RPC, which is also how long a start waits for members.
+pub(super) const RPC_US: u64 = 10 * SECOND_US;
+/// A node may take a new generation once in 4.5 s, and the news takes a moment.
+const RETURN_US: u64 = 5 * SECOND_US;
+/// Nodes look for old members this often.
+pub(super) const REAP_US: u64 = 10 * SECOND_US;
+/// A verdict takes three rounds: before the suspicion, to confirm it, and after it. Each waits for the target and for a far prober, with
+/// 1.25 round trips for each. Then the verdict travels for half a round trip.
+const ROUND_TRIPS: u64 = 8;
+
+/// Times in microseconds.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Deadlines {
+    /// What distances add to a verdict, or to the spread of a change.
+    pub(crate) far_us: u64,
+    /// From the end of a fault until the nodes agree: a request that the fault has caught times out, and then a node returns.
+    pub(crate) settle_us: u64,
+    /// Until all nodes of a calm cluster have a change.
+    pub(crate) spread_us: u64,
+    /// Until all nodes of a calm cluster suspect a silent machine, or list a killed process as down.
+    pub(crate) suspect_us: u64,
+    /// Until they list a silent machine as down.
+    pub(crate) down_us: u64,
+}
+
+impl Deadlines {
+    pub(crate) fn new(config: &Config, network: &Network) -> Self {
+        let one_way_us = network.latency_us.iter().flatten().copied().max().unwrap_or_default();
+        let far_us = ROUND_TRIPS * 2 * one_way_us;
+        let settle_us = RPC_US + RETURN_US + far_us;
+        Self {
+            far_us,
+            settle_us,
+            // A lost datagram may have to wait for digests, and these for a sync.
+            spread_us: if network.loss_ppm == 0 { SECOND_US / 2 + far_us } else { settle_us },
+            suspect_us: SECOND_US + far_us,
+            down_us: SECOND_US + micros(config.late_answer) + far_us,
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! How early: a node suspects, gives up or forgets a member only with a reason, and not before the time of its profile
+//! (`docs/configuration.md`, "Which profile").
+
+use gossipd::node::{Cause, Member, micros};
+use gossipd::record::Status;
+
+use super::calm::{Disturbance, Harm};
+use crate::checks::Rule;
+use crate::report::units::span;
+use crate::scenario::hunt::parts::Moment;
+use crate::scenario::plan::{Path, What};
+use crate::world::World;
+use crate::world::host::HostId;
+
+/// A time of silence begins with the last answer, which may be so much earlier than the fault. So 3.5 s bear a fault of 3 s.
+const LAST_ANSWER_US: u64 = 500_000;
+/// A node expects an answer within this time of a member whose round trip it has not measured yet.
+const UNMEASURED_RTT_US: u64 = 100_000;
+/// Packets of a fault are under way for this time after its end, and a verdict that the fault has caused may follow.
+const AFTERMATH_US: u64 = 2_500_000;
+
+impl World {
+    /// `observer` lists a member differently.
+    pub(super) fn judge_change(&mut self, observer: HostId, cause: Cause, old: Option<&Member>, new: Option<&Member>) {
+        let Some(identity) = new.or(old).map(|member| member.swim.identity) else { return };
+        let Some(member) = self.oracle.members.find(identity.id).filter(|_| identity.id != self.node_id(observer))
+        else {
+            return;
+        };
+        match new.map(|new| new.status) {
+            None | Some(Status::Left) => self.forget_address(observer, Some(identity.addr)),
+            Some(_) => self.note_addresses(observer, [identity.addr]),
+        }
+        let Some(new) = new else {
+            return old.into_iter().for_each(|old| self.judge_unlisting(observer, cause, (member, old)));
+        };
+
+        let (key, now_us) = ((member, identity.generation), self.now_us());
+        let grave = (observer, self.host(observer).process(), member, identity.generation);
+        if !new.status.is_up() {
+            self.promises.buried.insert(grave);
+        } else if old.is_none() && self.oracle.members.running(member).is_none() {
+            let subject = self.oracle.members.host(member).unwrap_or(observer);
+            self.promise(Rule::Early, !self.promises.buried.contains(&grave), |_| {
+                format!("{observer} lists a former node of {subject} as {} again", new.status.word())
+            });
+        }
+        if new.status == Status::Ready && old.is_some_and(|old| old.status == Status::Suspect) {
+            self.promises.refuted_us.insert((observer, member), now_us);
+        }
+        let is_first = match new.status {
+            Status::Ready => false,
+            Status::Suspect => self.promises.suspected.insert(key) || cause == Cause::ProbeTimeout,
+            Status::Down | Status::Left => *self.promises.given_up_us.entry(key).or_insert(now_us) == now_us,
+        };
+        // Generation 0: the row comes from the disk of the observer.
+        let is_news = is_first && identity.generation > 0 && old.is_none_or(|old| old.status != new.status);
+        let Some(subject) = self.host_of(identity).filter(|_| is_news) else { return };
+        if new.status == Status::Suspect {
+            self.note_moment(observer, Moment::Suspecting);
+            self.note_moment(subject, Moment::Suspected);
+        }
+        if self.is_cloned(subject)
+            || self.is_cloned(observer)
+            || self.oracle.members.last_identity(member) != Some(identity)
+        {
+            return;
+        }
+        match new.status {
+            Status::Suspect if cause == Cause::ProbeTimeout => self.judge_suspicion(observer, subject),
+            Status::Down => self.judge_down(observer, subject, old),
+            _ => {}
+        }
+    }
+
+    /// Whether some node has given up the daemon on `host` since that time.
+    pub(in crate::world) fn was_given_up_since(&self, host: HostId, since_us: u64) -> bool {
+        let member = self.host(host).member();
+        self.promises.given_up_us.range((member, 0)..=(member, u64::MAX)).any(|(_, at_us)| *at_us >= since_us)
+    }
+
+    /// The faults that may have kept the answers of `subject` from `observer` without a break until now, the latest first.
+    fn silences(&self, observer: HostId, subject: HostId) -> Vec<&Disturbance> {
+        let is_reason = |fault: &&Disturbance| match fault.harm {
+            Harm::Nothing => false,
+            // A node that cannot store its new generation stands still for a while.
+            Harm::Disk | Harm::Process => fault.hits(subject) || fault.hits(observer),
+            Harm::Silence => fault.is_between(observer, subject) || matches!(fault.fault.what, What::Lies { .. }),
+        };
+        let mut all: Vec<_> = self.promises.calm.disturbances.iter().filter(is_reason).collect();
+        all.sort_by_key(|fault| std::cmp::Reverse(fault.to_us.unwrap_or(u64::MAX)));
+
+        let (mut since_us, gap_us) = (self.now_us(), AFTERMATH_US + self.deadlines().far_us);
+        all.retain(|fault| {
+            let is_linked = fault.lasts_after(since_us.saturating_sub(gap_us));
+            since_us = if is_linked { since_us.min(fault.from_us) } else { since_us };
+            is_linked
+        });
+        all
+    }
+
+    /// Whether the two nodes refuse each other, or `subject` has stopped without a fault.
+    fn is_estranged(&self, observer: HostId, subject: HostId) -> bool {
+        let is_removed = |host| self.oracle.specs.is_removed(self.node_id(host));
+        is_removed(observer) || is_removed(subject) || !self.trust_each_other(observer, subject)
+    }
+
+    fn judge_suspicion(&mut self, observer: HostId, subject: HostId) {
+        let has_moved = self.host(subject).identity().is_none_or(|identity| identity.addr != self.addr(subject));
+        let rtt_max_us = 2 * self.net.base_us(observer, subject) * (100 + self.net.network().jitter_percent) / 100;
+        let is_new =
+            self.turnover_us(observer).max(self.turnover_us(subject)) + self.deadlines().settle_us > self.now_us();
+        let has_reason = has_moved
+            || is_new && rtt_max_us > UNMEASURED_RTT_US
+            || self.is_estranged(observer, subject)
+            || !self.silences(observer, subject).is_empty();
+        self.promise(Rule::Early, has_reason, |_| {
+            format!("{observer} suspects {subject}, although no fault is between them")
+        });
+    }
+
+    /// `observer` is the first node that lists this identity of `subject` as down.
+    fn judge_down(&mut self, observer: HostId, subject: HostId, old: Option<&Member>) {
+        let (now_us, config, target) = (self.now_us(), self.cluster.config(), self.host(subject));
+        let silences = self.silences(observer, subject);
+        let is_refusing = |fault: &&Disturbance| match fault.fault.what {
+            What::Kill { .. } | What::Leave | What::ChangeAddress => fault.hits(subject),
+            _ => false,
+        };
+        // Any member can end a window early, as it may have heard the announcement sooner.
+        let has_liar = silences.iter().any(|fault| matches!(fault.fault.what, What::Lies { .. }));
+        let has_announced = old.and_then(|old| old.meta.as_ref()).is_some_and(|meta| meta.maintenance_s > 0);
+        let goodbye = self.goodbye_of(subject).filter(|_| has_announced && !has_liar);
+        if self.is_estranged(observer, subject)
+            || goodbye.is_none() && (silences.iter().any(is_refusing) || target.is_up() && !target.is_running())
+        {
+            return;
+        }
+
+        let passes_tcp = |fault: &&Disturbance| {
+            matches!(&fault.fault.what, What::Net { path: Path { udp_only: true, .. }, .. } | What::Lies { .. })
+        };
+        let least = match silences.as_slice() {
+            [only] if only.fault.what == What::Pause && only.hits(subject) => config.unresponsive_timeout,
+            _ if self.oracle.members.count() == 2 => config.alone_timeout.max(config.late_answer),
+            _ => config.late_answer,
+        };
+        let since_us = silences.iter().map(|fault| fault.from_us).min().filter(|_| !silences.iter().all(passes_tcp));
+        let refuted_us = self.promises.refuted_us.get(&(observer, target.member())).copied().unwrap_or_default();
+        let earliest_us = match goodbye {
+            Some(goodbye) => Some(goodbye.at_us + goodbye.window_us),
+            // A refutation is an answer, and begins the time of silence again.
+            None => since_us.map(|since_us| (since_us + micros(least)).max(refuted_us + micros(config.late_answer))),
+        };
+        self.promise(
+            Rule::Early,
+            earliest_us.is_some_and(|earliest_us| now_us + LAST_ANSWER_US >= earliest_us),
+            |_| match earliest_us {
+                Some(earliest_us) => {
+                    format!("{observer} lists {subject} as down, which it may from {} on", span(earliest_us))
+                }
+                None => format!("{observer} lists {subject} as down, although {subject} answers"),
+            },
+        );
+    }
+
+    /// The node on `host` says that it is isolated: some member or path has to be silent, and not only to refuse connections.
+    pub(super) fn judge_isolation(&mut self, host: HostId) {
+        let since_us = self.now_us().saturating_sub(self.deadlines().settle_us);
+        let is_reason = |fault: &Disturbance| match fault.fault.what {
+            What::Kill { new_address, .. } => new_address,
+            What::Leave => false,
+            _ => fault.harm != Harm::Nothing && fault.lasts_after(since_us),
+        };
+        let is_stray = |other: HostId| {
+            self.is_cloned(other)
+                || self.is_estranged(host, other)
+                || self.row(host, other).is_some_and(|row| row.identity.addr != self.addr(other))
+        };
+        let has_reason = self.promises.calm.disturbances.iter().any(is_reason)
+            || self.hosts().any(is_stray)
+            || !self.net.is_lossless()
+            || self.oracle.members.count() > self.hosts.count();
+        self.promise(Rule::Early, has_reason, |_| {
+            format!("{host} says that it is isolated, although all machines answer")
+        });
+    }
+
+    /// `observer` no longer lists a member.
+    fn judge_unlisting(&mut self, observer: HostId, cause: Cause, (member, old): (usize, &Member)) {
+        let (identity, config) = (old.swim.identity, self.cluster.config());
+        let has_reason = match cause {
+            // The row from the disk gives way to what a member tells.
+            _ if identity.generation == 0 => true,
+            Cause::Spec(_) => self.oracle.specs.is_removed(identity.id),
+            Cause::Replaced(by) => {
+                self.oracle.members.find(by).is_some_and(|by| self.oracle.members.had_address(by, identity.addr))
+            }
+            _ => {
+                let retention = config
+                    .forget_after
+                    .unwrap_or(config.down_retention)
+                    .min(config.down_retention)
+                    .min(config.left_retention);
+                let steps_ms = self.disturbances(Harm::Nothing).map(|fault| match fault.fault.what {
+                    What::Clock { step_ms, .. } => 2 * step_ms.unsigned_abs(),
+                    _ => 0,
+                });
+                let of_member = self.promises.given_up_us.range((member, 0)..=(member, u64::MAX));
+                let first_us = of_member.map(|(_, us)| *us).min();
+                // Ages travel in whole seconds.
+                let latest_us = self.now_us() + 1_000 * steps_ms.sum::<u64>() + 2_000_000;
+                first_us.is_some_and(|first_us| first_us + micros(retention) <= latest_us)
+            }
+        };
+        let subject = self.oracle.members.host(member).unwrap_or(observer);
+        self.promise(Rule::Early, has_reason, |_| {
+            format!("{observer} no longer lists {subject}, which was {}: {}", old.status.word(), cause.as_str())
+        });
+    }
+}

@@ -1,0 +1,217 @@
+//! What an operator was told about a spec change: a refusal has a reason, and a confirmed change is on the disk and in force.
+
+use std::sync::Arc;
+
+use gossipd::node::{SpecChange, SpecChangeError};
+use gossipd::record::spec::{CaPhase, SpecEntry, SpecField, SpecValue, Subject};
+use gossipd::record::{Availability, NodeId, Role, Status};
+use gossipd::wire::certificate::Anchors;
+use gossipd::wire::signed_spec::{SignedSpec, slot_hash};
+
+use crate::checks::{Rule, entry_words, maybe_entry};
+use crate::world::World;
+use crate::world::host::HostId;
+use crate::world::rare_states::Rare;
+
+impl World {
+    /// The node on `host` has signed a change, or refused it.
+    pub(in crate::world) fn judge_signing(
+        &mut self,
+        host: HostId,
+        changes: &[SpecChange],
+        answer: &Result<Vec<SignedSpec>, SpecChangeError>,
+    ) {
+        let ([change], true) = (changes, self.promises.are_judged && !self.is_cloned(host)) else { return };
+        self.note_input("SpecValue", &change.value);
+        let is_allowed = self.is_allowed(host, change);
+        self.promise(Rule::Told, is_allowed.is_none_or(|is_allowed| is_allowed == answer.is_ok()), |_| {
+            format!(
+                "{host} answers the change {:?} of {:?} with {:?}",
+                change.value,
+                change.subject,
+                answer.as_ref().map(drop)
+            )
+        });
+
+        // An operator who sees a value and changes it expects the change to win, whatever the clocks say.
+        for entry in answer.iter().flatten().filter_map(|signed| signed.entry().ok()) {
+            let is_later = |seen: &SpecEntry| {
+                (seen.key() == entry.key() || seen.slot().1.is_some()) && seen.timestamp.at >= entry.timestamp.at
+            };
+            let later = self.oracle.view(host).specs().map(|(_, seen)| &seen.spec).find(|seen| is_later(seen)).cloned();
+            self.promise(Rule::Told, later.is_none(), |_| {
+                format!(
+                    "{host} signs {} earlier than {}, which it shows",
+                    entry_words(&entry),
+                    maybe_entry(later.as_deref())
+                )
+            });
+            let is_tie = |other: &SpecEntry| other.timestamp.at == entry.timestamp.at && other.key() == entry.key();
+            self.reach_if(Rare::ClockTie, self.oracle.specs.all().iter().any(|other| is_tie(other.spec())));
+        }
+    }
+
+    /// Whether the node on `host` has to take a change, by what it lists; none: both answers are right.
+    fn is_allowed(&self, host: HostId, change: &SpecChange) -> Option<bool> {
+        let me = self.node_id(host);
+        let is_own_drain = change.subject == Subject::Node(me)
+            && matches!(change.value, SpecValue::Availability(Availability::Pause | Availability::Drain));
+        let own_role = self.node(host)?.node_spec(me).role();
+        if is_own_drain || !self.host(host).is_manager() || own_role == Some(Role::Worker) {
+            return Some(is_own_drain);
+        }
+        if self.oracle.specs.was_demoted(me) {
+            return None;
+        }
+        let Subject::Node(subject) = change.subject else { return Some(true) };
+
+        let view = self.oracle.view(host);
+        let is_listed = subject == me || view.iter().any(|(_, row)| row.identity.id == subject);
+        let is_other_manager =
+            |id: NodeId, status, role| id != subject && status != Status::Left && role == Some(Role::Manager);
+        let has_other_manager = subject != me
+            || view.iter().any(|(_, row)| {
+                is_other_manager(
+                    row.identity.id,
+                    row.status,
+                    row.specs.role().or(row.meta.as_ref().map(|meta| meta.role)),
+                )
+            });
+        let takes_manager = matches!(change.value, SpecValue::Removed | SpecValue::Role(Role::Worker));
+        is_listed.then_some(has_other_manager || !takes_manager)
+    }
+
+    /// The node on `host` confirms these entries, unless it names an entry that is not in force.
+    pub(in crate::world) fn judge_confirmation(&mut self, host: HostId, made: &[SignedSpec]) {
+        let Some(node) = self.node(host).filter(|_| self.promises.are_judged) else { return };
+        let is_confirmed = node.first_superseded(made).is_none();
+        for entry in made.iter().filter_map(|signed| signed.entry().ok()) {
+            let shown = self.oracle.view(host).spec(&entry.key()).map(|shown| shown.spec.clone());
+            let is_shown = shown.as_ref().is_some_and(|shown| shown.value == entry.value);
+            let is_exempt = entry.key().field == SpecField::Ca || entry.is_deletion() && shown.is_none();
+            self.promise(Rule::Told, is_confirmed == is_shown || is_exempt || made.len() > 1, |_| {
+                format!(
+                    "{host} confirms {}: {is_confirmed}, and shows {}",
+                    entry_words(&entry),
+                    maybe_entry(shown.as_deref())
+                )
+            });
+            self.promise(Rule::Told, !is_confirmed || self.has_on_disk(host, &entry), |_| {
+                format!("{host} confirms {}, which its disk lacks", entry_words(&entry))
+            });
+        }
+    }
+
+    /// Whether the disk of `host` has this entry or a later one, or may have dropped it.
+    pub(super) fn has_on_disk(&self, host: HostId, entry: &SpecEntry) -> bool {
+        let (target, slot) = (self.host(host), slot_hash(&entry.slot()));
+        let stored = target.stored_spec(slot).and_then(|signed| signed.entry().ok());
+        stored.is_some_and(|stored| stored.timestamp >= entry.timestamp)
+            || target.stored_deletion(slot).is_some_and(|at| at >= entry.timestamp.at)
+            || self.oracle.specs.may_be_dropped(entry)
+            // The last step of a rotation replaces the earlier steps.
+            || entry.key().field == SpecField::Ca && self.holds(host, entry)
+    }
+
+    /// A node that starts has all entries of its disk.
+    pub(super) fn judge_loaded_specs(&mut self, host: HostId) {
+        let lost = self
+            .host(host)
+            .stored_specs()
+            .filter_map(|signed| signed.entry().ok())
+            .find(|entry| !self.holds(host, entry) && !self.is_unproven(host, entry));
+        self.promise(Rule::Told, lost.is_none(), |_| {
+            format!("{host} starts without {}, which its disk has", maybe_entry(lost.as_ref()))
+        });
+    }
+
+    /// The disk of a node at rest has the entries that are in force.
+    pub(super) fn judge_stored_specs(&mut self, host: HostId) {
+        let lost = self
+            .oracle
+            .view(host)
+            .specs()
+            .map(|(_, shown)| &shown.spec)
+            .find(|entry| !self.has_on_disk(host, entry))
+            .cloned();
+        self.promise(Rule::Rest, lost.is_none(), |_| {
+            format!("the disk of {host} lacks {}", maybe_entry(lost.as_deref()))
+        });
+    }
+
+    /// Another entry is in force on `host`. A void entry takes no value away: the value that it has replaced in this process comes back.
+    pub(super) fn judge_spec_change(&mut self, host: HostId, old: &Arc<SpecEntry>, new: Option<&SpecEntry>) {
+        let key = (host, self.host(host).process(), old.key());
+        let replaced = self.promises.replaced.remove(&key);
+        match new {
+            Some(new) if new.timestamp > old.timestamp => _ = self.promises.replaced.insert(key, Arc::clone(old)),
+            None if !old.is_deletion() && old.slot().1.is_none() => {
+                let lost = replaced.filter(|value| {
+                    !value.is_deletion() && !self.oracle.specs.may_be_dropped(value) && !self.cluster.has_several_cas()
+                });
+                self.promise(Rule::Told, lost.is_none(), |_| {
+                    format!("{host} has lost {} to a void entry", maybe_entry(lost.as_deref()))
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// Members are listed with the availability, the role and the labels of the entries that are in force.
+    pub(super) fn judge_shown_specs(&mut self, host: HostId) {
+        let Some(node) = self.node(host) else { return };
+        let wrong = self.oracle.view(host).specs().map(|(_, shown)| &shown.spec).find(|entry| {
+            let Subject::Node(id) = entry.subject else { return false };
+            node.member(id).filter(|_| !self.oracle.specs.is_removed(id)).is_some_and(|member| match &entry.value {
+                SpecValue::Availability(value) => member.availability() != Some(*value),
+                SpecValue::Role(value) => member.role() != Some(*value),
+                SpecValue::Label(key, value) => member.spec.labels.get(key).map(|(value, _)| value) != value.as_ref(),
+                _ => false,
+            })
+        });
+        let wrong = wrong.cloned();
+        self.promise(Rule::Told, wrong.is_none(), |_| {
+            format!("{host} lists a member without {}", maybe_entry(wrong.as_deref()))
+        });
+    }
+
+    /// A manager begins the next step of a rotation to `ca`: no member that it lists may be locked out by that, or lose the proof of an entry.
+    pub(in crate::world) fn judge_ca_step(&mut self, host: HostId, ca: usize, next: CaPhase) {
+        let anchors = Anchors::from(self.cluster.ca_numbered(ca).anchor());
+        // An entry that is under way may still have its first signature.
+        let signed_ms = self.host(host).now(self.now_us()).unix_ms.saturating_sub(self.deadlines().settle_us / 1_000);
+        let is_old = |signed: &SignedSpec| {
+            let value = signed.entry().ok().filter(|entry| !entry.is_deletion() && entry.timestamp.at.ms() < signed_ms);
+            value.is_some_and(|value| signed.proof(&anchors, value.timestamp.signer).is_err())
+        };
+        let is_calm = self
+            .promises
+            .calm
+            .disturbances
+            .iter()
+            .all(|fault| !fault.lasts_after(self.now_us().saturating_sub(self.deadlines().settle_us)));
+        // The members are those that the manager lists, or has listed before its start.
+        let is_member = |member: &HostId| match self.row(host, *member) {
+            Some(row) => row.status != Status::Left,
+            None => {
+                self.host(host).remembers(self.node_id(*member))
+                    && !self.host(host).driver().is_some_and(|driver| driver.view().is_joined)
+            }
+        };
+        let behind =
+            self.hosts().filter(is_member).filter(|member| !self.oracle.specs.is_removed(self.node_id(*member))).find(
+                |member| {
+                    let trust = &self.host(*member).trust;
+                    trust.in_use != ca && (next == CaPhase::Only || trust.reserve != Some(ca))
+                        || next == CaPhase::Only && is_calm && self.host(*member).stored_specs().any(is_old)
+                },
+            );
+        self.promise(Rule::Told, behind.is_none(), |_| {
+            format!(
+                "{host} is told that all members are ready for the step {}, but {} is not",
+                next.word(),
+                behind.unwrap_or(host)
+            )
+        });
+    }
+}

@@ -1,0 +1,181 @@
+//! What a node tells its programs about itself: `joined` and `isolated` are true, and of two nodes with one id the later node yields.
+
+use gossipd::driver::View;
+use gossipd::node::{Degraded, Node, micros};
+use gossipd::record::Status;
+
+use super::calm::{Disturbance, Harm, Look};
+use super::deadlines::RPC_US;
+use super::{LOOK_US, Topic};
+use crate::checks::Rule;
+use crate::scenario::plan::{Disk, What};
+use crate::scenario::write_workload::ATTACHMENTS;
+use crate::world::World;
+use crate::world::host::HostId;
+use crate::world::oracle::observed_endpoints::TableId;
+
+impl World {
+    pub(super) fn judge_views(&mut self, look: &Look) {
+        let now_us = self.now_us();
+        for table in self.oracle.endpoints.tables().collect::<Vec<_>>() {
+            let content = self.oracle.endpoints.content(table);
+            let known = self.promises.contents.entry(table).or_insert((content, now_us));
+            *known = if known.0 == content { *known } else { (content, now_us) };
+        }
+        for host in self.hosts() {
+            if look.quiet.contains_key(&host) {
+                self.judge_view(look, host);
+            }
+            self.judge_cut_off(look, host);
+            self.judge_clone(look, host);
+            let is_trusted =
+                self.host(host).driver().is_some_and(|driver| driver.node().is_muted() && !driver.view().is_isolated);
+            self.promise(Rule::Told, !is_trusted, |_| {
+                format!("{host} has yielded its id, and does not say that it is isolated")
+            });
+        }
+    }
+
+    /// The node on `host` tells its programs how far they can trust its lists.
+    pub(in crate::world) fn judge_new_view(&mut self, host: HostId, view: View) {
+        if !self.promises.are_judged {
+            return;
+        }
+        self.reach_by_view(view);
+        let (started_us, deadlines) = (self.host(host).started_us(), self.deadlines());
+        let calm_us = started_us.saturating_sub(deadlines.settle_us);
+        let is_calm = self.net.is_lossless()
+            && self.promises.calm.disturbances.iter().all(|fault| {
+                let is_restart = matches!(fault.fault.what, What::Kill { disk: Disk::Intact, new_address: false, .. });
+                fault.harm == Harm::Nothing || is_restart || !fault.lasts_after(calm_us)
+            });
+        if !is_calm || self.quiet_since(host).is_none() || self.oracle.endpoints.has_ambiguous() {
+            return;
+        }
+
+        // A start waits for other nodes until this time at most.
+        if view.is_joined && self.now_us() < started_us + RPC_US {
+            let written_us = started_us.saturating_sub(deadlines.spread_us + LOOK_US);
+            let lacking = self
+                .running()
+                .filter(|owner| *owner != host)
+                .find_map(|owner| self.lacking_table(host, owner, written_us));
+            self.promise(Rule::Told, lacking.is_none(), |world| {
+                format!("{host} is joined without {}", world.checks.name(lacking.unwrap_or_default()))
+            });
+        }
+    }
+
+    /// A table that `owner` has had as it is since `written_us`, and that `observer` lacks, although it has been a member with `owner`.
+    fn lacking_table(&self, observer: HostId, owner: HostId, written_us: u64) -> Option<TableId> {
+        let (oracle, index) = (&self.oracle.endpoints, self.owner(owner));
+        // What an owner writes as it stops may reach no other node.
+        let has_spread = |since_us: u64| {
+            let mut stops = self.disturbances(Harm::Process).filter(|fault| fault.hits(owner));
+            stops.all(|fault| {
+                fault.from_us > since_us + self.deadlines().spread_us
+                    || !fault.lasts_after(since_us.saturating_sub(LOOK_US))
+            })
+        };
+        let is_old = |table: &TableId| {
+            self.promises.contents.get(table).is_some_and(|(content, since_us)| {
+                *content == oracle.content(*table) && *since_us <= written_us && has_spread(*since_us)
+            })
+        };
+        // Nodes vouch for no member that they list as down.
+        let member = self.host(owner).member();
+        let was_down = self
+            .promises
+            .given_up_us
+            .range((member, 1)..=(member, u64::MAX))
+            .any(|(_, at_us)| *at_us + RPC_US > written_us);
+        let is_up =
+            !was_down && self.status(observer, owner).is_some_and(Status::is_up) && self.quiet_since(owner).is_some();
+        let has_networks = [index, self.owner(observer)].iter().all(|member| is_old(&(*member, ATTACHMENTS)));
+        let networks = oracle.networks(index).filter(|network| oracle.is_attached(self.owner(observer), *network));
+        let mut tables = std::iter::once(ATTACHMENTS).chain(networks).map(|scope| (index, scope));
+        let shown = self.oracle.view(observer).endpoints();
+        tables.find(|table| is_up && has_networks && is_old(table) && shown.content(*table) != oracle.content(*table))
+    }
+
+    /// The node on `host` yields to another node with its id: that node must not have started later.
+    pub(super) fn judge_yielding(&mut self, host: HostId) {
+        let started = |host: HostId| Some(self.node(host)?.member(self.node_id(host))?.meta?.started_generation);
+        let mut others = self.hosts().filter(|other| *other != host && self.node_id(*other) == self.node_id(host));
+        // The news may be of an earlier process of the other node.
+        let later = others.find(|other| self.host(*other).process() == 1 && started(*other) > started(host));
+        self.promise(Rule::Told, later.is_none(), |_| {
+            format!("{host} yields to {}, which has started later", later.unwrap_or(host))
+        });
+    }
+
+    /// A node with a connected peer can be trusted, and has no problem in a cluster without faults.
+    fn judge_view(&mut self, look: &Look, observer: HostId) {
+        let peers = look.connected.iter().filter(|((one, _), _)| *one == observer);
+        let Some(((_, peer), _)) = peers.min_by_key(|(_, since_us)| **since_us) else { return };
+        let Some(driver) = self.host(observer).driver() else { return };
+        let (view, reasons) = (driver.view(), driver.node().health().reasons);
+        // A start needs the table of each network, and a sick member may be the only other member of a network.
+        let may_await_table = self
+            .disturbances(Harm::Silence)
+            .any(|fault| fault.lasts_after(self.now_us().saturating_sub(look.deadlines.settle_us)));
+        let has_clock_fault =
+            self.disturbances(Harm::Nothing).any(|fault| matches!(fault.fault.what, What::Clock { .. }));
+        let is_healthy = reasons.iter().all(|reason| *reason == Degraded::ClockSkew && has_clock_fault);
+
+        self.promise_in_time(
+            look,
+            (observer, *peer, Topic::View),
+            (view.is_joined || may_await_table) && !view.is_isolated,
+            |_| format!("{observer} reaches {peer}, and still tells its programs {view:?}"),
+        );
+        self.promise_in_time(look, (observer, *peer, Topic::Health), is_healthy || !look.is_settled, |_| {
+            format!("{observer} has no fault, and still reports {reasons:?}")
+        });
+    }
+
+    /// A node that no other node hears does not vouch for other members.
+    fn judge_cut_off(&mut self, look: &Look, host: HostId) {
+        let Some(driver) = self.host(host).driver() else { return };
+        let is_steady =
+            |fault: &Disturbance| matches!(fault.fault.what, What::Net { .. }) && fault.fault.flap.is_none();
+        let is_mute =
+            self.disturbances(Harm::Silence).filter(|fault| fault.hits(host) && fault.to_us.is_none()).all(is_steady)
+                && self.running().all(|other| other == host || self.net.drops_all(host, other));
+        // Forged requests pass each cut.
+        let is_mute = is_mute
+            && !self
+                .disturbances(Harm::Nothing)
+                .any(|fault| fault.hits(host) && matches!(fault.fault.what, What::ForgedSpecs { .. }))
+            && !self.disturbances(Harm::Silence).any(|fault| matches!(fault.fault.what, What::Lies { .. }));
+        let vouches =
+            !driver.view().is_isolated && self.oracle.view(host).iter().any(|(_, row)| row.status == Status::Ready);
+        let since_us =
+            self.wrong_since((host, host, Topic::View), !(is_mute && vouches)).map(|us| us.max(self.turnover_us(host)));
+        let limit_us = look.deadlines.settle_us + micros(self.cluster.config().alone_timeout);
+        self.promise(Rule::Late, since_us.is_none_or(|since_us| self.now_us() < since_us + limit_us), |_| {
+            format!("{host} reaches no node, and still lists members as ready without being isolated")
+        });
+    }
+
+    /// Of two nodes with one id that both reach a third node, one yields.
+    fn judge_clone(&mut self, look: &Look, clone: HostId) {
+        let original =
+            self.hosts().take_while(|host| *host < clone).find(|host| self.node_id(*host) == self.node_id(clone));
+        let Some(original) = original else { return };
+        let is_witness = |third: &HostId| {
+            [original, clone]
+                .iter()
+                .all(|host| self.sound_since(*host, *third).is_some() && self.acquainted_since(*host, *third).is_some())
+        };
+        let is_silent = [original, clone].iter().any(|host| self.node(*host).is_none_or(Node::is_muted));
+        let is_right =
+            is_silent || !look.quiet.keys().any(is_witness) || self.oracle.specs.is_removed(self.node_id(clone));
+        let since_us = self.wrong_since((original, clone, Topic::Clone), is_right);
+        // Each of them has to learn twice that the other has taken a higher generation.
+        let due_us = since_us.map(|since_us| since_us + 2 * look.deadlines.settle_us);
+        self.promise(Rule::Late, due_us.is_none_or(|due_us| self.now_us() < due_us), |_| {
+            format!("{original} and {clone} have one id, and both still speak")
+        });
+    }
+}
