@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use crate::results::outcome::{Outcome, Verdict};
 use crate::run::run_plan;
-use crate::scenario::plan::{Fault, Plan, What};
+use crate::scenario::hunt::parts::{Call, Constants};
+use crate::scenario::plan::{Fault, Network, Plan, Recovery, What};
 use crate::scenario::service_workload::Outage;
 
 /// Most runs for one reduction.
 const RUNS_MAX: usize = 400;
+const SECOND_US: u64 = 1_000_000;
 
 /// How a run failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,6 +80,51 @@ impl Shrink<'_> {
         }
     }
 
+    /// The same for a list of the plan that nothing else refers to.
+    fn drop_from<T>(&mut self, plan: &mut Plan, list: impl Fn(&mut Plan) -> Option<&mut Vec<T>>) {
+        let count = |plan: &Plan| list(&mut plan.clone()).map_or(0, |list| list.len());
+        self.drop_parts(plan, count, |plan, at, count| {
+            let mut fewer = plan.clone();
+            if let Some(list) = list(&mut fewer) {
+                list.drain(at..(at + count).min(list.len()));
+            }
+            fewer
+        });
+    }
+
+    /// Ends a hunt with the second of its first violation. A hunt is judged all the time, so it needs no recovery.
+    fn cut_hunt(&mut self, plan: &mut Plan) {
+        let mut passes_s = 0;
+        while plan.hunt.is_some() && passes_s + 1 < plan.span_us / SECOND_US {
+            let middle_s = u64::midpoint(passes_s, plan.span_us / SECOND_US);
+            let span_us = middle_s * SECOND_US;
+            let recovery = Recovery { at_us: span_us, ..plan.recovery.clone() };
+            let shorter = Plan { span_us, recovery, matrices_us: vec![span_us], ..plan.clone() };
+            if self.fails(&shorter) { *plan = shorter } else { passes_s = middle_s }
+        }
+    }
+
+    /// Takes back each choice of a hunt that the failure does not need.
+    fn simplify_hunt(&mut self, plan: &mut Plan) {
+        let changes: [fn(&mut Plan); 6] = [
+            |plan| plan.services = None,
+            |plan| plan.costs = None,
+            |plan| plan.network = Network { latency_us: plan.network.latency_us.clone(), ..Network::lan() },
+            |plan| plan.forget_after_us = None,
+            |plan| plan.hunt.iter_mut().for_each(|hunt| hunt.constants = Constants::default()),
+            |plan| plan.hunt.iter_mut().for_each(|hunt| hunt.disk_us = 0),
+        ];
+        for change in changes.into_iter().filter(|_| plan.hunt.is_some()).collect::<Vec<_>>() {
+            let mut simpler = plan.clone();
+            change(&mut simpler);
+            if simpler != *plan && self.fails(&simpler) {
+                *plan = simpler;
+            }
+        }
+        let Plan { hunt, faults, .. } = plan;
+        hunt.iter_mut().for_each(|hunt| hunt.aims.retain(|aim| faults.iter().any(|fault| fault.id == aim.fault)));
+    }
+
     fn shorten(&mut self, plan: &mut Plan) {
         for at in 0..plan.faults.len() {
             while let Some(shorter) = half_as_long(plan, at) {
@@ -87,7 +134,7 @@ impl Shrink<'_> {
                 *plan = shorter;
             }
         }
-        while let Some(earlier) = end_earlier(plan) {
+        while let Some(earlier) = end_earlier(plan).filter(|_| plan.hunt.is_none()) {
             if !self.fails(&earlier) {
                 break;
             }
@@ -137,14 +184,21 @@ fn without_hosts(plan: &Plan, at: usize, count: usize) -> Plan {
     let total = plan.hosts.len();
     let gone = at..(at + count).min(total);
     plan.hosts = plan.hosts.into_iter().enumerate().filter(|(n, _)| !gone.contains(n)).map(|(_, host)| host).collect();
-    for host in &mut plan.hosts {
+    for (number, host) in plan.hosts.iter_mut().enumerate() {
+        let had_contacts = !host.contacts.is_empty();
         host.contacts = keep(&host.contacts);
+        // A node without contacts would be a cluster of its own, which fails for another reason.
+        host.contacts.extend((had_contacts && host.contacts.is_empty() && number > 0).then_some(0));
         host.clone_of = host.clone_of.and_then(new_number);
         host.address_of = host.address_of.and_then(new_number);
     }
     if let Some(services) = &mut plan.services {
         let renumbered = |outage: &Outage| Some(Outage { host: new_number(outage.host)?, ..*outage });
         services.outages = services.outages.iter().filter_map(renumbered).collect();
+    }
+    if let Some(hunt) = &mut plan.hunt {
+        hunt.calls =
+            hunt.calls.iter().filter_map(|call| Some(Call { host: new_number(call.host)?, ..*call })).collect();
     }
     for fault in &mut plan.faults {
         fault.hosts = keep(&fault.hosts);
@@ -179,34 +233,18 @@ pub fn shrink(plan: &Plan, progress: &mut dyn FnMut(&Plan, usize)) -> Option<(Pl
     let failure = Failure::of(&run_plan(plan))?;
     let mut shrink = Shrink { failure, runs: 1, progress };
     let mut plan = plan.clone();
-    shrink.drop_parts(
-        &mut plan,
-        |plan| plan.faults.len(),
-        |plan, at, count| {
-            let mut fewer = plan.clone();
-            fewer.faults.drain(at..(at + count).min(plan.faults.len()));
-            fewer
-        },
-    );
-    shrink.drop_parts(
-        &mut plan,
-        |plan| plan.operator_actions.len(),
-        |plan, at, count| {
-            let mut fewer = plan.clone();
-            fewer.operator_actions.drain(at..(at + count).min(plan.operator_actions.len()));
-            fewer
-        },
-    );
-    shrink.drop_parts(
-        &mut plan,
-        |plan| plan.write_loads.len(),
-        |plan, at, count| {
-            let mut fewer = plan.clone();
-            fewer.write_loads.drain(at..(at + count).min(plan.write_loads.len()));
-            fewer
-        },
-    );
-    shrink.drop_parts(&mut plan, |plan| plan.hosts.len(), without_hosts);
+    // Fewer hosts make further events needless.
+    for _ in 0..2 {
+        shrink.cut_hunt(&mut plan);
+        shrink.drop_from(&mut plan, |plan| Some(&mut plan.faults));
+        shrink.drop_from(&mut plan, |plan| Some(&mut plan.operator_actions));
+        shrink.drop_from(&mut plan, |plan| Some(&mut plan.write_loads));
+        shrink.drop_from(&mut plan, |plan| Some(&mut plan.hunt.as_mut()?.calls));
+        shrink.drop_from(&mut plan, |plan| Some(&mut plan.services.as_mut()?.outages));
+        shrink.drop_from(&mut plan, |plan| Some(&mut plan.watchers));
+        shrink.drop_parts(&mut plan, |plan| plan.hosts.len(), without_hosts);
+        shrink.simplify_hunt(&mut plan);
+    }
     shrink.shorten(&mut plan);
     Some((plan, shrink.runs))
 }
