@@ -85,8 +85,11 @@ pub(crate) struct Flags {
     /// List the checks that were never made
     #[arg(long)]
     verbose: bool,
+    /// Fail if no run of `hunt` reaches one of its rare states
+    #[arg(long)]
+    all_states: bool,
     /// Run files that have a program, on real daemons (Linux, root)
-    #[arg(long, requires = "names", conflicts_with_all = ["time", "quick", "summary", "baseline", "verbose"])]
+    #[arg(long, requires = "names", conflicts_with_all = ["time", "quick", "summary", "baseline", "verbose", "all_states"])]
     real: bool,
     #[arg(long, help = ALLOW_PROGRAM, requires = "real")]
     allow_program: bool,
@@ -183,6 +186,7 @@ pub(crate) fn sweep(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8> {
                         return None;
                     }
                     let outcome = job.plan(*seed, protocol(flags.baseline)).map(|plan| run_plan(&plan));
+                    let outcome = outcome.map(|outcome| if flags.json.is_none() { slim(outcome) } else { outcome });
                     bar.inc(1);
                     Some((job.name(), *seed, outcome))
                 })
@@ -196,6 +200,14 @@ pub(crate) fn sweep(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8> {
         seeds = seeds.end..seeds.end + (to - from);
     }
     print_results(flags, &jobs, outcomes, out)
+}
+
+/// Drops what only the report of a failed run shows, so that the runs of a night fit into memory.
+fn slim(outcome: Outcome) -> Outcome {
+    if outcome.verdict != Verdict::Passed {
+        return outcome;
+    }
+    Outcome { changes: Vec::new(), convergence: Vec::new(), seconds: Vec::new(), faults: Vec::new(), ..outcome }
 }
 
 fn print_results(
@@ -237,6 +249,12 @@ fn print_results(
         worst = worst.max(Verdict::OutOfBounds);
     }
     if aggregates.iter().any(|aggregate| !aggregate.holds) {
+        worst = worst.max(Verdict::OutOfBounds);
+    }
+    let (states, unreached) = report::rare_states(&outcomes);
+    write!(out, "{states}")?;
+    if flags.all_states && !unreached.is_empty() {
+        writeln!(out, "states that no run has reached: {}; run more seeds of hunt", unreached.join(" "))?;
         worst = worst.max(Verdict::OutOfBounds);
     }
     // The summary comes last.
