@@ -34,12 +34,14 @@
 //!
 //! # Change of the session key
 //! 1. [`Channel::begin_key_change`]: the node announces its new public key, and accepts both keys. It still sends with the
-//!    old one, because some peers do not know the new one yet.
+//!    old one, because some peers do not know the new one yet. A peer that has started since then knows only the new key, and gets
+//!    datagrams with that key at once. So does a peer that has used the new key.
 //! 2. [`Channel::use_new_key`]: it sends with the new key.
 //! 3. [`Channel::end_key_change`]: it deletes the old key.
 //!
 //! A peer sends with the new key as soon as it knows it, and accepts the old one until a datagram with the new one comes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rand::rngs::ChaCha12Rng;
@@ -265,16 +267,29 @@ struct Own {
     previous: Option<SessionKey>,
     /// The previous key is still the one to send with.
     sends_with_previous: bool,
+    /// Meanwhile: the peers that know the new key, and may not know the previous key.
+    informed: BTreeSet<NodeId>,
 }
 
 impl Own {
-    fn sealing_key(&self) -> &SessionKey {
-        self.previous.as_ref().filter(|_| self.sends_with_previous).unwrap_or(&self.key)
+    fn uses_previous(&self, to: NodeId) -> bool {
+        self.sends_with_previous && !self.informed.contains(&to)
+    }
+
+    fn sealing_key(&self, to: NodeId) -> &SessionKey {
+        self.previous.as_ref().filter(|_| self.uses_previous(to)).unwrap_or(&self.key)
+    }
+
+    fn note_informed(&mut self, peer: NodeId) {
+        if self.sends_with_previous {
+            self.informed.insert(peer);
+        }
     }
 
     /// The counter of the next datagram.
-    fn next_counter(&mut self) -> Option<u32> {
-        let key = self.previous.as_mut().filter(|_| self.sends_with_previous).unwrap_or(&mut self.key);
+    fn next_counter(&mut self, to: NodeId) -> Option<u32> {
+        let uses_previous = self.uses_previous(to);
+        let key = self.previous.as_mut().filter(|_| uses_previous).unwrap_or(&mut self.key);
         let counter = key.sent;
         // 4,000,000,000 datagrams in one session would be 100,000 a second. Then this node would wait for the next one.
         key.sent = counter.checked_add(1)?;
@@ -388,7 +403,8 @@ impl Channel {
         let mut rng = ChaCha12Rng::from_seed(seed);
         let key = SessionKey::new(&mut rng);
         let agreement = KeyAgreement::X25519;
-        let own = Own { cluster, me, agreement, key, previous: None, sends_with_previous: false };
+        let own =
+            Own { cluster, me, agreement, key, previous: None, sends_with_previous: false, informed: BTreeSet::new() };
         Self { own, rng, peers: IdMap::default() }
     }
 
@@ -413,14 +429,15 @@ impl Channel {
     }
 
     /// From now on, datagrams are sent with the new session key.
-    pub const fn use_new_key(&mut self) {
+    pub fn use_new_key(&mut self) {
         self.own.sends_with_previous = false;
+        self.own.informed.clear();
     }
 
     /// Deletes the old session key.
     pub fn end_key_change(&mut self) {
         self.own.previous = None;
-        self.own.sends_with_previous = false;
+        self.use_new_key();
         self.drop_old_pairs();
     }
 
@@ -436,6 +453,7 @@ impl Channel {
     /// Adds a member, or takes its newer metadata. The signature has to be verified.
     pub fn set_peer(&mut self, meta: Arc<SignedMeta>) {
         let Some(peer) = self.peers.get_mut(meta.head.owner) else {
+            self.own.note_informed(meta.head.owner);
             // A full map has more nodes than any cluster may.
             self.peers.push(Peer { meta, contact: None });
             return;
@@ -447,6 +465,9 @@ impl Channel {
         }
         // A later generation with another key is another process, which does not have the old key.
         let previous = (before.head.version.generation == is.version.generation).then_some(before.head.session_key);
+        if previous.is_none() {
+            self.own.note_informed(is.owner);
+        }
         if peer.contact.is_none() && previous.is_none() {
             return;
         }
@@ -459,6 +480,7 @@ impl Channel {
     /// Removes a node. Its datagrams are dropped from now on.
     pub fn remove_peer(&mut self, id: NodeId) {
         self.peers.remove(id);
+        self.own.informed.remove(&id);
     }
 
     /// Allocates space for exactly `more` peers.
@@ -479,9 +501,9 @@ impl Channel {
     /// [`DropCause::Unknown`] if `to` is not a peer; [`DropCause::Key`] if its session key is invalid.
     pub fn seal(&mut self, to: NodeId, payload: &[u8]) -> Result<Vec<u8>, DropCause> {
         let peer = self.peers.get_mut(to).ok_or(DropCause::Unknown)?;
-        let counter = self.own.next_counter().ok_or(DropCause::Key)?;
+        let counter = self.own.next_counter(to).ok_or(DropCause::Key)?;
         let own = &self.own;
-        let pair = peer.pair(own, own.sealing_key()).ok_or(DropCause::Key)?;
+        let pair = peer.pair(own, own.sealing_key(to)).ok_or(DropCause::Key)?;
         let mut out = Vec::with_capacity(payload.len() + OVERHEAD_BYTES);
         Header { sender: own.me, pair_tag: pair.tag, counter }.write(cluster_tag(own.cluster), &mut out);
         out.extend_from_slice(payload);
@@ -517,6 +539,9 @@ impl Channel {
         let nonce = nonce(sender, own.me, counter);
         let payload = cipher.open_in_place(nonce, Aad::from(&*header_bytes), body).map_err(|_| DropCause::Forged)?;
         pair.window.accept(counter);
+        if pair.between.first() == Some(&short(&self.own.key.public)) {
+            self.own.note_informed(sender);
+        }
         // The peer uses its present key, so the one before is of no use.
         if pair.between.last() == Some(&present)
             && let Some(contact) = peer.contact.as_mut().filter(|contact| contact.previous.is_some())
@@ -689,6 +714,21 @@ mod tests {
         assert!([&a, &b].iter().all(|channel| {
             channel.peers.iter().all(|peer| peer.contact.as_ref().is_some_and(|contact| contact.pairs.len() == 1))
         }));
+    }
+
+    #[test]
+    fn peer_that_knows_only_the_new_session_key_opens_datagrams_during_the_change() {
+        let [mut a, _] = pair();
+        a.begin_key_change();
+        let mut new = channel(CLUSTER, 3, 3);
+        introduce(&mut a, &mut new);
+        assert!(is_open(&mut new, &a.seal(id(3), b"x").unwrap()));
+
+        // Node 2 has dropped and fetched the metadata of node 1, which cannot know that before it gets a datagram.
+        let mut b = channel(CLUSTER, 2, 2);
+        b.set_peer(announce(&a, 2));
+        assert!(is_open(&mut a, &b.seal(id(1), b"x").unwrap()));
+        assert!(is_open(&mut b, &a.seal(id(2), b"x").unwrap()));
     }
 
     #[test]
