@@ -13,6 +13,8 @@ use crate::record::format::Format;
 
 /// Memory that decoding a value from a datagram may claim, in bytes.
 pub const DATAGRAM_LIMIT: usize = 4 * 1024;
+/// The same for an item of a section, which may fill a jumbo frame. Lists claim more memory than they have bytes.
+pub const SECTION_LIMIT: usize = 32 * 1024;
 /// Memory that decoding a node's metadata may claim, in bytes.
 pub const RECORD_LIMIT: usize = 64 * 1024;
 /// Memory that decoding a message of an authenticated member may claim, in bytes. It is enough for 10,000 members with

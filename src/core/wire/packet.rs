@@ -16,7 +16,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::codec::{self, DATAGRAM_LIMIT, DecodeError};
+use super::codec::{self, DecodeError, SECTION_LIMIT};
 use super::endpoint_delta::{Broadcast, EndpointAck, IHave, IWant, decode_broadcasts};
 use super::evidence::{Evidence, Signature};
 use super::reachability::ReachabilityMessage;
@@ -432,27 +432,25 @@ pub fn sections(mut payload: &[u8]) -> Result<Vec<Section<'_>>, DecodeError> {
             KIND_META => Section::Meta(decode_list("node metadata", body)?),
             KIND_META_WANTED => Section::MetaWanted(decode_ids(body)?),
             // A later version may append fields or variants. An unknown variant is skipped like an unknown section.
-            KIND_PROBE => codec::decode_prefix::<ProbeMessage, DATAGRAM_LIMIT>("probe message", body)
+            KIND_PROBE => codec::decode_prefix::<ProbeMessage, SECTION_LIMIT>("probe message", body)
                 .map_or(Section::Unknown(KIND_PROBE), |(message, _)| Section::Probe(message)),
             // A later version may append fields.
-            KIND_DIGEST => {
-                Section::Digest(codec::decode_prefix::<StateDigest, DATAGRAM_LIMIT>("state digest", body)?.0)
-            }
-            KIND_SPECS => Section::Specs(codec::decode_prefix::<Batch, DATAGRAM_LIMIT>("spec entries", body)?.0),
-            KIND_SPEC_ACK => codec::decode_prefix::<SpecAck, DATAGRAM_LIMIT>("spec ack", body)
+            KIND_DIGEST => Section::Digest(codec::decode_prefix::<StateDigest, SECTION_LIMIT>("state digest", body)?.0),
+            KIND_SPECS => Section::Specs(codec::decode_prefix::<Batch, SECTION_LIMIT>("spec entries", body)?.0),
+            KIND_SPEC_ACK => codec::decode_prefix::<SpecAck, SECTION_LIMIT>("spec ack", body)
                 .map_or(Section::Unknown(KIND_SPEC_ACK), |(ack, _)| Section::SpecAck(ack)),
             KIND_META_NOTICES => Section::MetaNotices(decode_list("metadata notice", body)?),
             KIND_META_REMINDERS => Section::MetaReminders(decode_list("metadata reminder", body)?),
             KIND_DELTAS => Section::Deltas(decode_broadcasts(body)?),
             KIND_IHAVE => Section::IHave(decode_list("IHAVE", body)?),
             KIND_IWANT => Section::IWant(decode_list("IWANT", body)?),
-            KIND_ENDPOINT_ACK => codec::decode_prefix::<EndpointAck, DATAGRAM_LIMIT>("endpoint ack", body)
+            KIND_ENDPOINT_ACK => codec::decode_prefix::<EndpointAck, SECTION_LIMIT>("endpoint ack", body)
                 .map_or(Section::Unknown(KIND_ENDPOINT_ACK), |(ack, _)| Section::EndpointAck(ack)),
             KIND_ENDPOINTS_DIGEST => {
                 Section::EndpointsDigest(body.first_chunk().copied().ok_or(DecodeError::Malformed("endpoints digest"))?)
             }
             KIND_REACHABILITY => {
-                codec::decode_prefix::<ReachabilityMessage, DATAGRAM_LIMIT>("reachability message", body)
+                codec::decode_prefix::<ReachabilityMessage, SECTION_LIMIT>("reachability message", body)
                     .map_or(Section::Unknown(KIND_REACHABILITY), |(message, _)| Section::Reachability(message))
             }
             KIND_MAINTENANCE => Section::Maintenance(decode_list("maintenance window", body)?),
@@ -466,7 +464,7 @@ pub fn sections(mut payload: &[u8]) -> Result<Vec<Section<'_>>, DecodeError> {
 fn decode_list<T: Decode<()>>(what: &'static str, mut body: &[u8]) -> Result<Vec<T>, DecodeError> {
     let mut out = Vec::new();
     while !body.is_empty() && out.len() < SECTION_ITEMS_MAX {
-        let (item, used) = codec::decode_prefix::<T, DATAGRAM_LIMIT>(what, body)?;
+        let (item, used) = codec::decode_prefix::<T, SECTION_LIMIT>(what, body)?;
         out.push(item);
         body = body.get(used..).unwrap_or_default();
     }
