@@ -100,7 +100,9 @@ impl Spec {
         if !are_left_out(lowest) {
             return (Outcome::default(), Vec::new());
         }
-        let deletions = self.collection.next(&self.store, members);
+        let mut deletions = self.collection.next(&self.store, members);
+        // A collected deletion is acknowledged at once, so the disk has to have it.
+        deletions.retain(|deletion| !self.unstored.contains_key(&deletion.slot));
         self.store.collect(&deletions)
     }
 
