@@ -74,16 +74,14 @@ impl Draft {
     ///
     /// # Errors
     /// [`WriteError`] when a limit is exceeded; then nothing was changed.
-    pub(super) fn write(
-        &mut self,
-        core: &mut Context,
-        applied: &EndpointStore,
-        write: Write,
-    ) -> Result<Option<VersionRef>, WriteError> {
+    pub(super) fn write(&mut self, core: &mut Context, write: Write) -> Result<Option<VersionRef>, WriteError> {
         // The new attachment needs an epoch above all versions of the old one, and checks may still add versions to that.
         if let Write::Attach { network, .. } = write
-            && applied.is_attached(network, core.me.id)
             && !self.tables.is_attached(network, core.me.id)
+            && self
+                .pending
+                .iter()
+                .any(|delta| delta.scope == Scope::Attachments && position(delta, network.into()).is_some())
         {
             return Err(WriteError::Detaching(network));
         }

@@ -165,7 +165,7 @@ impl Endpoints {
                 let outcome = self.draft.set_health(core, &mut self.store, name, failure.as_deref())?;
                 Ok(self.publish_own(core, members, now, outcome))
             }
-            write => self.draft.write(core, &self.store, write),
+            write => self.draft.write(core, write),
         }
     }
 
