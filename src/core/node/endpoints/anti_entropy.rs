@@ -194,6 +194,11 @@ impl AntiEntropy {
         }
     }
 
+    /// This node could not take all tables that `peer` has sent, so the comparison does not complete its lists.
+    pub(super) fn has_lacked_tables(&mut self, peer: NodeId) {
+        self.responders.remove(&peer);
+    }
+
     /// A joining node has the members and spec entries of `peer`, and has to compare each of its networks.
     pub(super) fn await_networks(&mut self, core: &Context, store: &EndpointStore, peer: Peer) {
         if !core.phase.is_joined() {

@@ -451,6 +451,9 @@ impl Endpoints {
     /// content than this node has. Then the owner is asked for a snapshot.
     fn message_applied(&mut self, core: &mut Context, members: &MemberList, now: Now, message: Message) {
         let Message { peer, fetched, is_any_new, is_any_held, unproven, .. } = message;
+        if unproven.iter().any(|table| members.swim(table.owner).is_some_and(|swim| swim.is_active())) {
+            self.anti_entropy.has_lacked_tables(peer.id);
+        }
         anti_entropy::ask_owners(core, &self.store, members, unproven);
         let Some(Fetched { scopes, more, was_new, excluded_owners }) = fetched else { return };
         anti_entropy::stop_comparing(&mut self.store, members, now, excluded_owners);
