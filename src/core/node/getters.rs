@@ -331,7 +331,15 @@ impl Node {
 
     /// Which CAs are trusted, and how far a rotation has come.
     pub fn authorities(&self) -> Authorities {
-        self.spec.authorities(&self.members.own_member(&self.core), self.members.list())
+        let (own, mut all) =
+            (self.core.me.id, self.spec.authorities(&self.members.own_member(&self.core), self.members.list()));
+        // Until its lists are complete, this node cannot tell whom the step has to wait for.
+        if let Some(change) =
+            all.change.as_mut().filter(|change| !self.core.is_complete && !change.waiting.contains(&own))
+        {
+            change.waiting.push(own);
+        }
+        all
     }
 
     // ---- endpoints, questions and tests --------------------------------------------------------------------------
