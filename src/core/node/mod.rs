@@ -133,6 +133,8 @@ pub struct Node {
     acks: Acks,
     session_keys: SessionKeys,
     reachability: Reachability,
+    /// The tags of the CAs that have issued this node's certificate and its reserve.
+    own_cas: (u32, u32),
 }
 
 /// What is known of a datagram when its sections are handled.
@@ -183,6 +185,7 @@ impl Node {
         let mut core = Context::new(start.config, me, revision, rng, channel, signer);
         set_first_timers(&mut core, now);
         let signed = core.signer.sign_meta(core.head(Version { generation, seq: 1 }, now.unix_ms / 1_000), &meta);
+        let own_cas = (meta.details.certificate_ca, meta.details.reserve_ca);
         let members = Members::new(&core.config, now, me, meta, signed, start.contacts, foca_rng);
         let mut node = Self {
             core,
@@ -193,9 +196,11 @@ impl Node {
             acks: Acks::default(),
             session_keys: SessionKeys::default(),
             reachability: Reachability::default(),
+            own_cas,
         };
         node.endpoints.follow_mutant(&node.core.config);
         node.load_specs(start.specs, start.collected);
+        node.continue_rotation(now);
         node.endpoints.restore(&mut node.core, start.tables, new_state);
         node.members.load_known_members(&mut node.core, now, start.known_members);
         node
@@ -603,10 +608,8 @@ impl Node {
                 members.update_details(parts.core, now, |details| details.metadata = metadata);
             }
             Command::Certificates { expires_at_ms, ca, reserve_ca } => {
-                members.update_details(parts.core, now, |details| {
-                    details.certificate_expires_at_ms = expires_at_ms;
-                    (details.certificate_ca, details.reserve_ca) = (ca, reserve_ca);
-                });
+                self.own_cas = (ca, reserve_ca);
+                self.announce_cas(now, Some(expires_at_ms));
             }
             Command::TrustAnchors(anchors) => {
                 parts.spec.set_anchors(anchors);
@@ -725,7 +728,7 @@ impl Node {
     }
 
     fn handle_alarm(&mut self, now: Now, alarm: Alarm) {
-        let Self { core, members, detector, spec, endpoints, acks, session_keys, reachability } = self;
+        let Self { core, members, detector, spec, endpoints, acks, session_keys, reachability, .. } = self;
         let parts = &mut Parts { core, detector, spec, endpoints };
         match alarm {
             Alarm::Sync => members.sync_timer(parts, now),
@@ -740,7 +743,10 @@ impl Node {
             Alarm::ReceivedSpecs => self.handle_received_specs(now),
             Alarm::FetchDeletions => parts.spec.fetch_deletions(parts.core, members.list(), now),
             Alarm::ReturnedValues => parts.spec.report_returned_values(parts.core, members.list()),
-            Alarm::Resign => parts.spec.resign_entries(parts.core, now),
+            Alarm::Resign => {
+                parts.spec.resign_entries(parts.core, now);
+                self.announce_cas(now, None);
+            }
             Alarm::SignTables => parts.endpoints.renew_signatures(parts.core),
             Alarm::MissingMeta => members.request_missing_meta(parts.core, now),
             Alarm::KnownMembers => members.list_known_members(parts, now),

@@ -130,6 +130,7 @@ impl Node {
         if changes.iter().any(|change| change.key.field == SpecField::Ca) {
             self.spec.follow_cas();
             self.renew_signer(now);
+            self.continue_rotation(now);
         }
         for change in changes {
             let cause = spec::publish(&mut self.core, &change);
@@ -144,6 +145,22 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// If members are changing to a new CA, looks after the entries under the old CA until they are done.
+    pub(super) fn continue_rotation(&mut self, now: Now) {
+        if self.spec.is_changing_ca() {
+            self.core.timers.set_by(now.mono, Alarm::Resign);
+        }
+    }
+
+    /// Tells the members how far this node has come with its certificates.
+    pub(super) fn announce_cas(&mut self, now: Now, expires_at_ms: Option<u64>) {
+        let cas = self.spec.announced_cas(self.own_cas);
+        self.members.update_details(&mut self.core, now, |details| {
+            details.certificate_expires_at_ms = expires_at_ms.unwrap_or(details.certificate_expires_at_ms);
+            (details.certificate_ca, details.reserve_ca) = cas;
+        });
     }
 
     /// This node is no longer a member: it sends nothing any more.

@@ -30,7 +30,7 @@ pub(super) enum Alarm {
     FetchDeletions,
     /// Show a manager the deleted values that have come back.
     ReturnedValues,
-    /// Sign stored spec entries again, under another CA.
+    /// Sign stored spec entries again under another CA, and announce when none is left.
     Resign,
     /// Sign the own endpoint tables with a new key.
     SignTables,

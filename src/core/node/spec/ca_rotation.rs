@@ -5,7 +5,8 @@
 //! until the metadata of all members shows that they have taken the one before.
 //!
 //! While the CA changes, a member with a certificate of the new one *re-signs* stored entries: managers all entries,
-//! workers their own. Not here: keys and certificates, and who makes the next step (`agent::security`).
+//! workers their own. A member announces its new certificate only when it has all values under the new CA: it could neither load nor pass on
+//! the others once the old CA is dropped. Not here: keys and certificates, and who makes the next step (`agent::security`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,8 @@ use crate::wire::signed_spec::{Proof, SignedSpec, SpecVersion, slot_hash};
 const RESIGNED_AT_ONCE: usize = 128;
 /// The pause after them.
 const RESIGN_PAUSE: Duration = Duration::from_millis(20);
+/// While members change to the new CA, a node looks for entries under the old CA this often.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time from a certificate with a new key to the tables that are signed with it. All members have the certificate
 /// by then.
 pub(in crate::node) const SIGN_TABLES_AFTER: Duration = Duration::from_secs(2);
@@ -60,7 +63,7 @@ impl Spec {
         }
         let oldest = self.anchors.certificates().next().unwrap_or_default();
         let base = cas.base.as_deref().unwrap_or(oldest);
-        let used = self.own_ca_in_use();
+        let used = self.own_later_ca(base);
         let introduced = cas.introduced.iter().chain(used.as_ref().filter(|used| !cas.introduced.contains(used)));
         let others = introduced.map(Vec::as_slice).filter(|ca| *ca != base);
         let wanted: Vec<_> = std::iter::once(base).chain(others).collect();
@@ -70,12 +73,13 @@ impl Spec {
         }
     }
 
-    /// The CA of this node's certificate, if the last step says to use it. After the node has joined again, that step can arrive
-    /// before the one that introduces the CA.
-    fn own_ca_in_use(&self) -> Option<Vec<u8>> {
-        let key = SpecKey { subject: Subject::Cluster, field: SpecField::Ca };
-        let SpecValue::Ca(CaStep { certificate, phase: CaPhase::Use }) = &self.get(&key)?.value else { return None };
-        (self.own_ca() == Some(ca_tag(certificate))).then(|| certificate.clone())
+    /// The CA of this node's certificate, if a manager has admitted this node with it after `base`. Entries arrive in any order, so the step that
+    /// introduces the CA may still be missing. Once that step is stored, it decides: its signer may have been demoted.
+    fn own_later_ca(&self, base: &[u8]) -> Option<Vec<u8>> {
+        let mut later = self.anchors.certificates().skip_while(|ca| *ca != base).skip(1);
+        let own = later.find(|ca| self.own_ca() == Some(ca_tag(ca)))?;
+        let introduction = SpecValue::Ca(CaStep { certificate: own.to_vec(), phase: CaPhase::Trust });
+        self.store.all().all(|held| held.spec.value != introduction).then(|| own.to_vec())
     }
 
     /// Whether `other` replaces `known`: it is a later entry, or the same one signed under a later CA.
@@ -139,7 +143,10 @@ impl Spec {
             return None;
         }
         let certified = self.credential.certified();
-        if certified.role != Role::Manager && certified.id != held.spec.timestamp.signer {
+        // A worker cannot prove what it has signed as a manager.
+        let is_own = certified.id == held.spec.timestamp.signer && held.certified.role == Role::Worker;
+        let is_accepted = self.store.accepts_new_signer(certified, true, held.spec.timestamp);
+        if !is_accepted || certified.role != Role::Manager && !is_own {
             return None;
         }
         let signed = held.signed.re_sign(held.certified, self.cluster, &self.credential);
@@ -168,6 +175,9 @@ impl Spec {
 
     /// This node has a new certificate, perhaps of a later CA: re-signs stored entries, some at a time.
     pub(in crate::node) fn resign_entries(&mut self, core: &mut Context, now: Now) {
+        if self.is_changing_ca() {
+            core.timers.set(now.mono + LOOK_INTERVAL, Alarm::Resign);
+        }
         let Some(ca) = self.own_ca() else { return };
         let resigned = self.store.all().filter_map(|held| self.resign(held, ca));
         let resigned: Vec<_> = resigned.take(RESIGNED_AT_ONCE).collect();
@@ -175,6 +185,19 @@ impl Spec {
             core.timers.set(now.mono + RESIGN_PAUSE, Alarm::Resign);
         }
         resigned.into_iter().for_each(|held| self.replace_proof(core, held));
+    }
+
+    /// Whether members are changing to the certificates of a new CA.
+    pub(in crate::node) const fn is_changing_ca(&self) -> bool {
+        self.store.cas().is_used
+    }
+
+    /// The tags of the CA in use and of the reserve for the node metadata, from those of the certificates that this node has.
+    pub(in crate::node) fn announced_cas(&self, (in_use, reserve): (u32, u32)) -> (u32, u32) {
+        let is_changing = self.is_changing_ca() && self.anchors.is_latest(in_use);
+        // Members do not compare deletions, so a deletion may keep its old signature until it is collected.
+        let old = is_changing.then(|| self.store.all().find(|held| held.ca != in_use && !held.is_deletion())).flatten();
+        old.map_or((in_use, reserve), |held| (held.ca, in_use))
     }
 
     // ---- a manager with an earlier CA ------------------------------------------------------------------------------
