@@ -178,9 +178,12 @@ impl Detector {
     pub(super) fn check_probers(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
         let Some(probe) = self.probes.get(&target).filter(|probe| probe.are_probers_silent(core, now)) else { return };
         let without_quorum = probe.rounds_without_quorum;
+        // Refusals let this node decide alone, but only in a round that comes to its end.
+        let decides_alone =
+            probe.was_refused && probe.icmp_refused && now.mono >= probe.started + core.config.alone_timeout;
         match self.searched_lately(core, now).filter(|searched| *searched >= probe.round_started) {
             None => self.search_far_members(core, members, now),
-            Some(searched) if now.mono >= searched + Self::search_timeout(core, members) => {
+            Some(searched) if !decides_alone && now.mono >= searched + Self::search_timeout(core, members) => {
                 self.restart_round(core, members, now, target, without_quorum);
             }
             Some(_) => {}
