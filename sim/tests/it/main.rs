@@ -14,6 +14,7 @@ mod files;
 mod fuzzing;
 mod goodbyes;
 mod hostile;
+mod hunt;
 mod late;
 mod links;
 mod lying_member;

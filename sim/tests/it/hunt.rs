@@ -1,0 +1,111 @@
+//! The scenario `hunt`: what it draws, what a sweep says about it, and the faults that it has found.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use gossip_sim::results::outcome::Verdict;
+use gossip_sim::scenario::catalogue;
+use gossip_sim::scenario::hunt::parts::{CallKind, Moment};
+use gossip_sim::scenario::kinds::{EventClass, KINDS};
+use gossip_sim::stepped::SteppedRun;
+use gossip_sim::world::rare_states::STATES;
+use gossip_sim::{Plan, report, run_plan};
+use rayon::prelude::*;
+
+use crate::files::sim;
+
+const EVENTS: &str = include_str!("../../../src/core/node/events.rs");
+const SPEC: &str = include_str!("../../../src/core/record/spec.rs");
+const NODE: &str = include_str!("../../../src/core/node/mod.rs");
+const DRIVER: &str = include_str!("../../../src/core/driver/mod.rs");
+
+/// The variants of an enum, such as `Command::Leave`.
+fn variants(source: &str, name: &str) -> Vec<String> {
+    let body = source.split(&format!("pub enum {name} {{\n")).nth(1).unwrap().split("\n}").next().unwrap();
+    let lines = body.lines().filter_map(|line| line.strip_prefix("    "));
+    let words = lines.filter_map(|line| line.split(|letter: char| !letter.is_alphanumeric()).next());
+    let all: Vec<_> = words.filter(|word| !word.is_empty()).map(|word| format!("{name}::{word}")).collect();
+    assert!(all.len() > 3, "{all:?}");
+    all
+}
+
+/// All Rust files in a folder of the repository.
+fn sources(folder: &str) -> String {
+    let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder)).unwrap();
+    let paths = files.map(|file| file.unwrap().path()).filter(|path| path.is_file() && !path.ends_with("tests.rs"));
+    paths.map(|path| std::fs::read_to_string(path).unwrap()).collect()
+}
+
+#[test]
+fn seeds_draw_each_kind_of_fault_and_of_call_and_each_moment() {
+    let plans: Vec<_> = (1..300).map(|seed| catalogue::plan("hunt", seed).unwrap()).collect();
+    let drawn: BTreeSet<_> = plans.iter().flat_map(Plan::lanes).map(|lane| lane.kind).collect();
+    let faults = KINDS.iter().filter(|(_, class, _)| matches!(class, EventClass::HostFault | EventClass::NetworkFault));
+    let kinds = faults.map(|(kind, ..)| *kind).chain(CallKind::ALL.map(CallKind::word));
+    assert_eq!(kinds.filter(|kind| !drawn.contains(*kind)).collect::<Vec<_>>(), [""; 0]);
+
+    let aims: Vec<_> = plans.iter().flat_map(|plan| &plan.hunt.as_ref().unwrap().aims).collect();
+    assert!(Moment::ALL.iter().all(|moment| aims.iter().any(|aim| aim.moment == *moment)));
+    assert!(plans.iter().any(|plan| plan.hosts.iter().any(|host| host.clone_of.is_some())));
+}
+
+#[test]
+fn simulator_or_driver_calls_each_input_method_of_a_node() {
+    let callers = sources("sim/src/world") + &sources("src/core/driver");
+    let methods = NODE.split("pub fn handle_").skip(1).map(|rest| rest.split('(').next().unwrap());
+    let unused: Vec<_> = methods.filter(|name| !callers.contains(&format!(".handle_{name}("))).collect();
+    // Only `init --force-new-cluster` signs under a CA that no node trusts yet, and it does so alone.
+    assert_eq!(unused, ["spec_changes_as"]);
+}
+
+#[test]
+#[ignore = "long"]
+fn nodes_get_each_command_write_spec_value_and_error() {
+    let mut lacking: BTreeSet<_> =
+        ["Command", "Write", "RpcError"].iter().flat_map(|name| variants(EVENTS, name)).collect();
+    lacking.extend(variants(SPEC, "SpecValue"));
+    // The driver gives some commands itself, and only a later version signs a field that this version does not know.
+    lacking.retain(|input| {
+        !(input.starts_with("Command") && DRIVER.contains(input.as_str())) && input != "SpecValue::Other"
+    });
+    let inputs_of = |seed| {
+        let mut run = SteppedRun::new(catalogue::plan("hunt", seed).unwrap());
+        run.run_to(u64::MAX);
+        run.world().inputs_given().map(str::to_owned).collect::<Vec<_>>()
+    };
+    for first in (1..400).step_by(20) {
+        for input in (first..first + 20).into_par_iter().flat_map(inputs_of).collect::<Vec<_>>() {
+            lacking.remove(&input);
+        }
+        if lacking.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed has {lacking:?}: draw it in sim/src/scenario/hunt");
+}
+
+#[test]
+#[ignore = "long"]
+fn sweep_counts_the_rare_states_and_fails_for_an_unreached_state_only_on_request() {
+    let (code, text, _) = sim(Path::new("."), &["sweep", "hunt"]);
+    assert_eq!(code, 0, "{text}");
+    assert!(
+        STATES.iter().all(|(name, what)| text.lines().any(|line| line.contains(name) && line.ends_with(what))),
+        "{text}"
+    );
+    let (code, text, _) = sim(Path::new("."), &["sweep", "hunt", "--all-states"]);
+    assert!(code == 1 && text.contains("states that no run has reached: "), "{text}");
+}
+
+/// Each file is a shrunk run in which a fault of the core has violated a check.
+#[test]
+#[ignore = "long"]
+fn plans_that_have_found_faults_pass() {
+    let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found")).unwrap();
+    let paths: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+    assert!(!paths.is_empty());
+    paths.par_iter().for_each(|path| {
+        let outcome = run_plan(&Plan::from_toml(&std::fs::read_to_string(path).unwrap()).unwrap());
+        assert_eq!(outcome.verdict, Verdict::Passed, "{}\n{}", path.display(), report::text(&outcome));
+    });
+}
