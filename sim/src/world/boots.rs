@@ -32,9 +32,12 @@ impl World {
         let (owner, has_booted) = (self.owner(host), self.host(host).has_booted());
         for table in self.host(host).tables().tables() {
             let expected = table.records.iter().map(|(key, body)| {
-                let endpoint = body.endpoint().ok().filter(|_| table.scope != Scope::Attachments);
-                let changed = endpoint.and_then(|old| Some(Endpoint { state: withdrawn(has_booted, &old)?, ..old }));
-                (*key, changed.and_then(|new| Body::of_endpoint(&new).ok()).unwrap_or_else(|| body.clone()))
+                let claimed = body.claimed().ok().filter(|_| table.scope != Scope::Attachments);
+                let changed = claimed.and_then(|mut claimed| {
+                    claimed.endpoint.state = withdrawn(has_booted, &claimed.endpoint)?;
+                    claimed.body().ok()
+                });
+                (*key, changed.unwrap_or_else(|| body.clone()))
             });
             let (history, records) = node.endpoints().own(table.scope);
             let renewal = node.unstored_deltas().find(|delta| delta.scope == table.scope);

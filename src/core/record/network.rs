@@ -365,9 +365,9 @@ impl PublishedPort {
     }
 }
 
-/// The format of encoded endpoints and attachments. A change of a record appends fields and raises this number.
+/// The latest format of encoded endpoints and attachments. A change of a record appends fields and raises this number.
 #[cfg(feature = "node")]
-pub const ENDPOINT_FORMAT: u8 = 1;
+pub const ENDPOINT_FORMAT: u8 = 2;
 
 /// An address in a network that runs on a node, usually a task of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -26,6 +26,8 @@ pub enum Feature {
     RenewedTables,
     /// Its daemon says in a sync whether its own lists are complete.
     Readiness,
+    /// Its daemon gives an address to the endpoint with the first claim.
+    Claims,
 }
 
 impl Feature {
@@ -36,7 +38,7 @@ impl Feature {
             Self::Settings => (0, [0, 4], 4),
             Self::Neighbour => (4, [0, 7], 7),
             Self::RenewedTables => (0, [0, 7], 0),
-            Self::Readiness => (0, [0, 8], 0),
+            Self::Readiness | Self::Claims => (0, [0, 8], 0),
         }
     }
 

@@ -20,13 +20,15 @@
 //! `node::endpoints` decides who may change what, and applies deltas.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+use super::claim::Claim;
 use super::codec::{self, DecodeError};
 use super::evidence::Signature;
-use crate::record::format::Format;
+use crate::record::format::{Format, Since};
 use crate::record::network::{
     ATTACHMENT_BYTES_MAX, Attachment, ENDPOINT_BYTES_MAX, ENDPOINT_FORMAT, Endpoint, EndpointId, NetworkError,
     NetworkId,
@@ -50,6 +52,9 @@ const DELTAS_LIMIT: usize = 64 * 1024;
 /// Memory that decoding one body may claim, in bytes: twice its largest encoding, because empty strings and small
 /// fields take more space in memory.
 const BODY_LIMIT: usize = 2 * BODY_BYTES_MAX;
+
+/// The format of attachments, and of endpoints without claims. So a record that is written again keeps its bytes.
+pub(super) const PLAIN_FORMAT: u8 = 1;
 
 const DELTA: &str = "endpoint delta";
 
@@ -103,6 +108,35 @@ impl From<EndpointId> for Key {
     }
 }
 
+/// All fields of an encoded endpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClaimedEndpoint {
+    /// What programs write and read.
+    pub endpoint: Endpoint,
+    /// The claim to each address, in the order of the addresses. A missing claim is the default one.
+    pub claims: Vec<Claim>,
+}
+
+impl ClaimedEndpoint {
+    /// The claim to an address; `None`: the endpoint does not have the address.
+    pub fn claim(&self, addr: IpAddr) -> Option<Claim> {
+        let at = self.endpoint.addresses.iter().position(|cidr| cidr.addr == addr)?;
+        Some(self.claims.get(at).copied().unwrap_or_default())
+    }
+
+    /// Encodes the endpoint. The claims do not count against its size.
+    ///
+    /// # Errors
+    /// [`NetworkError`] if the endpoint breaks a limit.
+    pub fn body(&self) -> Result<Body, NetworkError> {
+        let plain = Body::of_endpoint(&self.endpoint)?;
+        if self.claims.iter().all(|claim| *claim == Claim::default()) {
+            return Ok(plain);
+        }
+        Ok(Body(codec::encode_body(ENDPOINT_FORMAT, &(&self.endpoint, &self.claims)).into()))
+    }
+}
+
 /// An encoded endpoint or attachment. Clones share the bytes.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Body(Arc<[u8]>);
@@ -114,7 +148,7 @@ impl fmt::Debug for Body {
 }
 
 impl Body {
-    /// Encodes an endpoint.
+    /// Encodes an endpoint without claims.
     ///
     /// # Errors
     /// [`NetworkError`] if the endpoint breaks a limit.
@@ -133,7 +167,7 @@ impl Body {
     }
 
     fn encode(what: &'static str, record: &impl Encode, max: usize) -> Result<Self, NetworkError> {
-        let body = codec::encode_body(ENDPOINT_FORMAT, record);
+        let body = codec::encode_body(PLAIN_FORMAT, record);
         match body.len() {
             bytes if bytes > max => Err(NetworkError::TooLarge { what, bytes, max }),
             _ => Ok(Self(body.into())),
@@ -155,10 +189,19 @@ impl Body {
     /// # Errors
     /// [`DecodeError`] if the body is malformed or breaks a limit.
     pub fn endpoint(&self) -> Result<Endpoint, DecodeError> {
+        self.claimed().map(|claimed| claimed.endpoint)
+    }
+
+    /// Decodes an endpoint with its claims.
+    ///
+    /// # Errors
+    /// As [`Body::endpoint`].
+    pub fn claimed(&self) -> Result<ClaimedEndpoint, DecodeError> {
         const WHAT: &str = "endpoint";
-        let endpoint: Endpoint = self.decode(WHAT)?;
+        let (endpoint, Since(mut claims)): (Endpoint, Since<2, Vec<Claim>>) = self.decode(WHAT)?;
         endpoint.validate().map_err(|_| DecodeError::Invalid(WHAT))?;
-        Ok(endpoint)
+        claims.truncate(endpoint.addresses.len());
+        Ok(ClaimedEndpoint { endpoint, claims })
     }
 
     /// Decodes an attachment, also from a later format.
@@ -620,7 +663,8 @@ mod tests {
     #[test]
     fn fields_of_later_formats_are_ignored() {
         let later = |body: &Body| Body::from_bytes(&[&[9], &body.as_bytes()[1..], b"later fields"].concat());
-        assert_eq!(later(&Body::of_endpoint(&web(5)).unwrap()).endpoint(), Ok(web(5)));
+        let claimed = ClaimedEndpoint { endpoint: web(5), claims: vec![Claim { takeovers: 1, since_ms: 7 }] };
+        assert_eq!(later(&claimed.body().unwrap()).claimed(), Ok(claimed));
         assert_eq!(later(&Body::of_attachment(&attachment(3)).unwrap()).attachment(), Ok(attachment(3)));
     }
 
@@ -632,7 +676,7 @@ mod tests {
         assert_eq!(trailing.endpoint(), Err(DecodeError::Trailing { what: "endpoint", left: 1 }));
         assert_eq!(Body::from_bytes(&[]).endpoint(), Err(DecodeError::Malformed("endpoint")));
         assert_eq!(Body::from_bytes(&[0]).endpoint(), Err(DecodeError::Version { what: "endpoint", version: 0 }));
-        let mut no_address = vec![ENDPOINT_FORMAT];
+        let mut no_address = vec![PLAIN_FORMAT];
         codec::encode_into(&Endpoint { addresses: Vec::new(), ..web(5) }, &mut no_address);
         assert_eq!(Body::from_bytes(&no_address).endpoint(), Err(DecodeError::Invalid("endpoint")));
     }

@@ -7,11 +7,13 @@
 use std::fmt::{Debug, Write as _};
 
 use super::certificate::{Anchors, Certified, Credential, ca_digest, ca_tag, certified_member};
+use super::claim::Claim;
 use super::codec::{self, DATAGRAM_LIMIT, STREAM_LIMIT};
 use super::endpoint_delta::{
     Body, Broadcast, BucketDigests, Change, Delta, DifferingBuckets, EndpointAck, EndpointReply, EndpointRequest,
     IHave, IWant, RingRange, Scope, TableProof, TableVersion, VersionRef,
 };
+use super::endpoint_delta::{ClaimedEndpoint, PLAIN_FORMAT};
 use super::evidence::{Evidence, FailureReport, Incarnation};
 use super::packet::tests::sample;
 use super::packet::{ProbeMessage, ProbeResult, Section, SpecAck, StateDigest, Suspicion, Writer, sections};
@@ -598,11 +600,13 @@ fn node_metadata_is_decoded_and_verified() {
 #[test]
 fn endpoints_and_attachments() {
     let written = Body::of_endpoint(&web(5)).unwrap();
-    check_formats("endpoint", ENDPOINT_FORMAT, (written.as_bytes(), &web(5)), |body| {
-        Body::from_bytes(&body).endpoint()
+    check_formats("endpoint", PLAIN_FORMAT, (written.as_bytes(), &web(5)), |body| Body::from_bytes(&body).endpoint());
+    let claimed = ClaimedEndpoint { endpoint: web(5), claims: vec![Claim { takeovers: 2, since_ms: 300 }] };
+    check_formats("endpoint", ENDPOINT_FORMAT, (claimed.body().unwrap().as_bytes(), &claimed), |body| {
+        Body::from_bytes(&body).claimed()
     });
     let written = Body::of_attachment(&attachment(3)).unwrap();
-    check_formats("attachment", ENDPOINT_FORMAT, (written.as_bytes(), &attachment(3)), |body| {
+    check_formats("attachment", PLAIN_FORMAT, (written.as_bytes(), &attachment(3)), |body| {
         Body::from_bytes(&body).attachment()
     });
     let bytes = golden("delta", &codec::encode(&delta()));

@@ -26,6 +26,7 @@
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
 pub mod certificate;
+pub mod claim;
 pub mod codec;
 pub mod endpoint_delta;
 pub mod evidence;

@@ -22,13 +22,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::store::{EndpointStore, Outcome, WriteError, with_health};
+use super::store::{EndpointStore, Outcome, Outlook, WriteError, with_health};
 use crate::node::context::Context;
 use crate::node::{Effect, Identity, Write};
 use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
 use crate::record::{NodeId, Version};
 use crate::reserved::CHECK_LABEL;
-use crate::wire::endpoint_delta::{Change, Delta, Key, Scope, TableProof, VersionRef};
+use crate::wire::endpoint_delta::{Change, ClaimedEndpoint, Delta, Key, Scope, TableProof, VersionRef};
 
 /// What the disk has missed of one table.
 #[derive(Debug)]
@@ -74,7 +74,12 @@ impl Draft {
     ///
     /// # Errors
     /// [`WriteError`] when a limit is exceeded; then nothing was changed.
-    pub(super) fn write(&mut self, core: &mut Context, write: Write) -> Result<Option<VersionRef>, WriteError> {
+    pub(super) fn write(
+        &mut self,
+        core: &mut Context,
+        write: Write,
+        outlook: Option<Outlook<'_>>,
+    ) -> Result<Option<VersionRef>, WriteError> {
         // The new attachment needs an epoch above all versions of the old one, and checks may still add versions to that.
         if let Write::Attach { network, .. } = write
             && !self.tables.is_attached(network, core.me.id)
@@ -92,10 +97,10 @@ impl Draft {
         let outcome = match write {
             Write::Attach { network, name, vtep, mac } => draft.attach(generation, network, name, vtep, mac),
             Write::Detach(network) => draft.detach(generation, network),
-            Write::Set { network, endpoints } => draft.set_endpoints(generation, network, endpoints),
-            Write::SetState { network, id, state } => draft.set_endpoint_state(generation, network, id, state),
+            Write::Set { network, endpoints } => draft.claim_endpoints(generation, network, endpoints, outlook),
+            Write::SetState { network, id, state } => draft.set_endpoint_state(generation, network, id, state, outlook),
             Write::SetHealth { network, id, failure } => draft.set_health(generation, network, id, failure),
-            Write::Replace { network, endpoints } => draft.replace_endpoints(generation, network, endpoints),
+            Write::Replace { network, endpoints } => draft.replace_endpoints(generation, network, endpoints, outlook),
         }?;
         Ok(self.store_deltas(core, outcome))
     }
@@ -187,11 +192,11 @@ impl Draft {
         name: EndpointName,
         failure: Option<&str>,
     ) -> Result<Outcome, WriteError> {
-        let present = applied.endpoint(name).ok_or(WriteError::NoEndpoint(name.id))?;
+        let present = applied.claimed(name).ok_or(WriteError::NoEndpoint(name.id))?;
         let has_room = applied.has_room_for_reason(failure) && self.tables.has_room_for_reason(failure);
         // A pending write may bring another check, of which this result says nothing.
-        let change = |old: Endpoint| {
-            let is_same_check = old.labels.get(CHECK_LABEL) == present.labels.get(CHECK_LABEL);
+        let change = |old: ClaimedEndpoint| {
+            let is_same_check = old.endpoint.labels.get(CHECK_LABEL) == present.endpoint.labels.get(CHECK_LABEL);
             let body = with_health(old, failure, has_room).filter(|_| is_same_check)?;
             Some(Change { key: name.id.into(), body: Some(body) })
         };
@@ -199,7 +204,7 @@ impl Draft {
         let (scope, mut is_amended) = (Scope::Network(name.network), false);
         for delta in self.pending.iter_mut().filter(|delta| delta.scope == scope) {
             let Some(at) = position(delta, name.id.into()) else { continue };
-            let old = delta.changes.get(at).and_then(|old| old.body.as_ref()?.endpoint().ok());
+            let old = delta.changes.get(at).and_then(|old| old.body.as_ref()?.claimed().ok());
             if let Some(new) = old.and_then(change)
                 && let Some(place) = Arc::make_mut(delta).changes.get_mut(at)
             {
@@ -209,7 +214,7 @@ impl Draft {
         }
 
         let in_force = Vec::from_iter(change(present.clone()));
-        let in_draft = Vec::from_iter(self.tables.endpoint(name).and_then(change));
+        let in_draft = Vec::from_iter(self.tables.claimed(name).and_then(change));
         if in_force.is_empty() && in_draft.is_empty() && !is_amended {
             return Ok(Outcome::default());
         }

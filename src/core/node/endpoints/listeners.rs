@@ -29,14 +29,9 @@ impl Listeners {
         members: &MemberList,
         cause: Cause,
         changes: Vec<RecordChange>,
-        mut contested: BTreeSet<(NetworkId, IpAddr)>,
+        contested: BTreeSet<(NetworkId, IpAddr)>,
     ) {
         for change in changes {
-            if let RecordChange::Endpoint { name, new: Some(new), .. } = &change {
-                // The state of an endpoint decides who holds a contested address.
-                let places = new.addresses.iter().map(|cidr| (name.network, cidr.addr));
-                contested.extend(places.filter(|place| self.conflicts.contains_key(place)));
-            }
             let since = down_since_ms(core, members, change.owner());
             publish(core, cause, change, (since, since));
         }
@@ -54,6 +49,11 @@ impl Listeners {
         let claims = |conflict: &Conflict| conflict.endpoints.iter().any(|(claimant, _)| *claimant == owner);
         let contested = self.conflicts.iter().filter(|(_, conflict)| claims(conflict)).map(|(at, _)| *at).collect();
         self.update_conflicts(core, store, members, contested);
+    }
+
+    /// Claims have begun or ceased to count.
+    pub(super) fn update_all_conflicts(&mut self, core: &mut Context, store: &EndpointStore, members: &MemberList) {
+        self.update_conflicts(core, store, members, self.conflicts.keys().copied().collect());
     }
 
     /// Reports address conflicts that began, changed or ended.

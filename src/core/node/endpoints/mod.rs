@@ -50,7 +50,7 @@ mod returns;
 pub mod store;
 mod tree_broadcast;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ use self::lag::{Lag, MissingTables};
 use self::lazy_repair::LazyRepair;
 use self::listeners::Listeners;
 use self::received::{Fetched, Message, RECORDS_AT_ONCE, RECORDS_PER_SIGNATURE, Received};
-use self::store::{DeltaRefused, EndpointStore, Outcome, RecordChange, TableId, WriteError};
+use self::store::{DeltaRefused, EndpointStore, Outcome, Outlook, RecordChange, TableId, WriteError};
 use self::tree_broadcast::SendQueue;
 use super::context::Context;
 use super::events::{StoredTable, Write};
@@ -74,6 +74,7 @@ use super::timer_table::Alarm;
 use super::{Cause, Now, Peer};
 use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
 use crate::record::{NodeId, Status, Version};
+use crate::reserved::{Feature, Programs};
 use crate::wire::endpoint_delta::{
     Broadcast, Delta, EndpointReply, EndpointRequest, IHave, IWant, RingRange, Scope, VersionRef,
 };
@@ -149,6 +150,7 @@ impl Endpoints {
     // ---- own writes ----------------------------------------------------------------------------------------------
 
     /// Writes into the own tables. Returns the version that the write leads to; none: it changes nothing.
+    /// `awaits_old_member`: a member of the last process that reads no claims may still be listed.
     ///
     /// # Errors
     /// [`WriteError`] when a limit is exceeded; then nothing was changed.
@@ -158,6 +160,7 @@ impl Endpoints {
         members: &MemberList,
         now: Now,
         write: Write,
+        awaits_old_member: bool,
     ) -> Result<Option<VersionRef>, WriteError> {
         match write {
             Write::SetHealth { network, id, failure } if !core.config.has(Mutant::ResultsWaitForDisk) => {
@@ -165,7 +168,15 @@ impl Endpoints {
                 let outcome = self.draft.set_health(core, &mut self.store, name, failure.as_deref())?;
                 Ok(self.publish_own(core, members, now, outcome))
             }
-            write => self.draft.write(core, write),
+            write => {
+                let returning: BTreeMap<_, _> =
+                    core.returns.iter().map(|(id, held)| (*id, held.down_since_ms)).collect();
+                let mark = |owner| returning.get(&owner).copied().unwrap_or(audience::down_since_ms(members, owner));
+                let is_down = |owner| mark(owner).is_some();
+                let outlook = Outlook { tables: &self.store, is_down: &is_down, now_ms: now.unix_ms };
+                let makes_claims = self.store.do_claims_count() && !awaits_old_member;
+                self.draft.write(core, write, makes_claims.then_some(outlook))
+            }
         }
     }
 
@@ -332,6 +343,17 @@ impl Endpoints {
         }
         if was_down.is_some() != is_down.is_some() {
             self.listeners.update_conflicts_of(core, &self.store, members, owner);
+        }
+        self.follow_version(core, members, owner);
+    }
+
+    /// All nodes have to name the same owner of an address. So no claim counts while a member is listed that reads none.
+    fn follow_version(&mut self, core: &mut Context, members: &MemberList, id: NodeId) {
+        let meta = members.get(id).filter(|member| member.status != Status::Left).and_then(|member| member.meta);
+        let did_count = self.store.do_claims_count();
+        self.store.set_lacks_claims(id, meta.is_some_and(|meta| Programs::of(meta).lack(Feature::Claims)));
+        if self.store.do_claims_count() != did_count {
+            self.listeners.update_all_conflicts(core, &self.store, members);
         }
     }
 

@@ -6,7 +6,9 @@
 //! 1. a virtual address of a service comes before an address of an endpoint;
 //! 2. of several services, the one with the lowest id gets the address;
 //! 3. of several endpoints, one whose owner is not down comes first, then one that is enabled, then one that is
-//!    unhealthy, then one that is disabled, then the one with the lowest owner and id.
+//!    unhealthy, then one that is disabled, then the one with the first claim, then the one with the lowest owner and id.
+//!
+//! `claims` decides the claim of an own endpoint. A node before 0.8.0 reads no claims, so none counts while such a node is listed.
 //!
 //! The network `host` has no conflicts: its endpoints share the address of their node, and differ in their ports.
 
@@ -16,6 +18,7 @@ use std::net::IpAddr;
 
 use crate::record::NodeId;
 use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
+use crate::wire::claim::Claim;
 
 /// An address with several owners.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,29 +59,36 @@ impl Addresses {
             return BTreeSet::new();
         }
         let owners = self.0.entry(network).or_default();
-        let contested = owners.update((owner, id), old, new);
+        let mut contested = owners.update((owner, id), old, new);
+        // The state and the claims of an endpoint decide who gets an address.
+        let kept = new.iter().flat_map(|new| &new.addresses).map(|cidr| cidr.addr);
+        contested.extend(kept.filter(|addr| owners.is_contested(*addr)));
         if owners.is_empty() {
             self.0.remove(&network);
         }
         contested
     }
 
-    /// The endpoints with an address in a network, in order of precedence. `state` has the state of an endpoint.
+    /// The endpoints with an address in a network, by owner and id.
+    pub(super) fn claimants(&self, network: NetworkId, addr: IpAddr) -> impl Iterator<Item = (NodeId, EndpointId)> {
+        self.0.get(&network).into_iter().flat_map(move |owners| owners.endpoints(addr))
+    }
+
+    /// The endpoints with an address in a network, in order of precedence. `standing` has the state and the claim of an endpoint.
     pub(super) fn endpoints(
         &self,
         network: NetworkId,
         addr: IpAddr,
         is_down: impl Fn(NodeId) -> bool,
-        state: impl Fn(NodeId, EndpointId) -> Option<EndpointState>,
+        standing: impl Fn(NodeId, EndpointId) -> Option<(EndpointState, Claim)>,
     ) -> Vec<(NodeId, EndpointId)> {
-        let mut endpoints: Vec<_> =
-            self.0.get(&network).into_iter().flat_map(|owners| owners.endpoints(addr)).collect();
+        let mut endpoints: Vec<_> = self.claimants(network, addr).collect();
         if endpoints.len() > 1 {
-            let rank = |owner, id| match state(owner, id) {
-                Some(EndpointState::Enabled) => 0,
-                Some(EndpointState::Unhealthy) => 1,
-                Some(EndpointState::Disabled) => 2,
-                None => 3,
+            let rank = |owner, id| match standing(owner, id) {
+                Some((EndpointState::Enabled, claim)) => (0, claim),
+                Some((EndpointState::Unhealthy, claim)) => (1, claim),
+                Some((EndpointState::Disabled, claim)) => (2, claim),
+                None => (3, Claim::default()),
             };
             endpoints.sort_by_cached_key(|(owner, id)| (is_down(*owner), rank(*owner, *id), *owner, *id));
         }
@@ -91,10 +101,10 @@ impl Addresses {
         network: NetworkId,
         addr: IpAddr,
         is_down: impl Fn(NodeId) -> bool,
-        state: impl Fn(NodeId, EndpointId) -> Option<EndpointState>,
+        standing: impl Fn(NodeId, EndpointId) -> Option<(EndpointState, Claim)>,
     ) -> Option<Conflict> {
         let services: Vec<_> = self.0.get(&network)?.services(addr).cloned().collect();
-        let endpoints = self.endpoints(network, addr, is_down, state);
+        let endpoints = self.endpoints(network, addr, is_down, standing);
         (services.len() + endpoints.len() > 1).then_some(Conflict { network, addr, services, endpoints })
     }
 

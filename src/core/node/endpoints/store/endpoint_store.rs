@@ -1,6 +1,7 @@
 //! [`EndpointStore`]: decides which deltas are accepted and which tables are held. It passes each change to the parts that
 //! own the state: `tables`, `epochs`, `addresses`, `quotas` and others.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::addresses::Addresses;
@@ -26,6 +27,8 @@ pub struct EndpointStore {
     pub(super) epochs: Epochs,
     pub(super) addresses: Addresses,
     pub(super) quotas: Quotas,
+    /// Listed members whose version reads no claims.
+    owners_without_claims: BTreeSet<NodeId>,
     owners: Owners,
     pending: PendingDeltas,
     /// Set if the node is a mutant.
@@ -42,6 +45,7 @@ impl EndpointStore {
             epochs: Epochs::default(),
             addresses: Addresses::default(),
             quotas: Quotas::default(),
+            owners_without_claims: BTreeSet::new(),
             owners: Owners::default(),
             pending: PendingDeltas::default(),
             mutant: None,
@@ -109,6 +113,20 @@ impl EndpointStore {
         self.pending.remove_where(|table| table.owner == owner);
         self.owners.remove(owner);
         outcome
+    }
+
+    /// Whether claims decide who gets an address: all listed members read them.
+    pub fn do_claims_count(&self) -> bool {
+        self.owners_without_claims.is_empty()
+    }
+
+    /// Notes whether a member is listed with a version that reads no claims.
+    pub(in crate::node) fn set_lacks_claims(&mut self, owner: NodeId, lacks_claims: bool) {
+        if lacks_claims {
+            self.owners_without_claims.insert(owner);
+        } else {
+            self.owners_without_claims.remove(&owner);
+        }
     }
 
     /// Whether the digests cover the tables of this owner.

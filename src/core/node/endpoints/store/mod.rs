@@ -13,7 +13,7 @@
 //! | `owners`, `quotas` | whose tables are accepted; number and size of records |
 //! | `pending` | deltas that wait for their predecessors |
 //!
-//! Without state of their own: `own_writes` has the writes of this node, `readers` what readers see, `digests` the
+//! Without state of their own: `own_writes` has the writes of this node, `claims` their claims to addresses, `readers` what readers see, `digests` the
 //! comparison of two stores, `outcome` the results.
 //!
 //! # Which deltas are accepted
@@ -39,6 +39,7 @@
 //! The store does not know which owners are down. Readers get that from the member list.
 
 mod addresses;
+mod claims;
 mod digests;
 mod dropped_tables;
 mod endpoint_store;
@@ -59,6 +60,7 @@ mod tables;
 mod tests;
 
 pub use self::addresses::Conflict;
+pub(in crate::node) use self::claims::Outlook;
 pub use self::digests::{DELTAS_BYTES_MAX, Differences};
 pub use self::endpoint_store::EndpointStore;
 pub use self::outcome::{DeltaRefused, Outcome, RecordChange};

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::claims::{Outlook, Written};
 use super::endpoint_store::EndpointStore;
 use super::outcome::Outcome;
 use super::owner_table::{Fit, OwnerTable, TableId, Usage};
@@ -16,7 +17,7 @@ use crate::record::network::{
     ATTACHMENTS_MAX, Attachment, CHECK_FAILURE_LABEL, Endpoint, EndpointId, EndpointName, EndpointState, Mac,
     NetworkError, NetworkId,
 };
-use crate::wire::endpoint_delta::{Body, Change, Delta, Key, Scope, VersionRef};
+use crate::wire::endpoint_delta::{Body, Change, ClaimedEndpoint, Delta, Key, Scope, VersionRef};
 use crate::wire::evidence::Signature;
 
 /// What a further label adds to a record beside its key and its value, at most.
@@ -90,7 +91,7 @@ impl EndpointStore {
 
     // ---- endpoints -------------------------------------------------------------------------------------------
 
-    /// Sets endpoints of this node; `None` deletes one.
+    /// Sets endpoints of this node, without new claims; `None` deletes one.
     ///
     /// # Errors
     /// [`WriteError`] if a limit is exceeded. Then nothing was changed.
@@ -100,10 +101,23 @@ impl EndpointStore {
         network: NetworkId,
         endpoints: impl IntoIterator<Item = (EndpointId, Option<Endpoint>)>,
     ) -> Result<Outcome, WriteError> {
+        self.claim_endpoints(generation, network, endpoints, None)
+    }
+
+    /// The same. With an outlook, the endpoints claim the addresses that they take.
+    pub(in crate::node) fn claim_endpoints(
+        &mut self,
+        generation: u64,
+        network: NetworkId,
+        endpoints: impl IntoIterator<Item = (EndpointId, Option<Endpoint>)>,
+        outlook: Option<Outlook<'_>>,
+    ) -> Result<Outcome, WriteError> {
         self.epoch(network, self.me).ok_or(WriteError::NotAttached(network))?;
-        let changes = endpoints.into_iter().map(|(id, endpoint)| {
-            let body = endpoint.as_ref().map(Body::of_endpoint).transpose()?;
-            Ok(Change { key: id.into(), body })
+        let written: Written = endpoints.into_iter().collect();
+        let changes = written.iter().map(|(&id, endpoint)| {
+            let name = EndpointName { network, owner: self.me, id };
+            let body = endpoint.as_ref().map(|endpoint| self.with_claims(name, endpoint, &written, outlook).body());
+            Ok(Change { key: id.into(), body: body.transpose()? })
         });
         let changes: Vec<_> = changes.collect::<Result<_, WriteError>>()?;
         self.write(generation, Scope::Network(network), changes)
@@ -113,16 +127,17 @@ impl EndpointStore {
     ///
     /// # Errors
     /// [`WriteError::NoEndpoint`].
-    pub fn set_endpoint_state(
+    pub(in crate::node) fn set_endpoint_state(
         &mut self,
         generation: u64,
         network: NetworkId,
         id: EndpointId,
         state: EndpointState,
+        outlook: Option<Outlook<'_>>,
     ) -> Result<Outcome, WriteError> {
         let name = EndpointName { network, owner: self.me, id };
         let endpoint = self.endpoint(name).ok_or(WriteError::NoEndpoint(id))?;
-        self.set_endpoints(generation, network, [(id, Some(Endpoint { state, ..endpoint }))])
+        self.claim_endpoints(generation, network, [(id, Some(Endpoint { state, ..endpoint }))], outlook)
     }
 
     /// Records the result of a health check: the state of the endpoint, and why the check fails ([`CHECK_FAILURE_LABEL`]).
@@ -138,7 +153,7 @@ impl EndpointStore {
         failure: Option<String>,
     ) -> Result<Outcome, WriteError> {
         let name = EndpointName { network, owner: self.me, id };
-        let endpoint = self.endpoint(name).ok_or(WriteError::NoEndpoint(id))?;
+        let endpoint = self.claimed(name).ok_or(WriteError::NoEndpoint(id))?;
         let failure = failure.as_deref();
         let body = with_health(endpoint, failure, self.has_room_for_reason(failure));
         let changes = body.map(|body| Change { key: id.into(), body: Some(body) });
@@ -156,17 +171,18 @@ impl EndpointStore {
     ///
     /// # Errors
     /// [`WriteError`] if a limit is exceeded. Then nothing was changed.
-    pub fn replace_endpoints(
+    pub(in crate::node) fn replace_endpoints(
         &mut self,
         generation: u64,
         network: NetworkId,
         endpoints: BTreeMap<EndpointId, Endpoint>,
+        outlook: Option<Outlook<'_>>,
     ) -> Result<Outcome, WriteError> {
         let own = self.owner_table(Scope::Network(network), self.me);
         let present = own.into_iter().flat_map(OwnerTable::iter).map(|(key, _)| key.endpoint());
         let deleted: Vec<_> = present.filter(|id| !endpoints.contains_key(id)).map(|id| (id, None)).collect();
         let set = endpoints.into_iter().map(|(id, endpoint)| (id, Some(endpoint)));
-        self.set_endpoints(generation, network, deleted.into_iter().chain(set))
+        self.claim_endpoints(generation, network, deleted.into_iter().chain(set), outlook)
     }
 
     fn write(&mut self, generation: u64, scope: Scope, changes: Vec<Change>) -> Result<Outcome, WriteError> {
@@ -195,10 +211,12 @@ impl EndpointStore {
         let mut by_network: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, body) in self.endpoints_of(self.me) {
             let changes = by_network.entry(name.network).or_default();
-            let changed = body.endpoint().ok().and_then(|old| Some(Endpoint { state: new_state(name, &old)?, ..old }));
-            if let Some(new) = changed {
+            if let Ok(mut claimed) = body.claimed()
+                && let Some(state) = new_state(name, &claimed.endpoint)
+            {
+                claimed.endpoint.state = state;
                 // A record that cannot be written in its new state must not stay in the old one.
-                changes.push(Change { key: name.id.into(), body: Body::of_endpoint(&new).ok() });
+                changes.push(Change { key: name.id.into(), body: claimed.body().ok() });
             }
         }
 
@@ -329,7 +347,8 @@ impl EndpointStore {
 }
 
 /// The record of an endpoint after the result of its check; none: it stays as it is. `has_room`: the reason may make it larger.
-pub(in crate::node) fn with_health(old: Endpoint, failure: Option<&str>, has_room: bool) -> Option<Body> {
+pub(in crate::node) fn with_health(old: ClaimedEndpoint, failure: Option<&str>, has_room: bool) -> Option<Body> {
+    let ClaimedEndpoint { endpoint: old, claims } = old;
     let state = if failure.is_none() { EndpointState::Enabled } else { EndpointState::Unhealthy };
     let is_same = old.state == state && old.labels.get(CHECK_FAILURE_LABEL).map(String::as_str) == failure;
     if is_same || old.state == EndpointState::Disabled {
@@ -341,8 +360,9 @@ pub(in crate::node) fn with_health(old: Endpoint, failure: Option<&str>, has_roo
     let mut explained = plain.clone();
     explained.labels.extend(failure.filter(|_| has_room).map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.to_owned())));
     // The reason must not keep an endpoint with many labels in traffic.
-    let body = Body::of_endpoint(&explained).or_else(|_| Body::of_endpoint(&plain)).ok()?;
-    (Body::of_endpoint(&old).ok().as_ref() != Some(&body)).then_some(body)
+    let encode = |endpoint| ClaimedEndpoint { endpoint, claims: claims.clone() }.body().ok();
+    let body = encode(explained).or_else(|| encode(plain))?;
+    (encode(old).as_ref() != Some(&body)).then_some(body)
 }
 
 fn check_own_quota(after: Usage) -> Result<(), WriteError> {

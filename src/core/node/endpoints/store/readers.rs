@@ -7,7 +7,8 @@ use super::endpoint_store::EndpointStore;
 use super::owner_table::OwnerTable;
 use crate::record::NodeId;
 use crate::record::network::{Attachment, Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
-use crate::wire::endpoint_delta::{Body, Key, Scope};
+use crate::wire::claim::Claim;
+use crate::wire::endpoint_delta::{Body, ClaimedEndpoint, Key, Scope};
 
 impl EndpointStore {
     // ---- attachments -----------------------------------------------------------------------------------------
@@ -73,6 +74,12 @@ impl EndpointStore {
         self.endpoint_body(network, owner, id)?.endpoint().ok()
     }
 
+    /// One visible endpoint with its claims.
+    pub(in crate::node) fn claimed(&self, name: EndpointName) -> Option<ClaimedEndpoint> {
+        let EndpointName { network, owner, id } = name;
+        self.endpoint_body(network, owner, id)?.claimed().ok()
+    }
+
     /// The endpoints with this id in a network: usually one, but owners choose ids independently.
     pub fn find(&self, network: NetworkId, id: EndpointId) -> impl Iterator<Item = EndpointName> {
         let owners = self.attached(network).filter(move |owner| self.endpoint_body(network, *owner, id).is_some());
@@ -93,12 +100,14 @@ impl EndpointStore {
         addr: IpAddr,
         is_down: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, EndpointId)> {
-        self.addresses.endpoints(network, addr, is_down, |owner, id| self.endpoint_state(network, owner, id))
+        let standing = |owner, id| self.standing(EndpointName { network, owner, id }, addr);
+        self.addresses.endpoints(network, addr, is_down, standing)
     }
 
     /// The conflict about an address in a network; none: the address has one owner at most.
     pub fn conflict(&self, network: NetworkId, addr: IpAddr, is_down: impl Fn(NodeId) -> bool) -> Option<Conflict> {
-        self.addresses.conflict(network, addr, is_down, |owner, id| self.endpoint_state(network, owner, id))
+        let standing = |owner, id| self.standing(EndpointName { network, owner, id }, addr);
+        self.addresses.conflict(network, addr, is_down, standing)
     }
 
     /// All conflicts in a network, by address.
@@ -107,7 +116,10 @@ impl EndpointStore {
         contested.into_iter().filter_map(|addr| self.conflict(network, addr, &is_down)).collect()
     }
 
-    fn endpoint_state(&self, network: NetworkId, owner: NodeId, id: EndpointId) -> Option<EndpointState> {
-        Some(self.endpoint(EndpointName { network, owner, id })?.state)
+    /// The state of an endpoint, and its claim to an address as far as claims count.
+    pub(super) fn standing(&self, name: EndpointName, addr: IpAddr) -> Option<(EndpointState, Claim)> {
+        let claimed = self.claimed(name)?;
+        let claim = if self.do_claims_count() { claimed.claim(addr)? } else { Claim::default() };
+        Some((claimed.endpoint.state, claim))
     }
 }

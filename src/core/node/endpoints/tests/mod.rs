@@ -3,6 +3,7 @@
 mod anti_entropy;
 mod broadcast_latency;
 mod churn;
+mod claims;
 mod returns;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -569,7 +570,8 @@ fn endpoint_of_a_later_format_is_stored_and_forwarded_unchanged() {
     world.run_for(20 * MS);
     // A later version of gossipd has run on this node, and has written the endpoint.
     let known_fields = Body::of_endpoint(&web(6)).unwrap();
-    let later = Body::from_bytes(&[&[9], &known_fields.as_bytes()[1..], b"later fields"].concat());
+    let no_claims = [0];
+    let later = Body::from_bytes(&[&[9], &known_fields.as_bytes()[1..], &no_claims, b"later fields"].concat());
     let mut table = world.node(1).endpoints().delta_since(written.scope, id(1), Version::NONE).unwrap();
     table.history = vec![Version { seq: written.version.seq + 1, ..written.version }];
     table.changes[0].body = Some(later.clone());
@@ -674,6 +676,7 @@ fn write_is_acked_when_all_attached_nodes_have_it() {
 fn address_moves_to_the_other_endpoint_when_its_owner_is_down() {
     let mut world = World::attached(5);
     let first = usize::from(id(1) > id(2)) + 1;
+    // Both claims have the same time.
     world.set(1, 1, Some(web(5)));
     world.set(2, 1, Some(web(5)));
     world.run_for(20 * MS);

@@ -1,0 +1,149 @@
+//! Which of several endpoints gets an address. Each story runs with both orders of the node ids.
+
+use super::*;
+use crate::record::network::EndpointState::{Disabled, Enabled};
+
+const PAIRS: [(usize, usize); 2] = [(1, 2), (2, 1)];
+
+fn claim(world: &mut World, n: usize) {
+    world.set(n, 1, Some(web(5)));
+    world.run_for(50 * MS);
+}
+
+fn set_state(world: &mut World, n: usize, state: EndpointState) {
+    world.write(n, Write::SetState { network: net(), id: endpoint_id(1), state });
+    world.run_for(50 * MS);
+}
+
+/// The node whose endpoint owns the address, as node 0 has told its listeners.
+fn owner(world: &World) -> usize {
+    let told = world.events.iter().rev().find_map(|(_, n, event)| match event {
+        Event::AddressConflict { new, .. } if *n == 0 => Some(new.clone().unwrap()),
+        _ => None,
+    });
+    let node = world.node(0);
+    let listed = node.endpoints().conflicts(net(), |owner| node.owner_down_since_ms(owner).is_some());
+    assert_eq!(listed, Vec::from_iter(told));
+    (0..world.nodes.len()).find(|n| id(*n) == listed[0].endpoints[0].0).unwrap()
+}
+
+fn restart(world: &mut World, n: usize, version: &'static str) {
+    world.version = version;
+    world.start(n);
+    world.run_for(2_000 * MS);
+}
+
+#[test]
+fn first_endpoint_keeps_its_address_through_later_writes_checks_and_boots() {
+    for (first, later) in PAIRS {
+        let mut world = World::attached(3);
+        claim(&mut world, first);
+        claim(&mut world, later);
+        assert_eq!(owner(&world), first);
+
+        let mut changed = Endpoint { task: Some("renamed".to_owned()), ..web(5) };
+        changed.addresses.insert(0, "10.0.9.77/24".parse().unwrap());
+        world.set(first, 1, Some(changed));
+        world.withdrawn = Some(endpoint_id(1));
+        restart(&mut world, first, "1");
+        assert_eq!(owner(&world), later, "an unhealthy endpoint is in a later class");
+
+        world.write(first, Write::SetHealth { network: net(), id: endpoint_id(1), failure: None });
+        world.run_for(50 * MS);
+        assert_eq!(owner(&world), first);
+    }
+}
+
+#[test]
+fn same_write_again_makes_no_new_version() {
+    let mut world = World::attached(2);
+    claim(&mut world, 1);
+    assert_eq!(world.set(1, 1, Some(web(5))), None);
+}
+
+#[test]
+fn endpoint_that_took_the_address_of_a_disabled_one_keeps_it() {
+    for ((first, later), is_announced_before) in PAIRS.into_iter().flat_map(|pair| [(pair, false), (pair, true)]) {
+        let mut world = World::attached(3);
+        claim(&mut world, first);
+        if is_announced_before {
+            claim(&mut world, later);
+        }
+        set_state(&mut world, first, Disabled);
+        claim(&mut world, later);
+        set_state(&mut world, first, Enabled);
+        assert_eq!(owner(&world), later);
+    }
+}
+
+#[test]
+fn endpoint_that_took_the_address_of_a_node_that_was_down_keeps_it() {
+    for (first, later) in PAIRS {
+        let mut world = World::attached(4);
+        claim(&mut world, first);
+        world.stop(first);
+        world.run_for(3_000 * MS);
+        claim(&mut world, later);
+        restart(&mut world, first, "1");
+        assert_eq!((world.node(0).owner_down_since_ms(id(first)), owner(&world)), (None, later));
+    }
+}
+
+#[test]
+fn clock_that_is_behind_does_not_favour_a_node_that_saw_the_address_in_use() {
+    for (first, later) in PAIRS {
+        let mut world = World::attached(3);
+        claim(&mut world, first);
+        let behind = Now { unix_ms: EPOCH_MS - 3_600_000, ..world.now() };
+        let write = Write::Set { network: net(), endpoints: vec![(endpoint_id(1), Some(web(5)))] };
+        world.node_mut(later).handle_write(behind, write).unwrap();
+        world.flush(later);
+        world.run_for(50 * MS);
+        assert_eq!(owner(&world), first);
+    }
+}
+
+#[test]
+fn endpoint_that_is_removed_and_written_again_loses_its_place_also_within_one_delta() {
+    let mut world = World::attached(3);
+    claim(&mut world, 1);
+    claim(&mut world, 2);
+    world.deaf.insert(0);
+    world.set(1, 1, None);
+    claim(&mut world, 1);
+    world.deaf.clear();
+    world.run_for(3_000 * MS);
+    assert_eq!(owner(&world), 2);
+}
+
+#[test]
+fn claims_count_only_while_no_node_of_0_7_is_listed() {
+    let (lower, higher) = if id(1) < id(2) { (1, 2) } else { (2, 1) };
+    let mut world = World::attached(4);
+    claim(&mut world, higher);
+    claim(&mut world, lower);
+    restart(&mut world, 3, "0.7.0");
+    assert_eq!(owner(&world), lower);
+
+    world.stop(3);
+    world.run_for(3_000 * MS);
+    assert_eq!(owner(&world), lower, "a node that is down may run behind a cut");
+    restart(&mut world, 3, "0.8.0");
+    assert_eq!(owner(&world), higher);
+}
+
+#[test]
+fn end_of_an_upgrade_changes_no_owner_and_older_endpoints_count_as_the_earliest() {
+    let (lower, higher) = if id(1) < id(2) { (1, 2) } else { (2, 1) };
+    let mut world = World::attached(4);
+    restart(&mut world, 3, "0.7.0");
+    claim(&mut world, higher);
+    claim(&mut world, lower);
+    restart(&mut world, 3, "0.8.0");
+    assert_eq!(owner(&world), lower);
+
+    world.set(lower, 1, None);
+    world.set(higher, 1, Some(Endpoint { task: None, ..web(5) }));
+    claim(&mut world, lower);
+    assert_eq!(owner(&world), higher);
+}
