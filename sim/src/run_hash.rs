@@ -80,7 +80,7 @@ impl RunHash {
                     self.number(stamp.map_or(0, |stamp| stamp.at.bits()));
                 }
             }
-            Event::Endpoints { revision, cause, change, down_since_ms } => {
+            Event::Endpoints { revision, cause, change, down_since_ms, has_tables: _ } => {
                 self.number(*revision);
                 self.cause(*cause);
                 self.change(change);

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::metrics;
 use super::mutex::lock;
+use super::own_attachment::marked;
 use crate::session::{
     Entry, Filter, History, Limits, ReadResult, ResumeError, Session, Snapshot, SnapshotItem, snapshot,
 };
@@ -117,13 +118,22 @@ impl EventLog {
 
     /// Appends a change, with a higher revision than all before, and wakes the readers.
     pub(super) fn publish(&self, change: Change) {
+        self.publish_marked(change, (None, None));
+    }
+
+    /// The same. For an attachment of this node, `has_tables` tells whether the tables had come before the change, and after it.
+    pub(super) fn publish_marked(&self, change: Change, has_tables: (Option<bool>, Option<bool>)) {
         let revision = change.revision;
+        let rows = match (&change.values, has_tables) {
+            (Values::Networks { old, new }, (Some(had), Some(has))) => Some([(old.clone(), had), (new.clone(), has)]),
+            _ => None,
+        };
         let line = Line::Change(Box::new(change));
-        let Ok(mut text) = serde_json::to_vec(&line) else { return };
-        text.push(b'\n');
+        let marks = rows.iter().flatten().filter_map(|(row, is_complete)| Some((row.as_deref()?, *is_complete)));
+        let Ok(text) = marked(&line, marks) else { return };
         let Line::Change(change) = line else { return };
         // A copy has no spare room, which the limit would not count.
-        let logged = LoggedChange::new(change.values, Bytes::copy_from_slice(&text));
+        let logged = LoggedChange::new(change.values, Bytes::copy_from_slice(text.as_bytes()));
         let bytes = logged.bytes();
         self.log().history.append(Entry { revision, bytes, change: logged });
         self.signal.send_modify(|count| *count += 1);

@@ -55,8 +55,8 @@ pub enum SnapshotItem {
     Member(Member),
     /// A spec entry.
     Spec(Arc<SpecEntry>),
-    /// An attachment: owner, network, and since when the owner is down (milliseconds since the Unix epoch).
-    Attachment(NodeId, NetworkId, Attachment, Option<u64>),
+    /// An attachment: owner, network, and since when the owner is down (milliseconds since the Unix epoch), and [`Node::has_tables`].
+    Attachment(NodeId, NetworkId, Attachment, Option<u64>, Option<bool>),
     /// An endpoint, and since when its owner is down (milliseconds since the Unix epoch).
     Endpoint(EndpointName, Body, Option<u64>),
     /// An address that several endpoints have.
@@ -104,7 +104,13 @@ pub fn snapshot(node: &Node, filter: &Filter) -> Arc<Vec<SnapshotItem>> {
     if filter.wants_topic(Topic::Networks) {
         let all = tables.attachments().filter(|(_, network, _)| filter.wants_network(*network));
         items.extend(all.map(|(owner, network, attachment)| {
-            SnapshotItem::Attachment(owner, network, attachment, down_nodes.since(owner))
+            SnapshotItem::Attachment(
+                owner,
+                network,
+                attachment,
+                down_nodes.since(owner),
+                node.has_tables(owner, network),
+            )
         }));
     }
     for network in tables.networks().filter(|network| filter.wants_network(*network)) {

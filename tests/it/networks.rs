@@ -277,6 +277,28 @@ fn options() -> WatchOptions {
 }
 
 #[tokio::test]
+async fn attach_answers_with_the_endpoints_of_the_network_and_the_own_row_says_so() {
+    let nodes = start_cluster(&["one", "two"]);
+    let (one, two) = (client(&nodes[0]).await, client(&nodes[1]).await);
+    let first = one.attach_with_outcome("web", &AttachRequest::default(), Some(Duration::from_secs(20))).await.unwrap();
+    assert_eq!(first.complete, Some(true));
+    let set = (1..=250).map(|n| spec(&format!("box.{n}"), &format!("10.0.9.{n}/24"))).collect();
+    one.set_endpoints("web", &EndpointsRequest { set, ..Default::default() }, None).await.unwrap();
+
+    // On a busy machine, the answer may come before the endpoints.
+    let mut outcome = two.attach_with_outcome("web", &AttachRequest::default(), None).await.unwrap();
+    while outcome.complete != Some(true) {
+        outcome = two.attach_with_outcome("web", &AttachRequest::default(), None).await.unwrap();
+    }
+    assert_eq!(outcome.response.network.endpoints, Some(250));
+
+    let network = nodes[1].get("/v1/networks/web").json();
+    let mut marks: Vec<_> = network["nodes"].as_array().unwrap().iter().map(|row| row["complete"].as_bool()).collect();
+    marks.sort_unstable();
+    assert_eq!(marks, [None, Some(true)], "{network}");
+}
+
+#[tokio::test]
 async fn watch_reports_each_network_change_once_and_matches_the_listing() {
     let mut nodes = start_cluster(&["one", "two"]);
     let two = client(&nodes[1]).await;

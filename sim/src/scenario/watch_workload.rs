@@ -82,12 +82,10 @@ impl StreamChange {
                 let key = new.as_ref().or(old.as_ref())?.key();
                 (*revision, Key::Spec(key), old.as_deref().map(hash), new.as_deref().map(hash))
             }
-            Event::Endpoints { revision, change, down_since_ms: (was_down, is_down), .. } => match change {
+            Event::Endpoints { revision, change, down_since_ms: (was_down, is_down), has_tables, .. } => match change {
                 RecordChange::Attachment { owner, network, old, new } => {
-                    let (old, new) = (
-                        old.as_deref().map(|endpoint| (endpoint, *was_down)),
-                        new.as_deref().map(|endpoint| (endpoint, *is_down)),
-                    );
+                    let old = old.as_deref().map(|attachment| (attachment, *was_down, has_tables.0));
+                    let new = new.as_deref().map(|attachment| (attachment, *is_down, has_tables.1));
                     (*revision, Key::Attachment(*owner, *network), old.map(hash), new.map(hash))
                 }
                 RecordChange::Endpoint { name, old, new } => {
@@ -117,7 +115,9 @@ pub(crate) fn listed(listed: &SnapshotItem) -> Option<(Key, u128)> {
     Some(match listed {
         SnapshotItem::Member(one) => (Key::Member(one.swim.identity.id), member_hash(one)),
         SnapshotItem::Spec(one) => (Key::Spec(one.key()), hash(&**one)),
-        SnapshotItem::Attachment(owner, network, one, down) => (Key::Attachment(*owner, *network), hash((one, *down))),
+        SnapshotItem::Attachment(owner, network, one, down, has_tables) => {
+            (Key::Attachment(*owner, *network), hash((one, *down, *has_tables)))
+        }
         SnapshotItem::Endpoint(name, body, down) => (Key::Endpoint(*name), hash((&body.endpoint().ok()?, *down))),
         SnapshotItem::Conflict(one) => (Key::Conflict(one.network, one.addr), hash(one)),
     })

@@ -1,14 +1,19 @@
 //! `/v1/networks`: the networks that nodes are attached to, and this node's attachments.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
 use gossipd_client::api::{
     AttachRequest, AttachResponse, EndpointAcks, Network, Networks, Problem, ProblemKind, WaitQuery,
 };
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::NetworkId;
 use gossipd_core::wire::endpoint_delta::Scope;
+use serde::Serialize;
+use tokio::time::{Instant, timeout};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Params, Reference, parse_wait, uncancelled};
 use super::routes::{Routes, routes};
@@ -17,10 +22,16 @@ use crate::agent::convert::{api_attachment, api_conflict, parse_mac};
 use crate::agent::endpoints::references::{find_network, network_id, network_name, network_names};
 use crate::agent::membership::Membership;
 use crate::agent::net::addresses::{AddrSpec, interface_addrs, ip_of};
+use crate::agent::own_attachment::marked;
 use crate::session::DownNodes;
 
 #[cfg(test)]
 use super::openapi;
+
+/// How long an attach waits for the tables of its network.
+const TABLES_WAIT: Duration = Duration::from_secs(5);
+/// Time between two looks whether the tables are still worth waiting for.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -33,24 +44,31 @@ pub(super) fn routes() -> Routes {
 /// All networks with at least one attached node, at one revision.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/networks",
     responses((status = 200, description = "The networks.", body = Networks), openapi::OfTables)))]
-async fn list_networks(State(daemon): App) -> Answer<Networks> {
+async fn list_networks(State(daemon): App) -> Result<Response, Problem> {
     let read = |node: &Node| {
         let downs = DownNodes::at(node);
         let mut networks: Vec<_> = network_names(node).into_keys().map(|id| api_network(node, &downs, id)).collect();
         networks.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
-        Networks { revision: node.revision(), networks }
+        let all = Networks { revision: node.revision(), networks };
+        with_own_rows(node, &all, &all.networks)
     };
-    Ok(Json(daemon.member()?.core.query(read).await?))
+    daemon.member()?.core.query(read).await?
 }
 
 /// One network: an id or a unique name.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/networks/{reference}", params(("reference" = String, Path)),
     responses((status = 200, description = "The network.", body = Network), openapi::OfNetwork)))]
-async fn get_network(State(daemon): App, Reference(reference): Reference) -> Answer<Network> {
-    network(&*daemon.member()?, reference).await.map(Json)
+async fn get_network(State(daemon): App, Reference(reference): Reference) -> Result<Response, Problem> {
+    let read = move |node: &Node| -> Result<_, Problem> {
+        let network = api_network(node, &DownNodes::at(node), find_network(node, &reference)?);
+        with_own_rows(node, &network, [&network])
+    };
+    daemon.member()?.core.query(read).await?
 }
 
 /// Attach this node to a network, or change its attachment. An attached node has the network's endpoints.
+///
+/// The answer waits up to 5 s for these endpoints, but not for members that are suspect or down. `complete` tells whether they have come.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/networks/{reference}/attach", params(("reference" = String, Path)),
     request_body = AttachRequest, responses((status = 200, description = "Attached.", body = AttachResponse), openapi::OfAttach)))]
 async fn attach(
@@ -58,8 +76,9 @@ async fn attach(
     _: MayWrite,
     Reference(reference): Reference,
     Body(request): Body<AttachRequest>,
-) -> Answer<AttachResponse> {
-    uncancelled(async move { write_attachment(&*daemon.member()?, reference, request).await }).await
+) -> Result<Response, Problem> {
+    let attached = uncancelled(async move { write_attachment(&*daemon.member()?, reference, request).await }).await;
+    attached.map(|Json(response)| response)
 }
 
 /// Detach this node from a network. Its endpoints there are removed, and it does not get those of other nodes any more.
@@ -82,12 +101,24 @@ async fn detach(
     .await
 }
 
-async fn network(membership: &Membership, reference: String) -> Result<Network, Problem> {
-    let read = move |node: &Node| {
-        let id = find_network(node, &reference)?;
-        Ok(api_network(node, &DownNodes::at(node), id))
-    };
-    membership.core.query(read).await?
+/// The answer to an attach. `AttachResponse` gets no new field.
+#[derive(Serialize)]
+struct Attached {
+    #[serde(flatten)]
+    response: AttachResponse,
+    complete: bool,
+}
+
+/// Answers with `whole`, which contains these networks. The attachments of this node tell whether the tables have come.
+fn with_own_rows<'a>(
+    node: &Node,
+    whole: &impl Serialize,
+    networks: impl IntoIterator<Item = &'a Network>,
+) -> Result<Response, Problem> {
+    let rows = networks.into_iter().flat_map(|network| &network.nodes);
+    let marks = rows.filter_map(|row| Some((row, node.has_tables(row.node, row.network)?)));
+    let text = marked(whole, marks).map_err(Problem::internal)?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 
 fn api_network(node: &Node, downs: &DownNodes, id: NetworkId) -> Network {
@@ -110,7 +141,7 @@ async fn write_attachment(
     membership: &Membership,
     reference: String,
     request: AttachRequest,
-) -> Result<AttachResponse, Problem> {
+) -> Result<Response, Problem> {
     let AttachRequest { name, data_path_addr, mac, wait } = request;
     let wait = parse_wait(wait.as_deref())?;
     let mac = mac.as_deref().map(parse_mac).transpose()?;
@@ -128,8 +159,30 @@ async fn write_attachment(
     refuse_built_in(id)?;
     let vtep = data_path_addr.unwrap_or(membership.addresses().data_path);
     let version = membership.core.write(Write::Attach { network: id, name, vtep, mac }).await?;
-    let seen = wait_for_acks(membership, Scope::Attachments, version, wait).await?;
-    Ok(AttachResponse { network: network(membership, id.to_string()).await?, seen })
+    let acks = wait_for_acks(membership, Scope::Attachments, version, wait);
+    let (seen, ()) = tokio::try_join!(acks, wait_for_tables(membership, id))?;
+
+    let answer = move |node: &Node| -> Result<_, Problem> {
+        let network = api_network(node, &DownNodes::at(node), find_network(node, &id.to_string())?);
+        let complete = node.has_tables(node.identity().id, id) == Some(true);
+        let attached = Attached { response: AttachResponse { network, seen }, complete };
+        with_own_rows(node, &attached, [&attached.response.network])
+    };
+    membership.core.query(answer).await?
+}
+
+async fn wait_for_tables(membership: &Membership, network: NetworkId) -> Result<(), Problem> {
+    let end = Instant::now() + TABLES_WAIT;
+    loop {
+        let before = membership.core.progress().confirmations;
+        if Instant::now() >= end || !membership.core.query(move |node| node.are_tables_coming(network)).await? {
+            return Ok(());
+        }
+        let arrival = membership.core.wait(|progress| progress.confirmations != before);
+        if let Ok(progress) = timeout(LOOK_INTERVAL.min(end - Instant::now()), arrival).await {
+            progress?;
+        }
+    }
 }
 
 /// Refuses changes of this node's attachment to the network `host`.

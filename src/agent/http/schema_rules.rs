@@ -31,6 +31,7 @@ impl Modify for Precise {
                 _ => complete(schema),
             }
         }
+        add_completeness(components);
         let optional: Vec<String> = components
             .schemas
             .iter()
@@ -77,6 +78,21 @@ fn add_version_strings(components: &mut Components) {
         && let Some(version) = request.properties.get_mut("if_version")
     {
         *version = Schema::OneOf(OneOfBuilder::new().item(version.clone()).item(digits()).build()).into();
+    }
+}
+
+/// Adds the field `complete`, which the released types do not have. Only the answer to an attach always has it.
+fn add_completeness(components: &mut Components) {
+    let of_row =
+        "Only in an attachment of this node, and not in the network `host`: whether the network's endpoints have come.";
+    for (name, description) in
+        [("Attachment", of_row), ("AttachResponse", "Whether the network's endpoints have come.")]
+    {
+        if let Some(RefOr::T(Schema::Object(object))) = components.schemas.get_mut(name) {
+            let field = ObjectBuilder::new().schema_type(Type::Boolean).description(Some(description));
+            object.properties.insert("complete".to_owned(), field.into());
+            object.required.extend((name == "AttachResponse").then(|| "complete".to_owned()));
+        }
     }
 }
 

@@ -22,11 +22,12 @@ use tokio::time::{Instant, sleep_until};
 use super::extract::{App, Params, parse_list};
 use super::routes::{Routes, routes};
 use super::stream_body::{self, Source};
-use crate::agent::convert::object;
+use crate::agent::convert::{api_attachment, object};
 use crate::agent::endpoints::references::network_id;
 use crate::agent::event_log::{EventLog, ReaderSlot};
 use crate::agent::membership::Membership;
 use crate::agent::metrics;
+use crate::agent::own_attachment::marked;
 use crate::agent::time::parse_duration;
 use crate::session::{Filter, Session, Sink, Snapshot, SnapshotItem, StreamMessage};
 
@@ -221,6 +222,11 @@ impl Sink<SnapshotItem, Bytes> for LineSink<'_> {
         let batch = &mut self.batch;
         match message {
             StreamMessage::Hello => batch.line(&Line::Hello(self.hello.clone())),
+            StreamMessage::Item(SnapshotItem::Attachment(owner, network, own, down_since_ms, Some(is_complete))) => {
+                let row = api_attachment(owner, network, &own, down_since_ms);
+                let line = Line::Item(Item { object: Object::Networks { value: Box::new(row.clone()) } });
+                batch.extend(marked(&line, [(&row, is_complete)]).map(Bytes::from));
+            }
             StreamMessage::Item(item) => match object(item, self.hello.node) {
                 Object::Other => {}
                 object => batch.line(&Line::Item(Item { object })),

@@ -24,14 +24,18 @@ impl Task {
                 self.event_log.publish(convert::spec_change(head, old.as_deref(), new.as_deref()));
                 self.progress.send_modify(|progress| progress.specs += 1);
             }
-            Event::Endpoints { revision, cause, change, down_since_ms } => {
+            Event::Endpoints { revision, cause, change, down_since_ms, has_tables } => {
                 tracing::trace!(revision, cause = cause.as_str(), ?change, "endpoints changed");
                 if let RecordChange::Endpoint { name, old, new } = &change {
                     lock(&self.directory).endpoint_changed(*name, old.as_deref(), new.as_deref());
                 }
                 let (was_down, is_down) = down_since_ms;
                 let what = convert::record_change(&change, was_down, is_down);
-                self.event_log.publish(convert::change(ChangeHead { revision, time_ms, cause }, what));
+                self.event_log
+                    .publish_marked(convert::change(ChangeHead { revision, time_ms, cause }, what), has_tables);
+                if has_tables.0 != has_tables.1 {
+                    self.progress.send_modify(|progress| progress.confirmations += 1);
+                }
             }
             Event::AddressConflict { revision, network, addr, old, new } => {
                 match &new {

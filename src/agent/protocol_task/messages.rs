@@ -88,7 +88,7 @@ pub(crate) struct CoreProgress {
     pub changes: u64,
     /// How often a spec entry has changed.
     pub specs: u64,
-    /// How often an acknowledgement wait or a reachability test has ended.
+    /// How often an acknowledgement wait, a reachability test or the wait for the tables of a network has ended.
     pub confirmations: u64,
     /// How often a lease has lost its last endpoint to another write.
     pub superseded_leases: u64,

@@ -46,8 +46,8 @@ pub use self::health_check::{
 pub use self::history::{HistoryEntry, HistoryQuery};
 pub use self::near::{REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, nearness};
 pub use self::network::{
-    ANSWER_TASK_PREFIX, AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict, Endpoint,
-    EndpointAcks, EndpointAcksQuery, EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints,
+    ANSWER_TASK_PREFIX, AttachOutcome, AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict,
+    Endpoint, EndpointAcks, EndpointAcksQuery, EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints,
     EndpointsRequest, EndpointsResponse, FILE_LABEL, FailQuery, LEAVE_LABEL, LeaseLine, LeaseRequest, Network,
     Networks, PING_LABEL, Port, REMOVAL_LABEL_PREFIX, ReplaceRequest, SOCKET_LABEL, STAYS_LABEL, Service,
     SetStateQuery, WaitQuery, boot_id,

@@ -166,6 +166,18 @@ pub struct AttachResponse {
     pub seen: EndpointAcks,
 }
 
+/// The whole response of `POST /v1/networks/{reference}/attach`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct AttachOutcome {
+    /// The network, and which nodes have the attachment.
+    #[serde(flatten)]
+    pub response: AttachResponse,
+    /// Whether this node has the network's endpoints. `None`: a daemon before 0.8.0 does not wait for them.
+    #[serde(default)]
+    pub complete: Option<bool>,
+}
+
 /// Service of an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

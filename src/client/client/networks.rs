@@ -19,9 +19,9 @@ use super::watch::{MemberTable, Notice, Update};
 use super::{Client, ClientError, Standing, milliseconds, percent_encode, query_of};
 use crate::api::watch::Values;
 use crate::api::{
-    AttachRequest, AttachResponse, Attachment, CallRequest, Conflict, Endpoint, EndpointAcks, EndpointAcksQuery,
-    EndpointFilter, Endpoints, EndpointsRequest, EndpointsResponse, LeaseLine, LeaseRequest, Network, Networks, Offer,
-    ReplaceRequest,
+    AttachOutcome, AttachRequest, AttachResponse, Attachment, CallRequest, Conflict, Endpoint, EndpointAcks,
+    EndpointAcksQuery, EndpointFilter, Endpoints, EndpointsRequest, EndpointsResponse, LeaseLine, LeaseRequest,
+    Network, Networks, Offer, ReplaceRequest,
 };
 use crate::record::NodeId;
 use crate::record::network::{EndpointId, NetworkId};
@@ -73,8 +73,8 @@ impl Client {
         self.get(&format!("/v1/networks/{}", percent_encode(reference))).await
     }
 
-    /// Attaches this node to a network. With `wait`, returns when all nodes have the attachment, at latest after that
-    /// time.
+    /// Attaches this node to a network. Returns when this node has the network's endpoints, at latest after 5 s. With `wait`, it also
+    /// waits until all nodes have the attachment, at most that long.
     ///
     /// # Errors
     /// A problem `bad-request`, `ambiguous`, `conflict` (too many attachments), `forbidden`, `not-in-cluster`.
@@ -84,6 +84,19 @@ impl Client {
         request: &AttachRequest,
         wait: Option<Duration>,
     ) -> Result<AttachResponse, ClientError> {
+        Ok(self.attach_with_outcome(reference, request, wait).await?.response)
+    }
+
+    /// As [`Client::attach`], and tells whether the endpoints have come.
+    ///
+    /// # Errors
+    /// As [`Client::attach`].
+    pub async fn attach_with_outcome(
+        &self,
+        reference: &str,
+        request: &AttachRequest,
+        wait: Option<Duration>,
+    ) -> Result<AttachOutcome, ClientError> {
         let request = AttachRequest { wait: wait.map(milliseconds), ..request.clone() };
         self.write(Method::POST, &format!("/v1/networks/{}/attach", percent_encode(reference)), &request, wait).await
     }

@@ -372,7 +372,8 @@ impl<R: Requesters> Driver<R> {
         self.show_view(now);
         // Other nodes may rely on this node from now on.
         if self.view().is_joined && !self.node.is_complete() {
-            self.node.set_complete();
+            self.node.set_complete(now);
+            return true;
         }
         !self.actions.is_empty()
     }

@@ -3,7 +3,7 @@
 //! [`Context`] has no protocol state. Each machine (failure detector, endpoints, …) owns its state and gets the core as a
 //! parameter, so it can send, arm timers and count without access to another machine.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use super::mutants::Mutant;
 use super::signer::Signer;
 use super::time::{Now, micros};
 use super::timer_table::TimerTable;
+use crate::record::network::NetworkId;
 use crate::record::{NodeId, Version};
 use crate::wire::Channel;
 use crate::wire::evidence::Incarnation;
@@ -73,6 +74,8 @@ pub(super) enum RpcPurpose {
     FetchMeta,
     /// Anti-entropy of endpoint tables; how many scopes both nodes were known to hold.
     CompareEndpoints(usize),
+    /// The same for an awaited network, and the number of this node's attachment to it.
+    FirstTables { network: NetworkId, number: u32, scopes: usize },
     /// Which of the members that are down here the peer still knows.
     FindForgotten,
     /// Deltas that are too large for a datagram, of this peer.
@@ -168,6 +171,8 @@ pub(super) struct Context {
     pub(super) refusal: Option<(NodeId, String)>,
     /// Listed members whose changes reach listeners later.
     pub(super) returns: BTreeMap<NodeId, Return>,
+    /// Networks of this node whose tables have not come yet: see `endpoints::arrivals`.
+    pub(super) awaited_networks: BTreeSet<NetworkId>,
     effects: VecDeque<Effect>,
     rpcs: BTreeMap<RpcId, RpcPurpose>,
     rpc_count: u64,
@@ -202,6 +207,7 @@ impl Context {
             lacks_members: false,
             refusal: None,
             returns: BTreeMap::new(),
+            awaited_networks: BTreeSet::new(),
             effects: VecDeque::new(),
             rpcs: BTreeMap::new(),
             rpc_count: 0,
@@ -240,6 +246,11 @@ impl Context {
     /// The mark that listeners have on the records of a member. `down_since_ms`: the mark by its status.
     pub(super) fn shown_down_since_ms(&self, id: NodeId, down_since_ms: Option<u64>) -> Option<u64> {
         self.returns.get(&id).map_or(down_since_ms, |held| held.down_since_ms)
+    }
+
+    /// Whether the tables of a network have come, if the attachment is one of this node that tells that.
+    pub(super) fn has_tables(&self, owner: NodeId, network: NetworkId) -> Option<bool> {
+        (owner == self.me.id && network != NetworkId::HOST).then(|| !self.awaited_networks.contains(&network))
     }
 
     /// Tells listeners about a visible change of a member. Of a member whose return is held back, they get only a new spec.

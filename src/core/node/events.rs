@@ -175,6 +175,8 @@ pub enum Event {
         /// goes down or returns, there is one event for each of its records, in which only this changes. After a new start, the records
         /// keep the mark until the owner's new tables are here.
         down_since_ms: (Option<u64>, Option<u64>),
+        /// For an attachment of this node: [whether the tables have come](super::Node::has_tables), before and after the change.
+        has_tables: (Option<bool>, Option<bool>),
     },
     /// Several endpoints claim the same address, or the conflict has changed or ended.
     AddressConflict {

@@ -349,6 +349,17 @@ impl Node {
         self.endpoints.store()
     }
 
+    /// For an attachment of this node: whether the tables of the network have come since the attach, or since the start. `None` for
+    /// the attachments of other nodes, and for the network `host`.
+    pub fn has_tables(&self, owner: NodeId, network: NetworkId) -> Option<bool> {
+        self.core.has_tables(owner, network)
+    }
+
+    /// Whether the tables of a network are worth waiting for: they have not come, and a member that is ready may give them.
+    pub fn are_tables_coming(&self, network: NetworkId) -> bool {
+        self.endpoints.are_tables_coming(&self.core, self.members.list(), network)
+    }
+
     /// Since when the records of a member count as those of a node that is down, in milliseconds since the Unix epoch. After a new
     /// start of the member, they do until its new tables are here.
     pub fn owner_down_since_ms(&self, id: NodeId) -> Option<u64> {

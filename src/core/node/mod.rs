@@ -461,12 +461,13 @@ impl Node {
         self.follow_syncs(now);
     }
 
-    /// A sync that has just ended may complete the lists.
+    /// A sync that has just ended may complete the lists, or the tables of a network.
     fn follow_syncs(&mut self, now: Now) {
         if std::mem::take(&mut self.core.has_just_synced) || !self.core.synced.is_empty() {
             let (members, mut parts) = self.split();
             members.follow_completeness(&mut parts, now);
         }
+        self.endpoints.follow_arrivals(&mut self.core, self.members.list(), now);
     }
 
     fn handle_probe_reply(&mut self, now: Now, purpose: RpcPurpose, outcome: Result<Option<Reply>, RpcError>) {
@@ -535,6 +536,10 @@ impl Node {
             (RpcPurpose::CompareEndpoints(scopes), Reply::Endpoints(reply)) => {
                 parts.endpoints.handle_reply(parts.core, members.list(), now, peer, scopes, reply);
             }
+            (RpcPurpose::FirstTables { network, number, scopes }, Reply::Endpoints(reply)) => {
+                parts.endpoints.arrival_answered(now, peer.id, (network, number), &reply);
+                parts.endpoints.handle_reply(parts.core, members.list(), now, peer, scopes, reply);
+            }
             (RpcPurpose::FetchDeltas(from), reply) => {
                 if let Reply::Endpoints(EndpointReply::Deltas { deltas, .. }) = reply {
                     parts.endpoints.receive(parts.core, members.list(), now, peer, deltas);
@@ -570,7 +575,7 @@ impl Node {
                 members.merge_lists(&mut parts, now);
             }
             RpcPurpose::FetchDeltas(peer) => self.endpoints.fetch_ended(&mut self.core, now, peer),
-            RpcPurpose::CompareEndpoints(_) => self.endpoints.comparison_failed(now),
+            RpcPurpose::CompareEndpoints(_) | RpcPurpose::FirstTables { .. } => self.endpoints.comparison_failed(now),
             _ => {}
         }
     }
@@ -697,8 +702,9 @@ impl Node {
     }
 
     /// The caller knows that the lists are complete, for example because this node is the only member.
-    pub fn set_complete(&mut self) {
+    pub fn set_complete(&mut self, now: Now) {
         self.members.set_complete(&mut self.core);
+        self.follow_syncs(now);
     }
 
     /// Drops a question.
@@ -783,6 +789,7 @@ impl Node {
             Alarm::CompareNetwork(network) => {
                 _ = parts.endpoints.compare_network(parts.core, members.list(), network);
             }
+            Alarm::Arrivals => parts.endpoints.follow_arrivals(parts.core, members.list(), now),
             Alarm::Return(id) => parts.endpoints.hold_ended(parts.core, members.list(), now, id),
             Alarm::RepairDisk => parts.endpoints.repair_disk(parts.core),
             Alarm::DigestDifference => parts.endpoints.difference_timer(parts.core, members.list(), now),

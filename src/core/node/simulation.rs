@@ -22,6 +22,7 @@ impl Node {
     pub fn join_preformed(&mut self, now: Now, cluster: &PreformedCluster) {
         let (members, mut parts) = self.split();
         members.join_preformed(&mut parts, now, cluster);
+        parts.endpoints.skip_arrivals(parts.core);
         parts.spec.skip_handover(parts.core, members.list());
     }
 

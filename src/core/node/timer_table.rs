@@ -78,6 +78,8 @@ pub(super) enum Alarm {
     IWant,
     /// Compare endpoint tables with a member that is attached to that network.
     CompareNetwork(NetworkId),
+    /// Ask a further member for the tables of an awaited network.
+    Arrivals,
     /// A difference of endpoint digests may have lasted too long.
     DigestDifference,
     /// Listeners have to learn that this member is back, with or without its new tables.

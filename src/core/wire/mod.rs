@@ -14,6 +14,7 @@
 //!
 //! Data in both:
 //! * [`endpoint_delta`]: tables of attachments and endpoints, their deltas and digests;
+//! * [`claim`]: the order of endpoints with one address;
 //! * [`signed_meta`]: node metadata, signed by the node;
 //! * [`evidence`]: signed statements about the state of members;
 //! * [`signed_spec`]: signed spec entries;

@@ -164,6 +164,9 @@ impl World {
                 self.note_member(observer, old.as_deref(), new.as_deref());
             }
             Event::Spec { revision, old, new, .. } => self.note_spec(observer, revision, old, new),
+            Event::Endpoints { revision, has_tables: (Some(false), Some(true)), .. } => {
+                self.note_revision(observer, revision)
+            }
             Event::Endpoints { revision, change, down_since_ms, .. } => {
                 self.note_revision(observer, revision);
                 self.note_endpoint(observer, &change, down_since_ms);

@@ -262,7 +262,10 @@ pub(super) fn network_attached(
     network: NetworkId,
 ) {
     if core.phase.is_joined() {
-        compare_network(core, store, members, network);
+        // Otherwise `arrivals` makes the first comparison.
+        if !(core.is_complete && core.awaited_networks.contains(&network)) {
+            compare_network(core, store, members, network);
+        }
         core.timers.set(now.mono + ATTACHED_AGAIN, Alarm::CompareNetwork(network));
     }
 }

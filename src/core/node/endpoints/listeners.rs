@@ -116,9 +116,28 @@ pub(super) fn publish(
     change: RecordChange,
     down_since_ms: (Option<u64>, Option<u64>),
 ) {
+    let has_tables = match &change {
+        RecordChange::Attachment { owner, network, .. } => core.has_tables(*owner, *network),
+        RecordChange::Endpoint { .. } => None,
+    };
     core.revision += 1;
     if core.config.has(Mutant::HideEndpointEvents) && core.revision.is_multiple_of(16) {
         return;
     }
-    core.effect(Event::Endpoints { revision: core.revision, cause, change, down_since_ms });
+    let has_tables = (has_tables, has_tables);
+    core.effect(Event::Endpoints { revision: core.revision, cause, change, down_since_ms, has_tables });
+}
+
+/// Reports the attachment of this node again, as the tables of its network have come.
+pub(super) fn tables_arrived(core: &mut Context, store: &EndpointStore, network: NetworkId) {
+    let owner = core.me.id;
+    let Some(attachment) = store.attachment(network, owner).map(Arc::new) else { return };
+    core.revision += 1;
+    core.effect(Event::Endpoints {
+        revision: core.revision,
+        cause: Cause::Sync,
+        change: RecordChange::Attachment { owner, network, old: Some(Arc::clone(&attachment)), new: Some(attachment) },
+        down_since_ms: (None, None),
+        has_tables: (Some(false), Some(true)),
+    });
 }

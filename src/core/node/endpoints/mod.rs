@@ -10,6 +10,7 @@
 //! | `tree_broadcast` | sends a new delta to all attached members, over a tree |
 //! | `lazy_repair` | announces versions (IHAVE) and asks for missing deltas (IWANT) |
 //! | `anti_entropy` | compares tables by digests and fetches the differences |
+//! | `arrivals` | finds out when the tables of a network have come, after this node has attached to it |
 //! | `received` | deltas of large messages, which are applied some at a time |
 //! | `listeners` | tells listeners of changes and of address conflicts |
 //! | `returns` | keeps the return of a member from listeners until its new tables are here |
@@ -38,6 +39,7 @@
 
 mod anti_entropy;
 mod applied;
+mod arrivals;
 mod audience;
 mod draft;
 pub(in crate::node) mod lag;
@@ -56,6 +58,7 @@ use std::time::Duration;
 
 use self::anti_entropy::AntiEntropy;
 use self::applied::AppliedChanges;
+use self::arrivals::Arrivals;
 use self::audience::{Audience, Rings};
 use self::draft::Draft;
 use self::lag::{Lag, MissingTables};
@@ -95,6 +98,7 @@ pub(super) struct Endpoints {
     queue: SendQueue,
     repair: LazyRepair,
     anti_entropy: AntiEntropy,
+    arrivals: Arrivals,
     lag: Lag,
     received: Received,
     applied: AppliedChanges,
@@ -110,6 +114,7 @@ impl Endpoints {
             queue: SendQueue::default(),
             repair: LazyRepair::default(),
             anti_entropy: AntiEntropy::default(),
+            arrivals: Arrivals::default(),
             lag: Lag::default(),
             received: Received::default(),
             applied: AppliedChanges::default(),
@@ -196,11 +201,19 @@ impl Endpoints {
     pub(super) fn delta_stored(&mut self, core: &mut Context, members: &MemberList, now: Now, delta: Arc<Delta>) {
         let before: BTreeSet<_> = self.store.networks().collect();
         let outcome = self.draft.stored(core, &mut self.store, delta);
-        self.publish_own(core, members, now, outcome);
-        let new: Vec<_> = self.store.networks().filter(|network| !before.contains(network)).collect();
-        for network in new {
-            anti_entropy::network_attached(core, &self.store, members, now, network);
+        let after: BTreeSet<_> = self.store.networks().collect();
+        for network in after.difference(&before) {
+            self.arrivals.begin(core, &self.store, members, *network);
         }
+        self.publish_own(core, members, now, outcome);
+
+        for network in before.difference(&after) {
+            self.arrivals.end(core, *network);
+        }
+        for network in after.difference(&before) {
+            anti_entropy::network_attached(core, &self.store, members, now, *network);
+        }
+        self.follow_arrivals(core, members, now);
     }
 
     /// Signs, reports and broadcasts the change of an own table, if there is one. Returns its version.
@@ -260,6 +273,7 @@ impl Endpoints {
         }
         self.draft.start(core, &mut self.store, new_state);
         self.sign_own(core);
+        self.arrivals.restore(core, &self.store);
     }
 
     /// This node has a new certificate: signs the own tables with it. Other members keep their copies with the former
@@ -276,6 +290,34 @@ impl Endpoints {
     /// All members know this node's new certificate: takes the own tables to new versions, which are signed with it.
     pub(super) fn renew_signatures(&mut self, core: &mut Context) {
         self.draft.renew(core);
+    }
+
+    // ---- the tables of a new network -----------------------------------------------------------------------------
+
+    /// Asks for the tables of awaited networks, and tells listeners of those that have come.
+    pub(super) fn follow_arrivals(&mut self, core: &mut Context, members: &MemberList, now: Now) {
+        for network in self.arrivals.follow(core, &self.store, members, now, self.received.has_fetched()) {
+            self.arrivals.end(core, network);
+            listeners::tables_arrived(core, &self.store, network);
+        }
+    }
+
+    /// A member has answered the comparison for an attachment. [`Endpoints::handle_reply`] follows.
+    pub(super) fn arrival_answered(&mut self, now: Now, peer: NodeId, attach: (NetworkId, u32), reply: &EndpointReply) {
+        if let EndpointReply::Differences(listings) = reply {
+            self.arrivals.answered(&self.store, now, peer, attach, listings);
+        }
+    }
+
+    /// See [`Node::are_tables_coming`](super::Node::are_tables_coming).
+    pub(super) fn are_tables_coming(&self, core: &Context, members: &MemberList, network: NetworkId) -> bool {
+        self.arrivals.are_coming(core, &self.store, members, network)
+    }
+
+    /// A node of a preformed cluster awaits no tables.
+    pub(super) fn skip_arrivals(&mut self, core: &mut Context) {
+        self.arrivals = Arrivals::default();
+        core.awaited_networks.clear();
     }
 
     // ---- members -------------------------------------------------------------------------------------------------
@@ -686,7 +728,8 @@ impl Endpoints {
     ) -> EndpointReply {
         match request {
             EndpointRequest::Compare(requested) => {
-                EndpointReply::Differences(self.store.differing_buckets(peer.id, &requested))
+                let listings = self.store.differing_buckets(peer.id, &requested);
+                EndpointReply::Differences(self.arrivals.with_reservations(&self.store, &requested, listings))
             }
             EndpointRequest::Fetch { wants, mut deltas } => {
                 if self.repair.was_stopped(core, now) {

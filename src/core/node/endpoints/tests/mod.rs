@@ -1,6 +1,7 @@
 //! Endpoint replication between a few whole nodes, on a simulated network with delay and loss.
 
 mod anti_entropy;
+mod arrivals;
 mod broadcast_latency;
 mod churn;
 mod claims;
