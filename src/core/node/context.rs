@@ -23,6 +23,7 @@ use super::timer_table::TimerTable;
 use crate::record::network::NetworkId;
 use crate::record::{NodeId, Version};
 use crate::wire::Channel;
+use crate::wire::endpoint_delta::{Scope, VersionRef};
 use crate::wire::evidence::Incarnation;
 use crate::wire::packet::Writer;
 use crate::wire::readiness::Readiness;
@@ -132,7 +133,7 @@ impl Phase {
     }
 }
 
-/// What listeners have of a member that is back with a new start, until its new tables are here. See `endpoints::returns`.
+/// What listeners have of a member that is back with a new start or with other tables, until its new tables are here. See `endpoints::returns`.
 #[derive(Debug)]
 pub(super) struct Return {
     /// The member as it was; `None`: listeners have it as it is.
@@ -141,6 +142,8 @@ pub(super) struct Return {
     pub(super) down_since_ms: Option<u64>,
     /// The generation of its start is above those of its earlier tables.
     pub(super) is_renewed: bool,
+    /// It is back without a new start, and has told of these newer tables.
+    pub(super) newer: Vec<VersionRef>,
     /// When the member came back.
     pub(super) since: super::Instant,
 }
@@ -171,6 +174,8 @@ pub(super) struct Context {
     pub(super) refusal: Option<(NodeId, String)>,
     /// Listed members whose changes reach listeners later.
     pub(super) returns: BTreeMap<NodeId, Return>,
+    /// The own tables that this process has changed last, the latest first. The metadata tells them: see `endpoints::returns`.
+    pub(super) changed_tables: Vec<(Scope, Version)>,
     /// Networks of this node whose tables have not come yet: see `endpoints::arrivals`.
     pub(super) awaited_networks: BTreeSet<NetworkId>,
     effects: VecDeque<Effect>,
@@ -207,6 +212,7 @@ impl Context {
             lacks_members: false,
             refusal: None,
             returns: BTreeMap::new(),
+            changed_tables: Vec::new(),
             awaited_networks: BTreeSet::new(),
             effects: VecDeque::new(),
             rpcs: BTreeMap::new(),

@@ -185,7 +185,7 @@ impl Node {
         let spec = Spec::new(cluster, anchors, credential);
         let mut core = Context::new(start.config, me, revision, rng, channel, signer);
         set_first_timers(&mut core, now);
-        let signed = core.signer.sign_meta(core.head(Version { generation, seq: 1 }, now.unix_ms / 1_000), &meta);
+        let signed = core.signer.sign_meta(core.head(Version { generation, seq: 1 }, now.unix_ms / 1_000), &meta, &[]);
         let own_cas = (meta.details.certificate_ca, meta.details.reserve_ca);
         let members = Members::new(&core.config, now, me, meta, signed, start.contacts, foca_rng);
         let mut node = Self {

@@ -6,8 +6,10 @@
 use super::members::member::SwimState;
 use super::members::member_list::MemberList;
 use super::members::shared_cache::SharedCache;
+use crate::record::Version;
 use crate::record::{ClusterId, NodeId, NodeMeta};
 use crate::wire::certificate::{Credential, verify_signature};
+use crate::wire::endpoint_delta::Scope;
 use crate::wire::endpoint_delta::{Delta, VersionRef};
 use crate::wire::evidence::{Evidence, FailureReport, Incarnation, Signature};
 use crate::wire::rpc::Liveness;
@@ -40,9 +42,10 @@ impl Signer {
 
     // ---- own statements ------------------------------------------------------------------------------------------
 
-    /// Signs this node's metadata.
-    pub(super) fn sign_meta(&self, head: Head, meta: &NodeMeta) -> SignedMeta {
-        SignedMeta::sign(self.cluster, &self.credential, head, meta)
+    /// Signs this node's metadata. It has `tables` only in a later generation than that of the start: a start renews all tables.
+    pub(super) fn sign_meta(&self, head: Head, meta: &NodeMeta, tables: &[(Scope, Version)]) -> SignedMeta {
+        let tables = if head.version.generation == meta.started_generation { &[] } else { tables };
+        SignedMeta::sign_with_tables(self.cluster, &self.credential, head, meta, tables)
     }
 
     /// Signs that this node is alive.

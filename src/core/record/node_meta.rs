@@ -14,7 +14,7 @@ use super::words::{Availability, Role};
 
 /// The format of encoded [`NodeMeta`]. A later format appends fields and never changes existing ones, so every reader
 /// can decode the prefix that it knows. Format 2 has appended `protocols` and `services_agent`, format 3 `shuts_down`,
-/// and format 4 `cannot_store`.
+/// and format 4 `cannot_store`. The fields of later formats are in `wire::signed_meta`, as this struct is released.
 #[cfg(feature = "node")]
 pub const META_FORMAT: u8 = 4;
 

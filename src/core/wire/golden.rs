@@ -598,6 +598,17 @@ fn node_metadata_is_decoded_and_verified() {
 }
 
 #[test]
+fn node_metadata_with_tables_is_read_with_and_without_them() {
+    let tables = vec![(Scope::Attachments, VERSION)];
+    let written = SignedMeta::sign_with_tables(CLUSTER, &credential(), signed_meta().head, &sample(), &tables);
+    let format = super::signed_meta::TABLES_FORMAT;
+    check_formats("metadata body", format, (&written.body, &(sample(), tables)), |body| {
+        let signed = SignedMeta { body, ..written.clone() };
+        signed.meta().map(|meta| (meta, signed.tables()))
+    });
+}
+
+#[test]
 fn endpoints_and_attachments() {
     let written = Body::of_endpoint(&web(5)).unwrap();
     check_formats("endpoint", PLAIN_FORMAT, (written.as_bytes(), &web(5)), |body| Body::from_bytes(&body).endpoint());

@@ -14,9 +14,16 @@ use bincode::{Decode, Encode};
 
 use super::certificate::{Anchors, CERTIFICATE_BYTES_MAX, Certified, Credential, CredentialError, SIGNATURE_BYTES};
 use super::codec::{self, DecodeError, RECORD_LIMIT};
+use super::endpoint_delta::Scope;
+use crate::record::format::Since;
 use crate::record::{ClusterId, META_FORMAT, NODE_META_BYTES_MAX, NodeId, NodeMeta, Version};
 
 const WHAT: &str = "node metadata";
+
+/// The format that has appended [`SignedMeta::tables`]. Metadata without tables keeps the format before.
+pub(super) const TABLES_FORMAT: u8 = 5;
+/// Tables in the metadata, at most. It should still fit into a datagram.
+pub const TABLES_MAX: usize = 8;
 
 /// Size of a public session key, in bytes.
 pub const SESSION_KEY_BYTES: usize = 32;
@@ -62,6 +69,21 @@ impl SignedMeta {
         Self::sign_body(cluster, credential, head, codec::encode_body(META_FORMAT, meta))
     }
 
+    /// The same, with the versions of some own tables if there is room for them.
+    pub fn sign_with_tables(
+        cluster: ClusterId,
+        credential: &Credential,
+        head: Head,
+        meta: &NodeMeta,
+        tables: &[(Scope, Version)],
+    ) -> Self {
+        let body = codec::encode_body(TABLES_FORMAT, &(meta, tables));
+        if tables.is_empty() || body.len() > NODE_META_BYTES_MAX {
+            return Self::sign(cluster, credential, head, meta);
+        }
+        Self::sign_body(cluster, credential, head, body)
+    }
+
     /// Signs metadata that is encoded already.
     pub fn sign_body(cluster: ClusterId, credential: &Credential, head: Head, body: Vec<u8>) -> Self {
         let signature = credential.sign(&signed_text(cluster, &head, &body));
@@ -99,9 +121,16 @@ impl SignedMeta {
         Ok(meta)
     }
 
+    /// The versions of the tables that the owner has changed last. It tells them once it has taken a new generation without a new start.
+    pub fn tables(&self) -> Vec<(Scope, Version)> {
+        type Fields = (NodeMeta, Since<TABLES_FORMAT, Vec<(Scope, Version)>>);
+        let fields = codec::decode_body::<Fields, RECORD_LIMIT>(WHAT, &self.body, TABLES_FORMAT, NODE_META_BYTES_MAX);
+        fields.map(|(_, Since(tables))| tables.into_iter().take(TABLES_MAX).collect()).unwrap_or_default()
+    }
+
     /// Whether the format is newer than this version can decode in full. `false` if the body is too large.
     pub fn has_later_format(&self) -> bool {
-        self.body.len() <= NODE_META_BYTES_MAX && self.body.first().is_some_and(|format| *format > META_FORMAT)
+        self.body.len() <= NODE_META_BYTES_MAX && self.body.first().is_some_and(|format| *format > TABLES_FORMAT)
     }
 
     /// Largest size inside a section, in bytes.

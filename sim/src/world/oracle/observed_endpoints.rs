@@ -152,7 +152,8 @@ impl ObservedEndpoints {
 
     /// A record was reported. Returns whether its mark was pending; none: no marks are pending.
     pub(crate) fn note_mark(&mut self, (owner, scope): TableId, key: RecordKey) -> Option<bool> {
-        let pending = self.pending_marks.as_mut()?;
+        // When all marks have changed, the same message may bring further tables.
+        let pending = self.pending_marks.as_mut().filter(|pending| !pending.records.is_empty())?;
         Some(pending.owner == owner && pending.records.remove(&(scope, key)))
     }
 

@@ -222,7 +222,7 @@ impl LazyRepair {
         core.timers.set_by(due, Alarm::IWant);
     }
 
-    /// An owner has started again, so it has that version. All members learn that together, and the owner cannot open their datagrams before
+    /// An owner has started again, or is back from a cut, so it has that version. All members learn that together, and the owner cannot open their datagrams before
     /// its first sync. So it is asked late, and once.
     pub(super) fn expect(&mut self, core: &mut Context, now: Now, version: VersionRef) {
         let (table, due) = (TableId::from(version), now.mono + OWNER_DELAY);

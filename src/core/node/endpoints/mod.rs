@@ -227,6 +227,7 @@ impl Endpoints {
         let delta = outcome.deltas.first()?;
         let (table, since, version) = (TableId::of(delta), delta.since, delta.version());
         self.sign(core, table.scope);
+        returns::own_table_changed(core, &self.store, table.scope, version);
         self.settle(core, members, now, Cause::Local, outcome);
         self.queue.push(core, now, table, RingRange::up_to(table.owner), since);
         Some(table.at(version))
@@ -328,12 +329,19 @@ impl Endpoints {
     }
 
     /// A listed member has changed, and listeners are told next. Returns what they have as its old value. If the member has started
-    /// again, this node asks it for its new tables.
-    pub(super) fn follow_return(&mut self, core: &mut Context, now: Now, old: Member, new: &Member) -> Member {
+    /// again, or is back with other tables, this node asks it for its new tables.
+    pub(super) fn follow_return(
+        &mut self,
+        core: &mut Context,
+        members: &MemberList,
+        now: Now,
+        old: Member,
+        new: &Member,
+    ) -> Member {
         let is_new_start = returns::is_new_start(&old, new);
         let is_returning = |core: &Context| core.returns.contains_key(&new.swim.identity.id);
         let was_returning = is_returning(core);
-        let shown = returns::member_changed(core, &self.store, now, old, new);
+        let shown = returns::member_changed(core, &self.store, members, now, old, new);
         if is_new_start || is_returning(core) && !was_returning {
             self.want_tables(core, now, new);
         }
@@ -341,7 +349,8 @@ impl Endpoints {
     }
 
     fn want_tables(&mut self, core: &mut Context, now: Now, member: &Member) {
-        let missing = returns::missing_versions(&self.store, member).into_iter();
+        let newer = core.returns.get(&member.swim.identity.id).map(|held| held.newer.clone()).unwrap_or_default();
+        let missing = returns::missing_versions(&self.store, member).into_iter().chain(newer);
         for version in missing.filter(|version| is_credible(now, version.version)) {
             self.repair.expect(core, now, version);
         }

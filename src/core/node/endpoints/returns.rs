@@ -11,6 +11,11 @@
 //!
 //! The protocol itself treats the member as what it is. An owner of a version before 0.7.0 does not renew its tables, and an owner whose
 //! generations have gone back cannot show that it has. They get the time of the hold, and no mark.
+//!
+//! # Without a new start
+//! A member that was down behind a cut may have changed its tables there. It returns with a new generation, whose metadata has the versions
+//! of the tables that it has changed last. If this node lacks one, listeners have the member as it was until that table is here, for
+//! [`HOLD`] at most, and no mark afterwards. So a heal costs nothing for a table that is the same.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,6 +31,7 @@ use crate::node::{Cause, Member, Now};
 use crate::record::{NodeId, Status, Version};
 use crate::reserved::{Feature, Programs};
 use crate::wire::endpoint_delta::{Scope, VersionRef};
+use crate::wire::signed_meta::TABLES_MAX;
 
 /// How long listeners do not learn of a return. The tables usually take one round trip.
 const HOLD: Duration = Duration::from_secs(1);
@@ -52,17 +58,32 @@ pub(super) fn missing_versions(store: &EndpointStore, member: &Member) -> Vec<Ve
     outdated.map(|scope| VersionRef { scope, owner, version }).collect()
 }
 
+/// An own table has a new version.
+pub(super) fn own_table_changed(core: &mut Context, store: &EndpointStore, scope: Scope, version: Version) {
+    core.changed_tables.retain(|(other, _)| *other != scope && store.holds(*other));
+    core.changed_tables.insert(0, (scope, version));
+    core.changed_tables.truncate(TABLES_MAX);
+}
+
+/// The versions in the metadata of a member that this node lacks.
+fn newer_tables(store: &EndpointStore, members: &MemberList, owner: NodeId) -> Vec<VersionRef> {
+    let told = members.signed_meta(owner).map(|meta| meta.tables()).unwrap_or_default();
+    let newer = told.into_iter().filter(|(scope, version)| store.lacks(*scope, owner, *version));
+    newer.map(|(scope, version)| VersionRef { scope, owner, version }).collect()
+}
+
 /// Whether a return still waits: for the tables, or for the end of the hold if the tables cannot tell.
 fn waits(held: &Return, store: &EndpointStore, member: &Member) -> bool {
     if held.is_renewed && renews_tables(member) {
-        !missing_versions(store, member).is_empty()
+        let lacks_newer = held.newer.iter().any(|newer| store.lacks(newer.scope, newer.owner, newer.version));
+        held.shown.is_some() && lacks_newer || !missing_versions(store, member).is_empty()
     } else {
         held.shown.is_some()
     }
 }
 
 /// The return that begins with this change of a member, if any.
-fn begin(store: &EndpointStore, now: Now, old: &Member, new: &Member) -> Option<Return> {
+fn begin(store: &EndpointStore, members: &MemberList, now: Now, old: &Member, new: &Member) -> Option<Return> {
     let is_new_start = is_new_start(old, new);
     // A table may still be outdated from a start that this node has learned of before.
     let comes_up = new.status.is_up() && new.status != old.status && renews_tables(new);
@@ -76,6 +97,7 @@ fn begin(store: &EndpointStore, now: Now, old: &Member, new: &Member) -> Option<
         shown: Some(old.clone()),
         down_since_ms: old.down_since_ms(),
         is_renewed: !has_gone_back,
+        newer: if old.status == Status::Down { newer_tables(store, members, new.swim.identity.id) } else { Vec::new() },
         since: now.mono,
     };
     let has_endpoints = store.endpoints_of(new.swim.identity.id).next().is_some();
@@ -83,13 +105,20 @@ fn begin(store: &EndpointStore, now: Now, old: &Member, new: &Member) -> Option<
 }
 
 /// A member has changed in the list, and listeners are told next. Returns what they have as its old value.
-pub(super) fn member_changed(core: &mut Context, store: &EndpointStore, now: Now, old: Member, new: &Member) -> Member {
+pub(super) fn member_changed(
+    core: &mut Context,
+    store: &EndpointStore,
+    members: &MemberList,
+    now: Now,
+    old: Member,
+    new: &Member,
+) -> Member {
     let id = new.swim.identity.id;
     if core.config.has(Mutant::ReadyBeforeTable) {
         return old;
     }
     let Some(held) = core.returns.remove(&id) else {
-        if let Some(held) = begin(store, now, &old, new) {
+        if let Some(held) = begin(store, members, now, &old, new) {
             core.returns.insert(id, held);
             core.timers.set(now.mono + HOLD, Alarm::Return(id));
         }
@@ -120,7 +149,8 @@ pub(super) fn tables_changed(core: &mut Context, store: &EndpointStore, members:
 pub(super) fn hold_ended(core: &mut Context, store: &EndpointStore, members: &MemberList, id: NodeId) {
     let Some((held, member)) = core.returns.get_mut(&id).zip(members.get(id)) else { return };
     let member = Member::from(member);
-    if !(held.is_renewed && renews_tables(&member) && member.status.is_up()) {
+    let is_outdated = held.is_renewed && renews_tables(&member) && !missing_versions(store, &member).is_empty();
+    if !(is_outdated && member.status.is_up()) {
         return end(core, store, members, member);
     }
     let Some(shown) = held.shown.take() else { return };

@@ -125,7 +125,7 @@ impl Members {
         let last = self.signed_meta.head.version;
         let seq = if last.generation == generation { last.seq + 1 } else { 1 };
         let head = core.head(Version { generation, seq }, self.date_s(now));
-        self.signed_meta = core.signer.sign_meta(head, &self.meta);
+        self.signed_meta = core.signer.sign_meta(head, &self.meta, &core.changed_tables);
         let after = self.own_member(core);
         // Listeners do not see a new session key.
         if before != after {

@@ -69,7 +69,7 @@ impl Members {
             self.probe_stranger(parts, now, new.swim);
         }
         self.spread_update(parts, now, old.as_ref(), new.swim);
-        let old = old.map(|old| parts.endpoints.follow_return(parts.core, now, old, &new));
+        let old = old.map(|old| parts.endpoints.follow_return(parts.core, &self.list, now, old, &new));
         // Listeners do not see a change of the incarnation alone.
         let visible = |member: &Member| (member.status, member.swim.identity, member.meta.clone(), member.spec.clone());
         if old.as_ref().map(visible) != Some(visible(&new)) {

@@ -83,6 +83,8 @@ pub(super) struct World {
     pub(super) loss_percent: u32,
     /// Nodes that datagrams do not reach.
     pub(super) deaf: BTreeSet<usize>,
+    /// A node that reaches no other node, and that no other node reaches.
+    cut_off: Option<usize>,
     pub(super) events: Vec<(u64, usize, Event)>,
     /// A start makes this endpoint unhealthy.
     withdrawn: Option<EndpointId>,
@@ -106,6 +108,7 @@ impl World {
             rng: ChaCha12Rng::from_seed([3; 32]),
             loss_percent: 0,
             deaf: BTreeSet::new(),
+            cut_off: None,
             events: Vec::new(),
             withdrawn: None,
             version: "1",
@@ -178,6 +181,10 @@ impl World {
         self.nodes[n].as_mut().unwrap()
     }
 
+    fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.cut_off.is_some_and(|n| n == from || n == to)
+    }
+
     fn submit(&mut self, after_us: u64, item: Item) {
         self.count += 1;
         self.queue.insert((self.now_us + after_us, self.count), item);
@@ -225,7 +232,7 @@ impl World {
                     let to = usize::from(high) << 8 | usize::from(low);
                     let delay_us = self.rng.random_range(250..=350);
                     let is_lost = self.rng.random_range(0..100) < self.loss_percent || self.deaf.contains(&to);
-                    if !is_lost {
+                    if !is_lost && !self.is_cut(n, to) {
                         self.submit(delay_us, Item::Datagram(to, bytes));
                     }
                 }
@@ -279,7 +286,9 @@ impl World {
             }
             Item::Request { from, to, id: rpc, request } => {
                 let peer = Peer { id: id(from), role: Role::Worker };
+                let is_cut = self.is_cut(from, to);
                 let outcome = match &mut self.nodes[to] {
+                    _ if is_cut => Err(RpcError::Unreachable),
                     None => Err(RpcError::Refused),
                     Some(node) => {
                         node.handle_request(now, peer, &request).map(|reply| (to, reply)).map_err(|_| RpcError::Broken)

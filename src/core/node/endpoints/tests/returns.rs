@@ -1,4 +1,4 @@
-//! A member returns with a new start: the order of the events at another node.
+//! A member returns with a new start, or after a cut: the order of the events at another node.
 
 use super::*;
 use crate::record::network::EndpointState;
@@ -155,4 +155,62 @@ fn start_after_a_start_whose_withdrawals_were_never_stored_replaces_their_versio
         assert_eq!((status(&world), world.node(0).owner_down_since_ms(id(2))), (Status::Ready, None));
         assert!(!told(&mut world).contains(&"1 enabled".to_owned()));
     }
+}
+
+/// Node 2 is down behind a cut, and may remove its endpoint 1 there.
+fn world_with_cut(removes: bool) -> World {
+    let mut world = world_with_endpoints();
+    world.cut_off = Some(2);
+    world.run_for(8_000 * MS);
+    assert_eq!(status(&world), Status::Down);
+    if removes {
+        world.set(2, 1, None);
+        world.run_for(2_000 * MS);
+    }
+    told(&mut world);
+    world
+}
+
+/// Node 2 returns, while node 0 is stopped. Node 0 then gets that news, and nothing else.
+fn tell_only_the_return(world: &mut World) {
+    let stopped = world.nodes[0].take();
+    let generation = world.node(2).identity().generation;
+    world.cut_off = None;
+    while world.node(2).identity().generation == generation {
+        world.run_for(MS);
+    }
+    world.nodes[0] = stopped;
+    let request = Request::PushMembers { members: vec![world.node(2).own_entry()] }.to_bytes();
+    let now = world.now();
+    world.node_mut(0).handle_request(now, Peer { id: id(2), role: Role::Worker }, &request).unwrap();
+    world.cut_off = Some(0);
+    world.wakes[0] = u64::MAX;
+    world.flush(0);
+}
+
+#[test]
+fn endpoint_that_was_removed_behind_a_cut_is_gone_before_its_member_is_ready() {
+    let mut world = world_with_cut(true);
+    tell_only_the_return(&mut world);
+    world.cut_off = None;
+    world.run_for(500 * MS);
+    assert_eq!(told(&mut world), ["1 gone, owner down", "ready", "2 enabled"]);
+}
+
+#[test]
+fn member_that_is_back_from_a_cut_with_the_same_tables_is_ready_at_once() {
+    let mut world = world_with_cut(false);
+    tell_only_the_return(&mut world);
+    assert_eq!(told(&mut world), ["ready", "1 enabled", "2 enabled"]);
+    assert_eq!(world.node(0).queue_depths().iter().find(|(name, _)| *name == "deltas-missing").unwrap().1, 0);
+}
+
+#[test]
+fn member_whose_table_is_late_after_a_cut_is_shown_without_marks_after_a_second() {
+    let mut world = world_with_cut(true);
+    tell_only_the_return(&mut world);
+    world.run_for(990 * MS);
+    assert_eq!(told(&mut world), [""; 0]);
+    world.run_for(20 * MS);
+    assert_eq!(told(&mut world), ["ready", "1 enabled", "2 enabled"]);
 }
