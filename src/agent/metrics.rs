@@ -59,6 +59,7 @@ const JOINS: &str = "gossipd_joins_total";
 const CERTIFICATE_EXPIRY: &str = "gossipd_certificate_expiry_timestamp_seconds";
 const AVAILABILITY: &str = "gossipd_members_by_availability";
 const ENDPOINTS: &str = "gossipd_endpoints";
+const ADDRESS_CONFLICTS: &str = "gossipd_address_conflicts";
 const DNS_QUERIES: &str = "gossipd_dns_queries_total";
 const PROBE_SECONDS: &str = "gossipd_probe_round_trip_seconds";
 const STEP_SECONDS: &str = "gossipd_protocol_step_seconds";
@@ -161,6 +162,7 @@ pub const ALL: &[Metric] = &[
     row(SYNC_SECONDS, Kind::Histogram, &[], "histogram of the times until the disk has a transaction or a state file"),
     row(LOG_LINES_DROPPED, Kind::Counter, &[], "log lines that could not be written"),
     row(CLUSTER_INFO, Kind::Gauge, &["cluster_id"], "1, with the id of this node's cluster"),
+    row(ADDRESS_CONFLICTS, Kind::Gauge, &[], "addresses of the finding `address-conflict`"),
 ];
 
 /// All metrics in Prometheus' text format. `cluster` is that of this node, if it has one.
@@ -260,6 +262,11 @@ pub fn findings(all: impl Iterator<Item = (FindingCode, Severity, bool)>) {
         let value = f64::from(u8::from(is_there));
         gauge!(FINDINGS, "code" => code.word(), "severity" => severity.word()).set(value);
     }
+}
+
+/// Sets the number of lasting address conflicts.
+pub(super) fn address_conflicts(count: usize) {
+    gauge!(ADDRESS_CONFLICTS).set(u32::try_from(count).unwrap_or(u32::MAX));
 }
 
 /// Copies the number of log lines that were dropped.

@@ -299,6 +299,26 @@ async fn attach_answers_with_the_endpoints_of_the_network_and_the_own_row_says_s
 }
 
 #[tokio::test]
+async fn lasting_address_conflict_has_a_finding_a_row_of_history_and_a_metric() {
+    let nodes = start_cluster(&["one", "two"]);
+    for (node, task) in nodes.iter().zip(["db", "new"]) {
+        let (client, wait) = (client(node).await, Some(Duration::from_secs(20)));
+        client.attach("web", &AttachRequest::default(), wait).await.unwrap();
+        let set = vec![spec(task, "10.0.9.5/24")];
+        client.set_endpoints("web", &EndpointsRequest { set, ..Default::default() }, wait).await.unwrap();
+    }
+
+    let named = "10.0.9.5 in network web (db on one, new on two)";
+    for (path, expected) in [("/v1/status", named), ("/v1/history", named), ("/metrics", "gossipd_address_conflicts 1")]
+    {
+        wait_for(path, || {
+            let text = nodes[1].get(path).body;
+            if text.contains(expected) { Ok(()) } else { Err(text) }
+        });
+    }
+}
+
+#[tokio::test]
 async fn watch_reports_each_network_change_once_and_matches_the_listing() {
     let mut nodes = start_cluster(&["one", "two"]);
     let two = client(&nodes[1]).await;

@@ -11,6 +11,7 @@ use gossipd_core::record::network::{CHECK_FAILURE_LABEL, EndpointState};
 use gossipd_core::record::spec::Timestamp;
 use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 
+use super::address_conflicts::AddressConflicts;
 use super::autolock::Autolock;
 use super::autoscaling::{self, Autoscaling};
 use super::neighbours::Neighbours;
@@ -111,6 +112,7 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) broken_links: Vec<String>,
     /// Endpoint tables that do not arrive.
     pub(super) missing_tables: Vec<String>,
+    pub address_conflicts: AddressConflicts,
     pub(super) neighbours: Option<Neighbours>,
     pub(super) autolock: Autolock,
     pub(super) autoscaling: Autoscaling,
@@ -182,6 +184,7 @@ struct CoreFacts {
     spec_store_percent: usize,
     failing_checks: Vec<String>,
     missing_tables: Vec<String>,
+    address_conflicts: AddressConflicts,
 }
 
 impl CoreFacts {
@@ -198,6 +201,7 @@ impl CoreFacts {
             versions: Versions::of(node, &members),
             clocks: differing_clocks(node, &members),
             missing_tables: missing_tables::describe(&node.missing_tables(now), &members),
+            address_conflicts: AddressConflicts::of(node, now),
             members,
             me: node.identity().id,
             health: node.health(),
@@ -258,8 +262,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         Refusals::among(&others_listed, &trusted, trust, &membership.core.untrusted, seeds.has_newer_manager);
     let token_file = open_token_file(daemon, &facts.registers, trusted).await;
     let is_down = |member: &&&Member| member.status == Status::Down && !refusals.is_explained(member);
-    let down = others_listed.iter().filter(is_down);
-    let down = down.map(|member| (member.swim.identity.id, name(member))).collect();
+    let down = others_listed.iter().filter(is_down).map(|member| (member.swim.identity.id, name(member))).collect();
     let is_false_reporter = |member: &&Member| false_reporters.contains(&member.swim.identity.id);
     let lacks = |role, made| trust.tokens().is_ok_and(|own| own.get(role).is_none_or(|token| token.decided < made));
     let lost_token = facts.orphaned_rotations.into_iter().find_map(|(role, made)| lacks(role, made).then_some(role));
@@ -299,6 +302,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         conflict: membership.core.progress().conflict,
         broken_links: broken_links::links(&members, me),
         missing_tables: facts.missing_tables,
+        address_conflicts: facts.address_conflicts,
         neighbours: Neighbours::of(advertise.ip(), &members),
         autolock: Autolock::of(trust, &facts.registers, &members, token_file),
         autoscaling: Autoscaling { seeds, lost_token, is_lone_founder, ..facts.autoscaling },

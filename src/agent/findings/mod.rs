@@ -6,6 +6,7 @@
 //! A new finding needs: a line in the list of [`FindingCode`], its class in [`class`], its fact in [`facts`], its text in
 //! [`texts`], and a row in the test. The other modules have facts and texts of one subject.
 
+mod address_conflicts;
 mod autolock;
 mod autoscaling;
 mod broken_links;
@@ -80,6 +81,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::TasksFailing
         | Code::VolumeTrouble
         | Code::NetworkTrouble
+        | Code::AddressConflict
         | Code::ListenFailed => (Severity::Warning, false),
         // Those of `doctor`, as a test says.
         _ => return None,

@@ -104,6 +104,10 @@ pub(super) async fn metrics_text(State(daemon): App) -> Response {
     }
     if let Ok(facts) = findings::gather(&daemon).await {
         metrics::findings(facts.table());
+        metrics::address_conflicts(match &facts {
+            Facts::Inside(known) => known.address_conflicts.count,
+            Facts::Outside { .. } => 0,
+        });
     }
     metrics::log_lines_dropped(logging::dropped_lines());
     let cluster = daemon.membership().map(|membership| membership.trust.stored().cluster_id);

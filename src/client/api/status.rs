@@ -297,6 +297,8 @@ finding_codes! {
     TablesBehind = "tables-behind" by "status",
     /// Small requests to the tested node are answered over TCP, and a large transfer stalls.
     TransferStalls = "transfer-stalls" by "doctor",
+    /// Several endpoints or services have had one address in use for 10 s.
+    AddressConflict = "address-conflict" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Node;
 use super::counters::Stats;
 use super::endpoints::Endpoints;
-use super::endpoints::store::EndpointStore;
+use super::endpoints::store::{Conflict, EndpointStore};
 use super::events::Health;
 use super::generation::first_revision;
 use super::members::member::{Identity, KnownMember, Member};
@@ -347,6 +347,11 @@ impl Node {
     /// The endpoint tables that this node holds.
     pub const fn endpoints(&self) -> &EndpointStore {
         self.endpoints.store()
+    }
+
+    /// The addresses that more than one service or endpoint has had in use for 10 s: neither disabled, nor on a node that is down.
+    pub fn lasting_conflicts(&self, now: Now) -> Vec<Conflict> {
+        self.endpoints.lasting_conflicts(now)
     }
 
     /// For an attachment of this node: whether the tables of the network have come since the attach, or since the start. `None` for

@@ -3,20 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::audience;
 use super::store::{Conflict, EndpointStore, RecordChange};
 use crate::node::context::Context;
 use crate::node::members::member_list::MemberList;
 use crate::node::mutants::Mutant;
-use crate::node::{Cause, Event};
+use crate::node::{Cause, Event, Instant, Now};
 use crate::record::NodeId;
-use crate::record::network::NetworkId;
+use crate::record::network::{EndpointName, EndpointState, NetworkId};
+
+/// How long a conflict may last before it is a finding. A network agent resolves it within a few round trips.
+const CONFLICT_PATIENCE: Duration = Duration::from_secs(10);
 
 /// What listeners know.
 #[derive(Debug, Default)]
 pub(super) struct Listeners {
     conflicts: BTreeMap<(NetworkId, IpAddr), Conflict>,
+    /// Since when more than one claimant of a conflict has been in use.
+    acute_since: BTreeMap<(NetworkId, IpAddr), Instant>,
 }
 
 impl Listeners {
@@ -27,15 +33,15 @@ impl Listeners {
         core: &mut Context,
         store: &EndpointStore,
         members: &MemberList,
+        now: Now,
         cause: Cause,
-        changes: Vec<RecordChange>,
-        contested: BTreeSet<(NetworkId, IpAddr)>,
+        (changes, contested): (Vec<RecordChange>, BTreeSet<(NetworkId, IpAddr)>),
     ) {
         for change in changes {
             let since = down_since_ms(core, members, change.owner());
             publish(core, cause, change, (since, since));
         }
-        self.update_conflicts(core, store, members, contested);
+        self.update_conflicts(core, store, members, now, contested);
     }
 
     /// An owner went down or came back. Who holds a contested address depends on that.
@@ -44,16 +50,29 @@ impl Listeners {
         core: &mut Context,
         store: &EndpointStore,
         members: &MemberList,
+        now: Now,
         owner: NodeId,
     ) {
         let claims = |conflict: &Conflict| conflict.endpoints.iter().any(|(claimant, _)| *claimant == owner);
         let contested = self.conflicts.iter().filter(|(_, conflict)| claims(conflict)).map(|(at, _)| *at).collect();
-        self.update_conflicts(core, store, members, contested);
+        self.update_conflicts(core, store, members, now, contested);
     }
 
     /// Claims have begun or ceased to count.
-    pub(super) fn update_all_conflicts(&mut self, core: &mut Context, store: &EndpointStore, members: &MemberList) {
-        self.update_conflicts(core, store, members, self.conflicts.keys().copied().collect());
+    pub(super) fn update_all_conflicts(
+        &mut self,
+        core: &mut Context,
+        store: &EndpointStore,
+        members: &MemberList,
+        now: Now,
+    ) {
+        self.update_conflicts(core, store, members, now, self.conflicts.keys().copied().collect());
+    }
+
+    /// The conflicts that have been acute for [`CONFLICT_PATIENCE`].
+    pub(super) fn lasting_conflicts(&self, now: Now) -> Vec<Conflict> {
+        let lasting = self.acute_since.iter().filter(|(_, since)| now.mono >= **since + CONFLICT_PATIENCE);
+        lasting.filter_map(|(place, _)| self.conflicts.get(place)).cloned().collect()
     }
 
     /// Reports address conflicts that began, changed or ended.
@@ -62,11 +81,18 @@ impl Listeners {
         core: &mut Context,
         store: &EndpointStore,
         members: &MemberList,
+        now: Now,
         contested: BTreeSet<(NetworkId, IpAddr)>,
     ) {
         for (network, addr) in contested {
             let is_down = |owner| down_since_ms(core, members, owner).is_some();
             let new = store.conflict(network, addr, is_down);
+            if new.as_ref().is_some_and(|conflict| is_acute(store, conflict, is_down)) {
+                self.acute_since.entry((network, addr)).or_insert(now.mono);
+            } else {
+                self.acute_since.remove(&(network, addr));
+            }
+
             let old = match &new {
                 Some(conflict) => self.conflicts.insert((network, addr), conflict.clone()),
                 None => self.conflicts.remove(&(network, addr)),
@@ -77,6 +103,15 @@ impl Listeners {
             }
         }
     }
+}
+
+/// Whether more than one claimant is in use. An endpoint that is disabled, or whose node is down, is what a move leaves behind.
+fn is_acute(store: &EndpointStore, conflict: &Conflict, is_down: impl Fn(NodeId) -> bool) -> bool {
+    let in_use = conflict.endpoints.iter().filter(|&&(owner, id)| {
+        let endpoint = store.endpoint(EndpointName { network: conflict.network, owner, id });
+        !is_down(owner) && endpoint.is_some_and(|endpoint| endpoint.state != EndpointState::Disabled)
+    });
+    conflict.services.len() + in_use.take(2).count() > 1
 }
 
 /// The mark of an owner's records: since when it is down, in milliseconds since the Unix epoch.

@@ -65,7 +65,7 @@ use self::lag::{Lag, MissingTables};
 use self::lazy_repair::LazyRepair;
 use self::listeners::Listeners;
 use self::received::{Fetched, Message, RECORDS_AT_ONCE, RECORDS_PER_SIGNATURE, Received};
-use self::store::{DeltaRefused, EndpointStore, Outcome, Outlook, RecordChange, TableId, WriteError};
+use self::store::{Conflict, DeltaRefused, EndpointStore, Outcome, Outlook, RecordChange, TableId, WriteError};
 use self::tree_broadcast::SendQueue;
 use super::context::Context;
 use super::events::{StoredTable, Write};
@@ -140,6 +140,11 @@ impl Endpoints {
     /// The tables of all owners.
     pub(super) const fn store(&self) -> &EndpointStore {
         &self.store
+    }
+
+    /// See [`Node::lasting_conflicts`](super::Node::lasting_conflicts).
+    pub(super) fn lasting_conflicts(&self, now: Now) -> Vec<Conflict> {
+        self.listeners.lasting_conflicts(now)
     }
 
     /// For members that a preformed cluster lists at once, and for mutants.
@@ -359,7 +364,7 @@ impl Endpoints {
     /// Listeners have to learn that a member is back, with or without its new tables.
     pub(super) fn hold_ended(&mut self, core: &mut Context, members: &MemberList, now: Now, id: NodeId) {
         returns::hold_ended(core, &self.store, members, id);
-        self.listeners.update_conflicts_of(core, &self.store, members, id);
+        self.listeners.update_conflicts_of(core, &self.store, members, now, id);
         if let Some(member) = members.get(id).filter(|_| core.returns.contains_key(&id)) {
             self.want_tables(core, now, &member.into());
         }
@@ -393,18 +398,18 @@ impl Endpoints {
             listeners::mark_down(core, &self.store, cause, owner, (was_down, is_down));
         }
         if was_down.is_some() != is_down.is_some() {
-            self.listeners.update_conflicts_of(core, &self.store, members, owner);
+            self.listeners.update_conflicts_of(core, &self.store, members, now, owner);
         }
-        self.follow_version(core, members, owner);
+        self.follow_version(core, members, now, owner);
     }
 
     /// All nodes have to name the same owner of an address. So no claim counts while a member is listed that reads none.
-    fn follow_version(&mut self, core: &mut Context, members: &MemberList, id: NodeId) {
+    fn follow_version(&mut self, core: &mut Context, members: &MemberList, now: Now, id: NodeId) {
         let meta = members.get(id).filter(|member| member.status != Status::Left).and_then(|member| member.meta);
         let did_count = self.store.do_claims_count();
         self.store.set_lacks_claims(id, meta.is_some_and(|meta| Programs::of(meta).lack(Feature::Claims)));
         if self.store.do_claims_count() != did_count {
-            self.listeners.update_all_conflicts(core, &self.store, members);
+            self.listeners.update_all_conflicts(core, &self.store, members, now);
         }
     }
 
@@ -546,10 +551,10 @@ impl Endpoints {
         let Outcome { changes, deltas, is_behind: _, contested } = outcome;
         let owners = changes.iter().map(RecordChange::owner).chain(deltas.iter().map(|delta| delta.owner));
         let returning: BTreeSet<_> = owners.filter(|owner| core.returns.contains_key(owner)).collect();
-        self.listeners.records_changed(core, &self.store, members, cause, changes, contested);
+        self.listeners.records_changed(core, &self.store, members, now, cause, (changes, contested));
         for owner in returning {
             if returns::tables_changed(core, &self.store, members, owner) {
-                self.listeners.update_conflicts_of(core, &self.store, members, owner);
+                self.listeners.update_conflicts_of(core, &self.store, members, now, owner);
             }
         }
         for delta in deltas {

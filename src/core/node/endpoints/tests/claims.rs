@@ -147,3 +147,25 @@ fn end_of_an_upgrade_changes_no_owner_and_older_endpoints_count_as_the_earliest(
     claim(&mut world, lower);
     assert_eq!(owner(&world), higher);
 }
+
+#[test]
+fn conflict_is_lasting_after_10_s_in_which_two_endpoints_are_in_use() {
+    let mut world = World::attached(3);
+    let lasting_after = |world: &World, seconds| {
+        let later = Now { mono: world.now().mono + Duration::from_secs(seconds), ..world.now() };
+        world.node(0).lasting_conflicts(later).len()
+    };
+    claim(&mut world, 1);
+    claim(&mut world, 2);
+    assert_eq!([9, 10].map(|seconds| lasting_after(&world, seconds)), [0, 1]);
+
+    set_state(&mut world, 2, Disabled);
+    world.run_for(2_000 * MS);
+    assert_eq!(lasting_after(&world, 60), 0);
+    set_state(&mut world, 2, Enabled);
+    assert_eq!([9, 10].map(|seconds| lasting_after(&world, seconds)), [0, 1]);
+
+    world.stop(1);
+    world.run_for(3_000 * MS);
+    assert_eq!(lasting_after(&world, 60), 0);
+}
