@@ -124,6 +124,9 @@ pub struct ScenarioEvent {
     /// The process that it hits.
     #[serde(default)]
     pub target: Target,
+    /// The crash also takes the files in `/run`, and the devices, addresses and routes of the program.
+    #[serde(default)]
+    pub clear: bool,
     /// How long, in milliseconds; none: until recovery.
     pub for_ms: Option<u64>,
     /// The hosts that it concerns. For a network fault the default is the smaller side, or both sides if they are

@@ -26,7 +26,7 @@ pub enum EventClass {
 
 /// Name, class and own fields of each kind.
 pub const KINDS: [(&str, EventClass, &[&str]); 31] = [
-    ("crash", EventClass::HostFault, &["disk", "new_address"]),
+    ("crash", EventClass::HostFault, &["disk", "new_address", "clear"]),
     ("kill", EventClass::HostFault, &["disk", "new_address", "announce_s", "target"]),
     ("leave", EventClass::HostFault, &[]),
     ("pause", EventClass::HostFault, &["target"]),

@@ -83,6 +83,9 @@ pub struct ProgramPlan {
     pub file: PathBuf,
     /// The ids of the faults that hit the program instead of the daemon.
     pub faults: Vec<u64>,
+    /// The ids of the crashes with `clear`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cleared: Vec<u64>,
     /// The events whose host the run chooses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub task_hosts: Vec<TaskHost>,

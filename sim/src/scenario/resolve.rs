@@ -164,8 +164,12 @@ pub(super) fn program(
     let hits_program = |event: &ScenarioEvent| event.target == Target::Program;
     let Some(run) = &file.program else {
         let missing = Mistake::from("this needs a section [program] with a `command`");
-        return match file.event.iter().position(hits_program) {
-            Some(n) => Err(missing.within("target").within(n).within("event")),
+        let key_of_program = |(n, event): (usize, &ScenarioEvent)| {
+            let keys = [("target", hits_program(event)), ("clear", event.clear)];
+            keys.into_iter().find(|(_, is_set)| *is_set).map(|(key, _)| (n, key))
+        };
+        return match file.event.iter().enumerate().find_map(key_of_program) {
+            Some((n, key)) => Err(missing.within(key).within(n).within("event")),
             None if file.services.is_empty() => Ok(None),
             None => Err(missing.within("service").within("expect")),
         };
@@ -193,8 +197,15 @@ pub(super) fn program(
         return Err(Mistake::from("with a program, this event needs an end: add `for_ms`").within(n).within("event"));
     }
     let event = |id: u64| file.event.get(usize::try_from(id / IDS_PER_EVENT).ok()?);
-    let faults = faults.iter().map(|fault| fault.id).filter(|id| event(*id).is_some_and(hits_program)).collect();
-    Ok(Some(ProgramPlan { file: path.into(), faults, task_hosts, run: run.clone(), services: file.services.clone() }))
+    let ids = || faults.iter().map(|fault| fault.id);
+    Ok(Some(ProgramPlan {
+        file: path.into(),
+        faults: ids().filter(|id| event(*id).is_some_and(hits_program)).collect(),
+        cleared: ids().filter(|id| event(*id).is_some_and(|event| event.clear)).collect(),
+        task_hosts,
+        run: run.clone(),
+        services: file.services.clone(),
+    }))
 }
 
 /// Lets a random plan choose its profile, replace its machines, spread them over regions, and run services. `has_names`: the file names its regions.

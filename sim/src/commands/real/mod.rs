@@ -305,13 +305,18 @@ impl<'a> Run<'a> {
 
     /// Begins a fault. Returns the number of hosts that it affected at once.
     fn begin(&mut self, n: usize) -> anyhow::Result<u64> {
-        let Some(fault) = self.plan.faults.get(n) else { return Ok(0) };
+        let plan = self.plan;
+        let Some(fault) = plan.faults.get(n) else { return Ok(0) };
         match &fault.what {
             What::Kill { .. } | What::Pause => self.settle(&fault.hosts),
             // Packets are dropped first: a host without power sends neither TCP resets nor ICMP errors.
             What::Crash { .. } => self.on(&fault.hosts, |daemon| {
                 filter(daemon, n, "iifname eth1 counter drop", "oifname eth1 counter drop")?;
-                daemon.power_off().map(|()| 1)
+                daemon.power_off()?;
+                if plan.program.as_ref().is_some_and(|program| program.cleared.contains(&fault.id)) {
+                    program::host::clear(&daemon.namespace, &daemon.ip())?;
+                }
+                Ok(1)
             }),
             What::Freeze => {
                 let silence =

@@ -424,3 +424,23 @@ fn result_has_causes_before_effects_and_the_last_lines_of_a_program_that_ends() 
     }
     assert!(rest.contains("a-2 prints: lost a-2\n"), "{timeline}");
 }
+
+#[test]
+#[ignore = "needs root and tools"]
+fn host_has_its_own_sys_and_a_crash_frees_its_namespaces_and_may_clear_the_rest() {
+    let text = r#"event = [{ kind = 'crash', hosts = 'a-1', at_ms = 7_000, for_ms = 500 },
+          { kind = 'crash', hosts = 'a-2', at_ms = 7_000, for_ms = 500, clear = true }]
+        [program]
+        root = true
+        command = ['sh', '-c', """
+          echo $(ls /sys/class/net | grep -x -e eth1 -e mine) $(ls /run | grep -x mine) $(ip route show proto 201 | wc -l) $(ip netns list)
+          { ip netns add box; ip link add mine type bridge; touch /run/mine; ip route add 10.9.0.0/24 dev eth1 proto 201; } 2>/dev/null
+          touch /run/ready; exec sleep 600"""]
+        check = ['sh', '-c', 'until ip netns exec box test -e /run/ready 2>/dev/null; do sleep 0.1; done']"#;
+    let file = File::new("cleared", &format!("{TWO}{text}"));
+    let Some((code, text)) = run(&mut command(&file, "run")) else { return };
+    assert!([0, 5].contains(&code), "{text}");
+    let lost = "gossip-sim: the host has lost power";
+    assert_eq!(log(&file, "a-1"), format!("eth1 0\n{lost}\neth1 mine mine 1\n"));
+    assert_eq!(log(&file, "a-2"), format!("eth1 0\n{lost}\neth1 0\n"));
+}
