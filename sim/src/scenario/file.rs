@@ -127,6 +127,8 @@ pub struct ScenarioEvent {
     /// The crash also takes the files in `/run`, and the devices, addresses and routes of the program.
     #[serde(default)]
     pub clear: bool,
+    /// How long the probe of the program may fail after the begin and after the end of this fault, in milliseconds.
+    pub probe_ms: Option<u32>,
     /// How long, in milliseconds; none: until recovery.
     pub for_ms: Option<u64>,
     /// The hosts that it concerns. For a network fault the default is the smaller side, or both sides if they are

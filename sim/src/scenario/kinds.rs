@@ -7,7 +7,7 @@ use super::mistake::{Mistake, nearest, unknown};
 /// Fields of every event.
 const COMMON: [&str; 5] = ["kind", "at_ms", "hosts", "each_ms", "vary_ms"];
 /// Additional fields of every fault.
-const OF_FAULT: [&str; 3] = ["for_ms", "on_ms", "off_ms"];
+const OF_FAULT: [&str; 4] = ["for_ms", "on_ms", "off_ms", "probe_ms"];
 /// Additional fields of every fault of the network.
 const OF_NETWORK: [&str; 6] = ["from", "to", "both", "pairs", "ring_reach", "udp_only"];
 

@@ -17,15 +17,28 @@ pub struct Program {
     /// A command that has to succeed on each host at the end.
     #[serde(default)]
     pub check: Vec<String>,
+    /// A command that runs again and again on each host, and may fail only just after a fault has begun or ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub probe: Vec<String>,
+    /// How long the probe may fail then, in milliseconds. [`Self::probe_ms`] has the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe_ms: Option<u32>,
     /// The program starts again if it ends. Otherwise its end fails the run.
     #[serde(default)]
     pub restart: bool,
-    /// Both commands run as root, also under `sudo`.
+    /// All commands run as root, also under `sudo`.
     #[serde(default)]
     pub root: bool,
     /// Time limit for the first tasks, in milliseconds. The events wait for these tasks.
     #[serde(default = "milliseconds::<30_000>")]
     pub start_ms: u32,
+}
+
+impl Program {
+    /// How long the probe may fail after the begin and after the end of a fault without a bound of its own, in milliseconds.
+    pub fn probe_ms(&self) -> u32 {
+        self.probe_ms.unwrap_or(8_000)
+    }
 }
 
 /// A section `[expect.service.NAME]`.
@@ -86,6 +99,9 @@ pub struct ProgramPlan {
     /// The ids of the crashes with `clear`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cleared: Vec<u64>,
+    /// The ids of the faults with a bound of their own for the probe, each with that bound.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub probes_ms: Vec<(u64, u32)>,
     /// The events whose host the run chooses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub task_hosts: Vec<TaskHost>,

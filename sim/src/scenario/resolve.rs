@@ -165,7 +165,8 @@ pub(super) fn program(
     let Some(run) = &file.program else {
         let missing = Mistake::from("this needs a section [program] with a `command`");
         let key_of_program = |(n, event): (usize, &ScenarioEvent)| {
-            let keys = [("target", hits_program(event)), ("clear", event.clear)];
+            let keys =
+                [("target", hits_program(event)), ("clear", event.clear), ("probe_ms", event.probe_ms.is_some())];
             keys.into_iter().find(|(_, is_set)| *is_set).map(|(key, _)| (n, key))
         };
         return match file.event.iter().enumerate().find_map(key_of_program) {
@@ -174,11 +175,14 @@ pub(super) fn program(
             None => Err(missing.within("service").within("expect")),
         };
     };
-    let checks_nothing = run.check.is_empty() && file.services.values().all(|bounds| bounds.replicas == 0);
+    let has_probe_ms = run.probe_ms.is_some() || file.event.iter().any(|event| event.probe_ms.is_some());
+    let checks_nothing =
+        run.check.is_empty() && run.probe.is_empty() && file.services.values().all(|bounds| bounds.replicas == 0);
     let mistakes = [
         (run.command.is_empty(), "`command` is empty; write for example [\"python3\", \"scheduler.py\"]"),
         (file.region.is_empty(), "a program needs hosts with names: add a [[region]] with `name` and `nodes`"),
         (checks_nothing, "any program would pass: add [expect.service.NAME] with `replicas`, or a `check`"),
+        (has_probe_ms && run.probe.is_empty(), "`probe_ms` bounds nothing: add a `probe`"),
         (file.recovery.at_ms.is_some(), "the run has to outlast its last event: remove `at_ms` from [recovery]"),
     ];
     if let Some((_, message)) = mistakes.into_iter().find(|(is_made, _)| *is_made) {
@@ -202,6 +206,7 @@ pub(super) fn program(
         file: path.into(),
         faults: ids().filter(|id| event(*id).is_some_and(hits_program)).collect(),
         cleared: ids().filter(|id| event(*id).is_some_and(|event| event.clear)).collect(),
+        probes_ms: ids().filter_map(|id| Some((id, event(id)?.probe_ms?))).collect(),
         task_hosts,
         run: run.clone(),
         services: file.services.clone(),

@@ -444,3 +444,19 @@ fn host_has_its_own_sys_and_a_crash_frees_its_namespaces_and_may_clear_the_rest(
     assert_eq!(log(&file, "a-1"), format!("eth1 0\n{lost}\neth1 mine mine 1\n"));
     assert_eq!(log(&file, "a-2"), format!("eth1 0\n{lost}\neth1 0\n"));
 }
+
+#[test]
+#[ignore = "needs root and tools"]
+fn probe_that_fails_during_a_fault_fails_the_run_unless_the_bound_covers_the_fault() {
+    for (probe_ms, codes) in [(0, [1, 5]), (4_000, [0, 5])] {
+        let text = format!(
+            r#"event = [{{ kind = 'kill', target = 'program', hosts = 'a-2', at_ms = 5_000, for_ms = 3_000, probe_ms = {probe_ms} }}]
+            [program]
+            command = ['sh', '-c', 'echo $$ >/run/pid; exec sleep 600']
+            probe = ['sh', '-c', 'kill -0 $(cat /run/pid)']"#
+        );
+        let file = File::new("probed", &format!("{TWO}{text}"));
+        let Some((code, text)) = run(&mut command(&file, "run")) else { return };
+        assert!(codes.contains(&code) && text.contains("the probe on a-2 failed") == (probe_ms == 0), "{text}");
+    }
+}

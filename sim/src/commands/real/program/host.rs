@@ -4,10 +4,12 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use anyhow::anyhow;
 use testkit::hosts::Namespace;
 
+use super::probes::Probe;
 use super::supervisor::{Job, MOUNT_BOOT_ID, Order, Report, Supervisor};
 use super::timeline::Output;
 use super::user::make_file;
@@ -47,6 +49,8 @@ pub(crate) struct Setup {
     pub(crate) out: PathBuf,
     /// The reports of all supervisors, each with its host.
     pub(crate) reports: Arc<Mutex<Vec<(usize, Report)>>>,
+    /// The runs of the probe on all hosts.
+    pub(crate) probes: Arc<Mutex<Vec<Probe>>>,
     pub(super) output: Output,
 }
 
@@ -87,7 +91,14 @@ impl ProgramHost {
             return supervisor.order(order);
         }
         let (reports, host) = (Arc::clone(&self.setup.reports), self.host);
-        let tell = move |report| reports.lock().unwrap_or_else(PoisonError::into_inner).push((host, report));
+        let probes = Arc::clone(&self.setup.probes);
+        let tell = move |report| match report {
+            Report::Probed(took, result) => {
+                let probe = Probe { host, ended: Instant::now(), took, result };
+                probes.lock().unwrap_or_else(PoisonError::into_inner).push(probe);
+            }
+            report => reports.lock().unwrap_or_else(PoisonError::into_inner).push((host, report)),
+        };
         let (mut file, output) = (self.log.try_clone()?, self.setup.output.clone());
         let log = move |line: &[u8]| {
             output.push(host, line);

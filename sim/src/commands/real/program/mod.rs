@@ -1,10 +1,11 @@
 //! `run` and `sweep` of a file with `[program]`: the user's program runs on each host, beside its real daemon.
 //!
 //! * `host`, `supervisor`, `user`: where the program runs, and as which user;
-//! * `trial`: one run; `tasks`, `bounds`: the checker, which reads no output of the program; `verdict`, `timeline`: the result.
+//! * `trial`: one run; `tasks`, `bounds`, `probes`: the checker, which reads no output of the program; `verdict`, `timeline`: the result.
 
 mod bounds;
 pub(super) mod host;
+mod probes;
 pub(crate) mod supervisor;
 mod tasks;
 mod timeline;
@@ -50,7 +51,8 @@ fn output_folder(plan: &Plan) -> PathBuf {
 /// Says what a file would run. If the user allows that, makes the output folder.
 fn admit(plan: &Plan, is_allowed: bool) -> anyhow::Result<()> {
     let Job { program, user, .. } = job(program_of(plan)?)?;
-    let check = if program.check.is_empty() { String::new() } else { format!(" and {:?}", program.check) };
+    let further = [&program.probe, &program.check].into_iter().filter(|words| !words.is_empty());
+    let check: String = further.map(|words| format!(" and {words:?}")).collect();
     let user = user.map_or_else(|| "root".to_owned(), |user| user.name);
     let what = format!("{} runs {:?}{check} as {user}, on {} hosts", plan.scenario, program.command, plan.hosts.len());
     if !is_allowed {
@@ -66,7 +68,11 @@ fn trial(plan: &Plan, out: PathBuf) -> anyhow::Result<Trial> {
     // The program of an earlier seed may have put a link there.
     make_folder(&output_folder(plan))?;
     make_folder(&out)?;
-    trial::trial(plan, program, &Setup { job: job(program)?, out, reports: Arc::default(), output: Output::default() })
+    trial::trial(
+        plan,
+        program,
+        &Setup { job: job(program)?, out, reports: Arc::default(), probes: Arc::default(), output: Output::default() },
+    )
 }
 
 /// A reader that hangs up, such as `head`, must not turn a failed run into the exit code 0.

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use gossip_sim::scenario::program::Program;
@@ -27,6 +27,8 @@ pub(crate) const SOCKET: &str = "/run/gossipd.sock";
 pub(crate) const MOUNT_BOOT_ID: &str = "mount --bind /run/boot_id /proc/sys/kernel/random/boot_id";
 /// Also the longest wait before a restart.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A probe that takes longer has failed.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A longer line of a program is passed on in parts.
 const LINE_BYTES_MAX: u64 = 2_048;
@@ -59,6 +61,8 @@ pub(crate) enum Report {
     Failed(String),
     /// The words complete "the check …".
     Checked(Result<(), String>),
+    /// How long the probe has taken. The words complete "the probe …".
+    Probed(Duration, Result<(), String>),
 }
 
 /// The simulator's handle. Dropping it ends the program and all its children.
@@ -151,8 +155,11 @@ struct Processes {
     wanted: Order,
     program: Option<Child>,
     check: Option<Child>,
+    /// With its start.
+    probe: Option<(Child, Instant)>,
     /// The processes that [`Order::Freeze`] has stopped.
     frozen: BTreeSet<u32>,
+    is_frozen: bool,
 }
 
 impl Processes {
@@ -162,9 +169,11 @@ impl Processes {
             return Ok(started.is_err().then_some(Report::Checked(started)));
         }
         if order == Order::Freeze {
+            self.is_frozen = true;
             return self.freeze().map(|()| None);
         }
         if order == Order::Thaw {
+            self.is_frozen = false;
             return signal("CONT", &std::mem::take(&mut self.frozen)).map(|()| None);
         }
         if std::mem::replace(&mut self.wanted, order) == order {
@@ -196,6 +205,32 @@ impl Processes {
     fn start(&mut self) -> Report {
         let started = self.job.spawn(&self.job.program.command).map(|program| self.program = Some(program));
         started.map_or_else(Report::Failed, |()| Report::Started)
+    }
+
+    /// Starts the probe, or looks whether it has ended.
+    fn poll_probe(&mut self) -> io::Result<Option<Report>> {
+        let Some((probe, started)) = &mut self.probe else {
+            if self.job.program.probe.is_empty() || self.is_frozen {
+                return Ok(None);
+            }
+            let started =
+                self.job.spawn(&self.job.program.probe).map(|probe| self.probe = Some((probe, Instant::now())));
+            return Ok(started.is_err().then_some(Report::Probed(Duration::ZERO, started)));
+        };
+
+        let took = started.elapsed();
+        let result = match probe.try_wait()? {
+            Some(status) if status.success() => Ok(()),
+            Some(status) => Err(format!("failed ({status})")),
+            None if took < PROBE_TIMEOUT || self.is_frozen => return Ok(None),
+            None => {
+                probe.kill()?;
+                probe.wait()?;
+                Err(format!("did not end within {} s", PROBE_TIMEOUT.as_secs()))
+            }
+        };
+        self.probe = None;
+        Ok(Some(Report::Probed(took, result)))
     }
 
     /// Looks for processes that have ended by themselves.
@@ -239,7 +274,15 @@ fn signal(name: &str, pids: &BTreeSet<u32>) -> io::Result<()> {
 /// The hidden command `supervise`.
 pub(crate) fn supervise(job: &str, out: &mut impl Write) -> anyhow::Result<u8> {
     let job = serde_json::from_str(job)?;
-    let mut processes = Processes { job, wanted: Order::Kill, program: None, check: None, frozen: BTreeSet::new() };
+    let mut processes = Processes {
+        job,
+        wanted: Order::Kill,
+        program: None,
+        check: None,
+        probe: None,
+        frozen: BTreeSet::new(),
+        is_frozen: false,
+    };
     let (sender, orders) = mpsc::sync_channel(0);
     thread::spawn(move || io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
     loop {
@@ -252,6 +295,6 @@ pub(crate) fn supervise(job: &str, out: &mut impl Write) -> anyhow::Result<u8> {
             Err(RecvTimeoutError::Timeout) => processes.poll()?,
             Err(RecvTimeoutError::Disconnected) => return Ok(0),
         };
-        report.iter().try_for_each(|report| send(out, report))?;
+        report.iter().chain(&processes.poll_probe()?).try_for_each(|report| send(out, report))?;
     }
 }

@@ -14,7 +14,8 @@ use gossip_sim::scenario::write_workload::FORMED_US;
 
 use super::bounds::{Course, Failure, LATE_US};
 use super::host::Setup;
-use super::supervisor::{Order, Report};
+use super::probes::{self, Edge, Failed, Probe};
+use super::supervisor::{Order, PROBE_TIMEOUT, Report};
 use super::tasks::Tasks;
 use super::timeline::Timeline;
 use super::verdict::{LastOutput, Service, Trial, Verdict};
@@ -40,7 +41,7 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
     let chosen = vec![OnceCell::new(); program.task_hosts.len()];
     let mut judge = Judge { run: Run::new(plan, fleet, 0), program, setup, chosen: &chosen, ends_us: BTreeMap::new() };
     let mut failures = judge.start()?;
-    let is_complete = failures.is_empty() && judge.play()?;
+    let is_complete = failures.is_empty() && judge.play()? && judge.await_last_probes();
 
     let (end_us, late_us) = (judge.run.now_us(), judge.late_us());
     let hosts: Vec<_> = plan.hosts.iter().map(|host| host.name.clone()).collect();
@@ -73,6 +74,7 @@ pub(super) fn trial(plan: &Plan, program: &ProgramPlan, setup: &Setup) -> anyhow
     not_judged.retain(|key| plan.bounds.iter().any(|bound| bound.name == *key));
     if is_complete {
         failures.extend(judge.figures(&expectations));
+        failures.extend(judge.failed_probes());
         failures.extend(judge.check()?);
     }
     let mut failures = [judge.ended(), failures].concat();
@@ -192,7 +194,7 @@ impl Judge<'_> {
         Failure { what, is_certain: 2 * late <= time.end.saturating_sub(time.start), at_us: None }
     }
 
-    /// Starts the programs, and waits for their tasks. Returns what is missing.
+    /// Starts the programs, and waits for their tasks and probes. Returns what is missing.
     fn start(&mut self) -> anyhow::Result<Vec<Failure>> {
         let hosts: Vec<_> = (0..self.run.plan.hosts.len()).collect();
         self.run.settle(&hosts)?;
@@ -203,7 +205,14 @@ impl Judge<'_> {
                 let tasks = self.tasks(name).counts.last().map_or(0, |count| count.all);
                 (tasks != bounds.replicas).then(|| format!("{name} had {tasks} of {} tasks", bounds.replicas))
             });
-            idle.map(|host| format!("the program on {} did not run", self.name(*host))).chain(wrong).collect()
+            let probes = self.probes();
+            let has_passed = |host: usize| probes.iter().any(|probe| probe.host == host && probe.result.is_ok());
+            let failing = hosts.iter().filter(|host| !self.program.run.probe.is_empty() && !has_passed(**host));
+            let failing = failing.map(|host| format!("the probe on {} had not passed", self.name(*host)));
+            idle.map(|host| format!("the program on {} did not run", self.name(*host)))
+                .chain(wrong)
+                .chain(failing)
+                .collect()
         };
         let limit_us = u64::from(self.program.run.start_ms) * 1_000;
         let end = Instant::now() + Duration::from_micros(limit_us);
@@ -252,6 +261,53 @@ impl Judge<'_> {
                 self.run.note(lane, |old| *old = new);
             }
         }
+    }
+
+    fn probes(&self) -> Vec<Probe> {
+        self.setup.probes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The moments after which the probe may fail.
+    fn edges(&self) -> Vec<Edge> {
+        let default_us = u64::from(self.program.run.probe_ms()) * 1_000;
+        let mut edges = Vec::new();
+        for (n, (period, fault)) in self.run.periods.iter().zip(&self.run.period_faults).enumerate() {
+            let id = self.run.plan.faults.get(*fault).map(|fault| fault.id);
+            let own = self.program.probes_ms.iter().find(|(of, _)| Some(*of) == id);
+            let bound_us = own.map_or(default_us, |(_, ms)| u64::from(*ms) * 1_000);
+            edges.push(Edge { what: format!("the {}", period.kind), time: period.from_us..period.from_us, bound_us });
+            if let Some((from_us, to_us)) = self.ends_us.get(&n).zip(period.to_us) {
+                edges.push(Edge { what: format!("the end of the {}", period.kind), time: *from_us..to_us, bound_us });
+            }
+        }
+        for FaultLane { kind, from_us, .. } in self.run.lanes.iter().skip(self.run.plan.faults.len()) {
+            edges.push(Edge { what: format!("the {kind}"), time: *from_us..*from_us, bound_us: default_us });
+        }
+        edges
+    }
+
+    /// Waits until a probe that no fault excuses has ended on each host that answers. False: a program has ended.
+    fn await_last_probes(&self) -> bool {
+        if self.program.run.probe.is_empty() {
+            return true;
+        }
+        let free = self.run.began + Duration::from_micros(self.edges().iter().map(Edge::end_us).max().unwrap_or(0));
+        self.wait(free.max(Instant::now()) + 2 * PROBE_TIMEOUT, || {
+            let probes = self.probes();
+            let has_probed = |host| probes.iter().any(|probe| probe.host == host && probe.ended > free + probe.took);
+            self.run.fleet.daemons.iter().all(|daemon| !daemon.answers() || has_probed(daemon.host))
+        })
+    }
+
+    /// The probes that have failed since the clock has started, and that no fault excuses.
+    fn failed_probes(&self) -> Vec<Failure> {
+        let (probes, began) = (self.probes(), self.run.began);
+        let failed = probes.iter().filter_map(|Probe { host, ended, took, result }| {
+            let time = micros(began, ended.checked_sub(*took)?)..micros(began, *ended);
+            Some(Failed { host: self.name(*host), time, how: result.as_ref().err()? })
+        });
+        let failed: Vec<_> = failed.filter(|failed| failed.time.start >= FORMED_US).collect();
+        probes::judge(&failed, &self.edges(), &self.late_us())
     }
 
     /// The bounds of `[expect]` that the daemons have broken.
