@@ -239,6 +239,8 @@ pub(super) struct Fleet {
     pub(super) answers: Answers,
     pub(super) slow: SlowReports,
     pub(super) switch: Namespace,
+    /// The join tokens of workers and of managers.
+    tokens: [Value; 2],
 }
 
 impl Fleet {
@@ -285,7 +287,7 @@ impl Fleet {
             Ok(daemon)
         };
         let daemons = in_parallel(0..count, new)?;
-        let mut fleet = Self { daemons, records, answers, slow, switch };
+        let mut fleet = Self { daemons, records, answers, slow, switch, tokens: Default::default() };
         fleet.form_cluster(plan)?;
         in_parallel(&fleet.daemons, Daemon::record)?;
         Ok(fleet)
@@ -296,6 +298,7 @@ impl Fleet {
         let InitResponse { node_id, worker_token, manager_token, .. } =
             first.request("POST", "/v1/cluster/init", &json!({}))?;
         first.id = Some(node_id);
+        self.tokens = [json!(worker_token), json!(manager_token)];
         let remote = first.ip();
         in_parallel(others.iter_mut().zip(plan.hosts.iter().skip(1)), |(daemon, host)| {
             let token = if host.manager { &manager_token } else { &worker_token };
@@ -307,6 +310,20 @@ impl Fleet {
         let end = Instant::now() + TIMEOUT;
         // One after the other: requests to all daemons at once would take the processors that they need to join.
         self.daemons.iter().try_for_each(|daemon| self.wait_for_members(daemon, end))
+    }
+
+    /// Lets a host that has left join again. A host without a daemon stays outside.
+    pub(super) fn join_again(&mut self, plan: &Plan, host: usize) -> anyhow::Result<()> {
+        // The first host has made the cluster.
+        let is_manager = |host: usize| host == 0 || plan.hosts.get(host).is_some_and(|host| host.manager);
+        let managers = self.daemons.iter().filter(|other| other.host != host && is_manager(other.host));
+        let remotes: Vec<_> = managers.map(Daemon::ip).collect();
+        let body = json!({ "token": self.tokens.get(usize::from(is_manager(host))), "remotes": remotes });
+
+        let Some(daemon) = self.daemons.get_mut(host).filter(|daemon| daemon.answers()) else { return Ok(()) };
+        let JoinResponse { node_id, .. } = daemon.request("POST", "/v1/cluster/join", &body)?;
+        daemon.id = Some(node_id);
+        daemon.record()
     }
 
     /// Waits until `observer` lists all daemons as ready.

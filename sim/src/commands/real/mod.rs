@@ -357,6 +357,14 @@ impl<'a> Run<'a> {
         let Some(fault) = self.plan.faults.get(n) else { return Ok(0) };
         match &fault.what {
             What::Kill { .. } | What::Pause => self.settle(&fault.hosts).map(|_| 0),
+            What::Leave => {
+                for host in &fault.hosts {
+                    if let Err(error) = self.fleet.join_again(self.plan, *host) {
+                        note(&format!("refused: {error:#}"));
+                    }
+                }
+                Ok(0)
+            }
             What::Link(_) => self.links.unshape(&self.fleet, n).map(|()| 0),
             What::Crash { .. } | What::Freeze => {
                 self.on(&fault.hosts, |daemon| remove_filter(daemon, n))?;
