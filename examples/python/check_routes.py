@@ -1,4 +1,4 @@
-"""The check of network.toml: packets reach the overlay address of each ready node, and other nodes have no route."""
+"""The check of network.toml: packets reach the overlay address of each ready node, and a node that is down keeps its route."""
 
 import errno
 import json
@@ -20,7 +20,7 @@ def wrong_route() -> str | None:
             probe.settimeout(2)
             result = probe.connect_ex((address, 9))
         # No program listens on the port, so a host that is reached refuses the connection.
-        if result != (errno.ECONNREFUSED if member["status"] == "ready" else errno.ENETUNREACH):
+        if result == errno.ENETUNREACH or (member["status"] == "ready" and result != errno.ECONNREFUSED):
             return f"{member['hostname']} is {member['status']}, but {address}: {os.strerror(result)}"
     return None
 

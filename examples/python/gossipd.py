@@ -1,4 +1,4 @@
-"""What both examples need of gossipd's API: requests, leases, and tables that follow the event stream."""
+"""What the examples need of gossipd's API: requests, leases, and tables that follow the event stream."""
 
 import http.client
 import json
@@ -17,6 +17,7 @@ KEYS = {
     "specs": ["node", "field", "key"],
     "networks": ["network", "node"],
     "endpoints": ["network", "node", "id"],
+    "conflicts": ["network", "address"],
 }
 
 
@@ -87,6 +88,33 @@ class Cluster:
     @property
     def me(self) -> Object:
         return next(member for member in self.all("members") if member["self"])
+
+    def network(self, name: str) -> str | None:
+        """The id of a network, once this node is attached to it and can trust its endpoints."""
+        for row in self.all("networks"):
+            # A daemon before 0.8.0 has no field `complete`.
+            if self.is_trusted and (row["name"], row["node"]) == (name, self.me["id"]) and row.get("complete", True):
+                return str(row["network"])
+        return None
+
+    def owners(self, network: str) -> dict[str, Object | None]:
+        """The endpoint that owns each address in use. None: a service owns it, or the line about its conflict is still to come."""
+        owners: dict[str, Object | None] = {}
+        for endpoint in self.all("endpoints"):
+            for address in (cidr.partition("/")[0] for cidr in endpoint["addresses"] if endpoint["network"] == network):
+                owners[address] = None if address in owners else endpoint
+        for conflict in self.all("conflicts"):
+            if conflict["network"] == network:
+                first = None if conflict["services"] else conflict["endpoints"][0]
+                owners[conflict["address"]] = first and self.tables["endpoints"].get((network, first["node"], first["id"]))
+        return owners
+
+    def tunnel_address(self, endpoint: Object) -> str:
+        return str(self.tables["networks"][endpoint["network"], endpoint["node"]]["data_path_addr"])
+
+    def away(self) -> set[str]:
+        """The data-path addresses of the members that are suspect or down. A daemon that has started since may lack their endpoints."""
+        return {member["data_path_addr"] for member in self.all("members") if member["status"] in ("suspect", "down")}
 
     def apply(self, line: Object) -> None:
         if line["type"] in ("item", "change") and line["topic"] in KEYS:

@@ -1,4 +1,4 @@
-"""A network agent, after docs/scheduler.md: routes each address of the network `overlay` to the node that has it.
+"""A network agent, after docs/network-agent.md: routes each address of the network `overlay` to the node that has it.
 
 Run it as root on each node of one IPv4 subnet. In place of a container, the node a.b.c.N gets the address 10.0.9.N.
 """
@@ -27,16 +27,16 @@ def attach(cluster: Cluster) -> None:
     call("POST", f"/v1/networks/{NETWORK}/endpoints", {"set": [{"task": f"box.{number}", "addresses": [address]}]})
 
 
-def wanted_routes(cluster: Cluster) -> dict[str, str]:
-    """The gateway of each address on another node that is not down."""
-    others = [peer for peer in cluster.all("networks") if peer["name"] == NETWORK and peer["node"] != cluster.me["id"]]
-    gateways = {(peer["network"], peer["node"]): peer["data_path_addr"] for peer in others}
-    return {
-        address.partition("/")[0]: gateways[endpoint["network"], endpoint["node"]]
-        for endpoint in cluster.all("endpoints")
-        if (endpoint["network"], endpoint["node"]) in gateways and not endpoint["owner_down_since"]
-        for address in endpoint["addresses"]
-    }
+def wanted_routes(cluster: Cluster, network: str, routes: dict[str, str]) -> dict[str, str]:
+    """The gateway of each address on another node. A node that is down keeps its routes: perhaps only its daemon is away."""
+    owners, away = cluster.owners(network), cluster.away()
+    wanted = {address: gateway for address, gateway in routes.items() if address in owners or gateway in away}
+    for address, owner in owners.items():
+        if owner and owner["node"] == cluster.me["id"]:
+            wanted.pop(address, None)
+        elif owner:
+            wanted[address] = cluster.tunnel_address(owner)
+    return wanted
 
 
 def run() -> None:
@@ -46,9 +46,9 @@ def run() -> None:
     for passes, cluster in enumerate(follow()):
         if passes == 0:
             attach(cluster)
-        if not cluster.is_trusted:
+        if not (network := cluster.network(NETWORK)):
             continue
-        wanted = wanted_routes(cluster)
+        wanted = wanted_routes(cluster, network, routes)
         for address in routes.keys() - wanted.keys():
             print(f"{address} is gone", flush=True)
             ip("route", "delete", address, "proto", PROTOCOL)
