@@ -18,13 +18,13 @@ fn blocks(page: &str, language: &str) -> String {
 
 #[test]
 #[ignore = "needs curl and jq"]
-fn requests_of_the_guide_for_schedulers_work() {
+fn requests_of_the_guides_for_schedulers_and_network_agents_work() {
     if !has_programs(&["curl", "jq"]) {
         return;
     }
     let node = Node::started("one");
     node.init();
-    let script = blocks("scheduler.md", "sh");
+    let script = blocks("scheduler.md", "sh") + &blocks("network-agent.md", "sh");
     let output = Output::of(command("sh").args(["-ec", &script]).env("GOSSIPD_SOCKET", node.socket()));
     assert_eq!(output.code, 0, "{output:?}");
     assert!(output.stdout.contains(r#""seen":{"#) && output.stdout.contains(r#""unconfirmed":[]"#), "{output:?}");

@@ -46,10 +46,15 @@ fn needs(tool: &str) -> Option<()> {
 
 /// Runs a scenario of the examples, with bounds that suit a busy machine. Returns the result and the output.
 fn example(scenario: &str) -> Option<(Value, String)> {
+    changed_example(scenario, "START_S = 1.0", "START_S = 5.0")
+}
+
+/// The same, with one text replaced in all files.
+fn changed_example(scenario: &str, old: &str, new: &str) -> Option<(Value, String)> {
     needs("python3")?;
     let file = File::new(scenario, "");
     for entry in fs::read_dir(EXAMPLES).unwrap().flatten().filter(|entry| entry.path().is_file()) {
-        let text = fs::read_to_string(entry.path()).unwrap().replace("START_S = 1.0", "START_S = 5.0");
+        let text = fs::read_to_string(entry.path()).unwrap().replace(old, new);
         fs::write(file.dir().join(entry.file_name()), text).unwrap();
     }
     let text = fs::read_to_string(file.dir().join(scenario)).unwrap();
@@ -77,6 +82,24 @@ fn example_scheduler_has_its_replicas_after_a_partition() {
 fn example_network_agent_passes_its_check() {
     let Some((result, text)) = example("network.toml") else { return };
     assert!(result["verdict"] != "failed" && !text.contains("PUT /v1/self/applied"), "{text}");
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn example_vxlan_agent_loses_no_ping_and_no_address() {
+    let Some((result, text)) = example("vxlan.toml") else { return };
+    assert!(result["verdict"] != "failed", "{text}");
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn vxlan_agent_that_drops_the_entries_of_a_node_that_is_down_fails() {
+    let (keeps, drops) = (
+        r#"elif owner and owner["mac"]:"#,
+        "elif owner and owner['owner_down_since']:\n            wanted.pop(address, None)\n        elif owner:",
+    );
+    let Some((result, text)) = changed_example("vxlan.toml", keeps, drops) else { return };
+    assert!(result["verdict"] != "passed" && text.contains("the probe on"), "{text}");
 }
 
 #[test]
