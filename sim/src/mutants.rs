@@ -70,6 +70,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::KeepAllChanges => ("S44", "Q3"),
         Mutant::ReadyBeforeTable => ("S23b", "P5"),
         Mutant::ResultsWaitForDisk | Mutant::TrustFirstSync | Mutant::HearingEndsIsolation => ("S46@5", "Answers"),
+        Mutant::TrustEmptyNetwork | Mutant::IgnoreClaims => ("hunt", "Told"),
         Mutant::AcceptRemoved => ("S37@cut-off", "Removed"),
     };
     Detector { scenario, by }

@@ -19,6 +19,8 @@ use crate::world::rng::RngStreams;
 
 /// The default network.
 pub const NETWORK: u8 = 1;
+/// The network in which all owners compete for a few addresses: the endpoints of one slot have the same address.
+pub(crate) const CONTESTED: u8 = 5;
 /// The scope number of attachments. Networks have the numbers from 1.
 pub(crate) const ATTACHMENTS: u8 = 0;
 /// The generation of data that exists before the run.
@@ -147,7 +149,12 @@ impl WriteLoad {
                 let mut rng = rng.for_write(self.id, turn, host);
                 // The first turns attach the owners, so that most later writes are taken.
                 let is_first = turn < self.by.len() as u64 && self.network != NETWORK;
-                any_write(&mut rng, (host, network), slots, bytes).filter(|_| !is_first).unwrap_or(attach)
+                let write = if self.network == CONTESTED {
+                    contested_write(&mut rng, slots)
+                } else {
+                    any_write(&mut rng, (host, network), slots, bytes)
+                };
+                write.filter(|_| !is_first).unwrap_or(attach)
             }
         }
     }
@@ -177,6 +184,26 @@ fn any_write(rng: &mut ChaCha12Rng, (host, network): (HostId, NetworkId), slots:
         },
         10..=14 => Write::Set { network, endpoints: some(rng).into_iter().take(1).collect() },
         _ => Write::Set { network, endpoints: some(rng) },
+    })
+}
+
+/// A random write in the network [`CONTESTED`]; none: an attachment.
+fn contested_write(rng: &mut ChaCha12Rng, slots: u32) -> Option<Write> {
+    let (network, slot) = (network_id(CONTESTED), rng.random_range(0..slots.max(1)));
+    let id = endpoint_id(slot);
+    let [.., slot_low] = slot.to_be_bytes();
+    let endpoint = Endpoint {
+        addresses: vec![Cidr { addr: [10, 9, 0, slot_low].into(), prefix: 8 }],
+        labels: BTreeMap::from([("number".to_owned(), rng.random::<u64>().to_string())]),
+        ..Endpoint::default()
+    };
+    Some(match rng.random_range(0..20_u32) {
+        0..=2 => return None,
+        3 => Write::Detach(network),
+        4..=6 => Write::SetState { network, id, state: EndpointState::Disabled },
+        7..=9 => Write::SetState { network, id, state: EndpointState::Enabled },
+        10 | 11 => Write::Set { network, endpoints: vec![(id, None)] },
+        _ => Write::Set { network, endpoints: vec![(id, Some(endpoint))] },
     })
 }
 

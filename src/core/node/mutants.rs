@@ -124,6 +124,10 @@ mutants! {
     TrustFirstSync = "trust-first-sync",
     /// Any datagram of a member ends an isolation.
     HearingEndsIsolation = "hearing-ends-isolation",
+    /// A node says that it has the tables of a network as soon as it is attached.
+    TrustEmptyNetwork = "trust-empty-network",
+    /// The lowest node id gets an address, whichever endpoint had it first.
+    IgnoreClaims = "ignore-claims",
 }
 
 impl Mutant {

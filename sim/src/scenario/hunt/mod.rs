@@ -11,10 +11,12 @@
 //! | `cluster` | hosts, regions and constants |
 //! | `faults` | the faults of a storm |
 //! | `work` | what operators and programs do |
+//! | `networks` | attaches, and conflicts about addresses |
 //! | `parts` | nothing: the types of a plan that only a hunt has |
 
 mod cluster;
 mod faults;
+mod networks;
 pub mod parts;
 mod work;
 
@@ -90,6 +92,7 @@ pub(super) fn draw(plan: Plan) -> Plan {
         at_us = draft.round(at_us, settle_us);
     }
 
+    draft.contest_addresses();
     let Draft { plan, hunt, .. } = draft;
     // No host has to agree at the end: `world::promises` knows which hosts can.
     let recovery = Recovery { at_us, within_us: 0, mode: Mode::Core, core: Vec::new() };

@@ -9,11 +9,14 @@
 //! | `deadlines` | the times that follow from the constants |
 //! | `members`, `data`, `own_services` | how late: what calm nodes have to show |
 //! | `views` | what a node tells its programs about itself: `joined`, `isolated`, a second node with its id |
+//! | `attaches`, `addresses` | what a network agent relies on: whole tables, and who owns an address |
 //! | `early` | how early: what no node may show yet |
 //! | `at_rest` | a cluster without changes: its traffic, and all lists and disks |
 //! | `told_specs`, `told_writes`, `told_calls`, `waits` | what operators and programs were told |
 
+mod addresses;
 mod at_rest;
+mod attaches;
 mod calm;
 mod data;
 pub(crate) mod deadlines;
@@ -82,6 +85,8 @@ pub(super) struct Promises {
     replaced: BTreeMap<(HostId, u64, SpecKey), Arc<SpecEntry>>,
     /// When each observer has last seen a suspect refute.
     refuted_us: BTreeMap<(HostId, usize), u64>,
+    attaches: attaches::Attaches,
+    precedences: Vec<addresses::Precedence>,
     rest: Rest,
     writes: BTreeMap<HostId, ToldWrites>,
     waits: Waits,
@@ -107,6 +112,8 @@ impl World {
         self.judge_views(&look);
         self.judge_data(&look);
         self.judge_own_services();
+        self.judge_awaited_tables(&look);
+        self.judge_addresses();
         self.judge_open_waits(&look);
         self.judge_open_doctors();
         self.judge_rest(&look);
@@ -122,6 +129,7 @@ impl World {
             Event::Member { cause, old, new, .. } => self.judge_change(host, *cause, old.as_deref(), new.as_deref()),
             Event::Spec { old: Some(old), new, .. } => self.judge_spec_change(host, old, new.as_deref()),
             Event::Health(health) if health.reasons.contains(&Degraded::Isolated) => self.judge_isolation(host),
+            Event::Endpoints { .. } => self.judge_attachment(host, event),
             Event::Acked { nonce } => self.judge_wait(host, *nonce),
             Event::ReachabilityTested { .. } => self.judge_doctor(host),
             Event::LeaveDone { acknowledged } => self.judge_goodbye(host, *acknowledged),

@@ -102,6 +102,7 @@ impl World {
     /// The node on `host` gets the write with this number.
     pub(in crate::world) fn note_open_write(&mut self, host: HostId, number: u64, write: &Write) {
         self.note_input("Write", write);
+        self.note_claim(host, write);
         if !matches!(write, Write::SetHealth { .. }) {
             self.promises.writes.entry(host).or_default().open.push((number, write.clone()));
         }

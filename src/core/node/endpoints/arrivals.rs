@@ -16,6 +16,7 @@ use super::store::{EndpointStore, TableId};
 use crate::node::context::{Context, RpcPurpose};
 use crate::node::generation::is_credible;
 use crate::node::members::member_list::{MemberList, MemberRef};
+use crate::node::mutants::Mutant;
 use crate::node::timer_table::Alarm;
 use crate::node::{Instant, Now};
 use crate::record::network::NetworkId;
@@ -87,7 +88,7 @@ impl Arrivals {
         network: NetworkId,
     ) {
         let is_first = core.is_complete && peers(store, members, network).next().is_none();
-        if network != NetworkId::HOST && !is_first {
+        if network != NetworkId::HOST && !is_first && !core.config.has(Mutant::TrustEmptyNetwork) {
             self.attaches = self.attaches.wrapping_add(1);
             self.awaited.insert(network, Arrival { number: self.attaches, ..Arrival::default() });
             core.awaited_networks.insert(network);

@@ -117,7 +117,7 @@ impl EndpointStore {
 
     /// Whether claims decide who gets an address: all listed members read them.
     pub fn do_claims_count(&self) -> bool {
-        self.owners_without_claims.is_empty()
+        self.owners_without_claims.is_empty() && !self.has(Mutant::IgnoreClaims)
     }
 
     /// Notes whether a member is listed with a version that reads no claims.

@@ -1,0 +1,122 @@
+//! A node that says that it has the tables of a network has them, and in a settled cluster it comes to say so.
+
+use std::collections::BTreeMap;
+
+use gossipd::node::Event;
+use gossipd::node::endpoints::store::RecordChange;
+use gossipd::record::Status;
+use gossipd::record::network::NetworkId;
+use gossipd::wire::endpoint_delta::Scope;
+
+use super::LOOK_US;
+use super::calm::{Harm, Look};
+use super::deadlines::RPC_US;
+use crate::checks::Rule;
+use crate::scenario::plan::{Disk, What};
+use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
+use crate::world::World;
+use crate::world::host::HostId;
+use crate::world::oracle::observed_endpoints::TableId;
+
+/// The attaches whose tables have not come.
+#[derive(Debug, Default)]
+pub(super) struct Attaches {
+    /// When the node has attached.
+    begun_us: BTreeMap<(HostId, NetworkId), u64>,
+    /// Since when it has waited in a settled cluster.
+    waiting_us: BTreeMap<(HostId, NetworkId), u64>,
+}
+
+impl World {
+    /// The node on `host` reports a change of a record.
+    pub(super) fn judge_attachment(&mut self, host: HostId, event: &Event) {
+        let Event::Endpoints { change: RecordChange::Attachment { network, old, new, .. }, has_tables, .. } = event
+        else {
+            return;
+        };
+        let (key, now_us) = ((host, *network), self.now_us());
+        if old.is_none() && has_tables.1.is_some() {
+            self.promises.attaches.begun_us.insert(key, now_us);
+            self.promises.attaches.waiting_us.remove(&key);
+        }
+        if new.is_none() || has_tables.1 != Some(true) {
+            return;
+        }
+
+        // For an attachment from the disk, `views` judges the same as `joined`.
+        let begun_us = self.promises.attaches.begun_us.remove(&key);
+        let Some(begun_us) = begun_us.filter(|begun_us| *begun_us > self.host(host).started_us()) else { return };
+        if self.is_calm_since(host, begun_us) {
+            let number = scope_number(Scope::Network(*network));
+            let written_us = begun_us.saturating_sub(self.deadlines().spread_us + LOOK_US);
+            let lacking = self.running().find_map(|owner| self.missed_table(host, owner, number, written_us));
+            self.promise(Rule::Told, lacking.is_none(), |world| {
+                format!(
+                    "{host} says that its tables are complete without {}",
+                    world.checks.name(lacking.unwrap_or_default())
+                )
+            });
+        }
+    }
+
+    /// Whether all nodes had time to get all tables before `begun_us`. Processes may have ended, with their disks intact.
+    fn is_calm_since(&self, host: HostId, begun_us: u64) -> bool {
+        let calm_us = begun_us.saturating_sub(self.deadlines().settle_us);
+        let is_harmless = |what: &What| {
+            matches!(
+                what,
+                What::Kill { disk: Disk::Intact, new_address: false, .. }
+                    | What::Crash { disk: Disk::Intact, new_address: false }
+            )
+        };
+        let mut faults = self.promises.calm.disturbances.iter().filter(|fault| fault.lasts_after(calm_us));
+        faults.all(|fault| matches!(fault.harm, Harm::Nothing | Harm::Disk) || is_harmless(&fault.fault.what))
+            && self.net.is_lossless()
+            && self.quiet_since(host).is_some()
+            && !self.oracle.endpoints.has_ambiguous()
+    }
+
+    /// The table of `owner` in a network, if that node has had it as it is since `written_us`, and `observer` does not show it.
+    fn missed_table(&self, observer: HostId, owner: HostId, network: u8, written_us: u64) -> Option<TableId> {
+        let (oracle, index) = (&self.oracle.endpoints, self.owner(owner));
+        let is_old = |table: TableId| {
+            let known = self.promises.contents.get(&table);
+            known.is_some_and(|(content, since_us)| *content == oracle.content(table) && *since_us <= written_us)
+        };
+        let is_there = self.status(observer, owner).is_some_and(Status::is_up)
+            && self.quiet_since(owner).is_some_and(|since_us| since_us <= written_us)
+            && oracle.is_attached(index, network);
+
+        let table = (index, network);
+        let is_missed = self.oracle.view(observer).endpoints().content(table) != oracle.content(table);
+        (owner != observer && is_there && is_old((index, ATTACHMENTS)) && is_old(table) && is_missed).then_some(table)
+    }
+
+    /// In a settled cluster, no node waits for tables longer than the longest pause between two of its questions.
+    pub(super) fn judge_awaited_tables(&mut self, look: &Look) {
+        let now_us = self.now_us();
+        let mut waiting_us = BTreeMap::new();
+        for (host, node) in self.running().filter(|_| look.is_settled).filter_map(|host| Some((host, self.node(host)?)))
+        {
+            // Without complete lists, a node has no tables either. `views` judges that.
+            for key in node
+                .endpoints()
+                .networks()
+                .filter(|network| node.is_complete() && node.are_tables_coming(*network))
+                .map(|id| (host, id))
+            {
+                waiting_us.insert(key, self.promises.attaches.waiting_us.get(&key).copied().unwrap_or(now_us));
+            }
+        }
+
+        for (key @ (host, network), since_us) in waiting_us.clone() {
+            let is_new =
+                self.promises.attaches.begun_us.get(&key).is_some_and(|begun_us| begun_us + LOOK_US >= since_us);
+            let limit_us = 2 * look.deadlines.spread_us + if is_new { 0 } else { RPC_US };
+            self.promise(Rule::Late, now_us <= since_us + limit_us, |_| {
+                format!("{host} still waits for the tables of network {}", scope_number(Scope::Network(network)))
+            });
+        }
+        self.promises.attaches.waiting_us = waiting_us;
+    }
+}
