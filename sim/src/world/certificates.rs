@@ -3,35 +3,17 @@
 //! Each manager has the key of each CA that it trusts, and a request for a certificate takes no time.
 
 use gossipd::node::{Authorities, CaChange, Command, SpecChange};
-use gossipd::record::spec::{CaPhase, CaStep, SpecEntry, SpecValue, Subject, Timestamp};
+use gossipd::record::spec::{CaPhase, CaStep, SpecEntry, SpecValue, Subject};
 use gossipd::wire::certificate::Anchors;
 use gossipd::wire::signed_spec::slot_hash;
 
 use super::World;
 use super::host::HostId;
 use super::rare_states::Rare;
+use super::trust::Trust;
 
 /// A manager begins the next step when all members have followed the last step for this time.
 const SETTLE_US: u64 = 500_000;
-
-/// The certificates on the disk of a host. CAs have numbers from 0, in the order of their creation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Trust {
-    pub(super) trusted: Vec<usize>,
-    /// The CAs of its certificate, and of the certificate that it will use next.
-    pub(super) in_use: usize,
-    pub(super) reserve: Option<usize>,
-    /// Counts its keys.
-    pub(super) key: u8,
-    /// A step that all members have followed, and since when this manager knows that.
-    followed: Option<(Timestamp, u64)>,
-}
-
-impl Default for Trust {
-    fn default() -> Self {
-        Self { trusted: vec![0], in_use: 0, reserve: None, key: 0, followed: None }
-    }
-}
 
 impl World {
     /// Whether two hosts accept each other's certificates.

@@ -6,11 +6,11 @@ use gossipd::wire::KeyAgreement;
 use gossipd::wire::certificate::{Anchors, ca_tag};
 use rand::Rng;
 
-use super::certificates::Trust;
 use super::host::{Host, HostId};
 use super::node_under_test::NodeUnderTest;
 use super::rng::{Purpose, RngStreams};
 use super::test_ca::TestCa;
+use super::trust::Trust;
 use crate::results::outcome::Protocol;
 
 /// The cluster's identity, and what each of its nodes starts with.

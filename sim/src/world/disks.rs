@@ -7,24 +7,12 @@ use std::sync::Arc;
 use gossipd::driver::{Batch, InSlot};
 
 use super::World;
+use super::disk_messages::{Confirmation, DiskWrite};
 use super::endpoint_writes::without_health;
 use super::host::{HostId, Input};
 use super::sim_event::SimEvent;
 use crate::scenario::hunt::parts::Moment;
 use crate::scenario::plan::DiskTrouble;
-
-/// What a driver has asked its disk for.
-pub(super) enum DiskWrite {
-    Batch(Batch),
-    Generation(u64),
-    Boot,
-}
-
-/// What a disk tells a driver.
-pub(crate) enum Confirmation {
-    Batch(Result<(), String>),
-    Generation { is_stored: bool },
-}
 
 /// The disks that take no writes, and what waits because of them, by host.
 #[derive(Default)]

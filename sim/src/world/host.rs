@@ -20,12 +20,12 @@ use gossipd::wire::certificate::{Certified, Credential};
 use gossipd::wire::endpoint_delta::{Delta, Key, Scope};
 use gossipd::wire::signed_spec::SignedSpec;
 
-use super::certificates::Trust;
 use super::cluster::Cluster;
-use super::disks::Confirmation;
+use super::disk_messages::Confirmation;
 use super::node_under_test::{NodeUnderTest, Waiters, Writer};
 use super::promises::Awaited;
 use super::service_state::Services;
+use super::trust::Trust;
 use crate::scenario::hunt::parts::CallKind;
 
 /// The wall clock at virtual time zero, in milliseconds since the Unix epoch.

@@ -37,6 +37,7 @@ mod cluster;
 mod connections;
 mod costs;
 mod counters;
+mod disk_messages;
 mod disks;
 mod endpoint_writes;
 mod event_queue;
@@ -65,6 +66,7 @@ mod services;
 mod sim_event;
 mod tcp;
 pub mod test_ca;
+mod trust;
 mod watchers;
 
 use std::net::SocketAddr;

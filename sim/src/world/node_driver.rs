@@ -8,7 +8,7 @@ use gossipd::node::{Event, Now, Peer, RpcError, RpcId};
 
 use super::connections::Segment;
 use super::costs::{HANDSHAKE_NS, INPUT_NS, SEND_NS};
-use super::disks::DiskWrite;
+use super::disk_messages::DiskWrite;
 use super::host::{Admission, HostFault, HostId, Input};
 use super::messages::Content;
 use super::node_under_test::{NodeUnderTest, Waiters};

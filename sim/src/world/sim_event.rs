@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::connections::Segment;
-use super::disks::DiskWrite;
+use super::disk_messages::DiskWrite;
 use super::host::{HostId, Input};
 
 /// A scheduled event. `process`: it is void if the host runs another process by then.
