@@ -199,6 +199,11 @@ impl AntiEntropy {
         self.responders.remove(&peer);
     }
 
+    /// `peer` awaits the tables of a network itself, so it is the source of its own tables only.
+    pub(super) fn has_reservations(&mut self, peer: NodeId) {
+        self.responders.entry(peer).and_modify(|told| *told = Readiness::Waiting);
+    }
+
     /// A joining node has the members and spec entries of `peer`, and has to compare each of its networks.
     pub(super) fn await_networks(&mut self, core: &Context, store: &EndpointStore, peer: Peer) {
         if !core.phase.is_joined() {

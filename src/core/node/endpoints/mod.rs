@@ -774,6 +774,9 @@ impl Endpoints {
         self.lag.succeeded();
         match reply {
             EndpointReply::Differences(listings) => {
+                if listings.iter().any(|listing| listing.buckets.is_empty()) {
+                    self.anti_entropy.has_reservations(peer.id);
+                }
                 let differences = self.store.differences(&listings);
                 self.lag.wanted(&self.store, now, &differences.wants);
                 for (scope, heard) in &differences.foreign {
