@@ -91,6 +91,10 @@ impl World {
 
     fn follow_ca_step(&mut self, host: HostId, change: &CaChange, latest: usize) {
         let Trust { in_use, reserve, .. } = self.host(host).trust;
+        // A daemon stores a certificate before it uses it.
+        if in_use != latest && self.disks.is_troubled(host) {
+            return;
+        }
         if in_use != latest && reserve != Some(latest) {
             let can_issue =
                 |other: HostId| self.can_issue(other, host) && self.host(other).trust.trusted.contains(&latest);

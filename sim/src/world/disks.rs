@@ -29,6 +29,10 @@ impl Disks {
         self.latency_us
     }
 
+    pub(super) fn is_troubled(&self, host: HostId) -> bool {
+        self.troubles.contains_key(&host)
+    }
+
     /// The process on `host` has ended.
     pub(super) fn forget_waiting(&mut self, host: HostId) {
         self.waiting.remove(&host);

@@ -35,6 +35,8 @@ impl Stream {
 /// One watcher.
 #[derive(Default)]
 pub(super) struct Watcher {
+    /// The first revision of the process that it has last connected to.
+    pub(super) first: u64,
     pub(super) session: Option<Session<SnapshotItem>>,
     /// The process that serves the session.
     pub(super) process: u64,

@@ -169,7 +169,7 @@ impl World {
             }
             Disk::OldGeneration => self.host_mut(host).lose_generation(),
             Disk::Restored => self.host_mut(host).restore_backup(),
-            Disk::NoTables => self.lose_tables(host, false),
+            Disk::NoTables => self.lose_tables(host, self.oracle.specs.is_removed(self.node_id(host))),
             Disk::Wiped => {
                 self.lose_tables(host, true);
                 let mut node_id = [0; 16];

@@ -13,10 +13,10 @@
 //! | `node_driver`, `node_under_test` | feeds a node its inputs and carries out the actions of its driver; gossipd or plain foca |
 //! | `network`, `links` | delay, loss and faults of paths; links with a rate and a queue |
 //! | `connections`, `tcp` | open connections; RPCs over them, segment by segment |
-//! | `disks` | disks that are full or stalled |
+//! | `disks`, `disk_messages` | disks that are full or stalled |
 //! | `costs` | the time that work and bytes take |
 //! | `operators`, `endpoint_writes`, `boots` | spec changes; writes of endpoints; what a boot does to them |
-//! | `calls`, `certificates` | other calls of daemons; renewals of certificates, and CA rotations |
+//! | `calls`, `certificates`, `trust` | other calls of daemons; renewals of certificates, and CA rotations |
 //! | `services` | programs with checks and leases beside the daemons |
 //! | `event_streams`, `watchers` | event streams of nodes; local subscribers that read them |
 //! | `hostile_packets`, `forged_specs` | input that nodes must refuse |

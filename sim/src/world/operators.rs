@@ -74,6 +74,7 @@ impl World {
             self.log(host, || "stands still, and cannot take the change".to_owned());
             return Err("the process is stopped".to_owned());
         }
+        self.end_rest();
         let answer =
             self.with_node(host, |node, now| Some(node.gossipd_mut()?.handle_spec_changes(now, changes.clone())));
         let answer = answer.flatten().ok_or("no gossipd node runs on this host")?;

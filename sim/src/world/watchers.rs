@@ -89,6 +89,10 @@ impl World {
             watcher.since = None;
         }
         let (revision, first) = (node.revision(), node.first_revision());
+        // A start that has lost its generation can repeat it, and no client can tell (`docs/limits.md`).
+        if std::mem::replace(&mut watcher.first, first) == first && is_new_process {
+            watcher.since = None;
+        }
         let open = |since: Option<u64>| {
             let items = if since.is_some() { Default::default() } else { snapshot(node, &Filter::all()) };
             Session::open(Snapshot { revision, first_revision: first, items }, since, &stream.history)

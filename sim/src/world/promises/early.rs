@@ -168,7 +168,10 @@ impl World {
     pub(super) fn judge_isolation(&mut self, host: HostId) {
         let since_us = self.now_us().saturating_sub(self.deadlines().settle_us);
         let is_reason = |fault: &Disturbance| match fault.fault.what {
-            What::Kill { new_address, .. } => new_address,
+            // A member that has announced its restart is not probed, so its refusals are not seen.
+            What::Kill { new_address, announce_s, .. } => {
+                new_address || announce_s.is_some() && fault.lasts_after(since_us)
+            }
             What::Leave => false,
             _ => fault.harm != Harm::Nothing && fault.lasts_after(since_us),
         };

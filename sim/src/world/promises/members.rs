@@ -229,7 +229,8 @@ impl World {
         let due_us = changed_us + window_us + waits_us + micros(config.alone_timeout) + deadlines.settle_us;
         // A refused connection keeps a node from calling itself isolated, and ends no isolation.
         let has_had_silence = self.promises.calm.disturbances.iter().any(|fault| {
-            fault.harm != Harm::Nothing && !matches!(fault.fault.what, What::Kill { new_address: false, .. })
+            fault.harm != Harm::Nothing
+                && !matches!(fault.fault.what, What::Kill { new_address: false, announce_s: None, .. })
         });
         let is_isolated = self.host(observer).driver().is_some_and(|driver| driver.view().is_isolated)
             && (has_had_silence || failure != Failure::Killed || row.identity.addr != self.addr(subject));
