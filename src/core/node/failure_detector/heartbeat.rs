@@ -69,6 +69,9 @@ struct Sent {
     at: Instant,
     /// Its ack is not overdue yet. If it was, or none was expected, the ack only tells the round trip.
     is_expected: bool,
+    /// The nonce and time of an earlier heartbeat without an ack, while the member is not measured. In a small cluster, the next
+    /// heartbeat leaves before the ack of a far member is back.
+    earlier: Option<(u32, Instant)>,
 }
 
 /// The heartbeats that this node sends.
@@ -176,13 +179,13 @@ impl Heartbeats {
     /// Notes a ping whose ack only tells how far away the member is.
     fn measure(&mut self, now: Now, to: NodeId, nonce: u32) {
         if self.sent.get(&to).is_none_or(|sent| !sent.is_expected) {
-            self.sent.insert(to, Sent { nonce, at: now.mono, is_expected: false });
+            self.sent.insert(to, Sent { nonce, at: now.mono, is_expected: false, earlier: None });
         }
     }
 
     /// A member has been pinged. Without an ack in time, a probe of it starts.
     fn await_ack(&mut self, core: &mut Context, now: Now, from: NodeId, nonce: u32, timeout: Duration) {
-        self.sent.insert(from, Sent { nonce, at: now.mono, is_expected: true });
+        self.sent.insert(from, Sent { nonce, at: now.mono, is_expected: true, earlier: None });
         core.timers.set(now.mono + timeout, Alarm::HeartbeatAck(from));
     }
 }
@@ -246,7 +249,11 @@ impl Detector {
             nonce
         });
         let timeout = self.health.probe_timeout(&core.config) + members.trip(to.id);
+        let unanswered = self.heartbeats.sent.get(&to.id).filter(|_| members.measured_rtt(to.id).is_none()).copied();
         self.heartbeats.await_ack(core, now, to.id, nonce, timeout);
+        if let Some(sent) = self.heartbeats.sent.get_mut(&to.id) {
+            sent.earlier = unanswered.map(|earlier| (earlier.nonce, earlier.at));
+        }
         Some(to.id)
     }
 
@@ -315,6 +322,10 @@ impl Detector {
         from: NodeId,
         nonce: u32,
     ) -> Option<(Duration, bool)> {
+        let earlier = self.heartbeats.sent.get_mut(&from)?.earlier.take_if(|(earlier, _)| *earlier == nonce);
+        if let Some((_, at)) = earlier {
+            return Some((now.mono - at, false));
+        }
         let sent = self.heartbeats.sent.get(&from).copied().filter(|sent| sent.nonce == nonce)?;
         self.heartbeats.sent.remove(&from);
         core.timers.stop(Alarm::HeartbeatAck(from));
