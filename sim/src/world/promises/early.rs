@@ -140,8 +140,16 @@ impl World {
         let passes_tcp = |fault: &&Disturbance| {
             matches!(&fault.fault.what, What::Net { path: Path { udp_only: true, .. }, .. } | What::Lies { .. })
         };
+        // A member that cannot connect takes the paused process for a silent machine.
+        let is_seen_by_all = |pause: &Disturbance| {
+            let is_other =
+                |fault: &Disturbance| matches!(fault.fault.what, What::Net { .. }) && fault.lasts_after(pause.from_us);
+            self.net.is_lossless() && !self.disturbances(Harm::Silence).any(is_other)
+        };
         let least = match silences.as_slice() {
-            [only] if only.fault.what == What::Pause && only.hits(subject) => config.unresponsive_timeout,
+            [only] if only.fault.what == What::Pause && only.hits(subject) && is_seen_by_all(only) => {
+                config.unresponsive_timeout
+            }
             _ if self.oracle.members.count() == 2 => config.alone_timeout.max(config.late_answer),
             _ => config.late_answer,
         };
