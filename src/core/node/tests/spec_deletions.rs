@@ -18,7 +18,11 @@ fn later_entry() -> SignedSpec {
 
 fn receive_all(harness: &mut Harness, specs: impl IntoIterator<Item = SignedSpec>) {
     specs.into_iter().for_each(|spec| _ = harness.node.handle_spec(NOW, spec, false));
-    drain(&mut harness.node);
+    for effect in drain(&mut harness.node) {
+        if let Effect::StoreSpec { slot, spec } = effect {
+            harness.node.handle_command(NOW, Command::SpecStored { slot, spec });
+        }
+    }
 }
 
 /// Node 1 after a deletion was made, confirmed by `confirmed`, and perhaps collected.
