@@ -133,7 +133,11 @@ impl Endpoints {
 
     /// Whether this node can acknowledge a version: it has it, and a program that reports has applied it.
     pub(super) fn has_applied(&mut self, core: &Context, version: VersionRef) -> bool {
-        self.store.has_version(version.scope, version.owner, version.version)
+        // A table can overtake the attachment of its owner, and is hidden until then.
+        let is_hidden =
+            matches!(version.scope, Scope::Network(network) if !self.store.is_attached(network, version.owner));
+        !is_hidden
+            && self.store.has_version(version.scope, version.owner, version.version)
             && self.applied.includes(version, core.revision)
     }
 
