@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::harness::{Node, free_port, unique_ip};
+use crate::harness::{Node, free_port, unique_ip, wait_for};
 
 /// How often the UDP thread checks whether it must stop.
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,9 +35,10 @@ impl RecordingProxy {
         let ip = unique_ip();
         let addr = SocketAddr::from((ip, free_port(ip)));
         let (recording, stop): (Arc<Mutex<Recording>>, Arc<AtomicBool>) = Default::default();
-        let udp = UdpSocket::bind(addr).unwrap();
+        // A child that another test has just forked can still hold the sockets with which the port was found.
+        let udp = wait_for("the UDP port", || UdpSocket::bind(addr).map_err(|error| error.to_string()));
         udp.set_read_timeout(Some(STOP_INTERVAL)).unwrap();
-        let tcp = TcpListener::bind(addr).unwrap();
+        let tcp = wait_for("the TCP port", || TcpListener::bind(addr).map_err(|error| error.to_string()));
         let datagrams = {
             let (recording, stop) = (Arc::clone(&recording), Arc::clone(&stop));
             thread::spawn(move || pass_datagrams(&udp, target, &recording, &stop))
