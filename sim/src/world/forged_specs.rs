@@ -30,7 +30,7 @@ impl World {
         // The sender has a certificate, but not the keys of the CA.
         let sender = self.running().find(|other| *other != host).unwrap_or(host);
         let peer: Peer = self.host(sender).peer();
-        // A manager answers an old value by signing its deletion again, whoever offers the value.
+        // Deletions are not compared: a manager signs a deletion again when any member, also the forger, offers the deleted value.
         let values = |node: &Node| node.specs().into_iter().filter(|spec| !spec.is_deletion()).collect::<Vec<_>>();
         let state = |world: &Self| world.node(host).map(|node| (values(node), node.members()));
         let before = state(self);

@@ -333,7 +333,7 @@ impl Node {
     pub fn authorities(&self) -> Authorities {
         let (own, mut all) =
             (self.core.me.id, self.spec.authorities(&self.members.own_member(&self.core), self.members.list()));
-        // Until its lists are complete, this node cannot tell whom the step has to wait for.
+        // A node with incomplete lists may not list a member that lacks the step. So the node names itself as waiting, which holds the rotation.
         if let Some(change) =
             all.change.as_mut().filter(|change| !self.core.is_complete && !change.waiting.contains(&own))
         {
