@@ -208,14 +208,19 @@ struct InputQueue {
     /// When its work so far is done, and what the present step has cost, in nanoseconds.
     free_ns: u64,
     step_ns: u64,
-    /// Until then, it waits for the clock to pass a generation that is not stored.
-    held_until_us: u64,
+    /// Its driver waits for a new generation to be stored. It takes only the results of its disk, and the timers of the driver.
+    is_held: bool,
 }
 
 impl InputQueue {
     /// When the process can take an input or a timer.
     fn ready_us(&self) -> u64 {
-        (self.free_ns / 1_000).max(self.held_until_us)
+        self.free_ns / 1_000
+    }
+
+    /// The position of the waiting input that the process takes next.
+    fn next(&self) -> Option<usize> {
+        self.waiting.iter().position(|input| !self.is_held || matches!(input, Input::Stored(_)))
     }
 }
 
@@ -376,7 +381,7 @@ impl Host {
                 taken: 0,
                 free_ns: 0,
                 step_ns: 0,
-                held_until_us: 0,
+                is_held: false,
             },
             uplink: Uplink::default(),
             spent: Spent::default(),
@@ -718,7 +723,7 @@ impl Host {
         (inputs.is_paused, inputs.is_busy, inputs.taken) = (false, false, 0);
         inputs.waiting.clear();
         inputs.waiting_bytes = 0;
-        inputs.held_until_us = 0;
+        inputs.is_held = false;
     }
 
     /// The identity of the running node; none: no node runs.
@@ -755,9 +760,8 @@ impl Host {
     /// Decides what becomes of an input that arrives now.
     pub(super) fn admit(&mut self, now_us: u64, input: Input) -> Admission {
         let inputs = &mut self.inputs;
-        // A driver that waits for its disk leaves only the sockets alone.
-        let is_awaited = matches!(input, Input::Stored(_)) && inputs.held_until_us > now_us;
-        let is_free = !inputs.is_busy && inputs.service_us == 0 && inputs.ready_us() <= now_us;
+        let is_awaited = matches!(input, Input::Stored(_)) && inputs.is_held;
+        let is_free = !inputs.is_busy && !inputs.is_held && inputs.service_us == 0 && inputs.ready_us() <= now_us;
         if !inputs.is_paused && (is_free || is_awaited) {
             return Admission::Handle(input);
         }
@@ -767,7 +771,7 @@ impl Host {
         }
         inputs.waiting_bytes += bytes;
         inputs.waiting.push_back(input);
-        match (inputs.is_paused, inputs.is_busy) {
+        match (inputs.is_paused, inputs.is_busy || inputs.is_held) {
             (true, _) => Admission::WaitPaused,
             (false, true) => Admission::Wait,
             (false, false) => Admission::Wake,
@@ -805,7 +809,7 @@ impl Host {
         if inputs.service_us > 0 {
             inputs.slow_us = now_us;
         }
-        let input = inputs.waiting.pop_front()?;
+        let input = inputs.waiting.remove(inputs.next()?)?;
         inputs.waiting_bytes = inputs.waiting_bytes.saturating_sub(input.buffer_bytes());
         inputs.taken += 1;
         Some(input)
@@ -823,12 +827,16 @@ impl Host {
 
     /// Ends a turn. Returns whether another one follows.
     pub(super) fn end_turn(&mut self) -> bool {
-        self.inputs.is_busy = self.is_running() && !self.inputs.waiting.is_empty();
+        self.inputs.is_busy = self.is_running() && self.inputs.next().is_some();
         self.inputs.is_busy
     }
 
     pub(super) const fn is_paused(&self) -> bool {
         self.inputs.is_paused
+    }
+
+    pub(super) fn reads_datagrams(&self) -> bool {
+        self.is_running() && !self.inputs.is_paused && !self.inputs.is_held
     }
 
     pub(super) const fn is_busy(&self) -> bool {
@@ -848,12 +856,15 @@ impl Host {
         true
     }
 
-    /// The process takes no input and no timer while its driver pauses.
-    pub(super) fn follow_pause(&mut self) {
-        let until_us = self.driver().and_then(Driver::paused_until).map_or(0, Instant::as_micros);
-        if std::mem::replace(&mut self.inputs.held_until_us, until_us) != until_us {
-            self.wake_us = None;
-        }
+    /// Holds the inputs of the process while its driver pauses. Returns whether a pause has ended.
+    pub(super) fn follow_pause(&mut self) -> bool {
+        let is_held = self.driver().is_some_and(|driver| driver.paused_until().is_some());
+        std::mem::replace(&mut self.inputs.is_held, is_held) && !is_held
+    }
+
+    /// Whether inputs wait, and no turn is scheduled for them.
+    pub(super) fn needs_turn(&self) -> bool {
+        !self.inputs.is_busy && !self.inputs.is_paused && self.inputs.next().is_some()
     }
 
     pub(super) const fn set_service_time(&mut self, service_us: u64) {

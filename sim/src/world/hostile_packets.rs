@@ -44,7 +44,7 @@ impl World {
                 if other == host { None } else { self.earlier_datagram(other, rng) }
             }
         };
-        if let Some(bytes) = bytes.filter(|_| self.is_running(host)) {
+        if let Some(bytes) = bytes.filter(|_| self.host(host).reads_datagrams()) {
             self.trace.bytes(&bytes);
             self.count_hit(fault);
             self.handle_hostile_datagram(host, bytes);

@@ -222,7 +222,12 @@ impl World {
             self.carry_out(host, action);
         }
         self.follow_own_tables(host);
-        self.host_mut(host).follow_pause();
+        if self.host_mut(host).follow_pause() {
+            self.judge_generation(host);
+            if self.host(host).needs_turn() {
+                self.schedule_turn(host);
+            }
+        }
         if let Some(before) = before {
             self.record_after_step(host, &before);
         }

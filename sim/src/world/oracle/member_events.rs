@@ -113,6 +113,7 @@ impl World {
         let member = self.host(host).member();
         self.oracle.members.start(member, identity);
         self.recount(member);
+        self.judge_generation(host);
     }
 
     fn recount(&mut self, member: usize) {

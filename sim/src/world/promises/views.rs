@@ -14,6 +14,9 @@ use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::oracle::observed_endpoints::TableId;
 
+/// A node waits 10 s at most for its clock to pass a generation. If that is not enough, it waits 2 s for its disk, and goes on.
+const CLOCK_FAR_BEHIND_S: u64 = 6;
+
 impl World {
     pub(super) fn judge_views(&mut self, look: &Look) {
         let now_us = self.now_us();
@@ -96,6 +99,23 @@ impl World {
         let mut tables = std::iter::once(ATTACHMENTS).chain(networks).map(|scope| (index, scope));
         let shown = self.oracle.view(observer).endpoints();
         tables.find(|table| is_up && has_networks && is_old(table) && shown.content(*table) != oracle.content(*table))
+    }
+
+    /// The node on `host` begins to send its generation: a start at this moment would take a higher generation.
+    pub(in crate::world) fn judge_generation(&mut self, host: HostId) {
+        let (target, now_us) = (self.host(host), self.now_us());
+        let Some(driver) = target.driver().filter(|driver| self.promises.are_judged && driver.paused_until().is_none())
+        else {
+            return;
+        };
+        let (generation, clock_s) = (driver.node().identity().generation, target.now(now_us).unix_ms / 1_000);
+        let has_wrong_clock = self
+            .disturbances(Harm::Nothing)
+            .any(|fault| fault.hits(host) && matches!(fault.fault.what, What::Clock { .. }));
+        let is_safe = target.next_generation(now_us) > generation || generation > clock_s + CLOCK_FAR_BEHIND_S;
+        self.promise(Rule::Early, is_safe || has_wrong_clock, |_| {
+            format!("{host} sends the generation {generation}, which its next start would repeat")
+        });
     }
 
     /// The node on `host` yields to another node with its id: that node must not have started later.
