@@ -76,7 +76,10 @@ impl World {
         let words = if agree { String::new() } else { self.wrong_tables(4).join("; ") };
         self.checks.tables_agree(agree, || words);
         let endpoints = &self.oracle.endpoints;
-        self.checks.lost_tables(endpoints.lost_shown_by(hosts), endpoints.lost_us().len());
+        // An isolated node gives up no member.
+        let is_isolated = |host: &HostId| self.host(*host).driver().is_some_and(|driver| driver.view().is_isolated);
+        let judging: Vec<_> = hosts.iter().copied().filter(|host| !is_isolated(host)).collect();
+        self.checks.lost_tables(endpoints.lost_shown_by(&judging), endpoints.lost_us().len());
         self.check_address_conflicts(hosts);
         self.check_digests(1, usize::MAX);
     }

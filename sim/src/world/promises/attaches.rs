@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use gossipd::node::Event;
 use gossipd::node::endpoints::store::RecordChange;
+use gossipd::node::{Degraded, Event};
 use gossipd::record::Status;
 use gossipd::record::network::NetworkId;
 use gossipd::wire::endpoint_delta::Scope;
@@ -98,11 +98,12 @@ impl World {
         let mut waiting_us = BTreeMap::new();
         for (host, node) in self.running().filter(|_| look.is_settled).filter_map(|host| Some((host, self.node(host)?)))
         {
-            // Without complete lists, a node has no tables either. `views` judges that.
+            // Without complete lists, a node has no tables either, and an isolated node keeps members that are gone. `views` judges both.
+            let is_trusted = node.is_complete() && !node.health().reasons.contains(&Degraded::Isolated);
             for key in node
                 .endpoints()
                 .networks()
-                .filter(|network| node.is_complete() && node.are_tables_coming(*network))
+                .filter(|network| is_trusted && node.are_tables_coming(*network))
                 .map(|id| (host, id))
             {
                 waiting_us.insert(key, self.promises.attaches.waiting_us.get(&key).copied().unwrap_or(now_us));

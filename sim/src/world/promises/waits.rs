@@ -58,6 +58,8 @@ struct Wait {
     members: Vec<Asked>,
     nonce: u32,
     at_us: u64,
+    /// When a member has last had a reason not to acknowledge.
+    hindered_us: u64,
     awaited: Awaited,
 }
 
@@ -107,7 +109,7 @@ impl World {
         self.reach_if(Rare::TooManyWaits, nonce.is_none());
         if let Some(nonce) = nonce.filter(|_| self.promises.are_judged) {
             let (by, members) = (self.asked(host), self.concerned(host, &awaited));
-            self.promises.waits.open.push(Wait { by, members, nonce, at_us: self.now_us(), awaited });
+            self.promises.waits.open.push(Wait { by, members, nonce, at_us: self.now_us(), hindered_us: 0, awaited });
         }
     }
 
@@ -228,8 +230,9 @@ impl World {
     /// Callers give up when their wait is overdue.
     pub(super) fn judge_open_waits(&mut self, look: &Look) {
         let now_us = self.now_us();
-        for wait in std::mem::take(&mut self.promises.waits.open) {
+        for mut wait in std::mem::take(&mut self.promises.waits.open) {
             let due_us = self.wait_due_us(look, &wait);
+            wait.hindered_us = if due_us.is_none() { now_us } else { wait.hindered_us };
             let is_overdue = due_us.is_some_and(|due_us| now_us >= due_us);
             self.promise(Rule::Late, !is_overdue, |world| {
                 let missing =
@@ -275,7 +278,7 @@ impl World {
             .try_fold(0, |last_us: u64, report| report.revision.is_none().then_some(last_us.max(report.at_us)))?;
         let stored_us = Self::over_since(self.disturbances(Harm::Disk))?;
         // The change spreads, and then the question and its answer. A failed write is tried again after a second.
-        let due_us = wait.at_us.max(applied_us).max(stored_us + 1_000_000)
+        let due_us = wait.at_us.max(wait.hindered_us).max(applied_us).max(stored_us + 1_000_000)
             + look.queue_us
             + 2 * look.deadlines.spread_us
             + 2 * self.disks.latency_us();
