@@ -41,9 +41,12 @@ impl World {
     }
 
     fn forged_spec(&self, host: HostId, rng: &mut ChaCha12Rng) -> Option<(&'static str, SignedSpec)> {
-        let managers: Vec<_> = self.running().filter(|other| self.host(*other).role() == Role::Manager).collect();
+        // A node and its clone have one id, and may have two roles.
+        let with_role =
+            |role| self.running().filter(move |other| self.host(*other).role() == role && !self.is_cloned(*other));
+        let managers: Vec<_> = with_role(Role::Manager).collect();
         let manager = self.node_id(*managers.get(rng.random_range(0..managers.len().max(1)))?);
-        let workers: Vec<_> = self.running().filter(|other| self.host(*other).role() == Role::Worker).collect();
+        let workers: Vec<_> = with_role(Role::Worker).collect();
         let worker = self.node_id(*workers.get(rng.random_range(0..workers.len().max(1)))?);
         let victim = self.node_id(HostId::new(rng.random_range(0..self.hosts.count())));
         let now_ms = EPOCH_UNIX_MS + self.now_us() / 1_000;

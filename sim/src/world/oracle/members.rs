@@ -88,7 +88,10 @@ impl MemberOracle {
         if let Some(node) = self.nodes.get_mut(member) {
             node.identities.push(identity);
             node.running = Some(identity);
-            node.incarnation = (identity.generation, 0);
+            // A disk that has lost its generation may repeat it.
+            if node.incarnation.0 != identity.generation {
+                node.incarnation = (identity.generation, 0);
+            }
         }
         if let Some(address) = address_number(identity.addr) {
             if self.by_address.len() <= address {
@@ -143,6 +146,12 @@ impl MemberOracle {
     /// Whether this generation, or a later one, has left or announced maintenance.
     pub(in crate::world) fn is_away(&self, member: usize, generation: u64) -> bool {
         self.nodes.get(member).is_some_and(|node| Some(generation) <= node.left.max(node.maintenance))
+    }
+
+    /// Whether a member has had a generation that was not above all of its earlier ones, as after the loss of its disk.
+    pub(in crate::world) fn has_gone_back(&self, member: usize) -> bool {
+        let identities = self.nodes.get(member).map(|node| node.identities.as_slice()).unwrap_or_default();
+        !identities.is_sorted_by(|earlier, later| earlier.generation < later.generation)
     }
 
     /// The highest known incarnation of a generation; none: it is not the latest generation.
