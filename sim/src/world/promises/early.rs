@@ -37,6 +37,9 @@ impl World {
 
         let (key, now_us) = ((member, identity.generation), self.now_us());
         let grave = (observer, self.host(observer).process(), member, identity.generation);
+        if old.is_none() {
+            self.promises.listed_us.insert((observer, member), now_us);
+        }
         if !new.status.is_up() {
             self.promises.buried.insert(grave);
         } else if old.is_none() && self.oracle.members.running(member).is_none() {
@@ -108,8 +111,9 @@ impl World {
     fn judge_suspicion(&mut self, observer: HostId, subject: HostId) {
         let has_moved = self.host(subject).identity().is_none_or(|identity| identity.addr != self.addr(subject));
         let rtt_max_us = 2 * self.net.base_us(observer, subject) * (100 + self.net.network().jitter_percent) / 100;
-        let is_new =
-            self.turnover_us(observer).max(self.turnover_us(subject)) + self.deadlines().settle_us > self.now_us();
+        let listed_us =
+            self.promises.listed_us.get(&(observer, self.host(subject).member())).copied().unwrap_or_default();
+        let is_new = listed_us.max(self.turnover_us(subject)) + self.deadlines().settle_us > self.now_us();
         let has_reason = has_moved
             || is_new && rtt_max_us > UNMEASURED_RTT_US
             || self.is_estranged(observer, subject)

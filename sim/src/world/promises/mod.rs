@@ -83,6 +83,8 @@ pub(super) struct Promises {
     contents: BTreeMap<TableId, ((u64, u32), u64)>,
     /// The entry that the entry in force has replaced, by host, process and key.
     replaced: BTreeMap<(HostId, u64, SpecKey), Arc<SpecEntry>>,
+    /// When each observer has begun to list each member.
+    listed_us: BTreeMap<(HostId, usize), u64>,
     /// When each observer has last seen a suspect refute.
     refuted_us: BTreeMap<(HostId, usize), u64>,
     attaches: attaches::Attaches,
