@@ -11,6 +11,9 @@ use super::{Draft, MS, SECOND_US};
 use crate::scenario::plan::{Disk, DiskTrouble, Effect, Fault, Flap, HostPlan, Link, PPM, Path, What};
 use crate::scenario::write_workload::WriteKind;
 
+/// One fault is repeated so many times at most.
+const REPETITIONS_MAX: usize = 20;
+
 /// A family of faults that a seed has or lacks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum FaultKind {
@@ -85,6 +88,7 @@ impl Draft {
         let lasting_percent = self.one_of(&[0, 0, 30, 70]);
         // The deadlines for a single fault are the tightest.
         let count = if self.chance(30) { 1 } else { self.around(2..12) };
+        let mut hosts = Vec::new();
         for number in 0..count {
             let at_us = if number == 0 { time.start } else { self.moment_in(time) };
             let until_us = match self.below(10) {
@@ -92,14 +96,18 @@ impl Draft {
                 0..6 => self.within(at_us + 1..time.end),
                 _ => (at_us + self.around(20 * MS..8 * SECOND_US)).min(time.end),
             };
-            let (kind, hosts) = (self.one_of(&kinds), self.some_hosts());
-            self.fault_of_kind(kind, hosts, at_us..until_us);
+            // The recovery from one fault meets another fault only on the same machine.
+            if number == 0 || self.chance(70) {
+                hosts = self.some_hosts();
+            }
+            let kind = self.one_of(&kinds);
+            self.fault_of_kind(kind, hosts.clone(), at_us..until_us);
         }
     }
 
     /// Adds one fault again and again from `at_us` on, as a crash loop or a loose cable does. Returns when the last fault ends.
     pub(super) fn repetition(&mut self, mut at_us: u64) -> u64 {
-        let kinds = self.fault_kinds.clone();
+        let kinds = if self.chance(50) { self.fault_kinds.clone() } else { vec![FaultKind::Freeze, FaultKind::Split] };
         let (kind, hosts) = (self.one_of(&kinds), self.some_hosts());
         // Mostly about as long as the nodes need for a verdict.
         let verdict_us = micros(self.plan.config().late_answer) + 500 * MS;
@@ -109,9 +117,14 @@ impl Draft {
             self.around(50 * MS..2 * SECOND_US)
         };
         let off_us = self.around(300 * MS..3 * SECOND_US);
-        for _ in 0..self.within(3..16) {
+        // Limits of rates count for a minute.
+        let until_us = at_us + self.within(10 * SECOND_US..60 * SECOND_US);
+        for _ in 0..REPETITIONS_MAX {
             self.fault_of_kind(kind, hosts.clone(), at_us..at_us + on_us);
             at_us += on_us + self.within(off_us..2 * off_us);
+            if at_us > until_us {
+                break;
+            }
         }
         at_us
     }
@@ -136,9 +149,7 @@ impl Draft {
             FaultKind::Pause => What::Pause,
             FaultKind::Freeze => What::Freeze,
             FaultKind::Overload => self.overload(),
-            FaultKind::Disk => {
-                What::Disk { trouble: if self.chance(50) { DiskTrouble::Full } else { DiskTrouble::Stalled } }
-            }
+            FaultKind::Disk => self.troubled_disk(first, &time),
             FaultKind::Clock => self.wrong_clock(),
             FaultKind::Link => What::Link(self.link()),
             FaultKind::ForgedSpecs => What::ForgedSpecs { every_us: self.around(50 * MS..SECOND_US) },
@@ -202,6 +213,16 @@ impl Draft {
         };
         let path = Path { from: side(one), to: side(other), both, ..Path::default() };
         self.add_varied(What::Net { path, effect: Effect::Cut }, Vec::new(), time);
+    }
+
+    /// A disk that takes no write does no harm. So the node on `host` often has to store something as the trouble ends.
+    fn troubled_disk(&mut self, host: usize, time: &Range<u64>) -> What {
+        if self.chance(50) {
+            let every_us = (self.hunt.disk_us / 3).max(MS);
+            let around_end = time.end.saturating_sub(10 * every_us)..time.end + 5 * every_us;
+            self.add_load(WriteKind::Mixed { slots: 4, bytes: 0, waits: false }, vec![host], around_end, every_us);
+        }
+        What::Disk { trouble: if self.chance(50) { DiskTrouble::Full } else { DiskTrouble::Stalled } }
     }
 
     fn overload(&mut self) -> What {
