@@ -524,6 +524,8 @@ impl Endpoints {
                     message.is_any_held |= self.store.has_version(table.scope, table.owner, version);
                 }
                 Err(DeltaRefused::Forged) if !is_final => message.unproven.push(table),
+                // The owner may have a new key. The next sync brings its certificate.
+                Err(DeltaRefused::Forged) => self.anti_entropy.has_lacked_tables(message.peer.id),
                 Err(_) => {}
             }
         }
