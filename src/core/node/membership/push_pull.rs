@@ -370,13 +370,14 @@ impl Members {
             // This node was alone. It need not wait for its next search: now a member is there.
             self.sync.first_member(parts.core, now);
         }
-        let differs = digest != Some(self.digest(parts.core).to_be_bytes());
+        // Another process may have had the requester's id and version. Digests do not show that.
+        let has_other = self.list.signed_meta(peer.id).is_some_and(|known| known.signature != signature);
+        let differs = has_other || digest != Some(self.digest(parts.core).to_be_bytes());
         let endpoints = self.readiness(parts.core).mark(parts.endpoints.digest(peer.id));
         let specs = parts.spec.digest(self.list.protocol_of(peer.id)).to_be_bytes();
         let is_long = self.list.len() >= if digest.is_some() { WHOLE_LIST_MAX } else { FIRST_LIST_MAX };
         if differs && is_long && protocol >= Request::BUCKETS_PROTOCOL {
-            // Another process may have had the requester's id and version.
-            let other = self.member_entry(parts.core, now, peer.id).filter(|known| known.meta.signature != signature);
+            let other = self.member_entry(parts.core, now, peer.id).filter(|_| has_other);
             let members = [self.own_entry(parts.core)].into_iter().chain(other).collect();
             let salt = parts.core.rng.next_u64();
             return Ok(Reply::MemberBuckets { members, buckets: self.buckets(parts.core, salt), specs, endpoints });
