@@ -66,15 +66,15 @@
 //! | `preferred_relay` | the member that reached others when this node could not. It is asked first. |
 
 mod decision;
-mod detours;
 mod direct_paths;
+mod far_probers;
+mod full_link;
 mod heartbeat;
 mod history;
 pub(in crate::node) mod indirect_probe;
 pub(in crate::node) mod local_health;
 mod preferred_relay;
 mod probers;
-mod quiet;
 mod restarts;
 mod timeouts;
 
@@ -83,8 +83,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use self::decision::{Decision, QUORUM, Round, Stage, Tcp, decide};
-use self::detours::Detours;
 use self::direct_paths::DirectPaths;
+use self::far_probers::Detours;
 use self::heartbeat::Heartbeats;
 use self::history::History;
 use self::indirect_probe::{IndirectProbe, IndirectResult};
@@ -188,7 +188,7 @@ struct Probe {
     is_away: bool,
     /// The preferred relay has failed in this probe.
     has_relay_failed: bool,
-    /// The probe only pings for now: see [`quiet`].
+    /// The probe only pings for now: see [`full_link`].
     is_quiet: bool,
     /// This node waits until it is reliable again. Until then it probes nothing.
     is_deferred: bool,

@@ -15,7 +15,7 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom;
 
 use super::decision::{QUORUM, answers_due};
-use super::{Detector, Probe, detours, heard_since, is_active, lately, send, suspicion, timeouts};
+use super::{Detector, Probe, far_probers, heard_since, is_active, lately, send, suspicion, timeouts};
 use crate::node::context::Context;
 use crate::node::members::distances::NEAR;
 use crate::node::members::member::Identity;
@@ -209,7 +209,7 @@ impl Detector {
             prober.ask(core, members, probe.target, (probe.request_nonce, probe.challenge), near_round);
         }
         let is_in_round = |id| probe.probers.iter().any(|prober| prober.id == id);
-        for detour in probe.detours.probers.iter().filter(|detour| detours::is_open(detour)) {
+        for detour in probe.detours.probers.iter().filter(|detour| far_probers::is_open(detour)) {
             if !is_in_round(detour.id) && !self.paths.is_silent(now, detour.id) {
                 detour.ask(core, members, probe.target, (probe.detours.nonce, probe.detours.challenge), None);
             }
