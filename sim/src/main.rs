@@ -225,13 +225,15 @@ fn run(plan: &Plan, real: bool, how: &How, text: fn(&Outcome) -> String, out: &m
 
 fn list(out: &mut impl Write) -> anyhow::Result<u8> {
     for scenario in catalogue::all().map_err(|error| anyhow!(error))? {
-        let variants = scenario.variants();
+        let variants = scenario.written_variants();
         let shown = if variants.len() > 16 { format!("{} variants", variants.len()) } else { variants.join(" ") };
         writeln!(out, "{:<4} {:<22} {}", scenario.number(), scenario.name(), scenario.about())?;
         if !shown.is_empty() {
             writeln!(out, "{:<27} {shown}", "")?;
         }
     }
+
+    writeln!(out, "\nMost of these have the profile lan. For the daemon's default: S10@16-patient, or S9b@patient")?;
 
     // At the end, where they stay on the screen.
     writeln!(out, "\nTo begin with: gossip-sim run NAME")?;

@@ -6,10 +6,11 @@
 //! * `file`: the format; `kinds`: the kinds of events; `mistake`: errors with their line and the nearest valid word;
 //! * `regions`, `select`: hosts by region and by selector; `resolve`: from a file to a plan;
 //! * `hunt`, `random_faults`, `random_pressure`, `random_regions`, `random_services`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
-//! * `catalogue`: the list of all scenarios;
+//! * `catalogue`: the list of all scenarios; `default_profile`: their twins with `patient`;
 //! * `plan`: the plan; `write_workload`, `service_workload`, `watch_workload`: its writes, services and local watchers; `program`, `task_hosts`: a user's program.
 
 pub mod catalogue;
+mod default_profile;
 pub mod exhaustive_partitions;
 pub mod file;
 pub mod hunt;
@@ -139,8 +140,25 @@ impl Scenario {
         text_of(&self.table, "about")
     }
 
-    /// The names of all variants. A scenario without variants has one with an empty name.
+    /// The names of all variants, and of their twins.
     pub fn variants(&self) -> Vec<String> {
+        self.with_twins(self.written_variants())
+    }
+
+    /// The name of the run of a variant with the daemon's default profile; none: the variant has a profile, or draws it.
+    pub fn twin_of(&self, variant: &str) -> Option<String> {
+        let own = self.table.get("variants").and_then(|all| all.get(variant));
+        let has_profile = own.is_some_and(|own| own.get("profile").is_some()) || self.table.contains_key("profile");
+        let has_twin = self.path.is_none() && !has_profile && !self.table.contains_key("generate");
+        has_twin.then(|| default_profile::twin(variant))
+    }
+
+    fn with_twins(&self, variants: Vec<String>) -> Vec<String> {
+        variants.into_iter().flat_map(|name| [self.twin_of(&name), Some(name)]).flatten().collect()
+    }
+
+    /// The names of the variants in the file. A scenario without variants has one with an empty name.
+    pub fn written_variants(&self) -> Vec<String> {
         if text_of(&self.table, "generate") == "exhaustive-partitions" {
             return exhaustive_partitions::names();
         }
@@ -158,19 +176,19 @@ impl Scenario {
         names
     }
 
-    /// The variants that run in the quick test suite.
+    /// The variants that run in the quick test suite, and their twins.
     pub fn quick(&self) -> Vec<String> {
-        match self.table.get("quick") {
-            Some(Value::Boolean(true)) => self.variants(),
+        self.with_twins(match self.table.get("quick") {
+            Some(Value::Boolean(true)) => self.written_variants(),
             Some(Value::Array(names)) => names.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
             _ => Vec::new(),
-        }
+        })
     }
 
     /// The default variant.
     pub fn default_variant(&self) -> String {
         match text_of(&self.table, "default") {
-            "" => self.variants().first().cloned().unwrap_or_default(),
+            "" => self.written_variants().first().cloned().unwrap_or_default(),
             name => name.to_owned(),
         }
     }
@@ -217,6 +235,8 @@ impl Scenario {
     }
 
     fn file(&self, variant: &str) -> Result<File, Mistake> {
+        let original = self.written_variants().into_iter().find(|name| self.twin_of(name).as_deref() == Some(variant));
+        let variant = original.as_deref().unwrap_or(variant);
         let mut table = self.table.clone();
         let variants = table.remove("variants");
         table.remove("grid");
@@ -228,6 +248,9 @@ impl Scenario {
             let combined = self.combinations().into_iter().find(|(name, _)| name == variant).map(|(_, table)| table);
             let over = named.cloned().or(combined).ok_or_else(|| format!("no variant {variant}"))?;
             lay_over(&mut table, over);
+        }
+        if self.path.is_none() {
+            default_profile::apply(&mut table, original.is_some());
         }
         let params = table.remove("params").and_then(|params| params.as_table().cloned()).unwrap_or_default();
         let mut table = substitute(Value::Table(table), &params)?;
