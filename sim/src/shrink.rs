@@ -106,10 +106,11 @@ impl Shrink<'_> {
 
     /// Takes back each choice of a hunt that the failure does not need.
     fn simplify_hunt(&mut self, plan: &mut Plan) {
-        let changes: [fn(&mut Plan); 6] = [
+        let changes: [fn(&mut Plan); 7] = [
             |plan| plan.services = None,
             |plan| plan.costs = None,
             |plan| plan.network = Network { latency_us: plan.network.latency_us.clone(), ..Network::lan() },
+            |plan| plan.down_after_ms = None,
             |plan| plan.forget_after_us = None,
             |plan| plan.hunt.iter_mut().for_each(|hunt| hunt.constants = Constants::default()),
             |plan| plan.hunt.iter_mut().for_each(|hunt| hunt.disk_us = 0),

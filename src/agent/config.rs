@@ -354,6 +354,7 @@ protocol_table! {
     indirect_probe_timeout_ms: u64 = indirect_probe_timeout in from_millis, 20, 60_000;
     indirect_checks: usize = indirect_checks, 1, 16;
     suspect_timeout_ms: u64 = suspect_timeout in from_millis, 50, 600_000;
+    down_after_ms: u64 = late_answer in from_millis, 0, 600_000;
     refused_timeout_ms: u64 = refused_timeout in from_millis, 10, 600_000;
     unresponsive_timeout_ms: u64 = unresponsive_timeout in from_millis, 100, 600_000;
     alone_timeout_ms: u64 = alone_timeout in from_millis, 100, 600_000;
@@ -368,7 +369,7 @@ protocol_table! {
 }
 
 impl ProtocolTable {
-    /// The first key that sets a time of the failure detector.
+    /// The first key that sets a time of the failure detector, and that a file for the former default `lan` may have.
     fn first_timeout(&self) -> Option<&'static str> {
         let timeouts = [
             ("probe_period_ms", self.probe_period_ms),
@@ -812,8 +813,7 @@ mod tests {
         // Only the DNS server is on in the package, and off by default.
         let defaults = build("[dns]\nlisten = \"127.0.0.1:8600\"").unwrap();
         assert_eq!(build(example).unwrap(), defaults);
-        // Its time-outs select `lan`.
-        assert_eq!(build(&uncommented).unwrap(), Settings { protocol: Protocol::lan(), ..defaults });
+        assert_eq!(build(&uncommented).unwrap(), defaults);
         assert!(!example.contains("patient"), "earlier versions refuse that profile");
         for key in PROTOCOL_KEYS {
             assert!(uncommented.contains(&format!("\n{key} = ")), "{key} is missing in the example");
@@ -829,12 +829,15 @@ mod tests {
             ("profile = 'patient'", patient.clone()),
             ("profile = 'lan'", lan.clone()),
             ("protocol.fanout = 4", Protocol { fanout: 4, ..patient.clone() }),
+            ("protocol.down_after_ms = 1000", Protocol { late_answer: suspect_timeout, ..patient.clone() }),
             ("protocol.suspect_timeout_ms = 1000", Protocol { suspect_timeout, ..lan }),
             ("profile = 'patient'\nprotocol.suspect_timeout_ms = 1000", Protocol { suspect_timeout, ..patient }),
         ] {
             assert_eq!(build(text).unwrap().protocol, expected, "{text}");
         }
 
+        let file: File = toml::from_str("protocol.down_after_ms = 10500").unwrap();
+        assert_eq!(ChosenProfile::of(&file, &Overrides::default()).unwrap(), ChosenProfile::Patient);
         for key in PROTOCOL_KEYS.iter().filter(|key| key.ends_with("_timeout_ms")) {
             let file: File = toml::from_str(&format!("protocol.{key} = 1000")).unwrap();
             assert_eq!(ChosenProfile::of(&file, &Overrides::default()).unwrap(), ChosenProfile::LanForTimeout(key));

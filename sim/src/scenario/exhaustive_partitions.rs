@@ -113,6 +113,7 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         protocol: Protocol::Gossipd,
         profile: if number % 2 == seed % 2 { Profile::Patient } else { Profile::Lan },
         is_profile_assumed: false,
+        down_after_ms: None,
         forget_after_us: None,
         idle_faults: false,
         checks: Vec::new(),

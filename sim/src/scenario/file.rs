@@ -401,6 +401,8 @@ pub struct File {
     pub prefer: Option<Prefer>,
     /// The constants of the nodes, as in the daemon's configuration. Default: `lan`.
     pub profile: Option<Profile>,
+    /// How long a suspect may be silent, as `down_after_ms` in the daemon's configuration. Default: as in the profile.
+    pub down_after_ms: Option<u32>,
     /// How nodes start.
     #[serde(default)]
     pub start: Start,

@@ -575,6 +575,9 @@ pub struct Plan {
     /// The file of a user names no profile.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_profile_assumed: bool,
+    /// `down_after_ms` of all nodes; none: that of the profile.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub down_after_ms: Option<u32>,
     /// `forget_after` of all nodes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub forget_after_us: Option<u64>,
@@ -636,7 +639,9 @@ pub struct Plan {
 impl Plan {
     /// The configuration of all nodes.
     pub fn config(&self) -> Config {
-        let config = Config { forget_after: self.forget_after_us.map(Duration::from_micros), ..self.profile.config() };
+        let profile = self.profile.config();
+        let late_answer = self.down_after_ms.map_or(profile.late_answer, |ms| Duration::from_millis(ms.into()));
+        let config = Config { late_answer, forget_after: self.forget_after_us.map(Duration::from_micros), ..profile };
         self.hunt.as_ref().map(|hunt| hunt.constants).unwrap_or_default().over(config)
     }
 

@@ -64,6 +64,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         protocol: Protocol::Gossipd,
         profile: file.profile.unwrap_or_default(),
         is_profile_assumed: file.profile.is_none() && file.number.is_empty() && !is_random,
+        down_after_ms: file.down_after_ms,
         forget_after_us: None,
         idle_faults: file.generate.is_some() || has_names,
         checks: file.checks.clone(),

@@ -49,7 +49,8 @@ pub struct Config {
     /// * Lower: failures are detected sooner.
     /// * Higher: more time to refute a wrong suspicion.
     pub suspect_timeout: Duration,
-    /// How long a suspect near this node has to be silent at least, before it is declared down. Far ones have half a second and a round trip.
+    /// How long a suspect has to be silent at least, before it is declared down: the key `down_after_ms`. A far suspect has half a second at least,
+    /// and a round trip.
     /// * Lower: failures are detected sooner.
     /// * Higher: a member stays up if its packets are suddenly so much later, or are lost for so long.
     pub late_answer: Duration,

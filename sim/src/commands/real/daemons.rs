@@ -264,7 +264,10 @@ impl Fleet {
             let link = namespace.sh("ip -brief link show eth1").map_err(|error| anyhow!("{name}: {error}"))?;
             let mac = link.split_whitespace().nth(2).context("eth1 has no hardware address")?.to_owned();
             let user_program = setup.map(|setup| ProgramHost::new(setup, &namespace, host, &name)).transpose()?;
-            let configure = format!("umask 022; cat >>{CONFIG} <<'end'\n{}end", clients::location(plan, host));
+            let protocol =
+                plan.down_after_ms.map(|ms| format!("[protocol]\ndown_after_ms = {ms}\n")).unwrap_or_default();
+            let location = clients::location(plan, host);
+            let configure = format!("umask 022; cat >>{CONFIG} <<'end'\n{location}{protocol}end");
             namespace.sh(&configure).map_err(|error| anyhow!("{name}: {error}"))?;
             let (program, records, slow) = (program.to_owned(), Arc::clone(&records), Arc::clone(&slow));
             let (process, pause, id) = (None, None, None);

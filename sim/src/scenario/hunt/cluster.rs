@@ -69,6 +69,7 @@ impl Draft {
     fn draw_constants(&mut self, is_long: bool) {
         self.plan.profile =
             self.one_of(&[Profile::Patient, Profile::Patient, Profile::Patient, Profile::Lan, Profile::Wan]);
+        self.plan.down_after_ms = self.chance(10).then(|| self.one_of(&[500, 1_500, 6_000]));
         self.plan.forget_after_us = self.chance(12).then(|| self.within(10 * SECOND_US..40 * SECOND_US));
         self.hunt.disk_us = self.one_of(&[0, MS, MS, 10 * MS, 100 * MS]);
         self.hunt.constants = Constants {
