@@ -87,7 +87,7 @@ impl World {
     }
 
     /// Whether a host has started with another disk than it had.
-    fn has_lost_disk(&self, host: HostId) -> bool {
+    pub(super) fn has_lost_disk(&self, host: HostId) -> bool {
         self.promises.calm.disturbances.iter().filter(|fault| fault.hits(host)).any(|fault| match fault.fault.what {
             What::Kill { disk, .. } | What::Crash { disk, .. } => disk != Disk::Intact,
             _ => false,

@@ -57,6 +57,13 @@ impl World {
         let tables: Vec<_> = scopes.map(|scope| (owner, scope)).collect();
         self.promises.owed.retain(|(host, table), _| *host != observer || table.0 != owner || tables.contains(table));
 
+        // A node that has lost its tables replaces the copies of other nodes by a write.
+        let calm_us = now_us.saturating_sub(look.deadlines.settle_us);
+        let cannot_store = self.disturbances(Harm::Disk).any(|fault| fault.hits(other) && fault.lasts_after(calm_us));
+        if cannot_store && self.has_lost_disk(other) {
+            return;
+        }
+
         for table in tables {
             let Some(node) = self.node(observer) else { return };
             let held = node.endpoints().version(write_workload::scope(table.1), self.node_id(other));

@@ -87,11 +87,15 @@ impl World {
         };
         // Nodes vouch for no member that they list as down.
         let member = self.host(owner).member();
+        let was_away = |since_us| {
+            let mut stops = self.disturbances(Harm::Process);
+            stops.any(|fault| fault.hits(owner) && fault.from_us <= since_us && fault.lasts_after(written_us))
+        };
         let was_down = self
             .promises
             .given_up_us
             .range((member, 1)..=(member, u64::MAX))
-            .any(|(_, at_us)| *at_us + RPC_US > written_us);
+            .any(|(_, at_us)| *at_us + RPC_US > written_us || was_away(*at_us));
         let is_up =
             !was_down && self.status(observer, owner).is_some_and(Status::is_up) && self.quiet_since(owner).is_some();
         let has_networks = [index, self.owner(observer)].iter().all(|member| is_old(&(*member, ATTACHMENTS)));
