@@ -8,6 +8,7 @@
     reason = "a test that cannot go on fails where it stands"
 )]
 
+mod detection;
 mod determinism;
 mod failures;
 mod files;

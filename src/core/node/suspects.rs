@@ -1,10 +1,9 @@
 //! Suspects come last.
 //!
-//! With a [`late_answer`](Config::late_answer), a member that has vanished stays suspect for seconds. News must not wait for it
-//! meanwhile, nor must the next failure. So it is no relay and no witness, and gets no heartbeats, as if it were down already.
-//! It still gets probes and deltas, and takes part again with its refutation.
+//! A member that has vanished may stay suspect for seconds. News must not wait for it meanwhile, nor must the next failure. So it forwards
+//! nothing, is no prober, and gets no heartbeats, as if it were down already. It still gets probes and deltas, and takes part again with
+//! its refutation.
 
-use super::config::Config;
 use super::context::Context;
 use super::members::member::Identity;
 use super::members::member_list::MemberList;
@@ -14,16 +13,14 @@ use crate::wire::rpc::Liveness;
 /// If a random choice has suspects, the next one draws so many members for each one that is needed.
 pub(super) const DRAWS: usize = 8;
 
-/// Whether a member is a suspect that may stay one for seconds.
-pub(super) fn comes_last(config: &Config, members: &MemberList, id: NodeId) -> bool {
-    !config.late_answer.is_zero() && members.swim(id).is_some_and(|known| known.liveness == Liveness::Suspect)
+pub(super) fn is_suspect(members: &MemberList, id: NodeId) -> bool {
+    members.swim(id).is_some_and(|known| known.liveness == Liveness::Suspect)
 }
 
 /// `count` random active members, or all if there are fewer. Suspects are among them only if there are too few others.
 pub(super) fn choose(core: &mut Context, members: &MemberList, count: usize) -> Vec<Identity> {
     let drawn = members.choose(&mut core.rng, count);
-    let suspects: Vec<_> =
-        drawn.iter().copied().filter(|member| comes_last(&core.config, members, member.id)).collect();
+    let suspects: Vec<_> = drawn.iter().copied().filter(|member| is_suspect(members, member.id)).collect();
     if suspects.is_empty() {
         return drawn;
     }
@@ -31,7 +28,7 @@ pub(super) fn choose(core: &mut Context, members: &MemberList, count: usize) -> 
     let mut others = Vec::new();
     for draws in [count.saturating_mul(DRAWS), members.active_count()] {
         others = members.choose(&mut core.rng, draws);
-        others.retain(|member| !comes_last(&core.config, members, member.id));
+        others.retain(|member| !is_suspect(members, member.id));
         if others.len() >= count {
             break;
         }
@@ -44,8 +41,8 @@ pub(super) fn choose(core: &mut Context, members: &MemberList, count: usize) -> 
 }
 
 /// The number of members that could probe `target` for this node, up to `enough`.
-pub(super) fn witnesses(config: &Config, members: &MemberList, target: NodeId, enough: usize) -> usize {
+pub(super) fn possible_probers(members: &MemberList, target: NodeId, enough: usize) -> usize {
     let active = (0..members.active_count()).filter_map(|at| members.active_at(at));
     let others = active.map(|member| member.swim.identity.id).filter(|id| *id != target);
-    others.filter(|id| !comes_last(config, members, *id)).take(enough).count()
+    others.filter(|id| !is_suspect(members, *id)).take(enough).count()
 }

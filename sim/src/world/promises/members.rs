@@ -183,10 +183,9 @@ impl World {
             && look.connected.len() == survivors * survivors.saturating_sub(1)
             && survivors >= 2
             && self.net.is_lossless()
-            && !self.has_false_alarms(subject, at_us)
     }
 
-    /// Whether `subject` was suspected before that time. Its probes then have further rounds.
+    /// Whether `subject` was suspected before that time. It may then be down later.
     fn has_false_alarms(&self, subject: HostId, at_us: u64) -> bool {
         let mut changes = self.oracle.observations.changes().iter().take_while(|change| change.at_us < at_us);
         changes.any(|change| change.subject == subject.index() && change.new.is_some_and(|new| new != Status::Ready))
@@ -212,8 +211,9 @@ impl World {
                 Failure::Silent => (deadlines.suspect_us, deadlines.down_us),
             };
             let limit_us = if status == Status::Ready { suspect_us } else { down_us };
+            let has_time = status == Status::Suspect && self.has_false_alarms(subject, failed_us);
             self.reach(Rare::SingleFailure);
-            return self.promise(Rule::Late, !status.is_up() || now_us <= failed_us + limit_us, |_| {
+            return self.promise(Rule::Late, !status.is_up() || has_time || now_us <= failed_us + limit_us, |_| {
                 format!(
                     "{observer} lists {subject} as {} more than {} after it failed: {failure:?}",
                     status.word(),

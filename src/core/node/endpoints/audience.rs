@@ -7,8 +7,8 @@ use rand::seq::SliceRandom as _;
 use super::store::EndpointStore;
 use crate::node::context::Context;
 use crate::node::members::member_list::{MemberList, draw};
-use crate::node::suspects::{DRAWS, comes_last};
-use crate::node::{Config, Identity, SwimState};
+use crate::node::suspects::{DRAWS, is_suspect};
+use crate::node::{Identity, SwimState};
 use crate::record::{NodeId, Status};
 use crate::wire::endpoint_delta::{RingRange, Scope};
 
@@ -67,7 +67,7 @@ impl Audience<'_> {
     pub(super) fn choose(&mut self, core: &mut Context, scope: Scope, count: usize) -> Vec<Identity> {
         let (members, ring) = (self.members, self.ring(scope));
         let mut drawn = draw(&mut core.rng, ring.len(), count);
-        let is_last = |at: &usize| ring.get(*at).is_some_and(|id| comes_last(&core.config, members, *id));
+        let is_last = |at: &usize| ring.get(*at).is_some_and(|id| is_suspect(members, *id));
         if drawn.iter().any(is_last) {
             drawn = draw(&mut core.rng, ring.len(), count * DRAWS);
             drawn.shuffle(&mut core.rng);
@@ -80,14 +80,13 @@ impl Audience<'_> {
     /// part for it to cover. Suspects at the beginning of a part cover nothing: the member behind them does.
     pub(super) fn split(
         &mut self,
-        config: &Config,
         scope: Scope,
         [me, owner]: [NodeId; 2],
         range: RingRange,
         parts: usize,
     ) -> Vec<(Identity, Option<RingRange>)> {
         let members = self.members;
-        let relays = |id| !comes_last(config, members, id);
+        let relays = |id| !is_suspect(members, id);
         let firsts = split(self.ring(scope), [me, owner], range, parts, relays).into_iter();
         firsts.filter_map(|(first, rest)| Some((members.identity(first)?, rest))).collect()
     }

@@ -161,7 +161,7 @@ impl SendQueue {
         batches: &mut BTreeMap<NodeId, Batch>,
     ) {
         let bytes = encode(core, delta);
-        for (to, range) in audience.split(&core.config, delta.scope, [core.me.id, delta.owner], range, BRANCHES) {
+        for (to, range) in audience.split(delta.scope, [core.me.id, delta.owner], range, BRANCHES) {
             let batch = batches.entry(to.id).or_insert_with(|| Batch::new(to));
             let Some(bytes) = &bytes else {
                 batch.announcements.push(announce_large(delta, range));

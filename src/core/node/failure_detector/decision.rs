@@ -1,18 +1,19 @@
-//! The decision of the failure detector: what follows from the results of one round of probes. A pure function.
+//! The decision of the failure detector: the next step of a probe follows from its [`Facts`]. A pure function.
 //!
-//! The order of the branches is the rule: refused connections come first, then unresponsive processes, then a cluster
-//! of two, then silence, then a round without enough answers.
+//! [`decide`] tells one probe from top to bottom. The caller carries out the step, and decides nothing itself.
 
 use std::time::Duration;
 
+use super::timeouts::answers_due;
 use crate::node::config::Config;
 
 /// Failed probers that a decision needs, if there are so many other members.
 pub(super) const QUORUM: usize = 2;
 
 /// Result of probing the target over TCP.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Tcp {
+    #[default]
     NotTried,
     /// This machine could not open a connection. That says nothing about the target.
     NotSent,
@@ -23,198 +24,252 @@ pub(super) enum Tcp {
     Unresponsive,
 }
 
-/// How far a probe has come.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// Only this node and the indirect probers know that an ack is missing.
-    Probing,
-    /// The target's kernel answers and its process does not. This node waits for the process.
-    Unresponsive,
-    /// The target is `Suspect` for all members.
-    Suspected,
-}
-
-/// What is known at the moment of the decision.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Round {
-    pub(super) stage: Stage,
-    /// Indirect probers were asked in this round.
-    pub(super) has_probers: bool,
+/// What the kernel of the target has answered to this node.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Machine {
+    /// The present connection.
     pub(super) tcp: Tcp,
+    /// The last connection that has ended.
+    pub(super) last_tcp: Tcp,
     /// An ICMP message said that the target's port is closed.
     pub(super) icmp_refused: bool,
+}
+
+impl Machine {
+    /// Anyone can forge an ICMP message. With a refused connection, it proves that the network works.
+    pub(super) fn refuses_both(self) -> bool {
+        self.icmp_refused && self.last_tcp == Tcp::Refused
+    }
+}
+
+/// How the members list the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    Ready,
+    /// It has announced a restart, so only the silence of its machine counts.
+    Restarting,
+    /// It is suspect in this incarnation.
+    Suspect(u16),
+}
+
+impl Standing {
+    pub(super) const fn is_suspect(self) -> bool {
+        matches!(self, Self::Suspect(_))
+    }
+}
+
+/// What this node does about the target. `R` describes a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase<R> {
+    /// It only pings.
+    Pinging,
+    /// It pings and connects, and probers do the same.
+    Round(R),
+    /// The target's kernel answers and its process does not. This node waits for the process.
+    Unresponsive,
+    /// This node was late itself, and waits until it is reliable again.
+    Deferred,
+}
+
+/// How far a round has come.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Results {
+    pub(super) elapsed: Duration,
+    pub(super) length: Duration,
+    /// Time since the first of its probers was asked.
+    pub(super) since_request: Duration,
     /// Probers that failed in any way, were refused, or found an unresponsive process.
     pub(super) failed: usize,
     pub(super) refused: usize,
     pub(super) unresponsive: usize,
-    /// Failed probers that a decision needs.
-    pub(super) quorum: usize,
-    /// No other member can probe the target, for example in a cluster of two.
-    pub(super) has_no_helper: bool,
-    /// Earlier rounds in which enough probers failed.
+    /// Failed probers that a decision needs; none: no other member can probe the target.
+    pub(super) quorum: Option<usize>,
+    /// A prober in another region may still reach the target.
+    pub(super) awaits_far_prober: bool,
+}
+
+/// The times of a target. The first four count from the beginning of the probe, the others from the target's last answer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Times {
+    /// The ack of the first ping has come by then.
+    pub(super) first_ack: Duration,
+    /// The answers of a target that has been late lately have come by then.
+    pub(super) late_ack: Duration,
+    /// The first answer of a target whose distance is unknown has come by then.
+    pub(super) far_ack: Duration,
+    /// A process that stands still has gone on by then.
+    pub(super) process: Duration,
+    /// Reports of probers have to be later than this time to prove a failure.
+    pub(super) last_round: Duration,
+    /// A suspect may be silent for so long.
+    pub(super) silence: Duration,
+}
+
+/// What is known at the moment of a decision.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Facts {
+    pub(super) standing: Standing,
+    pub(super) phase: Phase<Results>,
+    pub(super) machine: Machine,
+    /// Time since the probe began, and since the target answered last.
+    pub(super) age: Duration,
+    pub(super) silent: Duration,
+    pub(super) times: Times,
+    /// Rounds in which enough probers have failed, and how many of them lead to no suspicion.
     pub(super) failed_rounds: u32,
-    /// Recent suspicions of the target that were wrong.
-    pub(super) false_alarms: u32,
-    /// The probe is younger than `unresponsive_timeout`: an unresponsive process still gets time.
-    pub(super) is_patient: bool,
-    /// Time since the probe began, time since the round began, and length of a round.
-    pub(super) probe_age: Duration,
-    pub(super) elapsed: Duration,
-    pub(super) length: Duration,
+    pub(super) extra_rounds: u32,
+    /// The timers of this node have been on time lately.
+    pub(super) is_reliable: bool,
+    /// The link of this node is full.
+    pub(super) spares_link: bool,
+    /// Pings tell too little: the target gets no datagrams, or only a handshake shows which of two members has the address.
+    pub(super) needs_connection: bool,
 }
 
 /// What to do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Decision {
-    /// Wait for more results.
-    Wait,
-    /// End the stage: after `Probing` or `Unresponsive` the target becomes suspect, after `Suspected` down.
-    Advance,
-    /// Enough probers failed, but ask others before the target is suspected.
+pub(super) enum Step {
+    /// Go on until the next result, or for this time at most.
+    Wait(Duration),
+    /// Send only a few pings for this time.
+    StayQuiet(Duration),
+    /// Judge no member until this node is reliable again.
+    Defer,
+    /// Begin again with the first ping.
+    StartOver,
+    /// Choose probers, ask them, and connect.
+    BeginRound,
+    /// The same, and count this round as failed.
     ConfirmAgain,
-    /// Start the round again.
-    Restart,
-    /// Wait until the unresponsive process goes on.
+    /// Too few probers have answered: begin a longer round with other probers.
+    AskOthers,
+    /// The same, and reports of the present probers still count.
+    AskMore,
     AwaitProcess,
-    /// Too few probers answered. Start a longer round with other probers.
-    NoQuorum,
+    Suspect,
+    Down,
 }
 
-/// Time after the start of a round when probers have to answer, and from which on the round can be decided. The last
-/// quarter of the round is for answers that are on their way.
-pub(super) fn answers_due(round: Duration) -> Duration {
-    round - round / 4
+/// Only a result changes the decision.
+const WAIT: Step = Step::Wait(Duration::MAX);
+
+/// Waits until a time that has `passed` is `needed`, and takes the step then.
+fn after(passed: Duration, needed: Duration, step: Step) -> Step {
+    if passed < needed { Step::Wait(needed.saturating_sub(passed)) } else { step }
 }
 
-/// Decides what follows from a round.
-pub(super) fn decide(round: &Round, config: &Config) -> Decision {
-    let is_refused = round.tcp == Tcp::Refused;
-    let has_waited = round.probe_age >= config.alone_timeout;
-    let is_mostly_over = round.elapsed >= answers_due(round.length);
-    if round.stage == Stage::Unresponsive {
-        return match round.tcp {
-            _ if !round.is_patient => Decision::Advance,
-            // The process has ended meanwhile, or the machine is unreachable.
-            Tcp::Refused | Tcp::Timeout => Decision::Restart,
-            _ => Decision::Wait,
-        };
+/// The next step of a probe.
+pub(super) fn decide(facts: &Facts, config: &Config) -> Step {
+    // A node whose timers were late may have missed the answer itself.
+    if !facts.is_reliable {
+        return Step::Defer;
     }
-    if !round.has_probers {
-        return Decision::Wait;
-    }
-    if is_refused && round.refused >= round.quorum {
-        let is_probing = round.stage == Stage::Probing;
-        return match round.elapsed >= if is_probing { config.refused_timeout / 4 } else { config.refused_timeout } {
-            false => Decision::Wait,
-            // The target's own leave may be on its way, so other members are asked before it is suspected.
-            true if is_probing && round.failed_rounds == 0 => Decision::ConfirmAgain,
-            true => Decision::Advance,
-        };
-    }
-    // One prober alone may hide a failure.
-    if round.is_patient && (round.tcp == Tcp::Unresponsive || round.unresponsive >= QUORUM) {
-        // Probers may report a process that has ended since. This node's own TCP result is newer, so it decides. If a
-        // prober's report were enough to wait, the next own result would restart the round at once, as fast as packets
-        // travel.
-        return match round.tcp {
-            Tcp::Pending => Decision::Wait,
-            Tcp::Refused if !is_mostly_over => Decision::Wait,
-            Tcp::Refused => Decision::Restart,
-            Tcp::NotTried | Tcp::NotSent | Tcp::Timeout | Tcp::Unresponsive => Decision::AwaitProcess,
-        };
-    }
-    if round.has_no_helper {
-        return if has_waited && is_mostly_over { Decision::Advance } else { Decision::Wait };
-    }
-    if round.failed >= round.quorum && is_mostly_over && round.tcp != Tcp::Pending {
-        // A prober has found the machine running, and this node has not looked itself.
-        if round.stage == Stage::Probing && round.is_patient && round.unresponsive > 0 && round.tcp == Tcp::NotTried {
-            return Decision::Restart;
+    match facts.phase {
+        Phase::Deferred => Step::StartOver,
+        Phase::Pinging | Phase::Round(_) if !quiet_time(facts, config).is_zero() => {
+            Step::StayQuiet(quiet_time(facts, config))
         }
-        // A target that was suspected wrongly before gets more rounds: other members may reach it over another path.
-        let is_confirmed = round.stage == Stage::Suspected || round.failed_rounds + 1 > round.false_alarms;
-        return if is_confirmed { Decision::Advance } else { Decision::ConfirmAgain };
+        // Most overdue answers are lost packets, and a further ping is cheaper than a round.
+        Phase::Pinging if facts.machine.icmp_refused => Step::BeginRound,
+        Phase::Pinging => after(facts.age, facts.times.first_ack, Step::BeginRound),
+        Phase::Round(round) => after_round(facts, &round, config),
+        // The process has ended meanwhile, or the machine is unreachable.
+        Phase::Unresponsive if matches!(facts.machine.tcp, Tcp::Refused | Tcp::Timeout) => Step::BeginRound,
+        // A `down` needs the reports of probers.
+        Phase::Unresponsive if facts.standing.is_suspect() => after(facts.age, facts.times.process, Step::BeginRound),
+        Phase::Unresponsive => after(facts.age, facts.times.process, Step::Suspect),
     }
-    if round.elapsed < round.length.saturating_mul(3) / 2 {
-        return Decision::Wait;
+}
+
+/// For how long a round could decide nothing. A round costs some 3 KB in 75 ms, which keeps a slow link full and all acks late.
+fn quiet_time(facts: &Facts, config: &Config) -> Duration {
+    if facts.needs_connection || facts.machine.icmp_refused || facts.standing == Standing::Restarting {
+        return Duration::ZERO;
     }
-    // Refusals prove that the network works, so this node decides alone in the end.
-    if is_refused && round.icmp_refused && has_waited { Decision::Advance } else { Decision::NoQuorum }
+    // Reports would come too late for their round. Other members miss a failed target meanwhile.
+    let for_own_link = if facts.spares_link { config.alone_timeout.saturating_sub(facts.age) } else { Duration::ZERO };
+    for_own_link.max(match facts.phase {
+        // Traffic has left the target already.
+        Phase::Pinging if facts.standing.is_suspect() => facts.times.last_round.saturating_sub(facts.silent),
+        // The target needs time, and no other path.
+        Phase::Pinging => facts.times.late_ack.saturating_sub(facts.age),
+        _ => Duration::ZERO,
+    })
+}
+
+/// What follows from the results of a round. The order of the branches is the rule.
+fn after_round(facts: &Facts, round: &Results, config: &Config) -> Step {
+    let (tcp, due) = (facts.machine.tcp, answers_due(round.length));
+    let has_waited = facts.age >= config.alone_timeout;
+    let awaits_process = facts.age < facts.times.process;
+
+    // The machine runs, and the process has ended.
+    if tcp == Tcp::Refused && round.refused >= round.quorum.unwrap_or_default() {
+        return match facts.standing {
+            Standing::Suspect(_) => after(round.elapsed, config.refused_timeout, Step::Down),
+            // The target's own leave may be on its way, so other members are asked before it is suspected.
+            _ if facts.failed_rounds == 0 => after(round.elapsed, config.refused_timeout / 4, Step::ConfirmAgain),
+            _ => after(round.elapsed, config.refused_timeout / 4, Step::Suspect),
+        };
+    }
+
+    // The machine runs, and the process stands still. One prober alone could hide a failure with that claim.
+    if awaits_process && (tcp == Tcp::Unresponsive || round.unresponsive >= QUORUM) {
+        // The process may have ended since a report. This node's own result is newer.
+        return match tcp {
+            Tcp::Pending => WAIT,
+            // At once, rounds would follow each other as fast as packets travel.
+            Tcp::Refused => after(round.elapsed, due, Step::BeginRound),
+            Tcp::NotTried | Tcp::NotSent | Tcp::Timeout | Tcp::Unresponsive => Step::AwaitProcess,
+        };
+    }
+
+    // Without a third member, a failed target and a failed network look the same. Only time tells.
+    let Some(quorum) = round.quorum else {
+        return after(facts.age, config.alone_timeout, after(round.elapsed, due, verdict(facts, round)));
+    };
+
+    // The machine is silent for this node and for enough probers.
+    if round.failed >= quorum && tcp != Tcp::Pending {
+        let step = match facts.standing {
+            Standing::Suspect(_) => verdict(facts, round),
+            // A prober has found the machine running, and this node has not looked itself.
+            _ if awaits_process && round.unresponsive > 0 && tcp == Tcp::NotTried => Step::BeginRound,
+            // Other probers may have a path.
+            _ if facts.failed_rounds < facts.extra_rounds => Step::ConfirmAgain,
+            _ => verdict(facts, round),
+        };
+        return after(round.elapsed, due, step);
+    }
+
+    // Too few probers have answered: this node may be the one that is cut off, or the reports wait in a queue.
+    let step = match has_waited {
+        true if tcp == Tcp::Refused && facts.machine.icmp_refused => verdict(facts, round),
+        true => Step::AskMore,
+        false => Step::AskOthers,
+    };
+    after(round.elapsed, round.length.saturating_mul(3) / 2, step)
+}
+
+/// A round has failed. The target becomes suspect, or a suspect down, unless an answer may still be on its way.
+fn verdict(facts: &Facts, round: &Results) -> Step {
+    let (times, is_suspect) = (facts.times, facts.standing.is_suspect());
+    let step = if is_suspect { Step::Down } else { Step::Suspect };
+    // A refusal has made the way there and back.
+    if facts.machine.tcp == Tcp::Refused {
+        return step;
+    }
+
+    let step = if round.awaits_far_prober { WAIT } else { step };
+    if !is_suspect {
+        return after(facts.age, times.far_ack, step);
+    }
+    // This node may have lost its own network since these reports, and missed the refutation.
+    if facts.silent.saturating_sub(round.since_request) < times.last_round {
+        return after(facts.silent, times.last_round, Step::BeginRound);
+    }
+    after(facts.silent, times.silence, step)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::Decision::{Advance, AwaitProcess, ConfirmAgain, NoQuorum, Restart, Wait};
-    use super::*;
-
-    /// A round that is over: nothing has answered.
-    fn silence() -> Round {
-        Round {
-            stage: Stage::Probing,
-            has_probers: true,
-            tcp: Tcp::Timeout,
-            icmp_refused: false,
-            failed: 3,
-            refused: 0,
-            unresponsive: 0,
-            quorum: 2,
-            has_no_helper: false,
-            failed_rounds: 0,
-            false_alarms: 0,
-            is_patient: true,
-            probe_age: Duration::from_millis(150),
-            elapsed: Duration::from_millis(150),
-            length: Duration::from_millis(150),
-        }
-    }
-
-    #[test]
-    fn decision_follows_from_the_results_of_a_round() {
-        let suspected = Round { stage: Stage::Suspected, ..silence() };
-        let refused = Round { tcp: Tcp::Refused, refused: 2, ..silence() };
-        let paused = Round { tcp: Tcp::Unresponsive, unresponsive: 2, ..silence() };
-        let waiting = Round { stage: Stage::Unresponsive, ..paused };
-        let few = Round { failed: 1, ..silence() };
-        let alone = Round { failed: 0, quorum: 0, has_no_helper: true, ..silence() };
-        let ms = Duration::from_millis;
-        let rows = [
-            ("silence: probing", silence(), Advance),
-            ("silence: suspected", suspected, Advance),
-            ("silence: round is not over", Round { elapsed: ms(100), ..silence() }, Wait),
-            ("silence: own TCP result is missing", Round { tcp: Tcp::Pending, ..silence() }, Wait),
-            ("silence: no prober was asked", Round { has_probers: false, ..silence() }, Wait),
-            ("silence: suspected wrongly before", Round { false_alarms: 1, ..silence() }, ConfirmAgain),
-            ("silence: wrongly before, confirmed", Round { false_alarms: 1, failed_rounds: 1, ..silence() }, Advance),
-            ("refused: first time", refused, ConfirmAgain),
-            ("refused: confirmed", Round { failed_rounds: 1, ..refused }, Advance),
-            ("refused: a quarter of the time-out is not over", Round { elapsed: ms(24), ..refused }, Wait),
-            ("refused: by this node only", Round { refused: 0, failed: 0, ..refused }, Wait),
-            ("process does not answer", paused, AwaitProcess),
-            ("process does not answer: time is up", Round { is_patient: false, ..waiting }, Advance),
-            ("process does not answer: still accepted", waiting, Wait),
-            ("process has ended", Round { tcp: Tcp::Refused, ..waiting }, Restart),
-            (
-                "probers report a paused process, this node is refused",
-                Round { refused: 0, ..paused_refused() },
-                Restart,
-            ),
-            ("one prober reports a paused process", Round { unresponsive: 1, ..silence() }, Advance),
-            (
-                "the same, and this node has not tried TCP",
-                Round { unresponsive: 1, tcp: Tcp::NotTried, ..silence() },
-                Restart,
-            ),
-            ("cluster of two: too early", alone, Wait),
-            ("cluster of two: time is up", Round { probe_age: ms(3_000), ..alone }, Advance),
-            ("too few answers: round is not over", few, Wait),
-            ("too few answers", Round { elapsed: ms(225), ..few }, NoQuorum),
-        ];
-        for (name, round, expected) in rows {
-            assert_eq!(decide(&round, &Config::lan()), expected, "{name}");
-        }
-    }
-
-    fn paused_refused() -> Round {
-        Round { tcp: Tcp::Refused, unresponsive: 2, failed: 2, ..silence() }
-    }
-}
+mod tests;

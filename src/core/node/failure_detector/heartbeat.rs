@@ -8,6 +8,9 @@
 //! A member that is new in the rotation is told one period later when its turn comes: by then it lists this node. So a node
 //! that vanishes soon after it has joined is missed as early as any other.
 //!
+//! A node that was suspected or stopped has lost heartbeats, and the announcements in them. So for one rotation, it also tells each member
+//! one period before its turn.
+//!
 //! Each node has a random rotation of its own, and announces spans of time. So clocks and member lists may differ.
 //!
 //! Heartbeats are acked. An overdue ack starts a probe of the receiver, as with foca's pings. The first ping announces the next
@@ -18,7 +21,7 @@
 //! the time of a data centre, and far ones notice that a region is out of reach. Who is near follows from the measured round trips
 //! ([`Heartbeats::sort_by_distance`]): a node that is alone in its region has the members of the nearest regions.
 //!
-//! If several far members are silent, or all probers, a whole region may be out of reach. Then this node pings all silent far
+//! If several far members are silent, a whole region may be out of reach. Then this node pings all silent far
 //! members at once. So this node probes them together, and knows whom it still reaches. This node does not search near members in
 //! that way: heartbeats find the silent ones soon enough, and so many probes would clog the network.
 
@@ -30,13 +33,14 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom;
 
 use super::decision::QUORUM;
+use super::history::Answers;
 use super::{Detector, PROBES_MAX, Trigger};
 use crate::node::context::Context;
 use crate::node::counters::PacketKind;
 use crate::node::members::distances::NEAR;
 use crate::node::members::foca_codec::Packet;
 use crate::node::members::member_list::MemberList;
-use crate::node::suspects::{self, comes_last};
+use crate::node::suspects::{self, is_suspect};
 use crate::node::time::{Instant, Now, times};
 use crate::node::timer_table::Alarm;
 use crate::record::NodeId;
@@ -87,6 +91,8 @@ pub(super) struct Heartbeats {
     offset: Option<usize>,
     /// The members that the last heartbeat has added.
     new: Vec<NodeId>,
+    /// For so many turns, the next near member may not expect its heartbeat.
+    unannounced: usize,
     /// When the next heartbeat is due.
     due: Instant,
     /// When many members were pinged at once.
@@ -107,7 +113,7 @@ impl Heartbeats {
             return added;
         }
         let mut chosen = suspects::choose(core, members, ROTATION_MAX);
-        chosen.retain(|member| !comes_last(&core.config, members, member.id));
+        chosen.retain(|member| !is_suspect(members, member.id));
         chosen.shuffle(&mut core.rng);
         let new = chosen.into_iter().map(|identity| identity.id).filter(|id| !self.contains(*id));
         let new: Vec<_> = new.take(missing).collect();
@@ -116,7 +122,8 @@ impl Heartbeats {
         added
     }
 
-    fn contains(&self, id: NodeId) -> bool {
+    /// Whether a member is in the rotation.
+    pub(super) fn contains(&self, id: NodeId) -> bool {
         self.near.contains(&id) || self.far.contains(&id)
     }
 
@@ -131,7 +138,7 @@ impl Heartbeats {
         let others = members.iter_active().filter(|member| !self.contains(member.swim.identity.id));
         let mut others: Vec<_> =
             others.map(|member| (member.swim.identity.id, self.is_far(members, member.swim.identity.id))).collect();
-        others.retain(|(id, _)| !comes_last(&core.config, members, *id));
+        others.retain(|(id, _)| !is_suspect(members, *id));
         others.shuffle(&mut core.rng);
         for (id, is_far) in others {
             let queue = if is_far { &mut self.far } else { &mut self.near };
@@ -144,6 +151,11 @@ impl Heartbeats {
 
     fn is_far(&self, members: &MemberList, id: NodeId) -> bool {
         members.measured_rtt(id).zip(self.near_max).is_some_and(|(rtt, near_max)| rtt > near_max)
+    }
+
+    /// Heartbeats of this node may have been lost, or were not sent.
+    pub(super) fn announce_again(&mut self) {
+        self.unannounced = self.near.len() + self.far.len();
     }
 
     /// This node has no other one in its region.
@@ -198,9 +210,10 @@ fn period(core: &Context, members: &MemberList) -> Duration {
     if is_longer { period + period / 16 } else { period }
 }
 
-/// In this time a node sends a heartbeat to each member of its rotation.
-pub(super) fn cycle(core: &Context) -> Duration {
-    times(core.config.probe_period, ROTATION_MAX)
+/// Whether this node has heard a member within the time in which a node sends a heartbeat to each member of its rotation.
+pub(super) fn is_partner(core: &Context, members: &MemberList, now: Now, id: NodeId) -> bool {
+    let since = now.mono - times(core.config.probe_period, ROTATION_MAX);
+    members.get(id).is_some_and(|member| member.heard > since)
 }
 
 impl Detector {
@@ -216,11 +229,15 @@ impl Detector {
             return;
         }
         heartbeats.turn += 1;
-        let added = heartbeats.fill(core, members);
+        let mut added = heartbeats.fill(core, members);
         let turn = heartbeats.turn;
         let mut served = vec![false, true];
         served.retain(|is_far| heartbeats.is_served(*is_far, turn));
         let told: Vec<_> = served.into_iter().filter_map(|is_far| self.send_next(core, members, now, is_far)).collect();
+        if self.heartbeats.unannounced > 0 && !self.spares_link(core, now) {
+            added.extend(self.heartbeats.near.front());
+        }
+        self.heartbeats.unannounced = self.heartbeats.unannounced.saturating_sub(1);
         let rotation = self.heartbeats.near.iter().chain(&self.heartbeats.far).copied();
         for id in rotation.filter(|id| !told.contains(id) && added.contains(id)).collect::<Vec<_>>() {
             if let Some(nonce) = self.announce(core, members, now, id) {
@@ -233,7 +250,7 @@ impl Detector {
     fn send_next(&mut self, core: &mut Context, members: &MemberList, now: Now, is_far: bool) -> Option<NodeId> {
         let heartbeats = &mut self.heartbeats;
         let queue = if is_far { &mut heartbeats.far } else { &mut heartbeats.near };
-        let next = std::iter::from_fn(|| queue.pop_front()).filter(|id| !comes_last(&core.config, members, *id));
+        let next = std::iter::from_fn(|| queue.pop_front()).filter(|id| !is_suspect(members, *id));
         let member = next.filter_map(|id| members.get(id)).find(|member| member.swim.is_active())?;
         let to = member.swim.identity;
         let queue = if heartbeats.is_far(members, to.id) { &mut heartbeats.far } else { &mut heartbeats.near };
@@ -293,7 +310,7 @@ impl Detector {
         let is_far = |id| members.trip(id) > Duration::ZERO;
         let mut far: Vec<_> = members.iter_active().map(|member| member.swim.identity).collect();
         far.retain(|identity| is_far(identity.id) && !self.is_probing(identity.id));
-        far.retain(|identity| !comes_last(&core.config, members, identity.id));
+        far.retain(|identity| !is_suspect(members, identity.id));
         let (chosen, _) = far.partial_shuffle(&mut core.rng, SEARCHED_MAX);
         for to in chosen.iter().copied() {
             let nonce = core.next_nonce();
@@ -303,9 +320,15 @@ impl Detector {
         }
     }
 
-    /// How long a search waits for acks.
-    pub(super) fn search_timeout(core: &Context, members: &MemberList) -> Duration {
-        core.config.probe_rtt_min + members.farthest() * 5 / 4
+    /// Pings a member that has not answered in time since its last false alarm. This node may be the next node to miss it.
+    pub(super) fn test_answers(&mut self, core: &mut Context, members: &MemberList, now: Now, id: NodeId) {
+        let is_open = self.history.answers(members, id) != Answers::InTime
+            && core.phase.is_member()
+            && !self.spares_link(core, now);
+        if let Some(to) = members.identity(id).filter(|_| is_open) {
+            super::ping(core, members, to);
+            self.history.tested(id, core.last_nonce(), now.mono);
+        }
     }
 
     /// When a region was found to be out of reach, if that was lately.
@@ -348,13 +371,13 @@ impl Detector {
         }
         self.start(core, members, now, target, Trigger::LateHeartbeatAck);
         if let Some(probe) = self.probes.get_mut(&target) {
-            probe.nonce_from = nonce;
+            probe.first_nonce = nonce;
         }
     }
 
     /// A member has announced its next heartbeat.
     pub(in crate::node) fn expect_heartbeat(
-        &self,
+        &mut self,
         core: &mut Context,
         members: &MemberList,
         now: Now,
@@ -364,6 +387,7 @@ impl Detector {
         // The way is as long as that of the last one. Only its jitter matters.
         let late = self.health.probe_timeout(&core.config) + members.trip(from) / 8;
         core.timers.set(now.mono + next + late, Alarm::HeartbeatMissing(from));
+        self.test_answers(core, members, now, from);
     }
 
     /// The announced heartbeat of a member has not come.
@@ -383,6 +407,7 @@ impl Detector {
     /// This process was stopped: acks may have come meanwhile.
     pub(super) fn forget_heartbeats(&mut self) {
         self.heartbeats.sent.clear();
+        self.heartbeats.announce_again();
     }
 }
 

@@ -1,9 +1,12 @@
-//! What the failure detector remembers of each member: suspicions that were wrong, and members that reached it when
-//! this node did not.
+//! What the failure detector remembers of each member: its false alarms, and how it has answered since.
+//!
+//! False alarms delay a suspicion only while the member has given this node no timely answer. A machine that pauses often answers in time
+//! between its pauses, so traffic leaves it as soon as the first time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::node::members::member_list::MemberList;
 use crate::node::time::Instant;
 use crate::record::NodeId;
 
@@ -16,23 +19,39 @@ const HALF_LIFE: Duration = Duration::from_secs(60);
 /// How long ICMP refusals in a member's name are ignored after a false one.
 const REFUSALS_IGNORED: Duration = Duration::from_secs(1);
 
+/// How a member answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Answers {
+    /// To this node, and in time.
+    InTime,
+    /// Its last refutation was late: it needs time.
+    Late,
+    /// To other members: a probe needs the right prober.
+    ToOthers,
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 struct Record {
     false_alarms: u32,
-    last: Instant,
-    /// The member was silent for long at its last false alarm.
-    was_silent: bool,
-    relay: Option<NodeId>,
-    /// When that relay reached it last.
-    relayed: Instant,
+    last_alarm: Instant,
+    /// Its last refutation was late.
+    was_late: bool,
+    /// It has not answered this node in time since its last false alarm, or since a prober has reached it.
+    is_doubted: bool,
+    /// The nonce and the time of the last ping that tests that.
+    test: Option<(u32, Instant)>,
+    /// The prober that has reached it last, and when.
+    prober: Option<(NodeId, Instant)>,
     /// When a refusal in its name turned out to be false.
     refused: Option<Instant>,
 }
 
-/// False alarms and relays by member. Only members that have any are in it.
+/// See the module. Only members with something to remember are in it.
 #[derive(Debug, Default)]
 pub(super) struct History {
     records: BTreeMap<NodeId, Record>,
+    /// The prober that has reached any target last. If two sides do not see each other, few members see both.
+    last_prober: Option<NodeId>,
 }
 
 impl History {
@@ -40,17 +59,18 @@ impl History {
         self.records.get(&id).copied().unwrap_or_default()
     }
 
-    fn count(&mut self, id: NodeId, now: Instant, false_alarms: u32) {
+    fn count(&mut self, id: NodeId, now: Instant, false_alarms: u32) -> &mut Record {
         let record = self.records.entry(id).or_default();
-        (record.false_alarms, record.last) = (false_alarms, now);
+        (record.false_alarms, record.last_alarm) = (false_alarms, now);
+        record
     }
 
     /// A suspicion of the member was wrong. The count doubles, because a path that misleads once does so again. It grows by
-    /// one only if the member was silent for long: it may have been down, and come back.
-    pub(super) fn false_suspicion(&mut self, id: NodeId, now: Instant, was_silent: bool) {
+    /// one only if the refutation was late: the member may have been silent for all.
+    pub(super) fn false_suspicion(&mut self, id: NodeId, now: Instant, is_late: bool) {
         let count = self.false_alarms(id, now);
-        self.count(id, now, if was_silent { count + 1 } else { 2 * count }.clamp(1, FALSE_ALARMS_MAX));
-        self.records.entry(id).or_default().was_silent = was_silent;
+        let record = self.count(id, now, if is_late { count + 1 } else { 2 * count }.clamp(1, FALSE_ALARMS_MAX));
+        (record.was_late, record.is_doubted) = (is_late, true);
     }
 
     /// The member was declared down while its process was running.
@@ -61,14 +81,54 @@ impl History {
 
     /// Recent false alarms about a member.
     pub(super) fn false_alarms(&self, id: NodeId, now: Instant) -> u32 {
-        let Record { false_alarms, last, .. } = self.get(id);
-        let halvings = (now - last).as_secs() / HALF_LIFE.as_secs();
+        let Record { false_alarms, last_alarm, .. } = self.get(id);
+        let halvings = (now - last_alarm).as_secs() / HALF_LIFE.as_secs();
         false_alarms.checked_shr(u32::try_from(halvings).unwrap_or(u32::MAX)).unwrap_or(0)
     }
 
-    /// Recent false alarms about a member that has refuted its last suspicion late, and so needs time rather than other paths. Else zero.
-    pub(super) fn late_alarms(&self, id: NodeId, now: Instant) -> u32 {
-        if self.get(id).was_silent { self.false_alarms(id, now) } else { 0 }
+    pub(super) fn answers(&self, members: &MemberList, id: NodeId) -> Answers {
+        let Record { is_doubted, was_late, prober, .. } = self.get(id);
+        let is_heard = || prober.zip(members.get(id)).is_none_or(|((_, reached), member)| member.heard > reached);
+        match is_doubted {
+            false => Answers::InTime,
+            true if was_late && is_heard() => Answers::Late,
+            true => Answers::ToOthers,
+        }
+    }
+
+    /// The false alarms of a member that needs time. Else zero.
+    pub(super) fn late_alarms(&self, members: &MemberList, id: NodeId, now: Instant) -> u32 {
+        if self.answers(members, id) == Answers::Late { self.false_alarms(id, now) } else { 0 }
+    }
+
+    /// A ping with this nonce tests whether the member answers in time.
+    pub(super) fn tested(&mut self, id: NodeId, nonce: u32, now: Instant) {
+        self.records.entry(id).and_modify(|record| record.test = Some((nonce, now)));
+    }
+
+    /// When the test with this nonce was sent.
+    pub(super) fn test_sent(&self, id: NodeId, nonce: u32) -> Option<Instant> {
+        self.get(id).test.filter(|(sent, _)| *sent == nonce).map(|(_, at)| at)
+    }
+
+    /// The member has acked a ping of this node in time.
+    pub(super) fn answered_in_time(&mut self, id: NodeId) {
+        self.records.entry(id).and_modify(|record| record.is_doubted = false);
+    }
+
+    /// `prober` has reached the member when this node did not.
+    pub(super) fn reached_by(&mut self, id: NodeId, prober: NodeId, now: Instant) {
+        let record = self.records.entry(id).or_default();
+        (record.prober, record.is_doubted, self.last_prober) = (Some((prober, now)), true, Some(prober));
+    }
+
+    /// The prober that has reached the member last.
+    pub(super) fn prober_of(&self, id: NodeId) -> Option<NodeId> {
+        self.get(id).prober.map(|(prober, _)| prober)
+    }
+
+    pub(super) const fn last_prober(&self) -> Option<NodeId> {
+        self.last_prober
     }
 
     /// The member answered although an ICMP message said that its port is closed.
@@ -79,22 +139,6 @@ impl History {
     /// Whether ICMP refusals in the member's name are ignored now.
     pub(super) fn ignores_refusals(&self, id: NodeId, now: Instant) -> bool {
         self.get(id).refused.is_some_and(|refused| now < refused + REFUSALS_IGNORED)
-    }
-
-    /// `relay` reached the member when this node did not.
-    pub(super) fn reached_by(&mut self, id: NodeId, relay: NodeId, now: Instant) {
-        let record = self.records.entry(id).or_default();
-        (record.relay, record.relayed) = (Some(relay), now);
-    }
-
-    /// Whether another member has reached it since `heard`, when this node heard it last.
-    pub(super) fn is_relayed(&self, id: NodeId, heard: Instant) -> bool {
-        self.get(id).relayed > heard
-    }
-
-    /// The member that last reached it when this node did not.
-    pub(super) fn relay(&self, id: NodeId) -> Option<NodeId> {
-        self.get(id).relay
     }
 
     /// The member was removed.

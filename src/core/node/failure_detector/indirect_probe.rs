@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::decision::{Stage, Tcp};
+use super::decision::{Phase, Tcp};
 use super::timeouts::{PINGS_PER_ROUND, STRETCH_MAX};
 use super::{Answer, Detector, send, tcp_result};
 use crate::node::context::{Context, RpcPurpose};
@@ -46,7 +46,7 @@ pub(super) struct IndirectProbe {
     awaits_connection: bool,
     icmp_refused: bool,
     /// The target is in its maintenance window. The requester may not know that, so only a silent machine is reported.
-    is_away: bool,
+    is_restarting: bool,
 }
 
 /// What another member asks for.
@@ -139,7 +139,7 @@ impl Detector {
         }
         let result = if !known.is_active() {
             ProbeResult::Timeout
-        } else if self.probes.get(&target).is_some_and(|probe| probe.stage == Stage::Unresponsive) {
+        } else if self.probes.get(&target).is_some_and(|probe| matches!(probe.phase, Phase::Unresponsive)) {
             ProbeResult::Unresponsive
         } else {
             return self.start_indirect(core, members, now, requester, request, known.identity);
@@ -159,9 +159,9 @@ impl Detector {
     ) {
         let key = (target, requester.id);
         let window_max = core.config.suspect_timeout.saturating_mul(STRETCH_MAX);
-        let (trip, is_detour) = (members.trip(target), !members.trip(requester.id).is_zero());
+        let (trip, is_far) = (members.trip(target), !members.trip(requester.id).is_zero());
         // The way from this node may be longer than a far requester assumes.
-        let needed = if is_detour { trip + core.config.probe_rtt_min } else { Duration::ZERO };
+        let needed = if is_far { trip + core.config.probe_rtt_min } else { Duration::ZERO };
         let window = window.max(needed).clamp(Duration::from_millis(1), window_max);
         if let Some(probe) = self.indirect.get_mut(&key) {
             if probe.request_nonce != nonce {
@@ -178,7 +178,7 @@ impl Detector {
             return;
         }
         core.stats.indirect_probes += 1;
-        let shares_path = !is_detour && members.is_remote(target) && !members.has_slowed();
+        let shares_path = !is_far && members.is_remote(target) && !members.has_slowed();
         if shares_path && members.maintenance_until(target) <= now.mono {
             self.paths.check_all(core, members, now, target);
         }
@@ -195,7 +195,7 @@ impl Detector {
             tcp: Tcp::NotTried,
             awaits_connection: false,
             icmp_refused: false,
-            is_away: members.maintenance_until(target) > now.mono,
+            is_restarting: members.maintenance_until(target) > now.mono,
         };
         self.indirect.insert(key, probe);
         self.handle_indirect_timer(core, members, now, key);
@@ -271,7 +271,8 @@ impl Detector {
     }
 
     fn finish_indirect(&mut self, core: &mut Context, key: (NodeId, NodeId), result: ProbeResult) {
-        let is_reported = |probe: &IndirectProbe| !probe.is_away || probe.tcp == Tcp::Timeout && !probe.icmp_refused;
+        let is_reported =
+            |probe: &IndirectProbe| !probe.is_restarting || probe.tcp == Tcp::Timeout && !probe.icmp_refused;
         if let Some(probe) = self.indirect.remove(&key).filter(is_reported) {
             answer_failure(core, probe.requester, probe.request_nonce, result, key.0, probe.suspicion);
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::node::config::Config;
 use crate::node::events::{Degraded, Health};
+use crate::node::members::distances::NEAR;
 use crate::node::time::{Instant, Now, micros};
 use crate::record::NodeId;
 
@@ -39,9 +40,13 @@ pub(in crate::node) struct LocalHealth {
     /// The members whose acks were late, since the last ack that was not.
     late_members: BTreeSet<NodeId>,
     congested_until: Instant,
+    /// When an ack has last come as fast as within a region.
+    near_ack: Option<Instant>,
     heard: Instant,
     /// When a member last answered a message of this node.
     answered: Instant,
+    /// Two nonces of this node, the earlier nonce first, and when it has sent the later nonce.
+    nonces: ([Option<u32>; 2], Instant),
     isolated: bool,
     /// When that has last changed.
     isolation_changed: Instant,
@@ -106,15 +111,23 @@ impl LocalHealth {
         is_late
     }
 
-    /// The ack of a heartbeat has taken `excess` longer than the usual way to its member.
-    pub(in crate::node) fn heartbeat_acked(&mut self, now: Now, from: NodeId, excess: Duration) {
-        if excess <= LATE {
+    /// The ack of a heartbeat has taken `rtt`. The way to its member takes up to `usual`.
+    pub(in crate::node) fn heartbeat_acked(&mut self, now: Now, from: NodeId, rtt: Duration, usual: Duration) {
+        if rtt <= NEAR {
+            self.near_ack = Some(now.mono);
+        }
+        if rtt <= usual + LATE {
             return self.late_members.clear();
         }
         self.late_members.insert(from);
         if self.late_members.len() >= LATE_MEMBERS {
             self.congested(now);
         }
+    }
+
+    /// Whether a packet has passed this node's link without a wait a moment ago.
+    pub(super) fn has_near_ack(&self, now: Now) -> bool {
+        self.near_ack.is_some_and(|at| now.mono < at + SLOW)
     }
 
     /// Packets wait in the queues of this node's link.
@@ -141,6 +154,19 @@ impl LocalHealth {
             self.isolation_changed = now.mono;
         }
         was_isolated
+    }
+
+    /// This node has got to this nonce.
+    pub(super) fn note_nonce(&mut self, now: Now, nonce: u32) {
+        let ([_, later], at) = self.nonces;
+        if now.mono >= at + UNANSWERED_MAX / 2 {
+            self.nonces = ([later, Some(nonce)], now.mono);
+        }
+    }
+
+    /// Answers to earlier nonces are over five seconds late, and do not show that this node can send.
+    pub(super) const fn first_recent_nonce(&self) -> Option<u32> {
+        self.nonces.0[0]
     }
 
     /// When the last authentic message arrived.
@@ -231,7 +257,7 @@ mod tests {
 
     #[test]
     fn probe_timeout_follows_round_trips_within_the_profile() {
-        let config = Config::lan();
+        let config = Config::patient();
         let (floor, ceiling) = (config.probe_rtt_min, config.probe_rtt);
         let mut health = LocalHealth::default();
         assert_eq!(health.probe_timeout(&config), ceiling, "no round trip is known");
@@ -273,7 +299,12 @@ mod tests {
         let is_congested = |acks: &[(u8, u64)]| {
             let mut health = LocalHealth::default();
             for (member, excess_ms) in acks {
-                health.heartbeat_acked(NOW, NodeId::from_bytes([*member; 16]), Duration::from_millis(*excess_ms));
+                health.heartbeat_acked(
+                    NOW,
+                    NodeId::from_bytes([*member; 16]),
+                    Duration::from_millis(*excess_ms),
+                    Duration::ZERO,
+                );
             }
             assert!(health.is_reliable(NOW) && !health.is_congested(Now { mono: NOW.mono + SLOW, ..NOW }));
             health.is_congested(NOW)

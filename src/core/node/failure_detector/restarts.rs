@@ -9,7 +9,9 @@
 
 use rand::RngExt as _;
 
-use super::{Detector, PROBES_MAX, Probe, Trigger};
+use super::decision::Standing;
+use super::probe::Probe;
+use super::{Detector, PROBES_MAX, Trigger, ping};
 use crate::node::context::Context;
 use crate::node::members::member_list::{MemberList, MemberRef};
 use crate::node::time::Now;
@@ -46,10 +48,9 @@ impl Detector {
             let next = now.mono + core.config.probe_period / PROBES_PER_PERIOD + trips;
             core.timers.set(next, Alarm::HeartbeatMissing(target));
         }
-        let probe = Probe::new(member.swim.identity, now, core.last_nonce().wrapping_add(1));
-        self.probes.insert(target, Probe { is_away: true, trips, ..probe });
-        self.ping(core, members, target);
+        self.probes.insert(target, Probe::new(core, now, member.swim.identity, Standing::Restarting));
+        ping(core, members, member.swim.identity);
         self.connect(core, members, target);
-        self.set_alarm(core, members, now, target);
+        self.take_step(core, members, now, target);
     }
 }

@@ -178,7 +178,7 @@ impl Members {
 
     /// foca gossips to suspects as to any member. Such a packet goes to a member that can pass it on.
     fn receiver(&self, core: &mut Context, to: Identity, packet: &mut Packet) -> Identity {
-        if packet.header.message != Message::Gossip || !suspects::comes_last(&core.config, &self.list, to.id) {
+        if packet.header.message != Message::Gossip || !suspects::is_suspect(&self.list, to.id) {
             return to;
         }
         packet.header.dst = suspects::choose(core, &self.list, 1).first().copied().unwrap_or(to);

@@ -35,9 +35,10 @@ impl Members {
     // ---- foca's probes -------------------------------------------------------------------------------------------
 
     pub(super) fn foca_probe_acked(&mut self, parts: &mut Parts<'_>, now: Now, number: u8, from: NodeId) {
-        parts.detector.reached(parts.core, &self.list, now);
         let probe = self.foca.take_probe(|probe| (probe.number, probe.target) == (number, from));
         if let Some(FocaProbe { sent, timeout, .. }) = probe {
+            parts.detector.reached(parts.core, &self.list, now);
+            parts.detector.note_round_trip(parts.core, from, (now.mono - sent).saturating_sub(self.list.trip(from)));
             parts.core.timers.cancel(timeout);
             self.note_round_trip(parts, from, now.mono - sent);
         }
@@ -156,7 +157,7 @@ impl Members {
                     self.apply(parts, now, suspect, true, Cause::ProbeTimeout);
                     self.tell_members(parts.core, suspect);
                 }
-                parts.detector.start_suspected_stage(parts.core, &self.list, now, target.id);
+                parts.detector.probe_suspect(parts.core, &self.list, now, target.id);
             }
             Some(Verdict::Down(target, report)) => self.declare_down(parts, now, target, report),
             Some(Verdict::Alive(state)) => _ = self.apply(parts, now, state, true, Cause::Contact),
@@ -278,12 +279,13 @@ impl Members {
     }
 
     fn handle_ack(&mut self, parts: &mut Parts<'_>, now: Now, sender: NodeId, nonce: u32, answer: Answer) {
-        parts.detector.reached(parts.core, &self.list, now);
+        parts.detector.nonce_answered(parts.core, &self.list, now, nonce);
         self.list.answered_over_udp(sender);
         parts.detector.path_acked(parts.core, &self.list, now, sender);
         if let Some((rtt, is_in_time)) = parts.detector.heartbeat_acked(parts.core, now, sender, nonce) {
             let is_new = self.list.measured_rtt(sender).is_none();
-            parts.detector.health_mut().heartbeat_acked(now, sender, rtt.saturating_sub(self.list.patience(sender)));
+            parts.detector.note_round_trip(parts.core, sender, rtt.saturating_sub(self.list.patience(sender)));
+            parts.detector.health_mut().heartbeat_acked(now, sender, rtt, self.list.patience(sender));
             if is_in_time {
                 self.note_round_trip(parts, sender, rtt);
             } else {
@@ -314,7 +316,7 @@ impl Members {
 
     /// A prober reports its result.
     fn handle_indirect_result(&mut self, parts: &mut Parts<'_>, now: Now, sender: NodeId, report: IndirectResult) {
-        parts.detector.reached(parts.core, &self.list, now);
+        parts.detector.nonce_answered(parts.core, &self.list, now, report.nonce);
         if let (Some(target), ProbeResult::Ack { generation, incarnation }) =
             (parts.detector.target_of(report.nonce), report.result)
         {

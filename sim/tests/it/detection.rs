@@ -1,0 +1,131 @@
+//! What users would lose without a mechanism of the failure detector. `docs/design.md` has the list of mechanisms.
+
+use gossip_sim::results::outcome::Outcome;
+use gossip_sim::run_plan;
+use gossip_sim::scenario::Scenario;
+use gossipd::record::Status;
+use rayon::prelude::*;
+
+const MS: u64 = 1_000;
+const PROFILES: [&str; 3] = ["patient", "lan", "wan"];
+const REGIONS: &str = "network = { loss_ppm = 10_000 }\nregion = [\
+    { name = 'west', nodes = 8, rtt_ms = { east = 85, south = 160 } }, \
+    { name = 'east', nodes = 8, rtt_ms = { south = 230 } }, { name = 'south', nodes = 3 }]";
+
+fn one_region(nodes: usize) -> String {
+    format!("region = [{{ name = 'a', nodes = {nodes} }}]")
+}
+
+/// Runs a file with the seeds from 1 to `seeds`. No check may be violated.
+#[track_caller]
+fn runs(profile: &str, cluster: &str, events: &str, seeds: u64) -> Vec<Outcome> {
+    let file = format!("profile = '{profile}'\ncosts = {{}}\n{cluster}\nevent = [{events}]");
+    let scenario = Scenario::of_user("mine.toml", &file).unwrap();
+    let outcomes: Vec<_> =
+        (1..=seeds).into_par_iter().map(|seed| run_plan(&scenario.plan("", seed).unwrap())).collect();
+    for outcome in &outcomes {
+        let is_sound = outcome.checks.iter().all(|check| check.failed == 0 || check.name == "Recovery");
+        assert!(is_sound, "{}", gossip_sim::report::text(outcome));
+    }
+    outcomes
+}
+
+fn mean(outcomes: &[Outcome], figure: impl Fn(&Outcome) -> u64) -> u64 {
+    outcomes.iter().map(figure).sum::<u64>() / outcomes.len() as u64
+}
+
+/// The milliseconds from `at_ms` until the last of so many pairs of an observer and a subject is no longer ready.
+#[track_caller]
+fn avoided_ms(outcome: &Outcome, at_ms: u64, pairs: usize) -> u64 {
+    let later = outcome.changes.iter().filter(|change| change.at_us >= at_ms * MS && !change.subject_runs);
+    let times: Vec<_> = later.filter(|change| change.old == Some(Status::Ready)).map(|change| change.at_us).collect();
+    assert_eq!(times.len(), pairs, "{}", gossip_sim::report::text(outcome));
+    times.iter().max().unwrap() / MS - at_ms
+}
+
+#[test]
+#[ignore = "long"]
+fn traffic_leaves_a_crashed_machine_as_soon_after_twelve_pauses_as_without_them() {
+    let crash = "{ kind = 'crash', hosts = 'a-2', at_ms = 48_000 }";
+    for (profile, nodes) in [("patient", 3), ("patient", 7), ("patient", 60), ("lan", 7), ("wan", 7)] {
+        for pause_ms in [400, 1_000, 2_500] {
+            let off_ms = 3_000 - pause_ms;
+            let pauses = format!(
+                "{{ kind = 'freeze', hosts = 'a-2', at_ms = 12_000, for_ms = 34_000, on_ms = {pause_ms}, off_ms = {off_ms} }}"
+            );
+            for outcome in runs(profile, &one_region(nodes), &format!("{pauses}, {crash}"), 2) {
+                // With `lan`, each pause makes it down, and it may not return at once for the ninth time.
+                if profile == "patient" || outcome.figures["false_downs"] == 0 {
+                    // A period of heartbeats, the longest wait for the heartbeat, and one round.
+                    let took_ms = avoided_ms(&outcome, 48_000, nodes - 1);
+                    assert!(
+                        took_ms <= 210 + 150 + 100,
+                        "{profile}, {nodes} nodes, pauses of {pause_ms} ms: {took_ms} ms"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn link_that_is_dead_most_of_the_time_is_suspect_within_a_second_of_each_outage() {
+    let outages = "{ kind = 'cut', hosts = 'a-3', at_ms = 12_000, for_ms = 60_000, on_ms = 2_500, off_ms = 500 }";
+    for nodes in [3, 4, 25] {
+        for outcome in runs("patient", &one_region(nodes), outages, 2) {
+            for at_ms in (13_000..72_000).step_by(3_000) {
+                let changes = outcome.changes.iter().filter(|change| (change.observer, change.subject) == (0, 2));
+                let status =
+                    changes.take_while(|change| change.at_us <= at_ms * MS).last().and_then(|change| change.new);
+                assert_eq!(status, Some(Status::Suspect), "{nodes} nodes, seed {}, at {at_ms} ms", outcome.seed);
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn dead_machine_is_suspect_within_six_seconds_while_all_other_machines_download() {
+    for (nodes, others) in [(3, "['a-1', 'a-2']"), (4, "['a-1', 'a-2', 'a-4']")] {
+        let events = format!(
+            "{{ kind = 'link', hosts = {others}, at_ms = 10_000, for_ms = 30_000, kilobits_per_s = 5_000, queue_ms = 400, download = true }}, \
+             {{ kind = 'crash', hosts = 'a-3', at_ms = 25_000 }}"
+        );
+        for outcome in PROFILES[..2].iter().flat_map(|profile| runs(profile, &one_region(nodes), &events, 6)) {
+            let mut changes =
+                outcome.changes.iter().filter(|change| change.at_us > 10_000 * MS && change.at_us < 25_000 * MS);
+            // With `lan`, the beginning of a download makes nodes down, and they may not have found each other again.
+            if outcome.profile == "patient" || changes.all(|change| change.new != Some(Status::Down)) {
+                let took_ms = avoided_ms(&outcome, 25_000, nodes - 1);
+                assert!(took_ms <= 6_000, "{}, {nodes} nodes, seed {}: {took_ms} ms", outcome.profile, outcome.seed);
+            }
+        }
+    }
+}
+
+#[test]
+fn with_a_longer_down_after_no_kind_of_silence_of_ten_seconds_makes_a_node_down() {
+    for (kind, nodes) in ["freeze", "pause", "cut"].into_iter().flat_map(|kind| [(kind, 2), (kind, 4)]) {
+        let silence = format!("{{ kind = '{kind}', hosts = 'a-2', at_ms = 5_000, for_ms = 10_000 }}");
+        let downs = |key: &str| runs("patient", &format!("{key}\n{}", one_region(nodes)), &silence, 1)[0].figures["false_downs"];
+        assert!(downs("") > 0 && downs("down_after_ms = 10_500") == 0, "{kind}, {nodes} nodes");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn traffic_leaves_a_lost_region_within_a_second() {
+    let outcomes = runs("patient", REGIONS, "{ kind = 'crash', hosts = 'east', at_ms = 15_000 }", 4);
+    let took_ms = mean(&outcomes, |outcome| avoided_ms(outcome, 15_000, 8 * 11));
+    assert!(took_ms <= 1_000, "{took_ms} ms");
+}
+
+#[test]
+#[ignore = "long"]
+fn three_survivors_of_thirty_avoid_all_other_machines_within_three_seconds() {
+    let outcomes =
+        runs("patient", &one_region(30), "{ kind = 'crash', hosts = { range = [3, 30] }, at_ms = 15_000 }", 4);
+    let took_ms = mean(&outcomes, |outcome| avoided_ms(outcome, 15_000, 3 * 27));
+    assert!(took_ms <= 3_000, "{took_ms} ms");
+}
