@@ -64,7 +64,7 @@ impl Daemon {
         let state_dir = &dir.join(&name);
         let launch = Launch {
             hostname: &name,
-            profile: "lan",
+            profile: "patient",
             config: &config,
             state_dir,
             socket: &socket,

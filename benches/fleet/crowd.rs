@@ -162,7 +162,7 @@ impl Crowd {
                 seed: random().unwrap(),
                 contacts: Vec::new(),
                 known_members: Vec::new(),
-                config: Config::lan(),
+                config: Config::patient(),
             };
             let (node, socket) = (RefCell::new(Node::new(start, now())), UdpSocket::bind(addr).await.unwrap());
             members.push(Member { node, socket, certificate, key: key.der().to_vec() });

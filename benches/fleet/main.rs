@@ -180,7 +180,7 @@ async fn start(dir: &Path, programs: &Path, [members, endpoints]: [usize; 2]) ->
     let listen_addr = &IP.to_string();
     let launch = Launch {
         hostname: "real",
-        profile: "lan",
+        profile: "patient",
         config: &config,
         state_dir: &state_dir,
         socket: &socket,

@@ -138,7 +138,7 @@ impl Setup {
             seed,
             network: Network::lan(),
             protocol: Protocol::Gossipd,
-            node: Config::lan(),
+            node: Config::patient(),
             key_agreement: KeyAgreement::Simulated,
             logs: Logs::Off,
         }

@@ -8,6 +8,7 @@ use gossip_sim::scenario::{Scenario, catalogue};
 use gossip_sim::{HostId, Setup, World, run_plan};
 use gossipd::node::Config;
 use gossipd::record::Status;
+use rayon::prelude::*;
 
 use crate::cluster;
 use crate::files::{File, sim};
@@ -15,6 +16,8 @@ use crate::tables::set;
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
+/// One lost heartbeat adds 210 ms to a run, so a mean needs many runs.
+const SEEDS: u64 = 30;
 
 /// Runs a file with one region `a`. The run has to pass.
 #[track_caller]
@@ -49,13 +52,13 @@ fn time_until_avoided(world: &mut World, victims: &[HostId]) -> u64 {
 
 /// The sum of `measure` over some seeds with `patient` is no more than a tenth above that with `lan`.
 #[track_caller]
-fn assert_as_fast_as_lan(case: &str, nodes: usize, measure: impl Fn(&mut World, &[HostId]) -> u64) {
+fn assert_as_fast_as_lan(case: &str, nodes: usize, measure: impl Fn(&mut World, &[HostId]) -> u64 + Sync) {
     let [lan_us, patient_us] = [Config::lan(), Config::patient()].map(|config| {
         let of_seed = |seed| {
             let (mut world, hosts) = settled(config.clone(), nodes, seed);
             measure(&mut world, &hosts)
         };
-        (1..=10).map(of_seed).sum::<u64>() / 10
+        (1..=SEEDS).into_par_iter().map(of_seed).sum::<u64>() / SEEDS
     });
     println!("{case}, {nodes} nodes: {lan_us} µs with lan, {patient_us} µs with patient");
     assert!(patient_us <= lan_us * 11 / 10, "{case}, {nodes} nodes: {patient_us} µs, with lan {lan_us} µs");

@@ -50,7 +50,7 @@ fn member_that_fails_behind_a_broken_link_is_down_on_both_sides_and_is_marked_ag
     world.split(&west, &east);
     world.run_for(3 * SECOND);
     world.crash(east[0]);
-    world.run_for(3 * SECOND);
+    world.run_for(13 * SECOND / 2);
     assert!(world.running().all(|observer| world.status(observer, east[0]) == Some(Status::Down)));
     assert_eq!(unreached(&world, west[0]), east[1..]);
     world.set_contacts(east[0], &east[1..]);

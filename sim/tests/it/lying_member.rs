@@ -17,8 +17,8 @@ const STEP: u64 = 100_000;
 const LASTS: u64 = 30 * SECOND;
 /// A healthy node may be listed as down for this long.
 const FALSE_DOWN_MAX: u64 = SECOND;
-/// A crash is known everywhere after this time without a liar, and may take 0.2 s longer with one.
-const CRASH_MAX: u64 = 2 * SECOND + 200_000;
+/// A crash is known everywhere after 4.5 s without a liar, and may take 0.2 s longer with a liar.
+const CRASH_MAX: u64 = 4_700_000;
 
 /// Tells the lie again and again. Returns the longest time for which an honest node `is_deceived`.
 fn deceived_us(

@@ -8,24 +8,24 @@ use gossip_sim::run_plan;
 use gossip_sim::scenario::catalogue;
 use rayon::prelude::*;
 
-/// Short runs that together cover all parts of a node.
+/// Short runs that together cover all parts of a node, with the default profile.
 const SCENARIOS: [&str; 16] = [
-    "S2@25",
-    "S3@25",
-    "S9b",
-    "S20@5s",
-    "S22b@5-3",
-    "S25@newcomer",
-    "S26@tables",
-    "S29@at-once",
-    "S30",
-    "S31@running",
-    "S34",
-    "S37@copy",
-    "S39",
-    "S43",
-    "S43c@few",
-    "S45@roles",
+    "S2@25-patient",
+    "S3@25-patient",
+    "S9b@patient",
+    "S20@5s-patient",
+    "S22b@5-3-patient",
+    "S25@newcomer-patient",
+    "S26@tables-patient",
+    "S29@at-once-patient",
+    "S30@patient",
+    "S31@running-patient",
+    "S34@patient",
+    "S37@copy-patient",
+    "S39@patient",
+    "S43@patient",
+    "S43c@few-patient",
+    "S45@roles-patient",
 ];
 
 #[test]

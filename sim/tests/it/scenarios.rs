@@ -333,7 +333,7 @@ fn node_that_restarts_alone_lists_known_members_as_down() {
 
 #[test]
 fn reaped_member_does_not_return_with_a_node_that_remembers_it() {
-    let node = Config { left_retention: Duration::from_secs(10), ..Config::lan() };
+    let node = Config { left_retention: Duration::from_secs(10), ..Config::patient() };
     let (mut world, hosts) = cluster(Setup { node, ..Setup::new(1) }, 5);
     world.run_for(SECOND);
     world.crash(hosts[0]);
@@ -460,7 +460,7 @@ fn node_that_restarts_without_contacts_is_found_by_known_members() {
 #[ignore = "long"]
 fn node_that_was_away_for_20_session_keys_is_back_within_two_seconds() {
     // A key change takes 60 s, and begins 90 s after the last one on average.
-    let node = Config { session_key_ttl: Duration::from_secs(90), ..Config::lan() };
+    let node = Config { session_key_ttl: Duration::from_secs(90), ..Config::patient() };
     let (mut world, hosts) = cluster(Setup { node, ..Setup::new(1) }, 4);
     let keys =
         |world: &World| hosts.iter().map(|host| world.node(*host).unwrap().own_entry().meta.head).collect::<Vec<_>>();

@@ -123,7 +123,7 @@ impl Cluster {
             seed: [n; 32],
             contacts,
             known_members: Vec::new(),
-            config: Config::lan(),
+            config: Config::patient(),
         };
         Node::new(start, NOW)
     }

@@ -61,7 +61,7 @@ fn start(now: Now, tables: &PersistedTables, leases: BTreeMap<OwnEndpoint, Durat
         seed: [1; 32],
         contacts: Vec::new(),
         known_members: Vec::new(),
-        config: Config::lan(),
+        config: Config::patient(),
     };
     Driver::start(start, Machine { leases, ..Machine::default() }, now)
 }

@@ -131,7 +131,7 @@ fn start(contacts: Vec<SocketAddr>, known_members: Vec<KnownMember>) -> Start {
         seed: [1; 32],
         contacts,
         known_members,
-        config: Config::lan(),
+        config: Config::patient(),
     }
 }
 

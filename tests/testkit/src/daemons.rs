@@ -202,7 +202,7 @@ impl<B: Build> Node<B> {
             name: name.to_owned(),
             ip: unique_ip(),
             listen: None,
-            profile: "local",
+            profile: "patient",
             programs: Path::new(B::GOSSIPD).parent().unwrap().to_owned(),
             dir: tempfile::tempdir().unwrap(),
             port: 0,
@@ -266,7 +266,7 @@ impl<B: Build> Node<B> {
         self.listen = Some(addr.to_owned());
     }
 
-    /// Uses this profile instead of `local`.
+    /// Uses this profile instead of the default, `patient`.
     pub fn with_profile(mut self, profile: &'static str) -> Self {
         self.profile = profile;
         self

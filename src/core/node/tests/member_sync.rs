@@ -18,7 +18,7 @@ fn reaped_member_is_removed_from_foca() {
     let mut harness = Harness::new();
     harness.receive_update(identity(3), 0, Liveness::Alive);
     harness.receive_update(identity(3), 0, Liveness::Down);
-    harness.node.handle_timeout(after((Config::lan().down_retention.as_secs() + 20) * 1_000));
+    harness.node.handle_timeout(after((Config::patient().down_retention.as_secs() + 20) * 1_000));
     assert_eq!(harness.status(3), None);
     assert_eq!(harness.node.member_list_errors(), [""; 0]);
 }

@@ -227,7 +227,7 @@ fn tcp_probe_ends_in_time_after_this_node_has_read_an_answer_late() {
         })
         .collect();
     assert_eq!(timeouts.len(), 1);
-    assert!(timeouts[0] < Config::lan().alone_timeout, "{timeouts:?}");
+    assert!(timeouts[0] < Config::patient().alone_timeout, "{timeouts:?}");
 }
 
 /// What node 1 reports about node 3, which does not answer over UDP, when the TCP probe ends with `error`.
@@ -318,7 +318,7 @@ fn suspicion_that_follows_a_refutation_at_once_can_be_refuted_as_long_as_the_fir
 fn suspect_is_down_only_after_a_late_answer_could_have_arrived() {
     let silence_ms = |late_answer| {
         let mut harness = Harness::new();
-        harness.node.core.config = Config { late_answer, ..Config::lan() };
+        harness.node.core.config = Config { late_answer, ..Config::patient() };
         harness.receive_update(identity(3), 0, Liveness::Alive);
         let suspected_ms = harness.becomes(Status::Suspect, 0, 2_000, ProbeResult::Timeout).unwrap();
         harness.becomes(Status::Down, suspected_ms, 6_000, ProbeResult::Timeout).unwrap() - suspected_ms
@@ -497,7 +497,7 @@ fn heartbeat_announces_the_next_one_to_members_that_know_heartbeats() {
         });
         next.collect::<Vec<_>>()
     };
-    let (period, late) = (Config::lan().probe_period, Duration::from_millis(5));
+    let (period, late) = (Config::patient().probe_period, Duration::from_millis(5));
     let newer = next_of(Protocol::SPOKEN);
     assert!(!newer.is_empty());
     assert!(newer.iter().all(|next| next.is_some_and(|next| (period - late..=period).contains(&next))), "{newer:?}");
@@ -573,7 +573,7 @@ fn member_is_told_when_its_turn_comes_before_that_turn() {
     let mut harness = Harness::with_members((3..=20).map(|n| member_entry(n, Liveness::Alive)).collect());
     let speaks = Since(Protocol::SPOKEN);
     harness.receive(&meta_payload(&signed_meta(2, 2, &NodeMeta { protocols: speaks, ..node_meta(2) })));
-    let cycle = Config::lan().probe_period * 19;
+    let cycle = Config::patient().probe_period * 19;
     // The time of two or three turns.
     let next = pings_until(&mut harness, 500).into_iter().find_map(|message| match message {
         ProbeMessage::Heartbeat { next_ms, .. } => Some(Duration::from_millis(next_ms.into())),

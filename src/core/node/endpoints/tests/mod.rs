@@ -158,7 +158,7 @@ impl World {
             seed,
             contacts,
             known_members: Vec::new(),
-            config: Config::lan(),
+            config: Config::patient(),
         };
         let new_state =
             |name: EndpointName, _: &Endpoint| (Some(name.id) == self.withdrawn).then_some(EndpointState::Unhealthy);
