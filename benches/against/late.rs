@@ -3,11 +3,12 @@
 //! 1. In a fresh cluster, one further machine after the other joins and vanishes. Traffic has left it when the last node lists it as
 //!    suspect. Serf shows no suspicion: there it is when the last node lists it as failed.
 //! 2. One machine after the other stands still with its kernel, for up to 3 s.
-//! 3. One machine after the other downloads for 3 s over eight connections, which fills the queue of its link.
+//! 3. Each of these machines vanishes after a further pause, and a new machine takes its place.
+//! 4. One machine after the other downloads for 3 s over eight connections, which fills the queue of its link.
 //!
-//! During the last two, this process asks the first machine's DNS for the service whose only endpoint is on the late machine.
+//! During pauses and downloads, this process asks the first machine's DNS for the service whose only endpoint is on the late machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::net::{TcpListener, UdpSocket};
 use std::process::Stdio;
@@ -35,29 +36,37 @@ const DEADLINE: Duration = Duration::from_secs(60);
 struct Harm {
     /// Faults in which any node was listed as down.
     false_downs: usize,
+    /// Faults in which any node was listed as suspect or down, so that traffic has left its replicas.
+    avoided: usize,
     out_of_dns: Duration,
 }
 
 /// Measures with `rounds` dead machines, and with `faults` pauses and as many downloads. Prints the table.
 pub(crate) fn measure(contenders: Vec<Contender>, nodes: usize, rounds: usize, faults: u32) {
-    let lab = Lab::new(contenders, nodes + rounds);
-    let machines: Vec<_> = (1..nodes).map(|number| lab.start(number)).collect();
-    let mut last = lab.start(nodes);
+    let lab = Lab::new(contenders, 2 * nodes + rounds);
+    let mut machines: Vec<_> = (1..=nodes).map(|number| lab.start(number)).collect();
     thread::sleep(SETTLE);
 
-    let mut times: Vec<[Series; 2]> = lab.contenders.iter().map(|_| Default::default()).collect();
-    for round in 1..=rounds {
-        // It runs for a round before it vanishes.
-        let next = lab.start(nodes + round);
+    // The new machine runs for a round before it vanishes.
+    let mut numbers = nodes + 1..;
+    let mut replace = |machines: &mut Vec<Machine>, at: usize, times: &mut [[Series; 2]], before: &dyn Fn(&Machine)| {
+        let victim = machines.remove(at);
+        let observers = machines.iter().map(|machine| machine.number).collect();
+        machines.push(lab.start(numbers.next().unwrap()));
+        before(&victim);
         thread::sleep(CALM);
-        vanish(&lab, std::mem::replace(&mut last, next), machines.len(), &mut times);
-        eprintln!("{nodes} nodes: dead machine {round} of {rounds}");
-    }
+        eprintln!("{nodes} nodes: {} vanishes", victim.name());
+        vanish(&lab, victim, &observers, times);
+    };
+    let no_times = || lab.contenders.iter().map(|_| Default::default()).collect::<Vec<[Series; 2]>>();
+    let (mut times, mut after_pauses) = (no_times(), no_times());
+    (0..rounds).for_each(|_| replace(&mut machines, nodes - 1, &mut times, &|_| ()));
 
-    let late: Vec<_> = machines.iter().skip(1).chain([&last]).collect();
-    let pauses = series(&lab, &late, faults, |machine, n| pause(&lab, machine, PAUSE_MAX * n / faults));
+    let pauses = series(&lab, &machines[1..], faults, |machine, n| pause(&lab, machine, PAUSE_MAX * n / faults));
+    (1..nodes).for_each(|_| replace(&mut machines, 1, &mut after_pauses, &|victim| pause(&lab, victim, CALM)));
+    thread::sleep(SETTLE);
     let port = serve_downloads();
-    let downloads = series(&lab, &late, faults, |machine, _| download(machine, port));
+    let downloads = series(&lab, &machines[1..], faults, |machine, _| download(machine, port));
 
     let row = |title: &str, cells: Vec<String>| println!("| {title} | {} |", cells.join(" | "));
     println!();
@@ -67,12 +76,14 @@ pub(crate) fn measure(contenders: Vec<Contender>, nodes: usize, rounds: usize, f
     );
     println!("|---|{}", "---|".repeat(lab.contenders.len()));
     row("a machine vanishes → traffic has left it", times.iter().map(|[left, _]| left.times()).collect());
+    row("the same after its pauses", after_pauses.iter().map(|[left, _]| left.times()).collect());
     row("a machine vanishes → all list it as down", times.iter().map(|[_, down]| down.times()).collect());
     for (what, harms) in [("pauses of up to 3 s", pauses), ("downloads", downloads)] {
         row(
             &format!("{faults} {what}: with a false down"),
             harms.iter().map(|harm| harm.false_downs.to_string()).collect(),
         );
+        row("the same: traffic has left a replica", harms.iter().map(|harm| harm.avoided.to_string()).collect());
         let seconds = |(harm, contender): (&Harm, &Contender)| {
             contender.dns().map_or("–".to_owned(), |_| format!("{:.1} s", harm.out_of_dns.as_secs_f64()))
         };
@@ -80,8 +91,8 @@ pub(crate) fn measure(contenders: Vec<Contender>, nodes: usize, rounds: usize, f
     }
 }
 
-/// Lets a machine vanish. Adds the times until the first `observers` machines avoid it, and list it as down.
-fn vanish(lab: &Lab, victim: Machine, observers: usize, times: &mut [[Series; 2]]) {
+/// Lets a machine vanish. Adds the times until the machines with the numbers `observers` avoid it, and list it as down.
+fn vanish(lab: &Lab, victim: Machine, observers: &BTreeSet<usize>, times: &mut [[Series; 2]]) {
     let name = victim.name();
     let began = Instant::now();
     lab.connect(&victim, false);
@@ -92,11 +103,11 @@ fn vanish(lab: &Lab, victim: Machine, observers: usize, times: &mut [[Series; 2]
     for (contender, [left, down]) in lab.contenders.iter().zip(times) {
         let mut avoided = BTreeMap::new();
         let mut failed = BTreeMap::new();
-        while failed.len() < observers
+        while failed.len() < observers.len()
             && let Ok((at, observer, event)) = contender.reports.recv_timeout(DEADLINE)
         {
             let is_failed = event == Event::Failed(name.clone());
-            if at < began || observer > observers || !is_failed && event != Event::Suspected(name.clone()) {
+            if at < began || !observers.contains(&observer) || !is_failed && event != Event::Suspected(name.clone()) {
                 continue;
             }
             avoided.entry(observer).or_insert(at - began);
@@ -106,13 +117,13 @@ fn vanish(lab: &Lab, victim: Machine, observers: usize, times: &mut [[Series; 2]
         }
 
         for (series, reports) in [(left, avoided), (down, failed)] {
-            series.put(reports.values().max().copied().filter(|_| reports.len() == observers));
+            series.put(reports.values().max().copied().filter(|_| reports.len() == observers.len()));
         }
     }
 }
 
 /// Runs `fault` so many times, with the machines in turn and its number from 1.
-fn series(lab: &Lab, machines: &[&Machine], count: u32, fault: impl Fn(&Machine, u32)) -> Vec<Harm> {
+fn series(lab: &Lab, machines: &[Machine], count: u32, fault: impl Fn(&Machine, u32)) -> Vec<Harm> {
     let mut harms: Vec<Harm> = lab.contenders.iter().map(|_| Harm::default()).collect();
     for (n, machine) in (1..=count).zip(machines.iter().cycle()) {
         let began = Instant::now();
@@ -131,9 +142,11 @@ fn series(lab: &Lab, machines: &[&Machine], count: u32, fault: impl Fn(&Machine,
         });
 
         for (harm, contender) in harms.iter_mut().zip(&lab.contenders) {
-            let downs =
-                contender.reports.try_iter().filter(|(at, _, event)| *at >= began && matches!(event, Event::Failed(_)));
-            harm.false_downs += usize::from(downs.count() > 0);
+            let events: Vec<_> =
+                contender.reports.try_iter().filter(|(at, ..)| *at >= began).map(|(.., event)| event).collect();
+            let has_down = events.iter().any(|event| matches!(event, Event::Failed(_)));
+            harm.false_downs += usize::from(has_down);
+            harm.avoided += usize::from(has_down || events.iter().any(|event| matches!(event, Event::Suspected(_))));
         }
         eprintln!("fault {n} of {count}");
     }
