@@ -1,4 +1,4 @@
-//! The times that nodes have, as they follow from their constants and from the manual (`docs/limits.md`, "Failure detection").
+//! The times that nodes have, as they follow from their constants and from the manual (`docs/failure-detection.md`).
 
 use gossipd::node::{Config, micros};
 

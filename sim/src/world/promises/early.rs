@@ -1,5 +1,5 @@
 //! How early: a node suspects, gives up or forgets a member only with a reason, and not before the time of its profile
-//! (`docs/configuration.md`, "Which profile").
+//! (`docs/failure-detection.md`, "Which profile").
 
 use gossipd::node::{Cause, Member, micros};
 use gossipd::record::Status;
