@@ -78,10 +78,12 @@ fn suspicion_takes_away_an_endpoint_with_a_usable_sibling_and_leaves_the_last_on
                 .map(|query| services(observer, query));
             let file = observer.ctl(&["render", "--once", "--template", "nginx", "--output", "-"]).ok();
             let servers = file.matches(&format!("server {}:80;", nodes[2].ip)).count();
-            if found == expected && servers == usize::from(is_rendered) {
+            let targets = observer.get("/v1/discovery/prometheus?service=db,web").body;
+            let scraped = targets.matches(&format!("\"{}:80\"", nodes[2].ip)).count();
+            if found == expected && [servers, scraped] == [usize::from(is_rendered); 2] {
                 Ok(())
             } else {
-                Err(format!("{found:?}\n{file}"))
+                Err(format!("{found:?}\n{file}\n{targets}"))
             }
         });
     };

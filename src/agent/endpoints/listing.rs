@@ -107,15 +107,6 @@ fn owners(me: NodeId, members: &[Member], reference: &str) -> Result<Vec<NodeId>
     Ok(found)
 }
 
-/// The usable endpoints of these services, or of all services if none is named.
-///
-/// # Errors
-/// `internal` if the protocol task has stopped.
-pub(crate) async fn usable(membership: &Membership, services: Vec<String>) -> Result<Vec<ListedEndpoint>, Problem> {
-    let selection = Selection { services, usable: true, ..Selection::default() };
-    Ok(list(membership, selection).await?.endpoints)
-}
-
 /// The endpoints that match, in the networks that this node is attached to.
 ///
 /// # Errors

@@ -1,7 +1,7 @@
 //! `GET /v1/discovery/prometheus`: targets for Prometheus' `http_sd_config`.
 //!
-//! Nodes that are down or have left are not listed. Of the endpoints of a service, only the usable ones are. An isolated
-//! node suspects no other node, so its list stays as it was.
+//! Nodes that are down or have left are not listed. Of the endpoints of a service, only the usable ones are, or else
+//! the last resort, as in DNS. An isolated node suspects no other node, so its list stays as it was.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -43,19 +43,18 @@ pub(super) async fn prometheus(
     }
     let services: Vec<String> = parse_list("service", service.as_ref())?;
     let mut notice = HeaderMap::new();
-    let usable = listing::usable(&membership, services.clone()).await?;
-    if usable.is_empty() {
-        let all = Selection { services, ..Selection::default() };
-        if listing::list(&membership, all).await?.endpoints.is_empty() {
-            notice.insert("gossipd-notice", HeaderValue::from_static("no endpoint has this service"));
-        }
+    let all = Selection { services, ..Selection::default() };
+    let offered = Selection { usable: true, last_resort: true, ..all.clone() };
+    let offered = listing::list(&membership, offered).await?.endpoints;
+    if offered.is_empty() && listing::list(&membership, all).await?.endpoints.is_empty() {
+        notice.insert("gossipd-notice", HeaderValue::from_static("no endpoint has this service"));
     }
     let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, member)).collect();
     let of_endpoint = |listed: &ListedEndpoint| {
         let owner = owners.get(&listed.name.owner)?;
         Some(of_endpoint(&listed.endpoint, owner, port)).filter(|group| !group.targets.is_empty())
     };
-    Ok((notice, Json(usable.iter().filter_map(of_endpoint).collect())))
+    Ok((notice, Json(offered.iter().filter_map(of_endpoint).collect())))
 }
 
 /// The targets of one node.
