@@ -188,6 +188,22 @@ fn doctor_names_each_blocked_direction_and_protocol() {
 
 #[test]
 #[ignore = "needs root and tools"]
+fn switch_port_with_a_small_mtu_is_the_only_finding_until_the_mtu_is_raised() {
+    if !can_use_namespaces(&["nft", "ip", "unshare", "nsenter"]) {
+        return;
+    }
+    let fleet = Fleet::formed(2);
+    fleet.set_link(1, "mtu 1000");
+    let output = fleet.hosts[0].node.ctl(&["doctor", "--timeout", "10s", "--format", "json"]);
+    assert_eq!(codes(&output), ["mtu-small"], "{output:#?}");
+    assert!(output.stdout.contains("raise the MTU on the way to 1248 bytes"), "{output:#?}");
+
+    fleet.set_link(1, "mtu 1248");
+    assert_eq!(codes(&fleet.hosts[0].node.ctl(&["doctor", LONG_TIMEOUT, "--format", "json"])), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs root and tools"]
 fn doctor_lists_the_ports_to_open_for_a_host_behind_a_dropping_firewall() {
     if !can_use_namespaces(&["nft", "ip", "unshare", "nsenter"]) {
         return;

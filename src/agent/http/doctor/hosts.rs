@@ -195,7 +195,7 @@ fn finding(check: &HostCheck, addr: SocketAddr, error: Option<String>) -> Option
         }
         (PathStatus::Stalled, _) => {
             let what = format!("{name} accepts connections, but does not answer: {error}");
-            let remedy = "check whether gossipd is stopped or overloaded there: systemctl status gossipd";
+            let remedy = "check whether gossipd is stopped or overloaded there: systemctl status gossipd; if it runs, correct the MTU on the way";
             (FindingCode::Unreachable, what, remedy.to_owned())
         }
         (PathStatus::Untrusted, _) => {

@@ -97,14 +97,17 @@ pub(super) fn findings_about(check: &PeerCheck, view: Option<&PeerView>, own: &O
         add(FindingCode::Unreachable, Severity::Problem, what, remedy);
         return out;
     }
-    for (code, what, remedy) in blocked(check, &name, own) {
+    let small = small(check, &name, own);
+    for (code, what, remedy) in blocked(check, &name, own, small.is_some()) {
         add(code, Severity::Problem, what, remedy);
     }
     if [check.tcp_out, check.tcp_in].contains(&PathStatus::Untrusted) {
         let what = format!("{name} or this node does not accept the other's certificate");
         add(FindingCode::CertRefused, Severity::Problem, what, untrusted(check));
     }
-    if let Some((what, remedy)) = small(check, &name, own) {
+    if let Some((what, remedy)) = small {
+        let stalls = [check.tcp_out, check.tcp_in].contains(&PathStatus::Stalled);
+        let what = if stalls { format!("{what}, and TCP connections stall") } else { what };
         add(FindingCode::MtuSmall, Severity::Problem, what, remedy);
     }
     if let (Some(ahead_ms), Some(within_ms)) = (check.clock_ahead_ms, check.clock_within_ms) {
@@ -168,7 +171,8 @@ pub(super) fn open_port(port: u16, machine: &str, interface: &str) -> String {
     format!("open {port}/udp and {port}/tcp on {machine}, with ufw: ufw allow in on {interface} to any port {port}")
 }
 
-fn blocked(check: &PeerCheck, name: &str, own: &Own) -> Vec<(FindingCode, String, String)> {
+/// `is_mtu_small`: the way drops large datagrams, which explains a connection that stalls.
+fn blocked(check: &PeerCheck, name: &str, own: &Own, is_mtu_small: bool) -> Vec<(FindingCode, String, String)> {
     let mut out = Vec::new();
     if check.udp_out == PathStatus::Silent {
         let what = format!("{name} does not get this node's datagrams");
@@ -182,6 +186,7 @@ fn blocked(check: &PeerCheck, name: &str, own: &Own) -> Vec<(FindingCode, String
     let is_untrusted = [check.tcp_out, check.tcp_in].contains(&PathStatus::Untrusted);
     let tried = |way| match way {
         PathStatus::Broken if is_untrusted => None,
+        PathStatus::Stalled if is_mtu_small => None,
         PathStatus::Refused => Some("refused"),
         PathStatus::Silent => Some("no answer"),
         PathStatus::Stalled => Some("accepted, but not answered"),
@@ -190,7 +195,7 @@ fn blocked(check: &PeerCheck, name: &str, own: &Own) -> Vec<(FindingCode, String
     };
     // A daemon that answers datagrams answers a handshake, too, unless the way drops its larger packets.
     let remedy = |way, place| match way {
-        PathStatus::Stalled => format!("{}; or {}", open(own, place), super::transfer::remedy()),
+        PathStatus::Stalled => format!("{}; or {}", super::transfer::remedy(), open(own, place)),
         _ => open(own, place),
     };
     if let Some(how) = tried(check.tcp_out) {

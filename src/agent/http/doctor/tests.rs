@@ -100,6 +100,20 @@ fn each_failed_way_has_its_finding() {
 }
 
 #[test]
+fn connection_that_stalls_is_blamed_on_the_mtu_before_the_firewall() {
+    let peer_view = Some(PeerView { callback: Callback::Stalled, ..view() });
+    let stalled = PathReport { tcp_out: Some(Err(RpcError::Unresponsive)), peer_view, ..well() };
+    assert_eq!(codes(&stalled), ["tcp-blocked-out", "tcp-blocked-in"]);
+    assert!(findings(&stalled).iter().all(|finding| finding.remedy.starts_with("correct the MTU")));
+
+    let small = PathReport { bytes_out_max: 900, ..stalled };
+    assert_eq!(codes(&small), ["mtu-small"]);
+    assert!(findings(&small)[0].what.ends_with("TCP connections stall"));
+    // A small MTU does not explain a connection that is not accepted.
+    assert_eq!(codes(&PathReport { tcp_out: None, ..small }), ["tcp-blocked-out", "mtu-small"]);
+}
+
+#[test]
 fn severity_depends_on_the_difference() {
     let severity = |found: &PathReport| findings(found)[0].severity;
     assert_eq!(severity(&PathReport { clock_offset_ms: Some((20_000, 1)), ..well() }), Severity::Warning);
