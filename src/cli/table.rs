@@ -14,6 +14,10 @@ const HOSTNAME_CHARS_MAX: usize = 32;
 const VERSION_CHARS_MAX: usize = 20;
 /// Spaces between columns, as in Docker.
 const COLUMN_GAP: u16 = 3;
+/// The longest round trip to a near member.
+const NEAR_US_MAX: u64 = 10_000;
+/// Members that exchange heartbeats hear each other within this time.
+const SILENCE_MS_MAX: u64 = 10_000;
 /// Placeholder for unknown values.
 pub const UNKNOWN: &str = "-";
 
@@ -147,10 +151,18 @@ pub fn degraded_reasons(degraded: &[Degraded]) -> Option<String> {
     (!words.is_empty()).then(|| words.join(","))
 }
 
-/// Whether this node reaches a ready member itself, or only other members do.
+/// Whether this node reaches a ready member itself, or only other members do. The daemon tests the paths to far members only. Of a near
+/// member that it has not heard lately it knows neither: the path may be broken, or the cluster is so large that both seldom talk.
 fn reach(member: &Member) -> Option<&'static str> {
-    let is_other = member.status == Status::Ready && !member.is_self;
-    is_other.then(|| if member.is_unreached() { "indirect" } else { "direct" })
+    if member.status != Status::Ready || member.is_self {
+        return None;
+    }
+    if member.is_unreached() {
+        return Some("indirect");
+    }
+    let is_far = member.distance_us.is_some_and(|distance| distance > NEAR_US_MAX);
+    let is_heard = member.last_heard_ms.is_some_and(|silence| silence <= SILENCE_MS_MAX);
+    (is_far || is_heard || member.degraded.contains(&Degraded::UdpBlocked)).then_some("direct")
 }
 
 const fn colour(status: Status) -> &'static str {
@@ -204,6 +216,23 @@ pub fn printable(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn near_member_is_direct_only_while_it_is_heard() {
+        let other = Member { is_self: false, distance_us: Some(400), ..testkit::fake::member() };
+        let silent = Member { last_heard_ms: Some(25_000), ..other.clone() };
+        let metadata = [(gossipd_client::api::REACH_KEY.to_owned(), "indirect".to_owned())].into();
+        for (member, expected) in [
+            (Member { last_heard_ms: Some(900), ..other.clone() }, Some("direct")),
+            (Member { last_heard_ms: None, ..other }, None),
+            (Member { degraded: vec![Degraded::UdpBlocked], ..silent.clone() }, Some("direct")),
+            (Member { distance_us: Some(80_000), ..silent.clone() }, Some("direct")),
+            (Member { distance_us: Some(80_000), metadata, ..silent.clone() }, Some("indirect")),
+            (silent, None),
+        ] {
+            assert_eq!(reach(&member), expected, "{member:?}");
+        }
+    }
 
     #[test]
     fn durations_have_suitable_units() {
