@@ -349,7 +349,10 @@ impl MemberFacts {
         }
         if !behind.is_empty() && refusal.is_none() {
             return report(
-                format!("{} cannot work with this node: only neighbouring versions form a cluster", list(behind)),
+                format!(
+                    "two or more versions behind this node: {}; only neighbouring versions are tested together, so features may fail there",
+                    list(behind)
+                ),
                 format!(
                     "upgrade gossipd and gossipd-services there, one version after the other, to {} or later",
                     Feature::Neighbour.release()

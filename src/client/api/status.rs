@@ -239,7 +239,7 @@ finding_codes! {
     MtuSmall = "mtu-small" by "doctor",
     /// The clocks of both nodes differ by more than 10 s; above 1 h it is a problem.
     ClockOffset = "clock-offset" by "doctor",
-    /// Some versions are too far apart: these nodes do not understand each other.
+    /// Some nodes are two or more versions apart, or do not understand each other.
     VersionSkew = "version-skew" by "status",
     /// The firewall of this machine blocks other nodes. Only root can test that.
     Firewall = "firewall" by "doctor",
