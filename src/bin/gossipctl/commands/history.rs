@@ -106,9 +106,53 @@ fn short_suspicions(entries: &[HistoryEntry]) -> HashSet<usize> {
     short
 }
 
+/// The rows of the troubles that an object has had with less than [`REPEAT`] between them: a row for each state.
+#[derive(Debug, Default)]
+struct Series {
+    /// Positions of the rows. The row of the latest trouble is the last.
+    rows: Vec<usize>,
+}
+
+impl Series {
+    /// Counts an entry in the rows that it belongs to.
+    fn count<'a>(&mut self, rows: &mut [Row<'a>], entry: &'a HistoryEntry) -> Counted {
+        let same = self.rows.iter().position(|at| rows.get(*at).is_some_and(|row| row.first.state == entry.state));
+        // An outage has a change into each of its states, and a change back.
+        let changes_of_outage = self.rows.len() as u64 + 1;
+        let Some(latest) = self.rows.last().and_then(|at| rows.get_mut(*at)) else { return Counted::Not };
+        if !latest.lasts && between(latest.last, &entry.time).is_none_or(|pause| pause >= REPEAT) {
+            self.rows.clear();
+            return Counted::Not;
+        }
+
+        let repeated = same.filter(|_| entry.kind != "gap");
+        let mut counted = Counted::Not;
+        if repeated != Some(self.rows.len() - 1) && (latest.lasts || entry.count.is_some()) {
+            latest.extend(entry, false, changes_of_outage);
+            counted = Counted::AsEnd;
+        }
+        if let Some(place) = repeated {
+            let at = self.rows.remove(place);
+            self.rows.push(at);
+            if let Some(row) = rows.get_mut(at) {
+                row.extend(entry, true, changes_of_outage);
+            }
+            counted = Counted::AsRepeat;
+        }
+        counted
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Counted {
+    Not,
+    AsEnd,
+    AsRepeat,
+}
+
 /// A row for each trouble with its end, and for each other change.
 fn rows(entries: &[HistoryEntry]) -> Vec<Row<'_>> {
-    let (mut rows, mut troubles) = (Vec::<Row<'_>>::new(), HashMap::<&str, usize>::new());
+    let (mut rows, mut troubles) = (Vec::<Row<'_>>::new(), HashMap::<&str, Series>::new());
     let (mut suspects, short) = (Vec::new(), short_suspicions(entries));
     for (at, entry) in entries.iter().enumerate().filter(|(_, entry)| !TOLD_ELSEWHERE.contains(&entry.id.as_str())) {
         let was_suspect = suspects.extract_if(.., |id| *id == &entry.id).count() > 0;
@@ -116,21 +160,20 @@ fn rows(entries: &[HistoryEntry]) -> Vec<Row<'_>> {
             suspects.push(&entry.id);
             continue;
         }
-        let mut has_ended = was_suspect;
-        if let Some(row) = troubles.get(entry.id.as_str()).and_then(|at| rows.get_mut(*at)) {
-            let is_recent = row.lasts || between(row.last, &entry.time).is_some_and(|pause| pause < REPEAT);
-            if is_recent && entry.state == row.first.state && entry.kind != "gap" {
-                row.extend(entry, true);
-                continue;
-            }
-            if row.lasts || is_recent && entry.count.is_some() {
-                row.extend(entry, false);
-                has_ended = true;
-            }
+        let counted = troubles.get_mut(entry.id.as_str()).map_or(Counted::Not, |series| series.count(&mut rows, entry));
+        if counted == Counted::AsRepeat {
+            continue;
         }
+
+        let has_ended = was_suspect || counted == Counted::AsEnd;
         let is_normal = matches!(entry.state.as_str(), "ready" | "enabled") && has_ended;
         if entry.trouble {
-            troubles.insert(&entry.id, rows.len());
+            let series = troubles.entry(&entry.id).or_default();
+            // Each gap has its own row.
+            if entry.kind == "gap" {
+                series.rows.clear();
+            }
+            series.rows.push(rows.len());
             let times = entry.count.unwrap_or(1).div_ceil(2);
             rows.push(Row { times, length: Some(Duration::ZERO), lasts: true, ..Row::of(entry) });
         } else if !is_normal && !matches!(entry.kind.as_str(), "gap" | "finding" | "service") {
@@ -157,10 +200,10 @@ impl<'a> Row<'a> {
     }
 
     /// Counts a later entry in the row of a trouble. `lasts`: the entry is that trouble again.
-    fn extend(&mut self, entry: &'a HistoryEntry, lasts: bool) {
+    fn extend(&mut self, entry: &'a HistoryEntry, lasts: bool, changes_of_outage: u64) {
         let changes = entry.count.unwrap_or(1);
-        // Of the changes that one entry stands for, each second one is the trouble.
-        self.times += changes.saturating_add(u64::from(!self.lasts)) / 2;
+        // Of the changes that an entry stands for, one in each outage is this trouble.
+        self.times += if self.lasts { changes / changes_of_outage } else { changes.div_ceil(changes_of_outage) };
         if self.lasts || changes > 1 {
             self.length = self.length.zip(between(self.last, &entry.time)).map(|(sum, more)| sum.saturating_add(more));
         }
@@ -235,6 +278,19 @@ mod tests {
             ("node", "0 down, 1 ready, 21 down, 22 ready, 50 down, 53 ready", "down, 3 times 5s"),
             ("node", "0 ready, 1 suspect, 9 ready", "ready; suspect 8s"),
             ("node", "0 suspect, 12 down, 42 ready", "suspect 12s; down 30s"),
+            (
+                "node",
+                "0 suspect, 3 down, 4 ready, 8 suspect, 11 down, 13 ready",
+                "suspect, 2 times 6s; down, 2 times 3s",
+            ),
+            ("node", "0 suspect, 3 down, 100 ready, 110 suspect, 113 down", "suspect, 2 times 6s; down, 2 times still"),
+            ("node", "0 down, 1 ready, 5 suspect, 8 ready, 9 down, 10 ready", "down, 2 times 2s; suspect 3s"),
+            (
+                "node",
+                "0 suspect, 3 down, 4 ready, 64 suspect, 67 down, 69 ready",
+                "suspect 3s; down 1s; suspect 3s; down 2s",
+            ),
+            ("node", "0 suspect, 3 down, 4 ready, 50 ready 9", "suspect 3s; down, 4 times up to 47s"),
             ("endpoint", "0 unhealthy, 1 enabled, 50 enabled 20", "unhealthy, 11 times up to 50s"),
             ("gap", "0 isolated, 3 gone, 4 isolated, 6 gone", "isolated 3s; isolated 2s"),
         ] {
