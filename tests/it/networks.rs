@@ -547,8 +547,8 @@ fn ambiguous_task_name_is_refused_and_network_flag_selects_one() {
     // The error lists all matches with network and node. For changes, only this node's endpoints match.
     let output = one.ctl(&["endpoint", "disable", "shop.1"]).fails(4, &["fits 2 endpoints", "name the network"]);
     assert!(["in web (", "in back (", " on one, enabled"].iter().all(|part| output.contains(part)), "{output}");
-    let output = one.ctl(&["endpoint", "inspect", "--network", "web", "shop.1"]).fails(4, &["fits 2 endpoints"]);
-    assert!(output.contains(" on one, ") && output.contains(" on two, "), "{output}");
+    let output = one.ctl(&["endpoint", "inspect", "--network", "web", "shop.1"]).ok();
+    assert_eq!([one, two].map(|node| output.matches(&node.id()).count()), [1, 1], "{output}");
     one.ctl(&["endpoint", "disable", "--network", "web", "shop.1"]).ok();
     let states: BTreeMap<_, _> = endpoints(one).unwrap().into_iter().map(|e| ((e.network, e.node), e.state)).collect();
     assert_eq!(states.values().filter(|state| **state == EndpointState::Disabled).count(), 1, "{states:?}");

@@ -6,7 +6,7 @@ use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
 use gossipd::cli::table::{or_dash, printable, table};
 
-use crate::api::{Endpoint, EndpointFilter, Endpoints, Network, Port};
+use crate::api::{CHECK_FAILURE_LABEL, CHECK_LABEL, Endpoint, EndpointFilter, Endpoints, Network, Port};
 use crate::client::Client;
 use crate::complete;
 use crate::names::Names;
@@ -101,9 +101,11 @@ fn endpoints_table(endpoints: &[Endpoint], names: &Names) -> String {
         let host = if *mode == PublishMode::Host { " (host)" } else { "" };
         format!("{published}->{target}/{protocol}{host}")
     };
+    // The last column exists only if it has something to say.
+    let has_reasons = endpoints.iter().any(|endpoint| why_unhealthy(endpoint).is_some());
     let rows = endpoints.iter().map(|endpoint| {
         let down = if endpoint.owner_down_since.is_some() { " (node down)" } else { "" };
-        vec![
+        let mut row = vec![
             endpoint.id.to_string(),
             names.network(endpoint.network),
             or_dash(endpoint.service.as_ref().map(|service| printable(&service.name))),
@@ -112,9 +114,21 @@ fn endpoints_table(endpoints: &[Endpoint], names: &Names) -> String {
             format!("{}{down}", endpoint.state.title()),
             endpoint.addresses.join(", "),
             endpoint.ports.iter().map(port).collect::<Vec<_>>().join(", "),
-        ]
+        ];
+        row.extend(has_reasons.then(|| printable(why_unhealthy(endpoint).unwrap_or_default())));
+        row
     });
-    table(&["ENDPOINT ID", "NETWORK", "SERVICE", "TASK", "NODE", "STATE", "ADDRESSES", "PORTS"], rows)
+    let mut header = vec!["ENDPOINT ID", "NETWORK", "SERVICE", "TASK", "NODE", "STATE", "ADDRESSES", "PORTS"];
+    header.extend(has_reasons.then_some("WHY"));
+    table(&header, rows)
+}
+
+fn why_unhealthy(endpoint: &Endpoint) -> Option<&str> {
+    if endpoint.state != EndpointState::Unhealthy {
+        return None;
+    }
+    let pending = endpoint.labels.contains_key(CHECK_LABEL).then_some("no check has passed yet");
+    endpoint.labels.get(CHECK_FAILURE_LABEL).map(String::as_str).or(pending)
 }
 
 #[cfg(test)]

@@ -2,18 +2,17 @@
 
 mod add;
 mod change;
+mod inspect;
 mod ls;
 mod set;
 
 use std::path::Path;
 
-use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCandidates;
+use clap::Subcommand;
 
 use crate::api::{EndpointSpec, MemberFilter, PUBLISH_ADDRESS_LABEL, check_publish_agents};
 use crate::client::{Client, EndpointAction};
-use crate::complete;
-use crate::output::{Exit, Failure, Outcome, json};
+use crate::output::{Exit, Failure, Outcome};
 
 /// Commands of `gossipctl endpoint`.
 #[derive(Debug, Subcommand)]
@@ -33,18 +32,7 @@ pub(crate) enum EndpointCommand {
     #[command(visible_alias = "remove")]
     Rm(change::ChangeArgs),
     /// Display detailed information on one or more endpoints
-    Inspect(EndpointReferencesArgs),
-}
-
-/// Arguments of `endpoint inspect`.
-#[derive(Debug, Args)]
-pub(crate) struct EndpointReferencesArgs {
-    /// Network of the endpoints, by name or id. Needed if a task is in several networks
-    #[arg(long, value_name = "NETWORK", add = ArgValueCandidates::new(complete::networks))]
-    network: Option<String>,
-    /// Endpoints, by id, unique prefix of an id, or task
-    #[arg(required = true, value_name = "ENDPOINT", add = ArgValueCandidates::new(complete::endpoints))]
-    references: Vec<String>,
+    Inspect(inspect::InspectArgs),
 }
 
 /// Runs an `endpoint` command.
@@ -56,18 +44,7 @@ pub(crate) async fn run(socket: &Path, command: EndpointCommand) -> Result<Outco
         EndpointCommand::Disable(args) => change::run(socket, EndpointAction::Disable, args).await,
         EndpointCommand::Enable(args) => change::run(socket, EndpointAction::Enable, args).await,
         EndpointCommand::Rm(args) => change::run(socket, EndpointAction::Remove, args).await,
-        EndpointCommand::Inspect(EndpointReferencesArgs { network, references }) => {
-            let client = Client::connect(socket).await?;
-            let (mut found, mut outcome) = (Vec::new(), Outcome::default());
-            for reference in &references {
-                match client.endpoint(reference, network.as_deref()).await {
-                    Ok(endpoint) => found.push(endpoint),
-                    Err(error) => outcome.record(error)?,
-                }
-            }
-            outcome.out = if found.is_empty() { String::new() } else { json(&found)? };
-            Ok(outcome)
-        }
+        EndpointCommand::Inspect(args) => inspect::run(socket, args).await,
     }
 }
 
