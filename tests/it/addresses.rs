@@ -3,7 +3,7 @@
 use gossipd::api::{FindingCode, StatusReport};
 
 use crate::fleet::{Namespace, PORT};
-use crate::harness::{Node, Output, free_port, unique_ip, wait_all_ready, wait_for};
+use crate::harness::{Node, Output, free_port, unique_ip, wait_all_ready, wait_for, wait_for_output};
 use crate::sandbox;
 
 /// Bridges that Docker adds to a host: the default bridge, the swarm's gateway bridge, and one of a user-defined
@@ -100,6 +100,32 @@ fn join_command_printed_by_init_works_on_a_host_with_several_addresses() {
     worker.node.start();
     assert_eq!(worker.addresses(), both("10.130.0.4:7946"));
     wait_all_ready(&[&manager.node, &worker.node]);
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn node_returns_from_a_floating_address_to_its_own_also_after_a_restart() {
+    let Some([manager, mut worker]) = two_machines() else { return };
+    manager.node.ctl(&["init", "--advertise-addr", "eth1"]).ok();
+    let token = manager.node.token("worker");
+    worker.node.ctl(&["join", "--advertise-addr", "eth1", "--token", &token, "10.130.0.1"]).ok();
+    worker.node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    let wait_until_served_at = |address: &str| {
+        wait_for_output(&manager.node, &["endpoint", "ls", "--usable"], &format!(" {address}/32 "));
+    };
+
+    worker.namespace.sh("echo 1 >/proc/sys/net/ipv4/conf/eth1/promote_secondaries");
+    worker.add_address("eth1", "10.130.0.100/16");
+    for restarts in [false, true] {
+        worker.namespace.run("ip addr del 10.130.0.2/16 dev eth1");
+        wait_until_served_at("10.130.0.100");
+        if restarts {
+            worker.node.terminate_and_restart();
+        }
+        worker.add_address("eth1", "10.130.0.2/16");
+        wait_until_served_at("10.130.0.2");
+        assert_eq!(worker.addresses(), both("10.130.0.2:7946"));
+    }
 }
 
 #[test]

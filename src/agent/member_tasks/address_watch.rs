@@ -2,11 +2,11 @@
 //!
 //! An address that the operator named by its interface, or that the daemon chose, can change while the daemon runs
 //! (DHCP). Then the node announces the new address, and sockets on the old one are bound again. An IP address that the
-//! operator named is never changed.
+//! operator named is never changed. The node returns to an address that [it has lost](super::lost_addresses).
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use gossipd_client::api::NodeOptions;
 use gossipd_core::driver::Terms;
@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
+use super::lost_addresses::LostAddresses;
 use crate::agent::config::Settings;
 use crate::agent::mutex::lock;
 use crate::agent::net::addresses::{
@@ -140,21 +141,33 @@ impl AddressConfig {
         [&self.listen, &self.advertise, &self.data_path].into_iter().flatten().any(AddrSpec::may_change)
     }
 
-    /// The addresses to use in place of `now`; `None` if nothing has changed.
+    /// The addresses to use in place of `now`; `None` if nothing has changed. Of several addresses of an interface, a `lost` one comes
+    /// first, and then the one in use.
     ///
     /// # Errors
-    /// [`AddrError`]. During a change an interface may have no address, or two.
-    fn moved(&self, now: &Addresses, mut system: Vec<InterfaceAddr>) -> Result<Option<Addresses>, AddrError> {
-        // If its interface has no address at the moment, the old one stays.
-        let data_path = self.data_path.as_ref().map(|spec| {
-            let mut same_family = system.clone();
-            same_family.retain(|address| address.ip.is_ipv4() == now.data_path.is_ipv4());
-            ip_of(spec, &same_family).unwrap_or(now.data_path)
-        });
+    /// [`AddrError`]. During a change an interface may have no address, or two new ones.
+    fn moved(
+        &self,
+        now: &Addresses,
+        system: &[InterfaceAddr],
+        lost: &[InterfaceAddr],
+    ) -> Result<Option<Addresses>, AddrError> {
         // The address family stays: nodes that use the IPv4 address may not have IPv6.
-        system.retain(|address| address.ip.is_ipv4() == now.advertise.is_ipv4());
-        let Self { listen, advertise, port, data_path: _ } = self;
-        let found = Addresses::resolve(listen.as_ref(), advertise.as_ref(), None, *port, &system)?;
+        let family_of = |ip: IpAddr| -> Vec<_> {
+            system.iter().filter(|address| address.ip.is_ipv4() == ip.is_ipv4()).cloned().collect()
+        };
+        let preferred = |spec: &Option<AddrSpec>, in_use: IpAddr| {
+            let wanted = lost.iter().map(|address| address.ip).chain([in_use]);
+            spec.as_ref().map(|spec| spec.preferring(wanted, &family_of(in_use)))
+        };
+
+        // If its interface has no address at the moment, the old one stays.
+        let data_path = preferred(&self.data_path, now.data_path)
+            .map(|spec| ip_of(&spec, &family_of(now.data_path)).unwrap_or(now.data_path));
+        let listen = preferred(&self.listen, now.listen.ip());
+        let advertise = preferred(&self.advertise, now.advertise.ip());
+        let found =
+            Addresses::resolve(listen.as_ref(), advertise.as_ref(), None, self.port, &family_of(now.advertise.ip()))?;
         let data_path = data_path.unwrap_or(found.data_path);
         let found = Addresses { data_path, ..found.with_bound_port(now.listen.port()) };
         Ok((found != *now).then_some(found))
@@ -260,13 +273,26 @@ impl AddressWatch {
         // An error is logged once, not at every check.
         let mut logged = String::new();
         let in_use = *lock(&self.addresses);
-        self.store(&in_use).await;
+        let mut lost = LostAddresses::at_start(&self.trust.stored().interfaces, &in_use.ips());
+        lost.stayed(&in_use.ips(), &interface_addrs());
+        self.store(&in_use, &lost).await;
         loop {
             sleep(CHECK_INTERVAL).await;
             let now = *lock(&self.addresses);
-            let error = match self.config.moved(&now, interface_addrs()) {
-                Ok(None) => String::new(),
-                Ok(Some(found)) => self.move_to(now, found).await?.err().map_or_else(String::new, |e| e.to_string()),
+            let system = interface_addrs();
+            let error = match self.config.moved(&now, &system, &lost.addresses()) {
+                Ok(None) => {
+                    lost.stayed(&now.ips(), &system);
+                    String::new()
+                }
+                Ok(Some(found)) => match self.move_to(now, found).await? {
+                    Ok(()) => {
+                        lost.moved(&now.ips(), &found.ips(), &system, Instant::now());
+                        self.store(&found, &lost).await;
+                        String::new()
+                    }
+                    Err(error) => error.to_string(),
+                },
                 Err(error) => error.to_string(),
             };
             if !error.is_empty() && error != logged {
@@ -280,11 +306,11 @@ impl AddressWatch {
         }
     }
 
-    /// Stores the addresses in use, with their interfaces, for a start at which an interface has none yet.
-    async fn store(&self, in_use: &Addresses) {
-        let in_use = [in_use.listen.ip(), in_use.advertise.ip(), in_use.data_path];
+    /// Stores the addresses in use, with their interfaces, for a start at which an interface has none yet. The lost addresses follow.
+    async fn store(&self, in_use: &Addresses, lost: &LostAddresses) {
         let mut found = interface_addrs();
-        found.retain(|address| in_use.contains(&address.ip));
+        found.retain(|address| in_use.ips().contains(&address.ip));
+        found.extend(lost.addresses());
         if let Err(error) = self.trust.note_interfaces(found).await {
             tracing::warn!(%error, "the addresses of this machine's interfaces are not stored");
         }
@@ -304,7 +330,6 @@ impl AddressWatch {
         }
         self.core.command(Command::DataPath(found.data_path)).await?;
         *lock(&self.addresses) = found;
-        self.store(&found).await;
         tracing::info!(listen = %found.listen, advertise = %found.advertise, data_path = %found.data_path, before = %now.advertise, "this node's address has changed");
         Ok(Ok(()))
     }
@@ -349,7 +374,7 @@ mod tests {
         ];
         for (config, expected) in cases {
             let now = config.resolve_among(&before).unwrap();
-            let moved = config.may_change().then(|| config.moved(&now, after.clone()).unwrap()).flatten();
+            let moved = config.may_change().then(|| config.moved(&now, &after, &[]).unwrap()).flatten();
             let shown = moved.map(|found| format!("{} {}", found.listen, found.advertise));
             assert_eq!(shown.as_deref(), expected, "{config:?}");
         }
@@ -426,7 +451,7 @@ mod tests {
         let now = config.resolve_among(&before).unwrap();
         assert!(config.may_change());
         let data_path = |system: Vec<InterfaceAddr>| {
-            config.moved(&now, system).unwrap().map(|found| (found.advertise, found.data_path.to_string()))
+            config.moved(&now, &system, &[]).unwrap().map(|found| (found.advertise, found.data_path.to_string()))
         };
         assert_eq!(data_path(before), None);
         let moved = system(&[("eth0", "192.0.2.10"), ("eth0", "2001:db8::9"), ("eth1", "10.0.0.1")]);
@@ -440,18 +465,79 @@ mod tests {
         let before = system(&[("eth1", "10.0.0.1")]);
         let (config, chosen) = (config("", "eth1"), chosen("10.0.0.1"));
         let now = config.resolve_among(&before).unwrap();
-        assert_eq!(config.moved(&now, before), Ok(None));
+        assert_eq!(config.moved(&now, &before, &[]), Ok(None));
         // A second address of the same family.
         let second = system(&[("eth1", "10.0.0.1"), ("eth1", "10.0.0.2")]);
-        assert!(config.moved(&now, second.clone()).is_err());
-        assert_eq!(chosen.moved(&now, second), Ok(None));
+        assert_eq!(config.moved(&now, &second, &[]), Ok(None));
+        assert_eq!(chosen.moved(&now, &second, &[]), Ok(None));
+        // Two new addresses.
+        assert!(config.moved(&now, &system(&[("eth1", "10.0.0.2"), ("eth1", "10.0.0.3")]), &[]).is_err());
         // Another interface, while its own has no address.
         for unclear in [&[("tun0", "10.8.0.1")][..], &[]] {
-            assert!(config.moved(&now, system(unclear)).is_err(), "{unclear:?}");
-            assert!(chosen.moved(&now, system(unclear)).is_err(), "{unclear:?}");
+            assert!(config.moved(&now, &system(unclear), &[]).is_err(), "{unclear:?}");
+            assert!(chosen.moved(&now, &system(unclear), &[]).is_err(), "{unclear:?}");
         }
         // A new address of the other family.
-        assert_eq!(config.moved(&now, system(&[("eth1", "10.0.0.1"), ("eth1", "2001:db8::1")])), Ok(None));
+        assert_eq!(config.moved(&now, &system(&[("eth1", "10.0.0.1"), ("eth1", "2001:db8::1")]), &[]), Ok(None));
+    }
+
+    /// Each step has the last bytes of the addresses of `eth1`, an hour after the step before. `later` is a day. Returns the address in
+    /// use after each step.
+    fn followed(config: &AddressConfig, steps: &str) -> String {
+        let first = system(&[("eth1", "10.0.0.1")]);
+        let mut now = config.resolve_among(&first).unwrap();
+        let mut lost = LostAddresses::at_start(&first, &now.ips());
+        let mut time = Instant::now();
+        let mut used = Vec::new();
+        for step in steps.split(", ") {
+            time += Duration::from_secs(if step == "later" { 86_400 } else { 3_600 });
+            if step == "later" {
+                continue;
+            }
+            let address =
+                |byte: &str| Some(InterfaceAddr { name: "eth1".into(), ip: format!("10.0.0.{byte}").parse().ok()? });
+            let present: Vec<_> = step.split(' ').filter_map(address).collect();
+            match config.moved(&now, &present, &lost.addresses()) {
+                Ok(Some(found)) => {
+                    lost.moved(&now.ips(), &found.ips(), &present, time);
+                    now = found;
+                }
+                Ok(None) => lost.stayed(&now.ips(), &present),
+                Err(_) => {}
+            }
+            assert_eq!(now.data_path, now.advertise.ip(), "{steps}");
+            used.push(now.advertise.ip().to_string().replace("10.0.0.", ""));
+        }
+        used.join(" ")
+    }
+
+    #[test]
+    fn node_returns_to_its_own_address_and_not_to_a_floating_address() {
+        let with_data_path = AddressConfig { data_path: Some("eth1".parse().unwrap()), ..config("", "eth1") };
+        for config in [config("", "eth1"), config("eth1", ""), chosen("10.0.0.1"), with_data_path] {
+            // 100 floats.
+            for (steps, expected) in [
+                ("1 100, 100, 100 1, 1 100, 1, 1 100", "1 100 1 1 1 1"),
+                ("none, 100, later, 100 1", "1 100 1"),
+                ("1 100, 100, 1, 1 100", "1 100 1 1"),
+                // The lease comes back with another address.
+                ("1 100, 100, 100 2, 2, 2 100", "1 100 100 2 2"),
+                // The machine is renumbered first, at once or with an overlap.
+                ("2, 2 100, 100, 100 2", "2 2 100 2"),
+                ("1 2, 2, later, 2 100, 100, 100 2", "1 2 2 100 2"),
+            ] {
+                assert_eq!(followed(&config, steps), expected, "{steps} with {config:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn lost_address_outlasts_a_restart_until_the_node_uses_it_again() {
+        let stored = system(&[("eth1", "10.0.0.100"), ("eth1", "10.0.0.1")]);
+        let lost = |stored, in_use: &str| LostAddresses::at_start(stored, &[in_use.parse().unwrap()]).addresses();
+        assert_eq!(lost(&stored, "10.0.0.100"), stored[1..]);
+        assert_eq!(lost(&stored[1..], "10.0.0.100"), stored[1..]);
+        assert_eq!(lost(&stored, "10.0.0.1"), []);
     }
 
     #[test]
@@ -459,7 +545,7 @@ mod tests {
         let before = system(&[("eth1", "10.0.0.1")]);
         let config = AddressConfig { port: 0, ..config("eth1", "") };
         let now = config.resolve_among(&before).unwrap().with_bound_port(4_711);
-        let moved = config.moved(&now, system(&[("eth1", "10.0.0.2")])).unwrap().unwrap();
+        let moved = config.moved(&now, &system(&[("eth1", "10.0.0.2")]), &[]).unwrap().unwrap();
         assert_eq!((moved.listen, moved.advertise), (([10, 0, 0, 2], 4_711).into(), ([10, 0, 0, 2], 4_711).into()));
     }
 }

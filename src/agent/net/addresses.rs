@@ -183,6 +183,18 @@ impl AddrSpec {
         Ok(Self { host: Host::Ip(ip), port: self.port })
     }
 
+    /// The first of these addresses that its interface has. It stays as it is if the interface has none of them, or if it has a choice
+    /// of its own.
+    pub(crate) fn preferring(&self, mut wanted: impl Iterator<Item = IpAddr>, system: &[InterfaceAddr]) -> Self {
+        let name = match &self.host {
+            Host::Interface(name) => name,
+            Host::Chosen(chosen) if !system.contains(chosen) => &chosen.name,
+            Host::Ip(_) | Host::Chosen(_) => return self.clone(),
+        };
+        let found = wanted.find_map(|ip| system.iter().find(|address| address.name == *name && address.ip == ip));
+        found.map_or_else(|| self.clone(), |address| Self { host: Host::Chosen(address.clone()), port: self.port })
+    }
+
     /// Whether it is `0.0.0.0` or `::`: all addresses of this machine.
     pub fn is_unspecified(&self) -> bool {
         matches!(self.host, Host::Ip(ip) if ip.is_unspecified())
@@ -397,6 +409,11 @@ impl Addresses {
         let data_path = data_path.map_or(Ok(advertise_ip), |spec| ip_of(spec, system))?;
         let advertise = SocketAddr::new(advertise_ip, named_port.unwrap_or(listen.port()));
         Ok(Self { listen, advertise, data_path })
+    }
+
+    /// The three addresses, without ports.
+    pub(crate) const fn ips(&self) -> [IpAddr; 3] {
+        [self.listen.ip(), self.advertise.ip(), self.data_path]
     }
 
     /// Whether this machine has the advertised address, but the node listens only on another one.
