@@ -313,7 +313,7 @@ async fn serve(
             _ = terminate.recv() => break "SIGTERM",
             _ = interrupt.recv() => break "SIGINT",
             _ = hangup.recv() => {
-                reload_filter(overrides.clone(), &reload).await;
+                reload_config(&daemon, overrides.clone(), &reload).await;
                 reloads.send_modify(|count| *count += 1);
             }
             _ = power_off.recv() => daemon.announce_shutdown().await,
@@ -339,13 +339,26 @@ fn after_first_sync(daemon: &Arc<Daemon>, serve: impl Future<Output = ()> + Send
     })
 }
 
-async fn reload_filter(overrides: Overrides, reload: &logging::Reload) {
-    let loaded = off_thread(move || Settings::load(&overrides).map_err(|error| error.to_string())).await;
-    match loaded.and_then(|settings| {
-        reload.set(&settings.log_filter)?;
-        Ok(settings.log_filter)
-    }) {
-        Ok(filter) => tracing::info!(filter, "log filter reloaded"),
-        Err(error) => tracing::warn!(error, "log filter not reloaded; the old one stays"),
+/// Takes the log filter from the configuration. The other keys wait for the next start, so a mistake in them becomes a finding.
+async fn reload_config(daemon: &Daemon, overrides: Overrides, reload: &logging::Reload) {
+    let stored = daemon.membership().map(|membership| membership.trust.stored());
+    let loaded = off_thread(move || {
+        let settings = Settings::load(&overrides).map_err(|error| error.to_string())?;
+        let obstacle = obstacles::find_unknown_name(&settings, stored.as_ref());
+        Ok((settings.log_filter, obstacle))
+    });
+    let reloaded = loaded.await.and_then(|(filter, obstacle)| reload.set(&filter).map(|()| (filter, obstacle)));
+    match reloaded {
+        Ok((filter, obstacle)) => {
+            tracing::info!(filter, "log filter reloaded");
+            if let Some(error) = &obstacle {
+                tracing::warn!(error, "gossipd would not start with this configuration");
+            }
+            daemon.note_config_error(obstacle);
+        }
+        Err(error) => {
+            tracing::warn!(error, "log filter not reloaded; the old one stays");
+            daemon.note_config_error(Some(error));
+        }
     }
 }

@@ -21,7 +21,7 @@ use super::daemon::token_source::read_token;
 use super::dns;
 use super::http::unix_socket::{SocketError, gid_of};
 use super::member_tasks::address_watch::AddressConfig;
-use super::net::addresses::interface_addrs;
+use super::net::addresses::{AddrError, Addresses, interface_addrs};
 use super::net::sockets::{BindError, Sockets};
 use super::storage::files::StateError;
 use super::storage::state_dir::{self, StoredCluster};
@@ -49,6 +49,22 @@ pub(super) async fn find(settings: &Settings, config: Option<&Path>) -> Vec<Stri
         Err(error) => found.push(error.to_string()),
     }
     found
+}
+
+/// The obstacles that the running daemon can find, as it takes no port for them: a group or an interface that this machine lacks. Blocks.
+pub(super) fn find_unknown_name(settings: &Settings, stored: Option<&StoredCluster>) -> Option<String> {
+    let of_group = gid_of(settings.socket_group.as_deref()).err().map(|error| error.to_string());
+    of_group.or_else(|| {
+        let error = addresses_at_start(settings, stored?).err()?;
+        Some(format!("an address in gossipd.toml: {error}"))
+    })
+}
+
+/// The steps of `Daemon::resume`.
+fn addresses_at_start(settings: &Settings, stored: &StoredCluster) -> Result<Addresses, AddrError> {
+    let mut config = AddressConfig::of_member(stored, settings)?;
+    config.choose(None)?;
+    config.resolve_at_start(&stored.interfaces)
 }
 
 /// The daemon's user may have more rights, and a file in the place of the directory has a message of its own.
@@ -153,13 +169,9 @@ impl Machine<'_> {
         found
     }
 
-    /// The steps of `Daemon::resume`.
     fn addresses_of_member(&self, stored: &StoredCluster) -> Result<(), String> {
-        let addresses = AddressConfig::of_member(stored, self.settings).and_then(|mut config| {
-            config.choose(None)?;
-            config.resolve_at_start(&stored.interfaces)
-        });
-        self.check_gossip_port(addresses.map_err(|error| error.to_string())?.listen)
+        let addresses = addresses_at_start(self.settings, stored).map_err(|error| error.to_string())?;
+        self.check_gossip_port(addresses.listen)
     }
 
     /// Such a daemon starts, but `init` and `join` would fail.

@@ -1,6 +1,7 @@
 //! `gossipctl status`, and the same findings in `GET /v1/health` and in the metrics.
 
 use gossipd::api::{FindingCode, StatusReport};
+use nix::sys::signal::Signal;
 
 use crate::fleet::Fleet;
 use crate::harness::{
@@ -88,6 +89,31 @@ fn node_restarted_alone_names_the_missing_members_and_can_remove_one() {
     nodes[2].start();
     wait_for_status(&nodes[0], &ids[2], gossipd::record::Status::Ready);
     wait_findings(&nodes[0], &[]);
+}
+
+#[test]
+fn reload_with_a_mistake_that_would_stop_the_next_start_is_a_warning_until_the_file_is_corrected() {
+    let mut node = Node::started("a");
+    node.set_config("profil = \"lan\"");
+    node.signal(Signal::SIGHUP);
+    wait_findings(&node, &["not-in-cluster", "config-invalid"]);
+    node.init();
+    for (slip, named) in [
+        ("profil = \"lan\"", "gossipd.toml"),
+        ("api.group = \"no-such-group\"", "no-such-group"),
+        ("data_path_addr = \"eht1\"", "eht1"),
+    ] {
+        node.set_config(slip);
+        node.signal(Signal::SIGHUP);
+        let report = wait_findings(&node, &["config-invalid"]);
+        assert!(report.findings.iter().any(|finding| finding.what.contains(named)), "{report:#?}");
+        assert_eq!(node.ctl(&["status"]).code, 10);
+        // What 'systemctl reload gossipd' does.
+        node.set_config("");
+        node.signal(Signal::SIGHUP);
+        wait_findings(&node, &[]);
+    }
+    node.terminate_and_restart();
 }
 
 #[test]

@@ -191,6 +191,8 @@ pub(super) struct Daemon {
     membership: RwLock<Option<Arc<Membership>>>,
     /// Incremented when a membership begins or ends.
     memberships: watch::Sender<u64>,
+    /// The mistake that the last reload has found in the configuration.
+    config_error: Mutex<Option<String>>,
     /// Mistakes in the services directory.
     service_errors: Mutex<Vec<ServiceError>>,
     /// Problems that programs on this machine report.
@@ -246,6 +248,7 @@ impl Daemon {
             state,
             membership: RwLock::new(None),
             memberships: watch::Sender::new(0),
+            config_error: Mutex::default(),
             service_errors: Mutex::default(),
             program_reports: ProgramReports::default(),
             history: history::Shared::default(),
@@ -287,6 +290,16 @@ impl Daemon {
     /// Changes when a membership begins or ends.
     pub(super) fn memberships(&self) -> watch::Receiver<u64> {
         self.memberships.subscribe()
+    }
+
+    /// Notes the mistake that a reload has found in the configuration; `None`: it has found none.
+    pub(super) fn note_config_error(&self, error: Option<String>) {
+        *lock(&self.config_error) = error;
+    }
+
+    /// The mistake that the last reload has found in the configuration.
+    pub(super) fn config_error(&self) -> Option<String> {
+        lock(&self.config_error).clone()
     }
 
     /// Replaces the list of mistakes in the services directory.

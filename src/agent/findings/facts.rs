@@ -45,6 +45,8 @@ pub(in crate::agent) enum Facts {
         removed: Option<String>,
         /// How its unattended join goes.
         seeds: SeedState,
+        /// The mistake that the last reload has found in the configuration.
+        config_error: Option<String>,
     },
     /// This node is a member.
     Inside(Box<MemberFacts>),
@@ -66,6 +68,8 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) write_error: Option<String>,
     /// The database file, if it was missing or empty when the daemon started as a member.
     pub(super) lost_database: Option<PathBuf>,
+    /// The mistake that the last reload has found in the configuration.
+    pub(super) config_error: Option<String>,
     /// Mistakes in the services directory.
     pub(super) service_errors: Vec<ServiceError>,
     /// This node's endpoints whose health check fails, with the reason.
@@ -165,7 +169,7 @@ pub(in crate::agent) async fn gather(daemon: &Daemon) -> Result<Facts, Stopped> 
 }
 
 fn outside(daemon: &Daemon) -> Facts {
-    Facts::Outside { removed: daemon.removed_by(), seeds: daemon.seed_state() }
+    Facts::Outside { removed: daemon.removed_by(), seeds: daemon.seed_state(), config_error: daemon.config_error() }
 }
 
 /// The protocol core's part of [`MemberFacts`].
@@ -276,6 +280,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         ignored_addresses: ignored_addresses(&stored.options.known(), &daemon.settings),
         write_error: daemon.state.write_error().await,
         lost_database: daemon.state.read().lost_database(),
+        config_error: daemon.config_error(),
         service_errors: daemon.service_errors(),
         failing_checks: facts.failing_checks,
         listen_errors: daemon.listen_errors(),

@@ -82,6 +82,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::VolumeTrouble
         | Code::NetworkTrouble
         | Code::AddressConflict
+        | Code::ConfigInvalid
         | Code::ListenFailed => (Severity::Warning, false),
         // Those of `doctor`, as a test says.
         _ => return None,

@@ -30,6 +30,7 @@ fn well() -> MemberFacts {
         ignored_addresses: Vec::new(),
         write_error: None,
         lost_database: None,
+        config_error: None,
         service_errors: Vec::new(),
         listen_errors: Vec::new(),
         program_reports: Vec::new(),
@@ -68,6 +69,10 @@ fn facts(change: impl FnOnce(&mut MemberFacts)) -> Facts {
     let mut known = well();
     change(&mut known);
     Facts::Inside(Box::new(known))
+}
+
+fn outside(removed: Option<&str>) -> Facts {
+    Facts::Outside { removed: removed.map(str::to_owned), seeds: SeedState::default(), config_error: None }
 }
 
 fn sick(reason: Degraded) -> Facts {
@@ -139,11 +144,9 @@ fn report_of_the_agent_has_its_own_finding_too_and_is_a_problem_only_for_lost_da
 fn cases() -> Vec<(FindingCode, Facts)> {
     use FindingCode as Code;
     vec![
-        (
-            Code::Removed,
-            Facts::Outside { removed: Some("this node was removed".to_owned()), seeds: SeedState::default() },
-        ),
-        (Code::NotInCluster, Facts::Outside { removed: None, seeds: SeedState::default() }),
+        (Code::Removed, outside(Some("this node was removed"))),
+        (Code::NotInCluster, outside(None)),
+        (Code::ConfigInvalid, facts(|known| known.config_error = Some("unknown key".to_owned()))),
         (Code::NotSynced, facts(|known| known.is_joined = false)),
         (Code::Isolated, sick(Degraded::Isolated)),
         (Code::UdpBlocked, sick(Degraded::UdpBlocked)),

@@ -34,10 +34,11 @@ impl Facts {
     pub(super) fn check(&self, code: FindingCode) -> Option<(String, String)> {
         match (self, code) {
             (Self::Inside(known), _) => known.check(code),
+            (Self::Outside { config_error, .. }, FindingCode::ConfigInvalid) => report_config(config_error.as_ref()?),
             (Self::Outside { removed: Some(how), .. }, FindingCode::Removed) => {
                 report(how.clone(), "run 'gossipctl join' to join a cluster as a new node")
             }
-            (Self::Outside { removed: None, seeds }, _) => autoscaling::report_outside(seeds, code),
+            (Self::Outside { removed: None, seeds, .. }, _) => autoscaling::report_outside(seeds, code),
             (Self::Outside { .. }, _) => None,
         }
     }
@@ -64,6 +65,13 @@ impl CaRotation {
 #[expect(clippy::unnecessary_wraps, reason = "for the arms of `check`")]
 fn report(what: impl Into<String>, remedy: impl Into<String>) -> Option<(String, String)> {
     Some((what.into(), remedy.into()))
+}
+
+fn report_config(error: &str) -> Option<(String, String)> {
+    report(
+        format!("gossipd runs with its former configuration, and would not start again: {error}"),
+        "correct the file, then run 'systemctl reload gossipd'",
+    )
 }
 
 /// What is left to do after a restore from an old backup.
@@ -132,6 +140,7 @@ impl MemberFacts {
             ),
             Code::SettingsLost => self.restore.as_ref().and_then(report_restore),
             Code::MembersDown if !self.down.is_empty() => self.report_down(),
+            Code::ConfigInvalid => report_config(self.config_error.as_ref()?),
             Code::FalseReports if !self.false_reporters.is_empty() => report(
                 format!("healthy nodes are reported as failed again and again by {}", list(&self.false_reporters)),
                 "run 'gossipctl doctor' there: its network may be bad; if its program was replaced, remove it with 'gossipctl node rm --force NODE' on a manager",

@@ -299,6 +299,8 @@ finding_codes! {
     TransferStalls = "transfer-stalls" by "doctor",
     /// Several endpoints or services have had one address in use for 10 s.
     AddressConflict = "address-conflict" by "status",
+    /// At the last reload, the configuration had a mistake that would stop the next start.
+    ConfigInvalid = "config-invalid" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until
