@@ -49,6 +49,16 @@ groups:
         annotations:
           summary: "Nodes list different numbers of ready members"
           description: "The network may be partitioned. Run 'gossipctl doctor' on both sides."
+      - alert: GossipdNoUsableEndpoint
+        # A service that is disabled, drained or just starting has no failed endpoint. Tasks of the services agent have GossipdServiceDown.
+        expr: >
+          max without (instance, node) (gossipd_usable_endpoints) == 0
+          and max without (instance, node) (gossipd_failed_endpoints) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Service {{ $labels.service }} has no usable endpoint"
+          description: "'gossipctl endpoint ls --service {{ $labels.service }}' gives the reason."
       - alert: GossipdFalseSuspicions
         expr: rate(gossipd_refutations_total[10m]) > 0.02
         for: 10m

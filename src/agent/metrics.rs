@@ -60,11 +60,19 @@ const CERTIFICATE_EXPIRY: &str = "gossipd_certificate_expiry_timestamp_seconds";
 const AVAILABILITY: &str = "gossipd_members_by_availability";
 const ENDPOINTS: &str = "gossipd_endpoints";
 const ADDRESS_CONFLICTS: &str = "gossipd_address_conflicts";
+const USABLE_ENDPOINTS: &str = "gossipd_usable_endpoints";
+const FAILED_ENDPOINTS: &str = "gossipd_failed_endpoints";
+const OMITTED_SERVICES: &str = "gossipd_omitted_services";
 const DNS_QUERIES: &str = "gossipd_dns_queries_total";
 const PROBE_SECONDS: &str = "gossipd_probe_round_trip_seconds";
 const STEP_SECONDS: &str = "gossipd_protocol_step_seconds";
 const SYNC_SECONDS: &str = "gossipd_disk_sync_seconds";
 const LOG_LINES_DROPPED: &str = "gossipd_log_lines_dropped_total";
+
+/// Their labels come and go, and a series stays as long as its recorder. So each scrape has a recorder for them.
+const OF_SCRAPE: [&str; 4] = [CLUSTER_INFO, USABLE_ENDPOINTS, FAILED_ENDPOINTS, OMITTED_SERVICES];
+/// Services with series, at most. Each node exports them, so Prometheus stores them once for each node.
+pub(super) const SERVICES_MAX: usize = 1_000;
 
 /// The results of DNS queries, by their response codes. The last result is that of a query without an answer.
 const DNS_RESULTS: [&str; 7] = ["noerror", "formerr", "servfail", "nxdomain", "notimp", "refused", "dropped"];
@@ -163,16 +171,45 @@ pub const ALL: &[Metric] = &[
     row(LOG_LINES_DROPPED, Kind::Counter, &[], "log lines that could not be written"),
     row(CLUSTER_INFO, Kind::Gauge, &["cluster_id"], "1, with the id of this node's cluster"),
     row(ADDRESS_CONFLICTS, Kind::Gauge, &[], "addresses of the finding `address-conflict`"),
+    row(USABLE_ENDPOINTS, Kind::Gauge, &["service"], "usable endpoints, for 1,000 services at most"),
+    row(FAILED_ENDPOINTS, Kind::Gauge, &["service"], "endpoints whose check fails or whose node is down, if any"),
+    row(OMITTED_SERVICES, Kind::Gauge, &[], "services beyond that limit; those with failed endpoints come first"),
 ];
 
+/// The endpoints of a service.
+#[derive(Debug)]
+pub(super) struct ServiceEndpoints {
+    pub service: String,
+    pub usable: usize,
+    pub failed: usize,
+}
+
+/// The services of one scrape.
+#[derive(Debug, Default)]
+pub(super) struct ServiceSeries {
+    pub services: Vec<ServiceEndpoints>,
+    /// The number of services beyond [`SERVICES_MAX`].
+    pub omitted: usize,
+}
+
 /// All metrics in Prometheus' text format. `cluster` is that of this node, if it has one.
-pub(super) fn render(recorder: &Recorder, cluster: Option<ClusterId>) -> String {
-    // A series stays as long as its recorder, and a node can leave its cluster.
+#[expect(clippy::cast_precision_loss, reason = "gauges are floats; these numbers are far below 2^52")]
+pub(super) fn render(recorder: &Recorder, cluster: Option<ClusterId>, series: ServiceSeries) -> String {
     let of_scrape = Recorder::default();
-    if let Some(id) = cluster {
-        metrics::with_local_recorder(&of_scrape, || gauge!(CLUSTER_INFO, "cluster_id" => id.to_string()).set(1.0));
-    }
-    let text = |metric: &Metric| if metric.name == CLUSTER_INFO { &of_scrape } else { recorder }.render(&[*metric]);
+    metrics::with_local_recorder(&of_scrape, || {
+        if let Some(id) = cluster {
+            gauge!(CLUSTER_INFO, "cluster_id" => id.to_string()).set(1.0);
+        }
+        gauge!(OMITTED_SERVICES).set(series.omitted as f64);
+        for ServiceEndpoints { service, usable, failed } in series.services {
+            if failed > 0 {
+                gauge!(FAILED_ENDPOINTS, "service" => service.clone()).set(failed as f64);
+            }
+            gauge!(USABLE_ENDPOINTS, "service" => service).set(usable as f64);
+        }
+    });
+    let text =
+        |metric: &Metric| if OF_SCRAPE.contains(&metric.name) { &of_scrape } else { recorder }.render(&[*metric]);
     ALL.iter().map(text).collect()
 }
 

@@ -13,6 +13,7 @@
 //! | `convert` | protocol core's types to API types |
 //! | `own_attachment` | the field that only the attachments of this node have |
 //! | `event_log` | recent changes, for the event stream |
+//! | `symptoms` | members that flap, and services without a usable endpoint |
 //! | `protocol_task` | the task that runs the `Driver` with its `Node`, on the sockets and the disk |
 //! | `security` | keys, certificates, join tokens, CA rotation; join and renewal between nodes |
 //! | `directory` | endpoints and nodes by name |
@@ -63,6 +64,7 @@ mod protocol_task;
 mod security;
 mod services_dir;
 mod storage;
+mod symptoms;
 mod time;
 
 use std::io;

@@ -24,6 +24,23 @@ tests:
           - exp_labels: { severity: warning, service: big, state: short }
             exp_annotations: { summary: "Service big lacks tasks, or its tasks keep failing", description: *reason }
       - { alertname: GossipdServicesUnknown, eval_time: 9m }
+  - name: service without a usable endpoint gives one alert for all nodes, unless it is out of use on purpose
+    interval: 1m
+    input_series:
+      - { series: 'gossipd_usable_endpoints{instance="m1",service="web"}', values: 0x3 1x3 }
+      - { series: 'gossipd_usable_endpoints{instance="w1",service="web"}', values: 0x3 1x3 }
+      - { series: 'gossipd_failed_endpoints{instance="m1",service="web"}', values: 2x3 1x3 }
+      - { series: 'gossipd_failed_endpoints{instance="w1",service="web"}', values: 2x3 1x3 }
+      - { series: 'gossipd_usable_endpoints{instance="m1",service="disabled"}', values: 0x7 }
+    alert_rule_test:
+      - alertname: GossipdNoUsableEndpoint
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, service: web }
+            exp_annotations:
+              summary: Service web has no usable endpoint
+              description: "'gossipctl endpoint ls --service web' gives the reason."
+      - { alertname: GossipdNoUsableEndpoint, eval_time: 5m }
   - name: paused update alerts unless its service is exempt
     interval: 1m
     input_series:
@@ -58,6 +75,8 @@ tests:
       - { series: 'gossipd_members{job="ill",team="i",instance="m1",status="down"}', values: 1x20 }
       - { series: 'gossipd_findings{job="ill",team="i",instance="m1",severity="problem",code="a"}', values: 1x20 }
       - { series: 'gossipd_findings{job="ill",team="i",instance="m1",severity="warning",code="b"}', values: 1x20 }
+      - { series: 'gossipd_usable_endpoints{job="ill",team="i",instance="m1",service="db"}', values: 0x20 }
+      - { series: 'gossipd_failed_endpoints{job="ill",team="i",instance="m1",service="db"}', values: 1x20 }
       - { series: 'gossipd_refutations_total{job="ill",team="i",instance="m1"}', values: 0+60x20 }
       - { series: 'gossipd_certificate_expiry_timestamp_seconds{job="ill",team="i",instance="m1"}', values: 86400x20 }
       - { series: 'gossipd_services_task_starts_total{job="ill",team="i",instance="m1",result="failed"}', values: 0+1x20 }
@@ -72,6 +91,8 @@ tests:
       - { series: 'gossipd_members{job="healthy",team="h",instance="m1",status="down"}', values: 0x20 }
       - { series: 'gossipd_findings{job="healthy",team="h",instance="m1",severity="problem",code="a"}', values: 0x20 }
       - { series: 'gossipd_findings{job="healthy",team="h",instance="m1",severity="warning",code="b"}', values: 0x20 }
+      - { series: 'gossipd_usable_endpoints{job="healthy",team="h",instance="m1",service="db"}', values: 1x20 }
+      - { series: 'gossipd_failed_endpoints{job="healthy",team="h",instance="m1",service="db"}', values: 1x20 }
       - { series: 'gossipd_refutations_total{job="healthy",team="h",instance="m1"}', values: 0x20 }
       - { series: 'gossipd_certificate_expiry_timestamp_seconds{job="healthy",team="h",instance="m1"}', values: 8640000x20 }
       - { series: 'gossipd_services_task_starts_total{job="healthy",team="h",instance="m1",result="failed"}', values: 0x20 }
@@ -88,6 +109,7 @@ tests:
           - { labels: '{alertname="GossipdWarning",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdNodeDown",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdMembersDiffer",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdNoUsableEndpoint",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdFalseSuspicions",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdCertificateExpires",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdTasksFailToStart",job="ill",team="i"}', value: 1 }

@@ -370,6 +370,9 @@ fn every_declared_metric_is_served() {
     manager.start();
     let nodes = [manager, Node::started("b")];
     crate::harness::form_cluster(&nodes);
+    // Some metrics have a series for each service.
+    nodes[0].ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    assert_eq!(nodes[0].post("/v1/endpoints/web/fail?reason=refused", "").status, 200);
     let response = nodes[0].get("/metrics");
     assert_eq!((response.status, response.header("content-type")), (200, Some("text/plain; version=0.0.4")));
     for metric in metrics::ALL {

@@ -34,6 +34,7 @@ mod discovery;
 mod dns;
 mod doctor;
 mod external_commands;
+mod failing_services;
 mod far_apart;
 mod fleet;
 mod goodbyes;

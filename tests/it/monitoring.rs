@@ -6,6 +6,7 @@ use std::os::unix::net::UnixListener;
 use std::thread;
 
 use gossipd::api::SOCKET_LABEL;
+use gossipd_core::reserved::TASK_LABEL;
 use serde_json::{Value, json};
 use testkit::contract;
 
@@ -62,6 +63,21 @@ down      shop   0 of 2 tasks for 2 min: the node is down
     });
     let report: Value = serde_json::from_str(&node.ctl(&["status", "--format", "json"]).stdout).unwrap();
     assert_eq!(report["services"], serde_json::from_str::<Value>(contract::line("answer services")).unwrap());
+}
+
+#[test]
+fn services_of_endpoints_join_the_rows_of_the_agent_and_a_task_gets_no_second_row() {
+    let node = manager_whose_agent_says(contract::line("answer services"));
+    let endpoint = |name: &str| json!({ "service": { "name": name }, "task": name });
+    let task = json!({ "service": { "name": "blog" }, "task": "blog", "labels": { TASK_LABEL: "{}" } });
+    let set = json!({ "set": [endpoint("shop"), endpoint("web"), task] });
+    assert_eq!(node.post("/v1/networks/host/endpoints", &set.to_string()).status, 200);
+    for name in ["shop", "web", "blog"] {
+        assert_eq!(node.post(&format!("/v1/endpoints/{name}/fail?reason=refused"), "").status, 200);
+    }
+    let text = node.ctl(&["status"]).stdout;
+    assert!(text.contains("Services:   7 as wanted, 2 down, 1 exempt\n\ndown      shop   0 of 2 tasks "), "{text}");
+    assert!(text.contains("\ndown      web    0 of 1 endpoints "), "{text}");
 }
 
 #[test]

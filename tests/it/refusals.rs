@@ -332,7 +332,13 @@ fn node_with_a_full_disk_reports_it_and_confirms_no_writes() {
     let wait_until_told = |is_failing| {
         wait_for("the manager to learn of the disk", || {
             let member = manager.member(&worker.id()).unwrap();
-            if member.cannot_store() == is_failing { Ok(()) } else { Err(format!("{member:?}")) }
+            let status = manager.ctl(&["status"]).stdout;
+            let is_named = status.contains("warning   members-storage   gossipd cannot write to its disk on full: ");
+            if [member.cannot_store(), is_named] == [is_failing; 2] {
+                Ok(())
+            } else {
+                Err(format!("{member:?}\n{status}"))
+            }
         });
     };
 

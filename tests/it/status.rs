@@ -1,11 +1,13 @@
 //! `gossipctl status`, and the same findings in `GET /v1/health` and in the metrics.
 
 use gossipd::api::{FindingCode, StatusReport};
+use gossipd::record::Status;
 use nix::sys::signal::Signal;
 
 use crate::fleet::Fleet;
 use crate::harness::{
-    Node, Output, start_cluster, start_cluster_on_fixed_ports, wait_contacts_stored, wait_for, wait_for_status,
+    Node, Output, form_cluster, start_cluster, start_cluster_on_fixed_ports, wait_contacts_stored, wait_for,
+    wait_for_output, wait_for_status, with_fixed_port,
 };
 use crate::sandbox::can_use_namespaces;
 
@@ -54,13 +56,13 @@ fn status_has_no_findings_in_a_healthy_cluster_and_names_failed_members() {
     assert_eq!((of.nodes.ready, of.managers.total, of.managers.reachable), (3, 1, 1));
     let id = nodes[2].id();
     nodes[2].kill();
-    wait_for_status(&nodes[1], &id, gossipd::record::Status::Down);
+    wait_for_status(&nodes[1], &id, Status::Down);
     let report = wait_findings(&nodes[1], &["members-down"]);
     assert!(report.findings[0].what.ends_with("1 member is down: c"), "{report:#?}");
     // Without a manager, workers cannot renew their certificates.
     let id = nodes[0].id();
     nodes[0].kill();
-    wait_for_status(&nodes[1], &id, gossipd::record::Status::Down);
+    wait_for_status(&nodes[1], &id, Status::Down);
     wait_findings(&nodes[1], &["managers-down", "members-down"]);
     assert_eq!(metric(&nodes[1], "managers-down", "problem"), Some(1.0));
     // Findings about other nodes do not make this node degraded.
@@ -77,7 +79,7 @@ fn node_restarted_alone_names_the_missing_members_and_can_remove_one() {
     nodes.iter_mut().for_each(Node::kill);
     nodes[0].start();
     for id in &ids[1..] {
-        let member = wait_for_status(&nodes[0], id, gossipd::record::Status::Down);
+        let member = wait_for_status(&nodes[0], id, Status::Down);
         assert!(member.hostname.is_some() && member.role.is_some(), "{member:?}");
     }
     let report = wait_findings(&nodes[0], &["not-synced", "members-down"]);
@@ -87,8 +89,79 @@ fn node_restarted_alone_names_the_missing_members_and_can_remove_one() {
     let report = wait_findings(&nodes[0], &["not-synced", "members-down"]);
     assert!(report.findings[1].what.ends_with("1 member is down: c"), "{report:#?}");
     nodes[2].start();
-    wait_for_status(&nodes[0], &ids[2], gossipd::record::Status::Ready);
+    wait_for_status(&nodes[0], &ids[2], Status::Ready);
     wait_findings(&nodes[0], &[]);
+}
+
+/// A manager whose finding `members-flapping` ends after 30 s, and two workers.
+fn cluster_for_outages() -> Vec<Node> {
+    let manager = Node::new("a").wrapped_in(&["env", "GOSSIPD_TEST_SPEEDUP=10"]);
+    let mut nodes = Vec::from([manager, Node::new("b"), Node::new("c")].map(with_fixed_port));
+    for node in &mut nodes {
+        node.start();
+    }
+    form_cluster(&nodes);
+    nodes
+}
+
+fn flapping(node: &Node) -> Result<String, String> {
+    let findings = read(&node.ctl(&["status", "--format", "json"])).findings;
+    let found = findings.iter().find(|finding| finding.code == FindingCode::MembersFlapping);
+    found.map(|finding| finding.what.clone()).ok_or_else(|| format!("{findings:?}"))
+}
+
+/// Kills and starts the last node until the first node reports that it flaps.
+fn crash_until_reported(nodes: &mut [Node]) {
+    let id = nodes[2].id();
+    let mut crashes = 0;
+    let what = wait_for("the finding", || {
+        nodes[2].kill();
+        wait_for_status(&nodes[0], &id, Status::Down);
+        nodes[2].start();
+        wait_for_status(&nodes[0], &id, Status::Ready);
+        crashes += 1;
+        flapping(&nodes[0])
+    });
+    assert!(crashes >= 3 && what.contains(": c ("), "{crashes}: {what}");
+}
+
+#[test]
+fn member_that_crashes_again_and_again_is_a_warning_until_it_keeps_running() {
+    let mut nodes = cluster_for_outages();
+    crash_until_reported(&mut nodes);
+    // This node needs five minutes to forget.
+    wait_findings(&nodes[1], &["members-flapping"]);
+    assert_eq!(nodes[1].ctl(&["status"]).code, 10);
+    assert_eq!(metric(&nodes[1], "members-flapping", "warning"), Some(1.0));
+    wait_for_output(&nodes[1], &["history", "--node", "c"], "node c down, ");
+    wait_findings(&nodes[0], &[]);
+}
+
+#[test]
+fn removal_of_a_flapping_member_ends_its_warning() {
+    let mut nodes = cluster_for_outages();
+    crash_until_reported(&mut nodes);
+    wait_findings(&nodes[1], &["members-flapping"]);
+    nodes[0].ctl(&["node", "rm", "--force", "c"]).ok();
+    wait_findings(&nodes[1], &[]);
+}
+
+#[test]
+fn member_that_announces_its_reboots_does_not_flap() {
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
+    let id = nodes[2].id();
+    for _ in 0..4 {
+        nodes[2].signal(Signal::SIGPWR);
+        wait_for("the announcement", || {
+            let member = nodes[0].member(&id)?;
+            if member.is_shutting_down() { Ok(()) } else { Err(format!("{member:?}")) }
+        });
+        nodes[2].kill();
+        wait_for_status(&nodes[0], &id, Status::Down);
+        nodes[2].start();
+        wait_for_status(&nodes[0], &id, Status::Ready);
+    }
+    assert_eq!(flapping(&nodes[0]).ok(), None);
 }
 
 #[test]
@@ -136,10 +209,16 @@ fn isolation_and_a_missing_address_are_reported() {
     }
     let fleet = Fleet::formed(3);
     let host = &fleet.hosts[1];
+    host.node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    let usable = || host.node.metric("gossipd_usable_endpoints{service=\"web\"}");
+    assert_eq!(usable(), Some(1.0));
     host.drops("in", "iifname eth1");
     let isolated = wait_findings(&host.node, &["isolated"]);
     assert!(isolated.findings[0].remedy.contains("7946/udp"), "{isolated:#?}");
     assert_eq!(host.node.get("/v1/health?strict=true").status, 503);
+    // Its lists may be out of date.
+    wait_for_output(&host.node, &["status"], "Services: unknown: this node is isolated");
+    assert_eq!(usable(), None);
     host.heals();
     wait_findings(&host.node, &[]);
     host.namespace.sh("ip addr flush dev eth1");

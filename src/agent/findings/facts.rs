@@ -14,6 +14,7 @@ use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 use super::address_conflicts::AddressConflicts;
 use super::autolock::Autolock;
 use super::autoscaling::{self, Autoscaling};
+use super::members::Troubled;
 use super::neighbours::Neighbours;
 use super::refusals::{Refusals, name};
 use super::versions::Versions;
@@ -24,6 +25,7 @@ use crate::agent::daemon::unattended::SeedState;
 use crate::agent::daemon::{Daemon, ServiceError, meetings};
 use crate::agent::member_tasks::address_watch::ignored_addresses;
 use crate::agent::membership::Membership;
+use crate::agent::mutex::lock;
 use crate::agent::programs::reports::Reported;
 use crate::agent::programs::services_data;
 use crate::agent::protocol_task::errors::Stopped;
@@ -99,6 +101,7 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) nodes: NodeCounts,
     /// Members that are down.
     pub down: Vec<(NodeId, String)>,
+    pub(super) troubled: Troubled,
     /// Names of other managers that are reachable. Managers that have left are not counted.
     pub(super) managers_up: Vec<String>,
     /// Names of other managers that are down.
@@ -267,6 +270,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
     let token_file = open_token_file(daemon, &facts.registers, trusted).await;
     let is_down = |member: &&&Member| member.status == Status::Down && !refusals.is_explained(member);
     let down = others_listed.iter().filter(is_down).map(|member| (member.swim.identity.id, name(member))).collect();
+    let outages = lock(&membership.core.symptoms).flapping.members(asked.mono);
     let is_false_reporter = |member: &&Member| false_reporters.contains(&member.swim.identity.id);
     let lacks = |role, made| trust.tokens().is_ok_and(|own| own.get(role).is_none_or(|token| token.decided < made));
     let lost_token = facts.orphaned_rotations.into_iter().find_map(|(role, made)| lacks(role, made).then_some(role));
@@ -284,10 +288,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         service_errors: daemon.service_errors(),
         failing_checks: facts.failing_checks,
         listen_errors: daemon.listen_errors(),
-        program_reports: services_data::waiting(&daemon.state)
-            .into_iter()
-            .chain(daemon.program_reports.current())
-            .collect(),
+        program_reports: program_reports(daemon),
         health,
         is_held_down: membership.core.progress().is_held_down,
         clocks,
@@ -300,6 +301,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         versions,
         nodes: counts(&members),
         down,
+        troubled: Troubled::among(&others_listed, &outages),
         refusals,
         is_backup_outdated: trust.is_backup_outdated(),
         restore: Restore::of(trust, &membership.core).await?,
@@ -316,6 +318,10 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         managers_down: managers(false),
         ca_change: ca_change.map(|change| CaRotation::of(&change, &members)),
     })
+}
+
+fn program_reports(daemon: &Daemon) -> Vec<Reported> {
+    services_data::waiting(&daemon.state).into_iter().chain(daemon.program_reports.current()).collect()
 }
 
 /// With autolock, the token file that has the key of a trusted CA.

@@ -11,10 +11,12 @@ mod autolock;
 mod autoscaling;
 mod broken_links;
 mod facts;
+mod members;
 mod missing_tables;
 mod neighbours;
 mod programs;
 pub(super) mod refusals;
+pub(super) mod services;
 #[cfg(test)]
 mod tests;
 mod texts;
@@ -82,6 +84,8 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::VolumeTrouble
         | Code::NetworkTrouble
         | Code::AddressConflict
+        | Code::MembersStorage
+        | Code::MembersFlapping
         | Code::ConfigInvalid
         | Code::ListenFailed => (Severity::Warning, false),
         // Those of `doctor`, as a test says.

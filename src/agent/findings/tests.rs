@@ -46,6 +46,7 @@ fn well() -> MemberFacts {
         renewal_error: None,
         nodes: NodeCounts::default(),
         down: Vec::new(),
+        troubled: Default::default(),
         managers_up: vec!["m1".to_owned()],
         managers_down: vec!["m2".to_owned()],
         ca_change: None,
@@ -146,6 +147,8 @@ fn cases() -> Vec<(FindingCode, Facts)> {
     vec![
         (Code::Removed, outside(Some("this node was removed"))),
         (Code::NotInCluster, outside(None)),
+        (Code::MembersStorage, facts(|known| known.troubled.without_storage = vec!["w2".to_owned()])),
+        (Code::MembersFlapping, facts(|known| known.troubled.flapping = vec![("w2".to_owned(), 3)])),
         (Code::ConfigInvalid, facts(|known| known.config_error = Some("unknown key".to_owned()))),
         (Code::NotSynced, facts(|known| known.is_joined = false)),
         (Code::Isolated, sick(Degraded::Isolated)),

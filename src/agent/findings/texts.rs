@@ -140,6 +140,8 @@ impl MemberFacts {
             ),
             Code::SettingsLost => self.restore.as_ref().and_then(report_restore),
             Code::MembersDown if !self.down.is_empty() => self.report_down(),
+            Code::MembersStorage => self.troubled.report_storage(),
+            Code::MembersFlapping => self.troubled.report_flapping(),
             Code::ConfigInvalid => report_config(self.config_error.as_ref()?),
             Code::FalseReports if !self.false_reporters.is_empty() => report(
                 format!("healthy nodes are reported as failed again and again by {}", list(&self.false_reporters)),

@@ -49,9 +49,9 @@ async fn get_profile(State(daemon): App) -> Json<ProfileStatus> {
     Json(daemon.profile.status())
 }
 
-/// The services of containers that do not run as wanted. They are no findings: a broken service does not make this node unhealthy.
+/// The services that do not run as wanted. They are no findings: a broken service does not make this node unhealthy.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/status/services",
-    responses((status = 200, description = "What the services agent of this node says. Empty without services.", body = ServicesStatus), openapi::OfSelf)))]
+    responses((status = 200, description = "What the services agent of this node says, and the other services that failing checks have taken out of use.", body = ServicesStatus), openapi::OfSelf)))]
 async fn get_services_status(State(daemon): App) -> Answer<ServicesStatus> {
     let Some(membership) = daemon.membership() else { return Ok(Json(ServicesStatus::default())) };
     let mut status = services_status::ask(&membership).await?;
@@ -62,6 +62,7 @@ async fn get_services_status(State(daemon): App) -> Answer<ServicesStatus> {
             row.finding = row.finding.filter(|code| findings.iter().any(|finding| finding.code == *code));
         }
     }
+    findings::services::add_rows(&membership, &mut status).await?;
     Ok(Json(status))
 }
 
@@ -97,7 +98,9 @@ async fn health(State(daemon): App, Params(HealthQuery { strict }): Params<Healt
 #[cfg_attr(test, utoipa::path(get, path = "/metrics", responses((status = 200, description = "Prometheus' text format.",
         body = String, content_type = "text/plain; version=0.0.4"))))]
 pub(super) async fn metrics_text(State(daemon): App) -> Response {
+    let mut services = metrics::ServiceSeries::default();
     if let Some(membership) = daemon.membership() {
+        services = findings::services::series(&membership).await.unwrap_or_default();
         // If the protocol task does not answer, the last values stay.
         let _ = membership.core.query(metrics::copy_from).await;
         metrics::endpoints(|state| lock(&membership.core.directory).states.get(&state).copied().unwrap_or(0));
@@ -112,5 +115,5 @@ pub(super) async fn metrics_text(State(daemon): App) -> Response {
     metrics::log_lines_dropped(logging::dropped_lines());
     let cluster = daemon.membership().map(|membership| membership.trust.stored().cluster_id);
     let kind = HeaderValue::from_static(METRICS_TEXT);
-    ([(header::CONTENT_TYPE, kind)], metrics::render(&daemon.recorder, cluster)).into_response()
+    ([(header::CONTENT_TYPE, kind)], metrics::render(&daemon.recorder, cluster, services)).into_response()
 }

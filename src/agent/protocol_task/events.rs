@@ -4,12 +4,14 @@ use gossipd_core::driver::{Notice, View};
 use gossipd_core::node::endpoints::store::RecordChange;
 use gossipd_core::node::{Cause, Degraded, Event, Health, Member};
 use gossipd_core::record::Status;
+use gossipd_core::record::network::{Endpoint, EndpointName};
 use gossipd_core::record::spec::SpecText;
 
 use super::Task;
 use super::messages::IdentityConflict;
 use crate::agent::convert::{self, ChangeHead};
 use crate::agent::mutex::lock;
+use crate::agent::symptoms::flapping::Seen;
 
 impl Task {
     pub(super) fn handle_event(&mut self, event: Event) {
@@ -26,10 +28,10 @@ impl Task {
             }
             Event::Endpoints { revision, cause, change, down_since_ms, has_tables } => {
                 tracing::trace!(revision, cause = cause.as_str(), ?change, "endpoints changed");
-                if let RecordChange::Endpoint { name, old, new } = &change {
-                    lock(&self.directory).endpoint_changed(*name, old.as_deref(), new.as_deref());
-                }
                 let (was_down, is_down) = down_since_ms;
+                if let RecordChange::Endpoint { name, old, new } = &change {
+                    self.endpoint_changed(*name, old.as_deref(), new.as_deref(), was_down.is_some());
+                }
                 let what = convert::record_change(&change, was_down, is_down);
                 self.event_log
                     .publish_marked(convert::change(ChangeHead { revision, time_ms, cause }, what), has_tables);
@@ -89,6 +91,11 @@ impl Task {
         });
     }
 
+    fn endpoint_changed(&self, name: EndpointName, old: Option<&Endpoint>, new: Option<&Endpoint>, was_down: bool) {
+        lock(&self.directory).endpoint_changed(name, old, new);
+        lock(&self.symptoms).services.endpoint_changed(self.clock.now().mono, name, old, new, was_down);
+    }
+
     fn member_changed(&self, revision: u64, cause: Cause, old: Option<Box<Member>>, new: Option<Box<Member>>) {
         let Some(member) = new.as_deref().or(old.as_deref()) else { return };
         lock(&self.directory).member_changed(self.driver.node(), old.as_deref(), new.as_deref());
@@ -100,6 +107,8 @@ impl Task {
         let before = old.as_ref().map_or("unknown", |old| old.status.word());
         let after = new.as_ref().map_or("forgotten", |new| new.status.word());
         let (id, address, word) = (member.swim.identity.id, member.swim.identity.addr, cause.as_str());
+        let [was, is] = [&old, &new].map(|member| member.as_deref().map(Seen::of));
+        lock(&self.symptoms).flapping.member_changed(self.clock.now().mono, id, was, is);
         let was_unreached = old.as_ref().is_some_and(|old| old.is_unreached);
         if before == after && was_unreached != member.is_unreached {
             tracing::info!(node = %id, hostname, %address, reached = was_unreached, "direct path to member changed");

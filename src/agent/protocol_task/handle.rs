@@ -17,6 +17,7 @@ use super::messages::{AckTarget, Channels, CoreProgress, Input, SpecReceipt};
 use super::rpc_client::Untrusted;
 use crate::agent::directory::SharedDirectory;
 use crate::agent::net::udp::Udp;
+use crate::agent::symptoms::SharedSymptoms;
 
 /// Handle to the protocol task. Cheap to clone.
 #[derive(Clone)]
@@ -25,6 +26,8 @@ pub(crate) struct CoreHandle {
     pub clock: Clock,
     /// In a [query](Self::query), it has the state of the node.
     pub(in crate::agent) directory: SharedDirectory,
+    /// In a query, they have the state of the node, too.
+    pub(in crate::agent) symptoms: SharedSymptoms,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) progress: watch::Receiver<CoreProgress>,
     /// Addresses whose nodes and this one refuse each other's certificates.

@@ -46,6 +46,7 @@ use super::metrics;
 use super::net::tls::Configs;
 use super::net::udp::Udp;
 use super::storage::shared::SharedState;
+use super::symptoms::{SharedSymptoms, Symptoms};
 
 /// Inputs that may wait: a few for each connection that may be open.
 const INPUTS_MAX: usize = 1_024;
@@ -93,8 +94,12 @@ pub(super) fn spawn(
     let untrusted = Untrusted::default();
     let task = Task::new(driver, env, receiver, inputs.downgrade(), progress_sender, untrusted.clone());
     let directory = Arc::clone(&task.directory);
+    let symptoms = Arc::clone(&task.symptoms);
     let handle = tokio::spawn(task.run(stop));
-    (CoreHandle { clock, directory, inputs, progress, untrusted, callers: callers::Callers::default() }, handle)
+    (
+        CoreHandle { clock, directory, symptoms, inputs, progress, untrusted, callers: callers::Callers::default() },
+        handle,
+    )
 }
 
 /// Defers due timers while datagrams wait: an answer that a timer waits for may be among them.
@@ -120,6 +125,7 @@ struct Task {
     disk: Disk,
     event_log: Arc<EventLog>,
     directory: SharedDirectory,
+    symptoms: SharedSymptoms,
     inputs: mpsc::Receiver<Input>,
     /// For replies to RPCs. Weak, so that the channel closes when the last [`CoreHandle`] is dropped.
     sender: mpsc::WeakSender<Input>,
@@ -141,6 +147,7 @@ impl Task {
         Self {
             rpc_client: Arc::new(RpcClient::new(cluster, driver.node().identity().id, tls, untrusted)),
             directory: Arc::new(Mutex::new(Directory::of(driver.node()))),
+            symptoms: Arc::new(Mutex::new(Symptoms::of(driver.node(), clock.now().mono))),
             disk: Disk::new(state),
             timer_deferral: TimerDeferral::default(),
             driver,

@@ -1,4 +1,4 @@
-//! The section of `status` about services of containers.
+//! The section of `status` about services.
 
 use std::fmt::Write as _;
 
@@ -10,6 +10,8 @@ use crate::sentences::on_lines;
 
 /// A longer name does not widen the other rows.
 const NAME_WIDTH_MAX: usize = 30;
+/// Rows of one state in the text. The JSON has all rows.
+const ROWS_MAX: usize = 10;
 
 /// Asks the daemon. No error ends `status`, whose findings matter more. None: the daemon is of an earlier version, and the user has not
 /// asked for the services (`is_required`).
@@ -32,11 +34,17 @@ pub(crate) fn section(status: &ServicesStatus, is_apart: bool) -> String {
     let mut out = format!("{}Services:   {summary}\n{}", gap(is_apart), gap(!status.rows.is_empty()));
     let states = status.rows.iter().map(|row| row.state.word().len()).fold("problem".len(), usize::max);
     let names = status.rows.iter().map(|row| row.name.len()).max().unwrap_or(0).min(NAME_WIDTH_MAX);
-    for ServiceRow { name, state, what, remedy, finding, .. } in &status.rows {
-        let remedy = finding.map_or_else(|| printable(remedy), |code| format!("see the finding {}", code.word()));
-        let _ = writeln!(out, "{:states$}   {:names$}   {}", state.word(), printable(name), printable(what));
-        let indent = format!("{:states$}   {:names$}   ", "", "");
-        let _ = writeln!(out, "{indent}{}", on_lines(&remedy, indent.len()));
+    let indent = format!("{:states$}   {:names$}   ", "", "");
+    for rows in status.rows.chunk_by(|a, b| a.state == b.state) {
+        for ServiceRow { name, state, what, remedy, finding, .. } in rows.iter().take(ROWS_MAX) {
+            let remedy = finding.map_or_else(|| printable(remedy), |code| format!("see the finding {}", code.word()));
+            let _ = writeln!(out, "{:states$}   {:names$}   {}", state.word(), printable(name), printable(what));
+            let _ = writeln!(out, "{indent}{}", on_lines(&remedy, indent.len()));
+        }
+        if let Some(next) = rows.get(ROWS_MAX) {
+            let (state, further) = (next.state.word(), rows.len() - ROWS_MAX);
+            let _ = writeln!(out, "{state:states$}   and {further} more: 'gossipctl status --format json' lists all");
+        }
     }
     out
 }

@@ -1,20 +1,21 @@
-//! API types of `GET /v1/status/services` and `/v1/status/volumes`: which services of containers do not run as wanted.
+//! API types of `GET /v1/status/services` and `/v1/status/volumes`: which services do not run as wanted.
 
 use serde::{Deserialize, Serialize};
 
 use super::{FindingCode, Severity};
 
-/// Response of `GET /v1/status/services`: the services of the cluster, as the services agent of this manager judges them.
+/// Response of `GET /v1/status/services`: the services of containers, as the services agent of this manager judges them, and on each
+/// node the other services that have failing checks and no usable endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ServicesStatus {
-    /// Why this node cannot judge the services. The other fields are empty then. `null`: it can.
+    /// Why this node cannot judge all services. The other fields have no services of containers then. `null`: it can.
     pub unknown: Option<String>,
-    /// Number of services that run as wanted.
+    /// Number of services of containers that run as wanted.
     pub as_wanted: usize,
-    /// Number of services that a label exempts.
+    /// Number of services of containers that a label exempts.
     pub exempt: usize,
-    /// Number of services that the agent has not watched for long enough, or whose specs it cannot read.
+    /// Number of services that this node has not watched for long enough, or whose specs its agent cannot read.
     pub not_judged: usize,
     /// The other services, the worst first. A service can have a row about its tasks, and a row about its update.
     pub rows: Vec<ServiceRow>,
@@ -63,11 +64,11 @@ pub struct ServiceRow {
     pub state: ServiceState,
     /// Number of slots whose task has run for 10 s, and can take traffic.
     pub serving: usize,
-    /// Number of slots that should have such a task.
+    /// Number of slots that should have such a task; without containers, of endpoints that are neither disabled nor drained.
     pub wanted: usize,
-    /// How long the state has lasted, in seconds, as far as this manager knows.
+    /// How long the state has lasted, in seconds, as far as this node knows.
     pub for_s: u64,
-    /// What has happened, with the reason that `docker service ps` gives.
+    /// What has happened, with the reason that `docker service ps` or the failed check gives.
     pub what: String,
     /// What to do next.
     pub remedy: String,
@@ -81,7 +82,7 @@ pub struct ServiceRow {
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub enum ServiceState {
-    /// No slot has been served for a minute.
+    /// No slot has been served for a minute. Or checks of its endpoints fail, and no endpoint is usable.
     Down,
     /// A slot has not been served for a minute, or its tasks keep failing.
     Short,

@@ -299,6 +299,10 @@ finding_codes! {
     TransferStalls = "transfer-stalls" by "doctor",
     /// Several endpoints or services have had one address in use for 10 s.
     AddressConflict = "address-conflict" by "status",
+    /// Other members cannot write to their state directories.
+    MembersStorage = "members-storage" by "status",
+    /// Other members have been suspect or down several times within minutes.
+    MembersFlapping = "members-flapping" by "status",
     /// At the last reload, the configuration had a mistake that would stop the next start.
     ConfigInvalid = "config-invalid" by "status",
 }

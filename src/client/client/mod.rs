@@ -139,7 +139,7 @@ impl Client {
         self.get("/v1/status/profile").await
     }
 
-    /// Returns the services of containers that do not run as wanted. Only a manager knows them.
+    /// Returns the services that do not run as wanted. Only a manager knows those of containers.
     ///
     /// # Errors
     /// See [`ClientError`]. A daemon before 0.6.0 does not have the route.

@@ -1,6 +1,6 @@
 //! `gossipctl status`: a summary of this node and its cluster, with findings.
 //!
-//! The daemon computes the findings, and its services agent judges the services.
+//! The daemon computes the findings. It judges the services together with its services agent.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ Examples:
   Check this node in a script:
     gossipctl status > /dev/null || echo 'gossip on this node needs attention'
 
-  Check the services, too, on a manager:
+  Check the services, too (those of containers on a manager):
     gossipctl status --services > /dev/null || echo 'this node or a service needs attention'
 
   Print the codes of all findings:
