@@ -49,12 +49,14 @@ pub(crate) fn nodes(text: &[u8]) -> BTreeSet<(String, String)> {
     parsed(&decoded(text)).filter_map(|(head, _)| Some((head.node_id()?.to_owned(), head.node.into_owned()))).collect()
 }
 
-/// The text of all files. Blocks.
-pub(crate) fn read(folder: &Path) -> io::Result<Vec<u8>> {
+/// The text of all files. Of a base, it has only the note, unless the [initial states](HistoryQuery::initial) are wanted. Blocks.
+pub(crate) fn read(folder: &Path, with_initial: bool) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     for (part, _) in PARTS {
         let [base, old, new] = open_part(folder, part)?;
-        base.map(|file| BufReader::new(file).read_until(b'\n', &mut text)).transpose()?;
+        if let Some(mut base) = base.map(BufReader::new) {
+            if with_initial { base.read_to_end(&mut text) } else { base.read_until(b'\n', &mut text) }?;
+        }
         for mut file in old.into_iter().chain(new) {
             file.read_to_end(&mut text)?;
             text.push(b'\n');
@@ -84,18 +86,19 @@ pub(crate) fn select(text: &[u8], query: &HistoryQuery) -> String {
         if query.since.as_deref().is_none_or(|since| head.time >= since) {
             chosen.extend(lasting.remove(&head.id).map(|(line, _)| line));
             chosen.push((head.seq, *line));
-        } else if head.trouble {
-            lasting.insert(&head.id, ((head.seq, *line), head.kind));
+        } else if head.trouble || query.initial && head.kind != "note" {
+            lasting.insert(&head.id, ((head.seq, *line), head));
         } else {
             lasting.remove(&head.id);
         }
     }
     // A service that was removed has no endpoint for ever.
-    let is_lasting = |(_, kind): &(_, &str)| *kind != "service" || query.service.is_some();
+    let is_lasting = |(_, head): &(_, &Head<'_>)| head.trouble && (head.kind != "service" || query.service.is_some());
     chosen.extend(lasting.into_values().filter(is_lasting).map(|(line, _)| line));
     chosen.sort_by_key(|(seq, _)| *seq);
-    // Each part has the note on its begin.
-    chosen.dedup();
+    // Each part has the note on its begin. Initial states without a number can be between these notes.
+    let mut unnumbered = BTreeSet::new();
+    chosen.retain(|(seq, line)| *seq > 0 || unnumbered.insert(*line));
     let surplus = query.limit.map_or(0, |limit| chosen.len().saturating_sub(limit));
     chosen.into_iter().skip(surplus).flat_map(|(_, line)| [line, "\n"]).collect()
 }

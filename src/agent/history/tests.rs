@@ -7,6 +7,7 @@ use std::time::{Instant, SystemTime};
 use gossipd_client::api::{HistoryEntry, HistoryQuery};
 
 use super::entries::{ended, gap, note};
+use super::files::Folder;
 use super::reading::{read, select};
 use super::recorder::{NOT_RUNNING, Recorder};
 use crate::agent::time::{rfc3339, unix_ms};
@@ -30,7 +31,10 @@ fn entry(kind: &str, id: &str, state: &str) -> HistoryEntry {
 }
 
 fn selected(folder: &Path, query: &HistoryQuery) -> Vec<HistoryEntry> {
-    select(&read(folder).unwrap(), query).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    select(&read(folder, query.initial).unwrap(), query)
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
 }
 
 #[test]
@@ -88,4 +92,28 @@ fn time_inside_a_gap_has_the_gap_and_a_time_after_it_has_nothing() {
         (query.since, query.until, query.node) = (Some(since.to_owned()), Some(until.to_owned()), Some("a".to_owned()));
         assert_eq!(selected(dir.path(), &query).len(), expected, "{since} to {until}");
     }
+}
+
+#[test]
+fn initial_states_are_those_of_the_objects_that_change_later() {
+    let dir = tempfile::tempdir().unwrap();
+    let folder = Folder { path: dir.path().to_owned(), bytes_max: BYTES_MAX };
+    let at = |time: &str, seq, id, state| {
+        let mut entry = entry("setting", id, state);
+        (entry.time, entry.seq) = (time.to_owned(), seq);
+        entry
+    };
+    folder.begin([at("", 0, "a", "drain"), at("", 0, "calm", "drain")].into_iter(), "3000").unwrap();
+    let changes = [at("3001", 1, "b", "pause"), at("3002", 2, "b", "drain"), at("3002", 3, "earlier", "pause")];
+    folder.append(&changes).unwrap();
+    folder.append(&[at("3005", 4, "a", "active"), at("3006", 5, "b", "active")]).unwrap();
+
+    let told = |since: &str, initial| {
+        let mut query = HistoryQuery::default();
+        (query.since, query.initial) = (Some(since.to_owned()), initial);
+        Vec::from_iter(selected(dir.path(), &query).iter().map(|entry| format!("{} {}", entry.id, entry.state)))
+    };
+    assert_eq!(told("3004", false), ["a active", "b active"]);
+    assert_eq!(told("3004", true), ["a drain", "b drain", "a active", "b active"]);
+    assert_eq!(told("2000", true)[..3], ["note begins", "a drain", "b pause"]);
 }

@@ -66,7 +66,7 @@ async fn get_history(State(daemon): App, Params(mut query): Params<HistoryQuery>
     let folder = daemon.settings.state_dir.join(FOLDER);
     let gap = lock(&shared.unwritten).as_ref().and_then(stream_body::line);
     let answer = tokio::task::spawn_blocking(move || {
-        let text = reading::read(&folder)
+        let text = reading::read(&folder, query.initial && query.since.is_some())
             .map_err(|error| Problem::internal(format!("cannot read {}: {error}", folder.display())))?;
         if let Some(node) = &mut query.node {
             let members =

@@ -76,4 +76,6 @@ pub struct HistoryQuery {
     pub service: Option<String>,
     /// Only the last so many changes.
     pub limit: Option<usize>,
+    /// With `since`: also the state that each object had before its first change in the answer. The `time` of a state from before the history is empty.
+    pub initial: bool,
 }

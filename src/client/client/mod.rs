@@ -413,10 +413,17 @@ impl Client {
     /// # Errors
     /// A problem `bad-request`, `ambiguous`, `busy`, `conflict` (the history is turned off); `not-found` from gossipd 0.3.0.
     pub async fn history(&self, query: &HistoryQuery) -> Result<Vec<HistoryEntry>, ClientError> {
-        let HistoryQuery { since, until, node, service, limit } = query;
+        let HistoryQuery { since, until, node, service, limit, initial } = query;
         let limit = &limit.map(|limit| limit.to_string());
-        let query =
-            query_of([("since", since), ("until", until), ("node", node), ("service", service), ("limit", limit)]);
+        let initial = &initial.then(|| "true".to_owned());
+        let query = query_of([
+            ("since", since),
+            ("until", until),
+            ("node", node),
+            ("service", service),
+            ("limit", limit),
+            ("initial", initial),
+        ]);
         let lines = self.text(&format!("/v1/history{query}")).await?;
         let entries: Result<_, _> = lines.lines().map(serde_json::from_str).collect();
         entries.map_err(|error| ClientError::Protocol(format!("invalid line from the daemon: {error}")))
