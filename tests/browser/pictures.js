@@ -19,12 +19,21 @@ async function livePage(page) {
     while (!printed.includes("Ctrl-C")) printed += await once(dev.stdout, "data");
     const ctl = (node, ...words) => execFileSync(join(programs, "gossipctl"), ["--socket", join(work, `gossipd-dev-${dev.pid}/${node}.sock`), ...words]);
     for (const node of ["node1", "node2", "node3"]) ctl(node, "endpoint", "add", "web", "--port", "80");
+    ctl("node2", "endpoint", "add", "db", "--port", "5432");
     await page.goto(printed.match(/http:\/\/127\S+/)[0]);
     await page.getByLabel("Kill node2").waitFor();
+    // The strips cover five minutes.
+    const after = seconds => page.waitForTimeout(seconds * 1000);
+    await after(75);
+    await page.getByLabel("Kill node3").click();
+    await after(25);
+    await page.getByLabel("Start node3").click();
+    await after(90);
     ctl("node1", "node", "drain", "--wait", "--reason", "kernel update", "node3");
+    await after(70);
     await page.getByLabel("Kill node2").click();
-    await page.getByText("after the kill").waitFor();
-    await page.getByText("1 member is down").waitFor();
+    await after(35);
+    await page.mouse.move(0, 0);
     await page.screenshot({ path: join(root, "docs/live-page.png") });
   } finally {
     dev.kill();
@@ -66,6 +75,6 @@ async function playground(page) {
 }
 
 const [, , only] = process.argv;
-if (only !== "playground") await livePage(await browser.newPage({ viewport: { width: 1200, height: 720 } }));
+if (only !== "playground") await livePage(await browser.newPage({ viewport: { width: 1280, height: 800 } }));
 if (only !== "live-page") await playground(await browser.newPage({ viewport: { width: 860, height: 800 } }));
 await browser.close();

@@ -10,6 +10,9 @@ use crate::harness::{command, is_root, wait_for};
 
 /// Ends each message of the pipe.
 const END: u8 = 0;
+/// JavaScript: functions for the expressions of tests.
+const HELPERS: &str = "var $ = id => document.getElementById(id);
+    var isLive = () => $('observer').innerText !== '' && !document.body.classList.contains('lost');";
 
 pub(crate) struct Browser {
     child: Child,
@@ -39,6 +42,8 @@ impl Browser {
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         let session = browser.call("Target.attachToTarget", &attach)["sessionId"].as_str().unwrap().to_owned();
         browser.session = Some(session);
+        browser.call("Page.enable", &json!({}));
+        browser.call("Page.addScriptToEvaluateOnNewDocument", &json!({"source": HELPERS}));
         browser.set_width(1000);
         browser.load(url);
         browser

@@ -220,10 +220,12 @@ fn web_page_needs_its_token_and_restarts_a_killed_node() {
     let ask = |head: &str| http(addr.parse().unwrap(), head).unwrap();
     let page = |token: &str, host: &str| ask(&format!("GET /?token={token} HTTP/1.1\r\nHost: {host}")).status;
     assert_eq!([page(token, addr), page("x", addr), page("", addr), page(token, "evil.example")], [200, 403, 403, 403]);
-    let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; frame-ancestors 'none'";
+    let policy = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; frame-ancestors 'none'";
     let page = ask(&format!("GET /?token={token} HTTP/1.1\r\nHost: {addr}"));
     assert_eq!(page.header("content-security-policy"), Some(policy));
-    assert!(!page.body.contains("{{") && !page.body.contains("://"), "the page is complete, and loads nothing else");
+    assert!(!page.body.contains("{{") && !page.body.contains("://"), "the page is complete, and names no other host");
+    let file = |token: &str, host: &str| ask(&format!("GET /{token}/page.js HTTP/1.1\r\nHost: {host}")).status;
+    assert_eq!([file(token, addr), file("x", addr), file(token, "evil.example")], [200, 403, 403]);
     let api = |request: &str| ask(&format!("{request} HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}"));
     assert_eq!(ask(&format!("GET /v1/members HTTP/1.1\r\nHost: {addr}")).status, 403);
     assert_eq!(api("GET /v1/join-tokens/worker").status, 404);
@@ -264,18 +266,15 @@ fn web_page_starts_nodes_while_no_daemon_answers() {
     ));
     browser.eval(&click("Kill node1"));
     // Then the other daemon tells what happens.
-    browser.wait_until("cluster.isLive && /node1 is down/.test($('timeline').innerText)");
+    browser.wait_until("isLive() && /node1 is down/.test($('events').innerText)");
     browser.eval(&click("Kill node2"));
-    browser.wait_until(&format!(
-        "!cluster.isLive && {buttons}.includes('Start node1') && {buttons}.includes('Start node2')"
-    ));
+    browser.wait_until(&format!("!isLive() && {buttons}.includes('Start node1') && {buttons}.includes('Start node2')"));
     // Also if the page has never seen a daemon.
     browser.load(url);
     browser.wait_until(&format!("{buttons} === 'Start node1,Start node2'"));
     browser.eval(&click("Start node1"));
     browser.eval(&click("Start node2"));
-    browser
-        .wait_until(&format!("cluster.isLive && {buttons}.includes('Kill node1') && {buttons}.includes('Kill node2')"));
+    browser.wait_until(&format!("isLive() && {buttons}.includes('Kill node1') && {buttons}.includes('Kill node2')"));
 }
 
 #[test]

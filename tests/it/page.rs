@@ -1,4 +1,4 @@
-//! The web page of `gossipctl ui` in a browser, with real daemons.
+//! The web page of `gossipctl ui` in a browser, with real daemons. `tests/browser` has a whole night, and a large cluster.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
@@ -6,7 +6,6 @@ use std::process::{Child, Stdio};
 use gossipd::record::Status;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::Value;
 
 use crate::browser::Browser;
 use crate::harness::{Node, start_cluster, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status};
@@ -14,7 +13,7 @@ use crate::monitoring::manager_whose_agent_says;
 use crate::sandbox::has_programs;
 
 /// JavaScript: the names of the visible nodes, in order.
-const NAMES: &str = r#"[...$("nodes").children].filter(row => row.offsetHeight).map(row => row.querySelector("strong").textContent).join(" ")"#;
+const NAMES: &str = r#"[...$("nodes").querySelectorAll("td.name > a")].map(link => link.textContent).join(" ")"#;
 
 /// `gossipctl ui`, with its page in a browser.
 struct Page {
@@ -42,7 +41,7 @@ impl Page {
     }
 
     fn wait_until_live(&mut self, nodes: usize) {
-        self.browser.wait_until(&format!("cluster.isLive && {NAMES}.split(' ').length === {nodes}"));
+        self.browser.wait_until(&format!("isLive() && {NAMES}.split(' ').length === {nodes}"));
     }
 }
 
@@ -66,7 +65,7 @@ fn availability(observer: &Node, node: &Node) -> (String, Option<String>) {
 
 #[test]
 #[ignore = "needs chromium"]
-fn page_shows_findings_and_failed_nodes_first_and_keeps_the_focus() {
+fn page_shows_troubles_and_failed_nodes_first_and_keeps_the_focus() {
     if !has_programs(&["chromium"]) {
         return;
     }
@@ -75,8 +74,8 @@ fn page_shows_findings_and_failed_nodes_first_and_keeps_the_focus() {
     page.wait_until_live(5);
     page.browser.wait_until(&format!("{NAMES} === 'node1 node2 node3 node10 node20'"));
     // A busy host can have findings of its own.
-    page.browser.wait_until("findings.length || $('findings').innerText.trim() === 'None'");
-    assert_eq!(page.browser.eval("$('findings').ariaLive"), "polite");
+    page.browser.wait_until("/^(Nothing is wrong|\\d warnings?)$/.test($('troubles-title').innerText)");
+    assert_eq!(page.browser.eval("$('troubles').querySelector('ul').ariaLive"), "polite");
 
     // The row with the focus moves, and another one appears above it.
     page.browser.eval(&format!("{}.focus()", button("Drain node10")));
@@ -87,21 +86,22 @@ fn page_shows_findings_and_failed_nodes_first_and_keeps_the_focus() {
     }
     page.browser.wait_until(&format!("{NAMES} === 'node10 node20 node1 node2 node3'"));
     assert_eq!(page.browser.eval("document.activeElement.ariaLabel"), "Drain node10");
-    page.browser.wait_until("/^Warning .*(node10.*node20|node20.*node10)/m.test($('findings').innerText)");
-    assert!(page.browser.eval("$('findings').innerText").as_str().unwrap().contains("\nWhat to do: "));
-    let events = page.browser.eval("$('timeline').innerText");
+    page.browser.wait_until("$('troubles').innerText.includes('2 nodes are down: node10, node20')");
+    page.browser.wait_until("$('troubles').textContent.includes('What to dostart gossipd there')");
+    let events = page.browser.eval("$('events').innerText");
     assert!(
-        ["node10 is down: ", "node10 are down: "].iter().any(|row| events.as_str().unwrap().contains(row)),
+        ["node10 is down\n", "node10 are down\n"].iter().any(|row| events.as_str().unwrap().contains(row)),
         "{events}"
     );
     assert!(!events.as_str().unwrap().contains("gossip"), "{events}");
 
-    // By keyboard: the button filters, and a second press ends that.
-    let down = "$('counts').querySelector('[data-status=down]')";
+    // By keyboard: the count filters, and a second press ends that.
+    let down = "$('nodes').querySelector('.counts a')";
     page.browser.wait_until(&format!("{down}.innerText === '2 down'"));
     page.browser.eval(&format!("{down}.focus()"));
     page.browser.press("Enter", 13, "\r");
-    page.browser.wait_until(&format!("{NAMES} === 'node10 node20' && {down}.ariaPressed === 'true'"));
+    page.browser.wait_until(&format!("{NAMES} === 'node10 node20' && {down}.ariaCurrent === 'true'"));
+    page.browser.eval(&format!("{down}.focus()"));
     page.browser.press("Enter", 13, "\r");
     page.browser.wait_until(&format!("{NAMES} === 'node10 node20 node1 node2 node3'"));
 }
@@ -114,9 +114,9 @@ fn page_names_a_service_that_is_down() {
     }
     let node = manager_whose_agent_says(testkit::contract::line("answer services"));
     let mut page = Page::of(&node);
-    page.browser.wait_until("$('judged').innerText === 'Services: 7 as wanted, 1 down, 1 exempt'");
+    page.browser.wait_until("$('troubles').innerText.includes('Services: 7 as wanted, 1 exempt')");
     page.browser.wait_until(
-        "$('outages').querySelector('.problem').innerText.startsWith('down shop 0 of 2 tasks for 2 min: ')",
+        "/^Problem\\s+Service shop is down\\s[^]*0 of 2 tasks for 2 min: /.test($('troubles').querySelector('li').innerText)",
     );
 }
 
@@ -139,7 +139,8 @@ fn page_drains_with_a_reason_and_undoes_it() {
     page.browser.eval(r#"$("reason").value = "<img src=x> \u202Eksid""#);
     page.click("Drain");
     page.browser.wait_until(r#"$("nodes").innerText.includes("<img src=x> \\u{202e}ksid")"#);
-    page.browser.wait_until(r#"$("timeline").innerText.includes("drain, reason: <img src=x> \\u{202e}ksid")"#);
+    page.browser
+        .wait_until(r#"$("events").innerText.includes("node2 is drained\nby node1 · <img src=x> \\u{202e}ksid")"#);
     assert_eq!(page.browser.eval(r#"document.images.length + document.body.textContent.split("\u202E").length"#), 1);
     let reason = Some("<img src=x> \u{202e}ksid".to_owned());
     assert_eq!(availability(&nodes[0], &nodes[1]), ("drain".to_owned(), reason));
@@ -156,7 +157,7 @@ fn page_drains_with_a_reason_and_undoes_it() {
     page.browser
         .wait_until("$('notice').innerText.trim().replace(/\\s+/g, ' ') === 'node2 is now set to drain. Close'");
     assert_eq!(nodes[1].ctl(&["leave"]).code, 0);
-    page.browser.wait_until("/^Problem The lists below get no changes. This page shows .*\\nWarning this node is in no cluster\\n/.test($('findings').innerText)");
+    page.browser.wait_until("/Problem\\s+The lists below get no changes.\\s+This page shows .*\\s+Warning\\s+this node is in no cluster\\n/i.test($('troubles').innerText)");
 }
 
 #[test]
@@ -191,102 +192,42 @@ fn page_shows_its_last_state_without_a_daemon_and_all_events_after_an_interrupti
 
     // The page hears nothing. The node is drained and activated meanwhile, so that the two states do not differ.
     page.signal_server(Signal::SIGSTOP);
-    page.browser.wait_until(&format!("!cluster.isLive && {is_grey}"));
-    let told = "/The daemon does not answer .* This page shows the state of \\d+:\\d+:\\d+\\.\\nWhat to do: /";
-    page.browser.wait_until(&format!("{told}.test($('findings').innerText)"));
+    page.browser.wait_until(&format!("!isLive() && {is_grey}"));
+    let told = "/The daemon does not answer .*\\s+This page shows the state of \\d+:\\d+:\\d+\\.\\s+What to do/";
+    page.browser.wait_until(&format!("{told}.test($('troubles').innerText)"));
     nodes[0].ctl(&["node", "drain", "--reason", "new disk", "node2"]).ok();
     nodes[0].ctl(&["node", "activate", "node2"]).ok();
     page.signal_server(Signal::SIGCONT);
-    page.browser.wait_until("cluster.isLive && $('timeline').innerText.includes('active')");
-    let events = page.browser.eval("$('timeline').innerText");
-    let events: Vec<_> = events.as_str().unwrap().lines().filter(|line| line.contains("availability")).collect();
-    assert!(events[0].ends_with("node2: availability is now active"), "{events:?}");
-    assert!(events[1].ends_with("node2: availability is now drain, reason: new disk"), "{events:?}");
+    page.browser.wait_until(
+        "isLive() && /node2 is active\\n[^]*node2 is drained\\nby node1 · new disk/.test($('events').innerText)",
+    );
+    assert_eq!(page.browser.eval("$('events').innerText.match(/is (active|drained)/g).length"), 2);
 
-    // After a restart, the daemon has no history of the time before.
+    // After a restart, the daemon's stream has no changes of the time before.
     nodes[0].kill();
-    page.browser.wait_until(&format!("{is_grey} && {told}.test($('findings').innerText)"));
+    page.browser.wait_until(&format!("{is_grey} && {told}.test($('troubles').innerText)"));
     nodes[1].ctl(&["node", "drain", "--reason", "new fan", "self"]).ok();
     nodes[0].start();
-    page.browser.wait_until(&format!("!({is_grey}) && $('timeline').innerText.includes('drain, reason: new fan')"));
+    page.browser.wait_until(&format!("!({is_grey}) && $('events').innerText.includes('by node2 · new fan')"));
 }
 
 #[test]
 #[ignore = "needs chromium"]
-fn page_on_a_phone_has_labels_and_large_targets() {
+fn page_of_a_node_without_a_history_says_so_and_shows_what_it_sees() {
     if !has_programs(&["chromium"]) {
         return;
     }
-    let nodes = start_cluster(&["node1"]);
-    nodes[0].ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
-    let mut page = Page::of(&nodes[0]);
+    let mut node = Node::new("a").with_config("history.size = '0'");
+    node.start();
+    node.init();
+    let mut page = Page::of(&node);
     page.wait_until_live(1);
-    page.browser.wait_until("$('services').innerText.includes('web')");
-    page.browser.set_width(400);
-    let labels = "[...document.querySelectorAll('td')].map(cell => getComputedStyle(cell, '::before').content).join()";
-    let expected = r#""Node","Status","Availability","Round trip","Actions","Service","Node","State","Address""#;
-    page.browser.wait_until(&format!("{labels} === '{expected}'"));
-    let small = "[...document.querySelectorAll('a, button, input')].filter(one => one.offsetHeight && (one.offsetHeight < 44 || one.offsetWidth < 44)).map(one => one.outerHTML)";
-    assert_eq!(page.browser.eval(small), Value::Array(Vec::new()));
-    assert_eq!(page.browser.eval("document.documentElement.scrollWidth"), 400);
-    // The links stay in reach.
-    let bottom = "document.querySelector('nav').getBoundingClientRect().bottom";
-    page.browser.eval("document.querySelector('[href=\"#services-title\"]').click()");
-    page.browser.wait_until(&format!("$('services-title').getBoundingClientRect().top >= {bottom} && {bottom} > 0"));
-}
-
-#[test]
-#[ignore = "needs chromium"]
-fn change_of_one_node_among_a_thousand_changes_one_row() {
-    if !has_programs(&["chromium"]) {
-        return;
-    }
-    let nodes = start_cluster(&["node1"]);
-    let mut page = Page::of(&nodes[0]);
-    page.wait_until_live(1);
-    let changed = page.browser.eval(
-        r#"(() => {
-            const [one] = cluster.members.values();
-            const set = (number, status) => cluster.members.set(`${number}`, { ...one, id: `${number}`, hostname: `other${number}`, status });
-            for (let number = 1; number < 1000; number++) set(number, "ready");
-            drawNodes();
-            const observer = new MutationObserver(() => { });
-            observer.observe($("nodes"), { attributes: true, characterData: true, childList: true, subtree: true });
-            set(500, "down");
-            drawNodes();
-            const rows = observer.takeRecords().flatMap(({ target, addedNodes }) => target === $("nodes") ? [...addedNodes] : [target.closest("tr")]);
-            return [$("nodes").children.length, $("nodes").firstChild.innerText.split(/\s/)[0], new Set(rows).size].join(" ");
-        })()"#,
-    );
-    assert_eq!(changed, "1000 other500 1");
-}
-
-#[test]
-#[ignore = "needs chromium"]
-fn partition_takes_one_row_for_its_nodes_in_both_lists() {
-    if !has_programs(&["chromium"]) {
-        return;
-    }
-    let nodes = start_cluster(&["node1"]);
-    let mut page = Page::of(&nodes[0]);
-    page.wait_until_live(1);
-    let rows = page.browser.eval(
-        r#"(() => {
-            $("timeline").replaceChildren();
-            const entries = [];
-            for (const [old, status, ms] of [["ready", "suspect", 0], ["suspect", "down", 300], ["down", "ready", 9300]]) {
-                for (const hostname of ["a", "b", "c"]) {
-                    const time = new Date(1e12 + ms).toISOString();
-                    note({ topic: "members", time, old: { hostname, status: old }, new: { hostname, status } });
-                    entries.push({ kind: "node", id: hostname, what: hostname, state: status, trouble: status !== "ready", time });
-                }
-            }
-            return [...$("timeline").children, ...historyRows(entries)].map(row => `${row.children[1].textContent}|${row.lastChild.textContent}`);
-        })()"#,
-    );
-    let expected =
-        ["a, b, c are ready|", "a, b, c are down|suspect for 300 ms", "a, b, c: down|suspect for 300 ms; lasted 9.0 s"];
-    assert_eq!(rows, Value::from(expected.to_vec()));
+    page.browser
+        .wait_until("$('events').innerText.includes('The history is not available: this node keeps no history')");
+    node.ctl(&["node", "drain", "a"]).ok();
+    page.browser.wait_until("$('events').innerText.includes('a is drained')");
+    let states = "[...$('nodes').querySelectorAll('a.strip i')].map(piece => piece.className).join()";
+    page.browser.wait_until(&format!("{states} === 'unknown,good,planned'"));
 }
 
 #[test]
@@ -300,7 +241,8 @@ fn page_server_that_ends_is_named_by_the_page() {
     page.wait_until_live(1);
     page.signal_server(Signal::SIGKILL);
     wait_for("gossipctl ui to end", || page.server.try_wait().unwrap().map(drop).ok_or_else(|| "it runs".to_owned()));
-    page.browser.wait_until("$('findings').innerText.startsWith(\"Problem 'gossipctl ui' does not answer.\")");
+    page.browser
+        .wait_until("$('troubles').querySelector('.bad h3').textContent === \"'gossipctl ui' does not answer.\"");
 }
 
 #[test]
@@ -315,7 +257,7 @@ fn page_shows_what_has_happened_before_a_restart() {
     node.ctl(&["node", "update", "--availability", "drain", "--reason", "<b>kernel</b>", "a"]).ok();
     node.terminate_and_restart();
     let mut page = Page::of(&node);
-    for text in ["node a: drain, by a (<b>kernel</b>)", "gossipd did not run"] {
-        page.browser.wait_until(&format!("$('earlier').innerText.includes('{text}')"));
+    for text in ["a is drained\\nby a · <b>kernel</b>", "gossipd did not run"] {
+        page.browser.wait_until(&format!("$('events').innerText.includes('{text}')"));
     }
 }

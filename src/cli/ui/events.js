@@ -1,130 +1,159 @@
-// The lists of events: those since the page was opened, and the daemon's history. Changes that belong together share a row.
-"use strict";
-const EVENTS_MAX = 300;
-// Equal changes of several objects within this time are one row.
-const TOGETHER_MS = 2000;
-const NAMES_MAX = 5;
+// The lists of events, in sentences: the last day, and the moment that a click on a strip has chosen.
+
+/** @import { Part } from "./dom.js" */
+/** @import { Event } from "./folding.js" */
+/** @import { Entry } from "./types.js" */
+import { lastClick } from "./actions.js";
+import { SPANS, href, place } from "./address.js";
+import { now } from "./api.js";
+import { h, quote } from "./dom.js";
+import { fold } from "./folding.js";
+import { countUntil, log } from "./log.js";
+import { PAGE_ROWS, dotted, filtered, link, listOf, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
+import { cluster, hostname } from "./stream.js";
+import { isStart } from "./timeline.js";
+import { clock, day, dayAndClock, duration } from "./words.js";
+
+/** @typedef {(entry: Entry) => boolean} Choice */
+
+// The entries of one list, at most.
+const ENTRIES_MAX = 2000;
+// A moment reaches so far to each side, as a share of a strip.
+const MOMENT_SHARE = 1 / 96;
+const MOMENT_MS_MIN = 15_000;
+
+/** @type {Record<string, string>} */
 const CAUSES = {
-  "probe-timeout": "no answer", refuted: "it answers after all", returned: "back again", contact: "it has answered",
-  gossip: "another node reports it", sync: "another node reports it", reaped: "it was away for too long",
+  "probe-timeout": "no answer", reaped: "it was away for too long",
   replaced: "another node has taken over its address", spec: "an operator has removed it",
+  // These say only how this node has learned of the change.
+  gossip: "", sync: "", contact: "", refuted: "", returned: "", left: "", metadata: "", local: "",
 };
-// By host name: the last click that has stopped a node of `gossipd dev`, and the row that has the node as suspect.
-const clicks = new Map(), suspects = new Map();
-// The last row of each status.
-const statusRows = new Map();
 
-const duration = ms => ms < 1000 ? `${ms} ms` : ms < 100_000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 60_000)} min`;
+/** @type {Record<string, string>} By kind and state. */
+const PREDICATES = {
+  "node left": "has left the cluster", "node gone": "is no longer listed",
+  "setting drain": "is drained", "setting pause": "is paused", "setting active": "is active",
+  "endpoint gone": "is removed", "service no usable endpoint": "has no usable endpoint",
+  "register set": "is set", "register gone": "is deleted",
+};
 
-function listOf(names) {
-  const more = names.length - NAMES_MAX, between = names[0]?.includes(",") ? "; " : ", ";
-  return [...names.slice(0, NAMES_MAX).flatMap(name => [between, quote(name)]).slice(1), more > 0 ? ` and ${more} more` : ""];
+/**
+ * The node that an entry belongs to.
+ * @param {Entry} entry
+ */
+export const nodeIdOf = ({ kind, id, node }) => node ? id.split("/")[kind === "endpoint" ? 1 : 0] : "";
+
+/**
+ * @param {Entry} entry
+ * @returns {Part[]}
+ */
+function subject(entry) {
+  const { kind, what, node, services: [service] = [] } = entry;
+  if (kind === "service") return [link("service", service)];
+  if (kind === "gap") return [`Gap on ${what === "this node" ? hostname(cluster.node) : what}`];
+  if (!node) return [quote(what.replace(/^./, letter => letter.toUpperCase()))];
+  const owner = nodeLink(nodeIdOf(entry), node);
+  if (kind !== "endpoint") return [owner, quote(what.slice(`node ${node}`.length))];
+  const task = what.slice("endpoint ".length, -`, ${node}`.length);
+  return [service ? link("service", service, task) : quote(task), " on ", owner];
 }
 
-function eventRow(time, className) {
-  const date = new Date(time), isToday = date.toDateString() === new Date().toDateString();
-  const stamp = element("time", `${isToday ? "" : `${date.toLocaleDateString()} `}${clock(date)}.${String(date.getMilliseconds()).padStart(3, "0")}`);
-  const item = element("li"), text = element("span", "", className), times = element("div", "", "dim");
-  stamp.dateTime = time;
-  stamp.title = date.toLocaleString();
-  item.append(stamp, text, times);
-  return { item, text, times, at: date.getTime(), names: [] };
+/**
+ * @param {Entry[]} entries Equal changes.
+ * @returns {Part[]}
+ */
+export function sentence(entries) {
+  const [entry] = entries;
+  const { kind, state } = entry;
+  const isPlain = ["node", "endpoint", "service"].includes(kind);
+  const predicate = isStart(entry) ? "is starting" : PREDICATES[`${kind} ${state}`] ?? (isPlain ? `is ${state}` : "");
+  const agreed = entries.length > 1 ? predicate.replace(/^is/, "are").replace(/^has/, "have") : predicate;
+  const noun = kind === "service" && (entries.length > 1 ? "Services " : "Service ");
+  return [noun, ...listOf(entries, subject), ...agreed ? [` ${agreed}`] : [": ", quote(state)]];
 }
 
-// ---- since the page was opened ----
-
-function noteClick(name, action) {
-  if (action === "kill" || action === "pause") clicks.set(name, { at: Date.now(), word: action === "kill" ? "kill" : "freeze" });
-  else clicks.delete(name);
+/**
+ * @param {Entry} entry
+ * @returns {Part}
+ */
+export function reason({ kind, why = "" }) {
+  const [cause, ...rest] = why.split("; ");
+  const ofNode = [CAUSES[cause] ?? cause, ...rest].filter(Boolean).join("; ");
+  const text = kind === "node" ? ofNode : kind === "gap" ? cause : why;
+  return text && quote(text);
 }
 
-function liveRow(time, className) {
-  const row = eventRow(time, className);
-  $("timeline").prepend(row.item);
-  $("no-events")?.remove();
-  if ($("timeline").children.length > EVENTS_MAX) $("timeline").lastChild.remove();
-  return row;
+/** @param {Event} event */
+function details({ entries: [entry, ...others], times, lastedMs }) {
+  const { at, state, by, after, count, previous, node = "" } = entry;
+  const click = state === "down" && lastClick(node, at);
+  return dotted(
+    by && ["by ", quote(by)],
+    reason(others.length && entry.kind === "node" ? { ...entry, why: entry.why?.split("; ")[0] } : entry),
+    click && `detected ${duration(at - click.at)} after the ${click.word}`,
+    state === "down" && previous?.state === "suspect" && Number.isFinite(previous.at) && h("span.whole", {}, `suspect for ${duration(at - previous.at)}`),
+    times > 1 && `${times} times`,
+    lastedMs >= 0 && h("span.whole", {}, `lasted ${duration(lastedMs)}${times > 1 ? " in all" : ""}`),
+    Boolean(count) && `the last of ${count} further changes in a minute`,
+    after && `at some time after ${dayAndClock(Date.parse(after))}`);
 }
 
-function showNames(row) {
-  const [is, has] = row.names.length > 1 ? ["are", "have"] : ["is", "has"];
-  if (!row.names.length) row.item.remove();
-  row.text.replaceChildren(...listOf(row.names), row.status === "left" ? ` ${has} left the cluster` : ` ${is} ${row.status}${row.why}`);
+/** @param {Entry} entry */
+function toneOfEntry(entry) {
+  const hasState = ["node", "endpoint", "service", "finding"].includes(entry.kind) || `${entry.kind} ${entry.state}` in PREDICATES;
+  return hasState && entry.kind !== "register" ? toneOf(isStart(entry) ? "starting" : entry.state) : "none";
 }
 
-function noteStatus(name, status, why, time) {
-  const at = Date.parse(time), suspected = suspects.get(name), click = clicks.get(name);
-  let row = statusRows.get(status);
-  if (!row?.item.isConnected || at - row.at > TOGETHER_MS || row.names.includes(name)) {
-    statusRows.set(status, row = Object.assign(liveRow(time, status), { status, why }));
-  }
-  row.names.push(name);
-  showNames(row);
-  if (status === "suspect") suspects.set(name, { row, at });
-  else suspects.delete(name);
-  if (status !== "down") return;
-  clicks.delete(name);
-  // The row of the verdict replaces that of the suspicion.
-  if (suspected) showNames(Object.assign(suspected.row, { names: suspected.row.names.filter(other => other !== name) }));
-  const times = [click && `detected ${duration(at - click.at)} after the ${click.word}`, suspected && `suspect for ${duration(at - suspected.at)}`];
-  setText(row.times, times.filter(Boolean).join("; "));
+/**
+ * @param {Event[]} events
+ * @param {Choice} isMarked
+ */
+const eventList = (events, isMarked = () => false) => h("ol.events", {}, events.map(event => {
+  const [entry] = event.entries;
+  return h("li", { key: `${entry.id} ${entry.at} ${entry.state}`, class: event.entries.some(isMarked) && "marked" },
+    h("div.when", {}, time(entry.at, clock(entry.at)), h("div", {}, day(entry.at))),
+    h("div.what", { class: toneOfEntry(entry) }, h("div", {}, sentence(event.entries)), h("div.dim", {}, details(event))));
+}));
+
+/** @param {Entry[]} entries */
+const matching = entries => filtered(entries, ({ what, state, why, by, services }) => [what, state, why, by, services?.join(" ")]);
+
+/**
+ * The events of the last day.
+ * @param {string} title
+ * @param {Choice} isWanted
+ */
+export function eventSection(title, isWanted = () => true, first = PAGE_ROWS) {
+  const entries = matching(log.entries.slice(countUntil(now() - SPANS[0].ms)).filter(isWanted));
+  const [events, more] = paged("events", fold(entries.slice(-ENTRIES_MAX)), first);
+  const end = entries.length > ENTRIES_MAX ? "'gossipctl history' has earlier changes." : `No ${events.length ? "other " : ""}change in the last day.`;
+  return section("events", title, null, eventList(events), more || remark(log.error ? `The history is not available: ${log.error}` : end));
 }
 
-function note({ topic, cause, time, old, new: now }) {
-  const value = now ?? old;
-  if (topic === "members") {
-    const name = value.hostname ?? hostname(value.id), why = CAUSES[cause] ? `: ${CAUSES[cause]}` : "";
-    if (!now) liveRow(time, "left").text.append(quote(name), ` is no longer listed${why}`);
-    else if (old?.status !== now.status) noteStatus(name, now.status, why, time);
-    else if (old.availability !== now.availability) {
-      const reason = reasonOf(now);
-      liveRow(time, "").text.append(quote(name), `: availability is now ${now.availability}${reason && ", reason: "}`, quote(reason));
-    }
-    refreshSoon();
-  } else if (value.service && old?.state !== now?.state) {
-    const words = [quote(value.service.name), " on ", quote(hostname(value.node)), now ? ` is ${now.state}` : " is removed"];
-    liveRow(time, now?.state ?? "left").text.append(...words);
-  }
-}
+/**
+ * The events of the whole cluster around the moment in the address.
+ * @param {Choice} isOwn Whether an entry is about the object of the view.
+ */
+export function momentSection(isOwn) {
+  const { at, span } = place;
+  if (at === null) return null;
+  const reachMs = Math.max(MOMENT_MS_MIN, span.ms * MOMENT_SHARE);
+  const around = matching(log.entries.slice(countUntil(at - reachMs), countUntil(at + reachMs)));
+  // Among too many events, those of the object and the nearest ones stay.
+  /** @param {Entry} entry */
+  const distance = entry => Math.abs(entry.at - at) + (isOwn(entry) ? 0 : reachMs);
+  const kept = new Set([...around].sort((a, b) => distance(a) - distance(b)).slice(0, PAGE_ROWS));
+  const events = fold(around.filter(entry => kept.has(entry)));
 
-// ---- what the daemon has recorded before ----
-
-// A trouble takes in its suspicion and its end.
-function foldTroubles(entries) {
-  const folded = [], lasting = new Map();
-  for (const entry of entries) {
-    const before = lasting.get(entry.id), passedMs = before && Date.parse(entry.time) - Date.parse(before.time);
-    lasting.delete(entry.id);
-    if (entry.trouble) lasting.set(entry.id, entry);
-    if (before?.state === "suspect" && entry.state === "down") [before.isFolded, entry.suspectMs] = [true, passedMs];
-    else if (before) before.lastedMs = passedMs;
-    const isEnd = before && !entry.trouble && (["ready", "usable"].includes(entry.state) || ["gap", "finding"].includes(entry.kind));
-    if (!isEnd) folded.push(entry);
-  }
-  return folded.filter(entry => !entry.isFolded);
-}
-
-function historyRows(entries) {
-  const rows = [], last = new Map();
-  for (const entry of foldTroubles(entries)) {
-    const { time, kind, what, state, trouble, by, why, suspectMs, lastedMs } = entry;
-    const key = JSON.stringify([kind, state, by, lastedMs === undefined, kind === "node" || why]);
-    let row = last.get(key);
-    if (!row || Date.parse(time) - row.at > TOGETHER_MS || row.names.includes(what) || Math.abs(lastedMs - row.lastedMs) > TOGETHER_MS) {
-      rows.push(row = Object.assign(eventRow(time, trouble ? "down" : ""), { lastedMs }));
-      last.set(key, row);
-    }
-    row.names.push(what);
-    const hasEnded = state === "gone" && ["gap", "finding"].includes(kind);
-    row.text.replaceChildren(...listOf(row.names), ": ", hasEnded ? `the ${kind} ends` : quote(state), ...by ? [", by ", quote(by)] : [], ...why ? [" (", quote(why), ")"] : []);
-    const times = [suspectMs >= 0 && `suspect for ${duration(suspectMs)}`, lastedMs >= 0 && `lasted ${duration(lastedMs)}`];
-    setText(row.times, times.filter(Boolean).join("; "));
-  }
-  return rows.map(row => row.item).reverse();
-}
-
-async function showEarlier() {
-  const lines = (await (await request(`/v1/history?since=24h&limit=${EVENTS_MAX}`)).text()).split("\n").filter(Boolean);
-  const rest = lines.length >= EVENTS_MAX ? "'gossipctl history' has earlier changes." : "This node has recorded no other change.";
-  $("earlier").append(...historyRows(lines.map(line => JSON.parse(line))), element("li", rest, "dim"));
+  /**
+   * @param {string} word
+   * @param {number | null} to
+   */
+  const go = (word, to) => h("a.button", { href: href({ ...place, at: to }) }, word);
+  const isUnknown = at < log.nodesFrom || log.gaps.some(([from, until]) => from <= at && at < until);
+  return section("moment", ["Around ", time(at)], h("div.buttons", {}, go("Earlier", at - 2 * reachMs), go("Later", at + 2 * reachMs), go("Close", null)),
+    remark(`${events.length ? "Events" : "No event"} in the whole cluster from ${clock(at - reachMs)} to ${clock(at + reachMs)}.`,
+      around.length > kept.size && " Only the nearest are shown.", isUnknown && " This node did not see the cluster at that time."),
+    eventList(events, isOwn));
 }

@@ -1,9 +1,9 @@
-//! The web page of `gossipctl ui` and `gossipd dev`: one self-contained document, and a proxy to the local API.
+//! The web page of `gossipctl ui` and `gossipd dev`: plain files, and a proxy to the local API.
 //!
-//! `stream.js` keeps what the page knows of the cluster, `page.js` and `events.js` show it. They and `page.css` become part of `page.html`.
+//! `page.html` loads `page.css` and the module `page.js`, whose header lists the other modules.
 //!
 //! Any web page that the user visits can send requests to a loopback address. So every request needs
-//! - the token from the printed address, in the query of the page and as `Authorization: Bearer` elsewhere;
+//! - the token from the printed address, in the query of the page, in the paths of its files, and as `Authorization: Bearer` elsewhere;
 //! - the expected `Host` header: a foreign name that resolves to this address (DNS rebinding) is refused.
 //!
 //! The proxy forwards only the requests that the page makes ([`is_allowed`]). The daemon applies its own rules to them,
@@ -26,12 +26,35 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 
 const PAGE: &str = include_str!("page.html");
-/// What replaces the placeholders of [`PAGE`].
-const PARTS: [(&str, &str); 4] = [
-    ("{{STYLE}}", include_str!("page.css")),
-    ("{{STREAM}}", include_str!("stream.js")),
-    ("{{EVENTS}}", include_str!("events.js")),
-    ("{{SCRIPT}}", include_str!("page.js")),
+/// The files of this folder, each with its name.
+macro_rules! files {
+    ($($name:literal),+ $(,)?) => { &[$(($name, include_str!($name))),+] };
+}
+/// What [`PAGE`] loads.
+const FILES: &[(&str, &str)] = files![
+    "actions.js",
+    "address.js",
+    "api.js",
+    "changes.js",
+    "dom.js",
+    "endpoints.js",
+    "events.js",
+    "folding.js",
+    "frames.js",
+    "log.js",
+    "model.js",
+    "networks.js",
+    "nodes.js",
+    "page.js",
+    "parts.js",
+    "polls.js",
+    "services.js",
+    "stream.js",
+    "strip.js",
+    "timeline.js",
+    "troubles.js",
+    "words.js",
+    "page.css"
 ];
 /// Longest body of a request of the page, in bytes.
 const BODY_BYTES_MAX: usize = 4_096;
@@ -137,6 +160,9 @@ impl Ui {
         if !self.is_known_host(request.headers().get(HOST)) {
             return Err(text(StatusCode::FORBIDDEN, "this server is not known by that name"));
         }
+        if let Some(file) = self.file(&path) {
+            return Ok(file);
+        }
         let query = request.uri().query().unwrap_or_default();
         let in_query = query.split('&').find_map(|pair| pair.strip_prefix("token=")).unwrap_or_default();
         let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
@@ -179,13 +205,27 @@ impl Ui {
         given.len() == self.token.len() && differences == 0
     }
 
+    /// `/TOKEN/NAME`. A module cannot add a header to its imports, but their relative paths keep the token.
+    fn file(&self, path: &str) -> Option<Response<Body>> {
+        let (token, wanted) = path.strip_prefix('/')?.split_once('/')?;
+        let (name, content) = FILES.iter().find(|(name, _)| *name == wanted)?;
+        if !self.is_token(token) {
+            return None;
+        }
+        let kind = if name.ends_with(".css") { "text/css; charset=utf-8" } else { "text/javascript; charset=utf-8" };
+        let mut response = text(StatusCode::OK, content);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+        Some(response)
+    }
+
     fn page(&self) -> Response<Body> {
-        let page = PARTS.iter().fold(PAGE.to_owned(), |page, (place, part)| page.replace(place, part));
+        let page = PAGE.replace("{{TOKEN}}", &self.token);
         let page = page.replace("{{DEV}}", if self.dev.is_some() { "true" } else { "false" });
         let mut response = text(StatusCode::OK, &page);
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
-        let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; frame-ancestors 'none'";
+        let policy =
+            "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; frame-ancestors 'none'";
         headers.insert("content-security-policy", HeaderValue::from_static(policy));
         headers.insert("referrer-policy", HeaderValue::from_static("no-referrer"));
         response
@@ -267,6 +307,19 @@ fn text(status: StatusCode, text: &str) -> Response<Body> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_module_that_is_imported_is_served_and_no_file_names_another_host() {
+        for (name, content) in FILES {
+            assert!(!content.contains("://"), "{name}");
+            for import in content.lines().filter(|line| line.starts_with("import ")) {
+                assert!(
+                    FILES.iter().any(|(other, _)| import.ends_with(&format!(" from \"./{other}\";"))),
+                    "{name}: {import}"
+                );
+            }
+        }
+    }
 
     #[test]
     fn only_requests_of_the_page_are_forwarded() {

@@ -1,0 +1,115 @@
+// The buttons of a node, and what they do.
+
+/** @import { Member } from "./types.js" */
+import { messageOf, now, request } from "./api.js";
+import { byId, h, plain, render } from "./dom.js";
+import { pollSoon, polled } from "./polls.js";
+import { cluster } from "./stream.js";
+
+// A later verdict is not the result of the click.
+const DETECTION_MS_MAX = 30_000;
+
+const dialog = /** @type {HTMLDialogElement} */ (byId("drain"));
+const reasonInput = /** @type {HTMLInputElement} */ (byId("reason"));
+/** @type {Map<string, { at: number, word: string }>} By host name: the last click that has stopped a node of `gossipd dev`. */
+const clicks = new Map();
+/** @type {Element | null} Gets the focus back when the notice closes. */
+let before = null;
+
+/**
+ * The click that has made a node fail at this time.
+ * @param {string} name
+ * @param {number} at
+ */
+export function lastClick(name, at) {
+  const click = clicks.get(name);
+  return click && at >= click.at && at - click.at < DETECTION_MS_MAX ? click : null;
+}
+
+/**
+ * Tells the outcome of a click.
+ * @param {string} text
+ * @param {(() => void) | null} undo
+ */
+function say(text, undo = null) {
+  const notice = byId("notice");
+  if (!notice.contains(document.activeElement)) before = document.activeElement;
+  const close = () => {
+    render(notice);
+    (before instanceof HTMLElement && before.isConnected ? before : byId("view")).focus();
+  };
+  render(notice, h("div", {}, h("span", {}, text), undo && h("button", { onclick: undo }, "Undo"), h("button", { onclick: close }, "Close")));
+}
+
+/** @param {Member} member */
+const nameOf = member => member.hostname ?? member.id;
+
+// A worker may pause or drain itself, and only a manager makes it active again.
+const isOfManager = () => cluster.members.get(cluster.node)?.role === "manager";
+
+/**
+ * @param {Member} member
+ * @param {string} availability
+ */
+async function setAvailability(member, availability, reason = "") {
+  const former = member.availability ?? "active";
+  try {
+    await request(`/v1/members/${member.id}/update`, { method: "POST", body: JSON.stringify({ availability, reason: reason || undefined }) });
+    const canUndo = availability !== "active" && isOfManager();
+    say(`${nameOf(member)} is now set to ${availability}.`, canUndo ? () => setAvailability({ ...member, availability }, former) : null);
+  } catch (error) {
+    say(`${nameOf(member)} is still set to ${former}: ${messageOf(error)}`);
+  }
+}
+
+/** @param {Member} member */
+function askToDrain(member) {
+  byId("drain-title").textContent = plain(`Drain ${nameOf(member)}?`);
+  byId("drain-undo").textContent = isOfManager() ? "You can undo this." : "Only a manager can undo this.";
+  byId("drain-cancel").onclick = () => dialog.close("");
+  reasonInput.value = "";
+  dialog.returnValue = "";
+  dialog.onclose = () => {
+    if (dialog.returnValue === "drain") setAvailability(member, "drain", reasonInput.value.trim());
+  };
+  dialog.showModal();
+}
+
+/**
+ * Asks `gossipd dev` to do something to a process.
+ * @param {string} name
+ * @param {string} action
+ */
+async function control(name, action) {
+  if (action === "kill" || action === "pause") clicks.set(name, { at: now(), word: action === "kill" ? "kill" : "freeze" });
+  try {
+    await request(`/dev/${name}/${action}`, { method: "POST" });
+  } catch (error) {
+    say(`${name}: ${messageOf(error)}`);
+  }
+  pollSoon();
+}
+
+/** @param {Member} member */
+export function buttonsOf(member) {
+  const { availability, status } = member;
+  const name = nameOf(member);
+  const process = polled.processes.get(name);
+  const isSettable = Boolean(availability) && status !== "left";
+  /**
+   * A button keeps its key when its word changes, and so it keeps the focus.
+   * @param {string} key
+   * @param {string} word
+   * @param {() => void} onclick
+   */
+  const button = (key, word, onclick) => h("button", { key, onclick, "aria-label": `${word} ${name}` }, word);
+  const activate = () => setAvailability(member, "active");
+  return h("div.buttons", {},
+    isSettable && (availability === "drain" ? button("drain", "Activate", activate) : button("drain", "Drain", () => askToDrain(member))),
+    isSettable && availability === "pause" && button("pause", "Activate", activate),
+    isSettable && availability === "active" && button("pause", "Pause", () => setAvailability(member, "pause")),
+    process === "ended" && button("run", "Start", () => control(name, "start")),
+    process && process !== "ended" && button("run", "Kill", () => control(name, "kill")),
+    process === "paused" && button("freeze", "Resume", () => control(name, "resume")),
+    process === "running" && button("freeze", "Freeze", () => control(name, "pause")));
+}

@@ -1,0 +1,181 @@
+// The nodes, services and networks as the views list them: each with its present state, and trouble first.
+
+/** @import { Conflict, Endpoint, Member, ServiceRow } from "./types.js" */
+import { now } from "./api.js";
+import { place } from "./address.js";
+import { availabilityId, availabilitySetting } from "./changes.js";
+import { log } from "./log.js";
+import { polled } from "./polls.js";
+import { cluster, hostname } from "./stream.js";
+import { isStart, stateOfService, useOf } from "./timeline.js";
+import { natural } from "./words.js";
+
+/** The states of nodes, services and endpoints, the worst first. */
+const RANKS = new Map([
+  "down", "ended", "unhealthy", "suspect", "short", "degraded", "stuck", "update paused", "disk fails", "indirect", "rolled-back",
+  "starting", "drained", "paused", "disabled", "ready", "usable", "running", "complete", "left", "gone",
+].map((state, rank) => [state, rank]));
+
+/**
+ * @typedef {object} Node
+ * @property {Member} member
+ * @property {string} name
+ * @property {string} state
+ * @property {number} since Of that state; `NaN`: not known.
+ * @property {number} outages In the time of the strips.
+ */
+
+/**
+ * @typedef {object} Instance
+ * @property {string} key
+ * @property {Endpoint} endpoint
+ * @property {string} name
+ * @property {string} state What it does for its service.
+ * @property {number} since
+ */
+
+/**
+ * @typedef {object} Service
+ * @property {string} name
+ * @property {Instance[]} instances
+ * @property {ServiceRow[]} rows What the daemon says of it.
+ * @property {string} state
+ * @property {number} outages
+ */
+
+/**
+ * @typedef {object} Network
+ * @property {string} id
+ * @property {string} name
+ * @property {string[]} nodes
+ * @property {Instance[]} instances
+ * @property {Conflict[]} conflicts
+ */
+
+/** @typedef {ReturnType<typeof readModel>} Model */
+
+/**
+ * @param {Pick<Node, "state" | "name"> & Partial<Pick<Node, "outages">>} a
+ * @param {Pick<Node, "state" | "name"> & Partial<Pick<Node, "outages">>} b
+ */
+export const troubleFirst = (a, b) =>
+  (RANKS.get(a.state) ?? -1) - (RANKS.get(b.state) ?? -1) || Math.sign(b.outages ?? 0) - Math.sign(a.outages ?? 0) || natural(a.name, b.name);
+
+/**
+ * @param {string} id
+ * @param {string} state
+ */
+function outagesOf(id, state) {
+  const from = now() - place.span.ms;
+  return log.tracks.get(id)?.filter(entry => entry.state === state && entry.next && entry.next.at > from).length ?? 0;
+}
+
+/**
+ * Since when an object has its state. The history knows that across restarts of the daemon.
+ * @param {string} id
+ * @param {string | null | undefined} state
+ * @param {string | null} [otherwise] A time.
+ */
+function sinceOf(id, state, otherwise) {
+  const last = log.tracks.get(id)?.at(-1);
+  return last && last.state === state && Number.isFinite(last.at) ? last.at : otherwise ? Date.parse(otherwise) : NaN;
+}
+
+/** @param {Member} member */
+const availabilitySince = member => sinceOf(availabilityId(member.id), member.availability, availabilitySetting(member)?.at);
+
+/**
+ * @param {Member} member
+ * @returns {[string, number]}
+ */
+function stateOfNode(member) {
+  if (member.status !== "ready") return [member.status, sinceOf(member.id, member.status, member.since)];
+  if (member.metadata?.["gossipd.storage"]) return ["disk fails", NaN];
+  if (member.metadata?.["gossipd.reach"]) return ["indirect", NaN];
+  if (member.availability === "drain") return ["drained", availabilitySince(member)];
+  return member.availability === "pause" ? ["paused", availabilitySince(member)] : ["ready", NaN];
+}
+
+/** @returns {Node[]} */
+function readNodes() {
+  const members = [...cluster.members.values()];
+  const names = new Set(members.map(member => member.hostname));
+  // Without a daemon, `gossipd dev` can still start its nodes.
+  for (const [name, status] of polled.processes) if (!names.has(name)) members.push({ id: name, hostname: name, status });
+  return members.map(member => {
+    const [state, since] = stateOfNode(member);
+    return { member, name: member.hostname ?? member.id, state, since, outages: outagesOf(member.id, "down") };
+  }).sort(troubleFirst);
+}
+
+/**
+ * @param {[string, Endpoint]} listed
+ * @returns {Instance}
+ */
+function instanceOf([key, endpoint]) {
+  const member = cluster.members.get(endpoint.node);
+  const last = log.tracks.get(key)?.at(-1);
+  const own = endpoint.state === "unhealthy" && last && isStart(last) ? "starting" : endpoint.state;
+  const state = useOf(own, endpoint.owner_down_since ? "down" : member?.status ?? "ready", member?.availability);
+  let since = sinceOf(key, endpoint.state);
+  if (member && state === "drained") since = availabilitySince(member);
+  if (state === "down" || state === "suspect") since = sinceOf(endpoint.node, state, endpoint.owner_down_since ?? member?.since);
+  return { key, endpoint, name: `${endpoint.task ?? endpoint.service?.name ?? endpoint.id} ${hostname(endpoint.node)}`, state, since };
+}
+
+/**
+ * @param {Instance[]} instances
+ * @param {string[]} states
+ */
+export const inState = (instances, ...states) => instances.filter(instance => states.includes(instance.state));
+
+/**
+ * @param {Instance[]} instances
+ * @returns {Service[]}
+ */
+function readServices(instances) {
+  /** @type {Map<string, Service>} */
+  const services = new Map();
+  /** @param {string} name */
+  const service = name => {
+    const known = services.get(name) ?? { name, instances: [], rows: [], state: "", outages: outagesOf(`service/${name}`, "no usable endpoint") };
+    services.set(name, known);
+    return known;
+  };
+  for (const instance of instances) if (instance.endpoint.service) service(instance.endpoint.service.name).instances.push(instance);
+  for (const row of polled.services?.rows ?? []) service(row.name).rows.push(row);
+
+  for (const known of services.values()) {
+    // The rows come later than the stream. But only the services agent knows how many tasks are wanted.
+    const [row] = known.instances.length && !known.instances.some(isTask) ? [] : known.rows;
+    known.state = row?.state.replace("paused", "update paused") ?? stateOfService(use => inState(known.instances, use).length);
+  }
+  return [...services.values()].sort(troubleFirst);
+}
+
+/** @param {Instance} instance */
+export const isTask = ({ endpoint }) => "gossipd.task" in endpoint.labels;
+
+/**
+ * @param {Instance[]} instances
+ * @returns {Network[]}
+ */
+function readNetworks(instances) {
+  /** @type {Map<string, Network>} */
+  const networks = new Map();
+  for (const { network: id, name, node } of cluster.networks.values()) {
+    const network = networks.get(id) ?? { id, name, nodes: [], instances: [], conflicts: [] };
+    networks.set(id, network);
+    network.nodes.push(node);
+    // Each node can have its own name for a network.
+    if (node === cluster.node) network.name = name;
+  }
+  for (const instance of instances) networks.get(instance.endpoint.network)?.instances.push(instance);
+  for (const conflict of cluster.conflicts.values()) networks.get(conflict.network)?.conflicts.push(conflict);
+  return [...networks.values()].sort((a, b) => b.conflicts.length - a.conflicts.length || natural(a.name, b.name));
+}
+
+export function readModel() {
+  const instances = [...cluster.endpoints].map(instanceOf);
+  return { nodes: readNodes(), instances, services: readServices(instances), networks: readNetworks(instances) };
+}

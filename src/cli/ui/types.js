@@ -1,0 +1,131 @@
+// The objects of the daemon's API, as far as the page reads them. Only the type checker loads this file.
+
+/**
+ * @typedef {object} Setting
+ * @property {string} field
+ * @property {string | null} key
+ * @property {string | null} value
+ * @property {string} by
+ * @property {string} at
+ * @property {string} [version_string]
+ * @property {string | null} reason
+ */
+
+/**
+ * @typedef {object} Member A node that only `gossipd dev` knows has just the first three fields.
+ * @property {string} id
+ * @property {string | null} hostname
+ * @property {string} status
+ * @property {string} [since]
+ * @property {string} [address]
+ * @property {string | null} [availability]
+ * @property {string | null} [role]
+ * @property {boolean} [self]
+ * @property {Setting[]} [spec]
+ * @property {Record<string, string>} [labels]
+ * @property {Record<string, string>} [daemon_labels]
+ * @property {Record<string, string>} [metadata]
+ * @property {string | null} [version]
+ * @property {Record<"oldest" | "latest", number> | null} [protocol]
+ * @property {number | null} [services_agent]
+ * @property {Record<"os" | "arch", string> | null} [platform]
+ * @property {Record<"cpus" | "memory_bytes", number> | null} [capacity]
+ * @property {string | null} [joined_at]
+ * @property {string | null} [certificate_expires_at]
+ * @property {number | null} [maintenance_s]
+ * @property {number | null} [rtt_us]
+ */
+
+/**
+ * @typedef {object} Port
+ * @property {string} protocol
+ * @property {number} published
+ * @property {number} target
+ */
+
+/**
+ * @typedef {object} ServiceName
+ * @property {string} name
+ * @property {string | null} vip_v4
+ * @property {string | null} vip_v6
+ */
+
+/**
+ * @typedef {object} Endpoint
+ * @property {string} id
+ * @property {string} network
+ * @property {string} node
+ * @property {ServiceName | null} service
+ * @property {string | null} task
+ * @property {string} state
+ * @property {string[]} addresses
+ * @property {Port[]} ports
+ * @property {Record<string, string>} labels
+ * @property {string | null} owner_down_since
+ */
+
+/** @typedef {Record<"network" | "name" | "node", string>} Attachment */
+
+/**
+ * @typedef {object} Conflict
+ * @property {string} network
+ * @property {string} address
+ * @property {Record<"node" | "id", string>[]} endpoints
+ * @property {string[]} services
+ */
+
+/** @typedef {Record<"code" | "severity" | "what" | "remedy", string>} Finding */
+
+/**
+ * @typedef {object} ServiceRow
+ * @property {string} name
+ * @property {string} state
+ * @property {number} for_s
+ * @property {string} what
+ * @property {string} remedy
+ * @property {string | null} finding
+ */
+
+/**
+ * @typedef {object} ServicesStatus
+ * @property {string | null} unknown
+ * @property {number} as_wanted
+ * @property {number} exempt
+ * @property {number} not_judged
+ * @property {ServiceRow[]} rows
+ */
+
+/**
+ * @typedef {object} Line A line of the event stream. The type of its values depends on its topic.
+ * @property {string} type
+ * @property {string} topic
+ * @property {string} time
+ * @property {string} cause
+ * @property {string} node
+ * @property {number} [revision]
+ * @property {any} value
+ * @property {any} old
+ * @property {any} new
+ */
+
+/**
+ * @typedef {object} Entry An entry of the history, with the fields that `log.js` adds.
+ * @property {string} kind
+ * @property {string} id
+ * @property {string} what
+ * @property {string} state
+ * @property {number} at In milliseconds; `-Infinity` for a state from before the history.
+ * @property {number} [seq]
+ * @property {boolean} [trouble]
+ * @property {string} [node]
+ * @property {string[]} [services]
+ * @property {string} [version_string]
+ * @property {string} [by]
+ * @property {string} [why]
+ * @property {string} [after]
+ * @property {number} [count]
+ * @property {Entry} [previous] The entry before it about the same object.
+ * @property {Entry} [next]
+ */
+
+export {};
