@@ -108,9 +108,10 @@ fn configuration(config: &NetworkConfig, link: &str, private_key: &str) -> Strin
         let Some(key) = key.as_ref().filter(|key| keys.insert(*key)) else { continue };
         let endpoint = SocketAddr::new(address, port);
         let _ = write!(text, "[Peer]\nPublicKey = {key}\nAllowedIPs = {subnet}\nEndpoint = {endpoint}\n");
-        // The handshake begins at once. Later, the packets of containers are enough.
-        if link == SECURE && !config.secured.contains(subnet) {
-            let _ = writeln!(text, "PersistentKeepalive = 1");
+        // The handshake begins at once. Later, the packets of containers are enough. Older versions of `wg` keep a value that is left out.
+        if link == SECURE {
+            let seconds = if config.secured.contains(subnet) { "off" } else { "1" };
+            let _ = writeln!(text, "PersistentKeepalive = {seconds}");
         }
     }
     text
@@ -197,6 +198,7 @@ ListenPort = 4791
 PublicKey = KEY2
 AllowedIPs = 10.210.2.0/24
 Endpoint = 10.210.2.0:4791
+PersistentKeepalive = off
 [Peer]
 PublicKey = KEY3
 AllowedIPs = 10.210.3.0/24

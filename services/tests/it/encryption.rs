@@ -31,6 +31,18 @@ fn ask_from_another_node(engine: &Engine<'_>, swarm: &Swarm<'_>) {
     }
 }
 
+/// Waits until a host has sent encrypted packets to both other hosts, and sends them no keepalives any more.
+fn wait_for_peers(host: &Host) {
+    wait_for("encrypted packets", || {
+        let sent = host.namespace.sh("wg show gossipdwg0 transfer")?;
+        if sent.lines().count() == 2 && sent.lines().all(|peer| !peer.ends_with("\t0")) { Ok(()) } else { Err(sent) }
+    });
+    wait_for("the end of the keepalives", || {
+        let peers = host.namespace.sh("wg show gossipdwg0 persistent-keepalive")?;
+        if peers.matches("\toff").count() == 2 { Ok(()) } else { Err(peers) }
+    });
+}
+
 #[test]
 fn network_with_encryption_switches_it_on_without_a_failed_request() {
     if let Some(reason) = unmet_requirement(&["tcpdump --version", "wg --version"]).or_else(no_wireguard) {
@@ -95,14 +107,7 @@ fn network_with_encryption_switches_it_on_without_a_failed_request() {
         ask_from_another_node(&engines[0], &swarm[0]);
         create("reader", &format!("--network secret {}", ask(&address("db"))));
         assert!(!has_plain_packets(&cluster.hosts[1]));
-        wait_for("encrypted packets", || {
-            let sent = cluster.hosts[1].namespace.sh("wg show gossipdwg0 transfer")?;
-            if sent.lines().count() == 2 && sent.lines().all(|peer| !peer.ends_with("\t0")) {
-                Ok(())
-            } else {
-                Err(sent)
-            }
-        });
+        wait_for_peers(&cluster.hosts[1]);
         let id = engines[1].run("ps -q --filter name=reader");
         engines[1].run(&format!("exec {id} /bin/busybox touch /end"));
         engines[1].run(&format!("wait {id}"));
