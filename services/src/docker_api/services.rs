@@ -182,14 +182,14 @@ impl Api {
                 let TaskStatus { id, slot, node, desired, task, .. } = status;
                 // 'docker stack rm' waits for the tasks that are still ending.
                 (!is_removed || task.is_some_and(|task| listing.is_ending(task)))
-                    && (!filters.is_set("_up-to-date")
-                        || task.is_none_or(|task| task.record.version == document.version))
                     && filters.matches("desired-state", |wanted| wanted == *desired)
                     && nodes.as_ref().is_none_or(|nodes| node.is_some_and(|node| nodes.contains(&node.to_string())))
                     && filters.match_start("name", &format!("{}.{slot}.{id}", document.name))
                     && (filters.match_start("id", id) || successors.contains(&id.as_str()))
             };
-            tasks.extend(listing.tasks(document).iter().filter(is_wanted).map(|status| shown.task(status, document)));
+            let listed =
+                if filters.is_set("_up-to-date") { listing.up_to_date(document) } else { listing.tasks(document) };
+            tasks.extend(listed.iter().filter(is_wanted).map(|status| shown.task(status, document)));
         }
         Ok(Value::Array(tasks))
     }

@@ -22,6 +22,7 @@
 //! | [`suspects`] | stories about nodes that are silent, and not down yet |
 //! | [`once`] | stories about tasks that run once, or until their first success |
 //! | [`updates`] | stories about updates that fail or end |
+//! | [`client`] | how Docker's client waits for a global service, and stories about its exit code |
 //! | [`sequences`] | commands that were recorded on a Docker Swarm |
 //! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
 //! | [`slots`], [`writers`], [`homes`], [`jobs`] | trials of services without data, with a folder, with a volume, and of jobs |
@@ -58,6 +59,7 @@
 mod advice;
 mod bad_days;
 mod checks;
+mod client;
 mod containers;
 mod copies;
 mod costs;

@@ -2,13 +2,14 @@
 //!
 //! [`waiting`] has the slots without a task, [`pending_ids`] their ids, [`update`] the progress of an update, [`conflicts`] the findings about writes that have met,
 //! and [`slots`] those about slots that get no task. [`outages`] judges which services are down, whatever the cause.
-//! [`docker_json`] has services and tasks in the words of Docker.
+//! [`docker_json`] has services and tasks in the words of Docker, and [`up_to_date`] the tasks on which its client waits.
 
 pub(crate) mod conflicts;
 pub(crate) mod docker_json;
 pub(crate) mod outages;
 mod pending_ids;
 pub(crate) mod slots;
+mod up_to_date;
 pub(crate) mod update;
 mod waiting;
 

@@ -33,7 +33,7 @@ fn open_slots(service: &Service, replicas: u32, finished: &BTreeSet<u32>) -> Vec
 }
 
 impl Listing {
-    fn without_record(
+    pub(super) fn without_record(
         &self,
         document: &Document,
         (slot, node): Place,

@@ -191,7 +191,11 @@ impl<'a> Planner<'a> {
     pub(super) fn updating_nodes(&self) -> BTreeSet<NodeId> {
         let mut nodes: BTreeSet<_> =
             self.live.iter().filter(|task| self.awaits_update(task)).map(|task| task.node).collect();
-        if self.service.mode == Mode::Global && self.live.iter().any(|task| task.version < self.service.version) {
+        // The last node may have no task to replace.
+        let is_under_way = |task: &Task| {
+            task.version < self.service.version && (task.state.is_live() || self.past.updated_ms.is_none())
+        };
+        if self.service.mode == Mode::Global && self.view.tasks.of_service(&self.service.id).any(is_under_way) {
             let is_empty =
                 |place: &&Place| self.live_at(**place).next().is_none() && self.is_due(self.ended_at(**place));
             nodes.extend(self.progress().due.iter().flatten().filter(is_empty).filter_map(|place| place.node));
