@@ -63,7 +63,7 @@ pub(crate) struct TaskRecord {
     pub(crate) state: State,
     #[serde(default)]
     pub(crate) rank: i32,
-    /// When the state began, by the owner's clock, in milliseconds since the Unix epoch. For people.
+    /// When the state began, by the owner's clock, in milliseconds since the Unix epoch. For people, and for the owner.
     #[serde(default)]
     pub(crate) at_ms: u64,
     #[serde(default)]

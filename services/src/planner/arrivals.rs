@@ -89,8 +89,10 @@ impl Arrivals {
             if before.is_none() {
                 self.begun.insert((task.node, service.to_owned()));
             }
-            let since_ms = before.filter(|before| before.state == task.state).map_or(now_ms, |before| before.since_ms);
-            Task { since_ms, ..task }
+            match before.filter(|before| before.state == task.state) {
+                Some(before) => Task { since_ms: before.since_ms, earlier_ms: before.earlier_ms, ..task },
+                None => Task { since_ms: now_ms, ..task },
+            }
         };
         let tasks = Arc::new(present.map(with_time).collect());
         self.tasks.set(service, tasks);

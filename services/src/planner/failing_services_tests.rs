@@ -67,7 +67,7 @@ impl Month {
             is_worker: true,
             has_announced: true,
             has_failed_alone: false,
-            is_passed_over: false,
+            missed_turns: [].into(),
             is_shutting_down: false,
             awaited_since_ms: None,
             capacity: Resources::default(),

@@ -1,4 +1,6 @@
 //! All agents compute the node whose turn it is, and wait for it. A node that does not act is passed over, whatever the cause. Pure.
+//!
+//! The node may only disagree about one service. So it loses its place only in the update of that service, where a further task would stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +20,20 @@ pub(crate) type Turn = (NodeId, String);
 pub(crate) struct Turns {
     /// Since when a node should begin a task of a service.
     open: BTreeMap<Turn, u64>,
-    /// When a node was passed over.
-    passed_over: BTreeMap<NodeId, u64>,
+    /// When a node was passed over for a service.
+    passed_over: BTreeMap<Turn, u64>,
 }
 
 impl Turns {
-    /// Takes the tasks that have appeared since the last pass. Returns the nodes that are passed over now.
-    pub(crate) fn passed_over(&mut self, clock: &Clock, begun: &BTreeSet<Turn>) -> BTreeSet<NodeId> {
+    /// Takes the tasks that have appeared since the last pass. Returns the missed turns of the nodes that are passed over now.
+    pub(crate) fn passed_over(&mut self, clock: &Clock, begun: &BTreeSet<Turn>) -> BTreeSet<Turn> {
         self.open.retain(|turn, _| !begun.contains(turn));
-        begun.iter().for_each(|(node, _)| _ = self.passed_over.remove(node));
+        self.passed_over.retain(|(node, _), _| begun.iter().all(|(other, _)| other != node));
         self.passed_over.retain(|_, since_ms| !clock.has_lasted(*since_ms, PASSED_OVER_MS));
-        for ((node, _), _) in self.open.iter().filter(|(_, since_ms)| clock.has_lasted(**since_ms, PATIENCE_MS)) {
-            self.passed_over.entry(*node).or_insert(clock.now_ms());
+        for (turn, _) in self.open.iter().filter(|(_, since_ms)| clock.has_lasted(**since_ms, PATIENCE_MS)) {
+            self.passed_over.entry(turn.clone()).or_insert(clock.now_ms());
         }
-        self.passed_over.keys().copied().collect()
+        self.passed_over.keys().cloned().collect()
     }
 
     /// Takes the turns of other nodes that a pass has found.

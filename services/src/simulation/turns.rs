@@ -1,8 +1,11 @@
 //! Stories about nodes that cannot act, and about the nodes that are left. The agents of the other nodes take over when a node misses its turn.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::Shared;
+use super::engine::BROKEN_IMAGE;
 use super::life::Fault;
 use super::operator::spec;
 use super::story::{tell, wait};
@@ -167,6 +170,62 @@ fn slot_that_is_pending_for_a_minute_without_a_reason_is_a_finding_until_its_nod
             );
             world.end(1, Fault::Deaf);
             assert!(world.within(15, |world| world.starts() == 1 && world.finding_with(0, "").is_none()).await);
+        });
+    }
+}
+
+/// A task on one machine that fails at once, and starts again after 70 s.
+fn periodic(machine: usize) -> Value {
+    let mut spec = on(machine, spec("canary", 1, 1));
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = BROKEN_IMAGE.into();
+    spec["TaskTemplate"]["RestartPolicy"] = json!({ "Delay": 70_000_000_000_u64 });
+    spec
+}
+
+#[test]
+#[ignore = "long"]
+fn restart_of_an_agent_does_not_begin_the_delay_of_its_task_anew_whatever_its_clock_is() {
+    for (fault, ahead_ms) in [(Fault::Agent, 0), (Fault::PowerCut, 0), (Fault::Agent, 600_000)] {
+        tell([3, 1], async |world, first| {
+            world.lock().machines[1].gossipd.clock_ahead_ms = ahead_ms;
+            first.deploy(&periodic(1)).await.unwrap();
+            wait(50).await;
+            world.have(1, fault, 1).await;
+            wait(17).await;
+            assert_eq!(world.starts(), 1, "{fault:?} {ahead_ms}");
+            wait(6).await;
+            assert_eq!(world.starts(), 2, "{fault:?} {ahead_ms}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn node_that_is_late_for_one_service_keeps_its_place_in_the_update_of_another() {
+    for count in [0, 3] {
+        tell([3, 3], async |world, _| {
+            let last = world.operator(2).unwrap();
+            let careful = |stamp| {
+                let mut spec = spec("careful", stamp, count);
+                spec["UpdateConfig"]["Order"] = "stop-first".into();
+                spec
+            };
+            last.deploy(&careful(1)).await.unwrap();
+            wait(2).await;
+            world.lock().machines[0].gossipd.clock_ahead_ms = 600_000;
+            last.deploy(&periodic(0)).await.unwrap();
+            wait(60).await;
+            // Its clock is set back, so its next agent cannot tell that the delay is nearly over.
+            world.lock().machines[0].gossipd.clock_ahead_ms = 0;
+            world.have(0, Fault::Agent, 1).await;
+            wait(20).await;
+            let starts = world.starts();
+            world.lock().machines.iter_mut().for_each(|machine| machine.dockerd.warm_up = Duration::from_secs(3));
+
+            last.deploy(&careful(2)).await.unwrap();
+            let serving = |world: &Shared| world.lock().programs("careful").filter(|(_, one)| one.is_warm()).count();
+            assert!(!world.within(20, |world| serving(world) < 2).await, "{count}");
+            assert_eq!((world.places("careful"), world.starts()), (vec![0, 1, 2], starts + 3), "{count}");
         });
     }
 }

@@ -84,7 +84,7 @@ impl Facts {
             availability: Availability::Active,
             is_manager: true,
             is_worker: true,
-            is_passed_over: false,
+            missed_turns: BTreeSet::new(),
             has_announced: true,
             awaited_since_ms: None,
             capacity: Resources::default(),

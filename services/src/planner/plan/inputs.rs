@@ -159,6 +159,8 @@ pub(crate) struct Task {
     pub(crate) state: State,
     /// When this node learned of the state.
     pub(crate) since_ms: u64,
+    /// How long it had been in that state by then. Only its own node can tell, and does so for an ended task.
+    pub(crate) earlier_ms: u64,
     /// When its node has created it, by that node's clock.
     pub(crate) created_ms: u64,
     /// 0 for an original, 1 for a substitute, less for a task that moved there to balance the nodes.
@@ -192,6 +194,7 @@ impl Task {
             version: record.version,
             state: record.state,
             since_ms: 0,
+            earlier_ms: 0,
             created_ms: record.created_ms,
             rank: record.rank,
             failures: record.failures,
@@ -227,8 +230,8 @@ pub(crate) struct Node {
     pub(crate) is_manager: bool,
     /// Its agent runs, and has an engine for containers. Otherwise it keeps its tasks, and gets no new ones.
     pub(crate) is_worker: bool,
-    /// The node has [not acted](crate::planner::turns) when it was its turn.
-    pub(crate) is_passed_over: bool,
+    /// The ids of the services for which the node has [not acted](crate::planner::turns) when it was its turn.
+    pub(crate) missed_turns: BTreeSet<String>,
     /// Its agent has told its volumes.
     pub(crate) has_announced: bool,
     /// Since when it is up, but lacks one of these two.

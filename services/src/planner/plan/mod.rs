@@ -33,8 +33,8 @@
 //!    may still write there ([`storage`]).
 //! 10. **A node without its agent** keeps its tasks with data. Its claims and its other tasks get substitutes after some seconds. So do those of a node
 //!     that cannot store.
-//! 11. **A node that is [passed over](crate::planner::turns)** gets a slot only if no other node takes it. An update does not wait for the node: another
-//!     node takes its slot, unless the task has to run alone or has data.
+//! 11. **A node that is [passed over](crate::planner::turns)** gets a slot only if no other node takes it. The update of the service whose turn it
+//!     has missed does not wait for the node: another node takes its slot, unless the task has to run alone or has data.
 //! 12. **The [`survivor`] of two nodes** starts some tasks after its reboot, although its tables are not complete.
 //! 13. **A slot that has run** ([`runs`]) gets no further task of that version, until a scale removes it: after a success, unless its service wants it to
 //!     run on; and after the start of its container, if its service wants no restart. Such a one-shot task is exclusive, and stays on a drained node.
@@ -56,6 +56,7 @@
 //!
 //! # Clocks
 //! Waits count from when this node learned of something, on its own [clock](crate::planner::clock). A restart of the agent delays decisions only.
+//! The restart delay of its own tasks goes on, as their records have the time of their end by the clock of this node.
 //! The order of tasks, as in the history of a slot, comes from `created_ms` in their records, which all nodes read alike.
 
 use std::cell::OnceCell;
@@ -243,9 +244,9 @@ impl<'a> Planner<'a> {
         (is_astray, Reverse(task.version), rank, &task.id)
     }
 
-    /// Whether this node has known the state of a task for so long.
+    /// Whether this node knows that a task has had its state for so long.
     fn has_lasted(&self, task: &Task, time_ms: u64) -> bool {
-        self.view.clock.has_lasted(task.since_ms, time_ms)
+        self.view.clock.has_lasted(task.since_ms, time_ms.saturating_sub(task.earlier_ms))
     }
 
     /// Whether other tasks may give way to a task, and an update may go on after it.

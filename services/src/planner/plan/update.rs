@@ -51,7 +51,7 @@ impl<'a> Planner<'a> {
                 let is_place = |node| view.may_start(service, node) || has_task(node);
                 let nodes =
                     view.nodes.keys().copied().filter(|node| view.is_up(*node) && view.may_keep(service, *node));
-                let acts = |node| !view.is_passed_over(node) && !view.is_unmanaged(node);
+                let acts = |node| !view.has_missed_turn(service, node) && !view.is_unmanaged(node);
                 nodes
                     .filter(|node| is_place(*node) && acts(*node))
                     .map(|node| Place { slot: 0, node: Some(node) })
@@ -207,7 +207,7 @@ impl<'a> Planner<'a> {
     pub(super) fn is_overdue(&self, task: &Task) -> bool {
         let Self { view, service, .. } = self;
         let may_overlap = !service.is_exclusive && !service.is_pinned && !service.has_data() && task.data.is_none();
-        view.is_passed_over(task.node) && may_overlap && self.awaits_update(task)
+        view.has_missed_turn(service, task.node) && may_overlap && self.awaits_update(task)
     }
 
     fn place_of(&self, task: &Task) -> Place {

@@ -90,7 +90,12 @@ impl View<'_> {
     }
 
     pub(super) fn is_passed_over(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|node| node.is_passed_over) && !Mutant::WaitsForItsTurn.is_active()
+        self.nodes.get(&node).is_some_and(|node| !node.missed_turns.is_empty()) && !Mutant::WaitsForItsTurn.is_active()
+    }
+
+    /// Whether a node is passed over because of this service.
+    pub(super) fn has_missed_turn(&self, service: &Service, node: NodeId) -> bool {
+        self.is_passed_over(node) && self.nodes.get(&node).is_some_and(|node| node.missed_turns.contains(&service.id))
     }
 
     /// Whether membership has not changed for a moment. A partition begins with one suspect, and further suspects follow.

@@ -300,7 +300,7 @@ impl Listing {
     fn step(&self, document: &Document, tasks: &[&ListedTask], reason: &str) -> Option<(Step, u64)> {
         let spec = &document.spec;
         if reason == RESTS && is_loop(spec) {
-            // The delay begins again when an agent restarts.
+            // The delay begins again for the agent of another node that restarts.
             return Some((Step::Rest, spec.restart.delay_ms.saturating_mul(2)));
         }
         let step = |task: &&ListedTask| {

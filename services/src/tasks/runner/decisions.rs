@@ -174,7 +174,8 @@ impl Decisions {
         let mut changed = self.known.update(clock.now_ms(), me, own, tables, &self.nodes);
         let passed_over = self.turns.passed_over(clock, &std::mem::take(&mut self.known.arrivals.begun));
         for (id, node) in &mut self.nodes.all {
-            node.is_passed_over = passed_over.contains(id);
+            let missed = passed_over.iter().filter(|(other, _)| other == id);
+            node.missed_turns = missed.map(|(_, service)| service.clone()).collect();
         }
         self.departures.update(clock, &self.nodes.all, &self.known.arrivals.tasks, tables.settings().silence_ms);
         if changed.is_general || !self.stacks.growing.is_empty() {

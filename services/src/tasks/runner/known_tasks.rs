@@ -8,6 +8,7 @@ use gossipd::record::NodeId;
 use super::own_tasks::OwnTasks;
 use crate::cluster::stamps::Stamp;
 use crate::cluster::{ListedTask, Tables};
+use crate::host::clock::now_unix_ms;
 use crate::model::record::TaskRecord;
 use crate::model::task::State;
 use crate::planner::arrivals::{Arrivals, Nodes};
@@ -63,7 +64,10 @@ impl KnownTasks {
             let others = tables.tasks().of_service(service).filter(|task| task.node != me || own.is_unreadable(task));
             let others = others.map(|task| planned(task, up.contains(&task.node)));
             let of_node = own.iter().filter(|(_, task)| task.service.id == *service);
-            let of_node = of_node.map(|(id, task)| Task::of(me, id, service, &task.record));
+            let of_node = of_node.map(|(id, task)| Task {
+                earlier_ms: ended_for_ms(&task.record),
+                ..Task::of(me, id, service, &task.record)
+            });
             self.arrivals.update(now_ms, service, others.chain(of_node));
         }
         self.read = tables.stamps.latest;
@@ -99,6 +103,11 @@ impl KnownTasks {
         }
         changed
     }
+}
+
+/// How long ago a task of this node has ended. An earlier process may have seen that.
+fn ended_for_ms(record: &TaskRecord) -> u64 {
+    if record.state.is_live() { 0 } else { now_unix_ms().saturating_sub(record.at_ms) }
 }
 
 /// A record says "running" while its node is down, while the task stops, and after a reboot until the node's engine answers. To the planner,
