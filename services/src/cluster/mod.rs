@@ -338,7 +338,11 @@ impl Tables {
         let encrypting = self.are_encrypted(document.spec.membership.networks()).then(|| self.encrypting_workers());
         let members = members.filter(|member| encrypting.as_ref().is_none_or(|nodes| nodes.contains(&member.id)));
         let (spec, reaching) = self.resolve(document);
-        let service = planned_service(&document.id, Version::of(document), &spec, members);
+        let mut service = planned_service(&document.id, Version::of(document), &spec, members);
+        if spec.has_host_port() {
+            let others = self.services.all().filter(|other| other.id != document.id);
+            service.rival_ports = others.flat_map(|other| other.spec.host_ports()).collect();
+        }
         Service { reaching, cuts: document.cuts.clone(), past: self.past(document), ..service }
     }
 

@@ -16,9 +16,9 @@ use super::containers::{Container, Listed};
 use super::request::NewContainer;
 use super::watcher::Happened;
 use super::{CHANGE_TIMEOUT, Docker, escape, namespace, process, processes, roots};
-use crate::host::Pending;
+use crate::host::{Pending, listeners};
 use crate::model::json::{field, list, text};
-use crate::model::net::Subnet;
+use crate::model::net::{PublishedPort, Subnet};
 use crate::model::resources::Offer;
 use crate::model::volumes::inventory::{Found, Inventory, Questions};
 
@@ -105,6 +105,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// Stops the container with this id as the engine would, but without it. Returns when the container has no process.
     fn stop_processes<'a>(&'a self, id: &'a str, signal: Option<&'a str>, grace: Duration) -> Pending<'a, Result<()>>;
+
+    /// The ports on which processes of this machine listen, on all addresses.
+    fn listening_ports(&self) -> Pending<'_, BTreeSet<PublishedPort>>;
 
     /// Whether a container accepts a connection at this address within a second.
     fn accepts(&self, address: SocketAddr) -> Pending<'_, bool>;
@@ -275,6 +278,10 @@ impl Engine for Docker {
 
     fn stop_processes<'a>(&'a self, id: &'a str, signal: Option<&'a str>, grace: Duration) -> Pending<'a, Result<()>> {
         Box::pin(processes::stop(id, signal, grace))
+    }
+
+    fn listening_ports(&self) -> Pending<'_, BTreeSet<PublishedPort>> {
+        Box::pin(async { spawn_blocking(listeners::read).await.ok().flatten().unwrap_or_default().ports })
     }
 
     fn accepts(&self, address: SocketAddr) -> Pending<'_, bool> {

@@ -21,6 +21,7 @@ use serde_json::Value;
 
 use super::data::Data;
 use super::json::is_zero;
+use super::net::PublishedPort;
 use super::resources::{Resources, Units};
 use super::task::{State, TaskName};
 
@@ -35,7 +36,7 @@ const HISTORY_SLOTS: usize = 2;
 pub(crate) const EXIT_ERROR: &str = "task: non-zero exit (";
 
 /// What is read of a record that this version cannot read as a whole.
-const FIELDS: [&str; 12] = [
+const FIELDS: [&str; 13] = [
     "slot",
     "version",
     "state",
@@ -44,6 +45,7 @@ const FIELDS: [&str; 12] = [
     "created_ms",
     "failures",
     "reserved",
+    "host_ports",
     "units",
     "data",
     "image",
@@ -88,6 +90,9 @@ pub(crate) struct TaskRecord {
     pub(crate) runs: Option<u64>,
     #[serde(default, skip_serializing_if = "Resources::is_none")]
     pub(crate) reserved: Resources,
+    /// The ports of its node that it has while it is live. gossipd 0.7.0 does not write them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) host_ports: BTreeSet<PublishedPort>,
     /// The generic resources with names that belong to it.
     #[serde(default, skip_serializing_if = "Units::is_empty")]
     pub(crate) units: Units,
@@ -149,6 +154,7 @@ impl TaskRecord {
             failures,
             served_ms,
             is_held,
+            host_ports: if state.is_live() { self.host_ports } else { BTreeSet::new() },
             is_move: self.is_move && state != State::Running,
             ..self
         }
@@ -156,7 +162,7 @@ impl TaskRecord {
 
     /// Whether the task can keep a task of another service from a node, or draw it there.
     pub(crate) fn concerns_others(&self) -> bool {
-        self.state.is_live() && !(self.data.is_none() && self.reserved.is_none())
+        self.state.is_live() && !(self.data.is_none() && self.reserved.is_none() && self.host_ports.is_empty())
     }
 
     /// The exit code of its program, 0 while it runs; none: it is unknown. gossipd 0.2.0 writes it into the error only.

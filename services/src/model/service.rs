@@ -2,7 +2,7 @@
 //!
 //! Fields that only the engine needs are not here: [`engine::request`](crate::engine::request) passes them on from the text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gossipd::api::Port;
@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::document::Spec;
 use super::json::{count, field, is_blank, labels, list, path, text};
+use super::net::PublishedPort;
 use super::network::Membership;
 use super::placement::Placement;
 use super::resources::{Amounts, Resources};
@@ -443,6 +444,10 @@ impl ServiceSpec {
     /// The published ports with this mode.
     pub(crate) fn published(&self, mode: PublishMode) -> impl Iterator<Item = (Protocol, u16)> {
         self.ports.iter().filter(move |port| port.mode == mode).map(|port| (port.protocol, port.published))
+    }
+
+    pub(crate) fn host_ports(&self) -> BTreeSet<PublishedPort> {
+        self.published(PublishMode::Host).collect()
     }
 
     /// Whether a task publishes a port of its own node only. That allows one task of the service on each node.

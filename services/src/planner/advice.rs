@@ -106,6 +106,7 @@ impl Advice<'_> {
             Cause::Excluded => ("does not meet the constraints", format!("let {name} meet them")),
             Cause::Unreached => ("does not reach a shared volume of the task", format!("create or mount it on {name}")),
             Cause::Full => ("has no room for the task", format!("make room on {name}")),
+            Cause::PortTaken => ("has a host port of the task in use", format!("free that port on {name}")),
         }
     }
 

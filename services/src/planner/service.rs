@@ -1,5 +1,6 @@
 //! A service as the planner needs it: its spec, read by the rules that are in force.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::api::Member;
@@ -127,6 +128,8 @@ pub(crate) fn planned_service<'a>(
         groups: spec.placement.groups(&eligible),
         reserved: spec.reserved.clone(),
         eligible: eligible.into_iter().map(|member| member.id).collect(),
+        host_ports: spec.host_ports(),
+        rival_ports: BTreeSet::new(),
         per_node_max: if spec.has_host_port() { Some(1) } else { spec.placement.per_node_max },
         parallelism: update.parallelism,
         update_pause_ms: update.delay_ms.max(update.monitor_ms),

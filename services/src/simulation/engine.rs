@@ -21,7 +21,7 @@ use crate::engine::request::NewContainer;
 use crate::engine::watcher::Happened;
 use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
-use crate::model::net::Subnet;
+use crate::model::net::{PublishedPort, Subnet};
 use crate::model::network::DOCKER_NETWORK;
 use crate::model::resources::Offer;
 use crate::model::service::{Mount, MountKind, ServiceSpec};
@@ -496,6 +496,10 @@ impl Engine for Socket {
             engine.programs.retain(|program| program.name != container);
             Ok(())
         })
+    }
+
+    fn listening_ports(&self) -> Pending<'_, BTreeSet<PublishedPort>> {
+        Box::pin(async { BTreeSet::new() })
     }
 
     fn accepts(&self, _: SocketAddr) -> Pending<'_, bool> {

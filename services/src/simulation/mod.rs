@@ -17,6 +17,7 @@
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
 //! | [`spread`] | lives and stories about the number of tasks on each node; rule 12 |
+//! | [`ports`] | stories about services that want the same host port |
 //! | [`history`] | stories about the ended tasks that stay |
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
 //! | [`suspects`] | stories about nodes that are silent, and not down yet |
@@ -79,6 +80,7 @@ mod once;
 mod operator;
 mod outages;
 mod passes;
+mod ports;
 mod restarts;
 mod sequences;
 mod slots;

@@ -164,6 +164,12 @@ impl Listing {
         if let Some(obstacle) = self.obstacle(document, record.slot) {
             return Some(if record.state == State::Claimed { obstacle } else { format!("its update {obstacle}") });
         }
+        if record.version < document.version
+            && document.spec.has_host_port()
+            && let Some(taken) = self.taken_port(&self.planned(document), task.node)
+        {
+            return Some(format!("its update waits: {taken}"));
+        }
         let is_drained =
             self.tables.members.get(task.node).is_some_and(|member| member.availability == Some(Availability::Drain));
         if is_drained && runs_once(&document.spec) {

@@ -10,8 +10,8 @@ use crate::cluster::ListedTask;
 use crate::model::document::Document;
 use crate::model::past::Run;
 use crate::model::service::Mode;
-use crate::model::task::State;
-use crate::planner::plan::{Refusal, Service, Unplaced, refusal_of, unplaced};
+use crate::model::task::{State, TaskName};
+use crate::planner::plan::{Refusal, Service, Unplaced, homes, refusal_of, unplaced};
 use crate::planner::service::Version;
 
 /// Why a slot has no task after an end without an error.
@@ -51,6 +51,18 @@ impl Listing {
         Some(self.tables.host_name(*other))
     }
 
+    /// Which other service has a host port of this service on a node.
+    pub(super) fn taken_port(&self, service: &Service, node: NodeId) -> Option<String> {
+        let ((protocol, port), task) = self.planner.view().taken_port(service, node)?;
+        let other = TaskName::parse(&task.id).service;
+        Some(format!("service {other} has port {port}/{protocol} on {}", self.tables.host_name(node)))
+    }
+
+    /// Why a task does not start on the only node that it may have, if a port is the reason.
+    fn wait_for_port(&self, service: &Service, node: NodeId) -> Option<String> {
+        Some(format!("host-mode port already in use: {}", self.taken_port(service, node)?))
+    }
+
     /// Why no node starts a task of a replicated service. None: a node will.
     pub(super) fn why_unplaced(&self, document: &Document, service: &Service) -> Option<String> {
         let view = self.planner.view();
@@ -83,7 +95,10 @@ impl Listing {
                 counted(nodes)
             ),
             Unplaced::Refused(Refusal::Full, nodes) if document.spec.has_host_port() => {
-                format!("no suitable node (host-mode port already in use on {})", counted(nodes))
+                let mut suitable = service.eligible.iter().filter(|node| self.is_up(**node));
+                let taken = suitable.find_map(|node| self.taken_port(service, *node));
+                let taken = taken.map(|taken| format!(": {taken}")).unwrap_or_default();
+                format!("no suitable node (host-mode port already in use on {}){taken}", counted(nodes))
             }
             Unplaced::Refused(Refusal::Full, nodes) => {
                 format!("no suitable node (max replicas per node reached on {})", counted(nodes))
@@ -104,6 +119,13 @@ impl Listing {
         }
         let own = || self.recorded(document).filter(|task| task.record.slot == slot);
         let view = self.planner.view();
+        if service.volumes.is_some()
+            && !service.host_ports.is_empty()
+            && let Some(home) = homes(view, service, &[slot]).get(&slot).and_then(|home| home.node())
+            && let Some(reason) = self.wait_for_port(service, home)
+        {
+            return reason;
+        }
         if let Some(task) = own().find(|task| task.record.state.is_live()).filter(|_| !service.has_homes()) {
             if service.is_exclusive {
                 let what = if service.job.is_some() { "run" } else { "write to the same folder" };
@@ -144,7 +166,8 @@ impl Listing {
         let Mode::Replicated(replicas) = service.mode else {
             let has_task = |node| live().chain(finished.iter().copied()).any(|task: &ListedTask| task.node == node);
             let reason = |node| match refusal_of(self.planner.view(), &service, node) {
-                Some(Refusal::Excluded | Refusal::Unreached | Refusal::Full) => None,
+                Some(Refusal::Excluded | Refusal::Unreached) => None,
+                Some(Refusal::Full) => self.wait_for_port(&service, node),
                 Some(Refusal::EarlierAgent) => Some(needs_upgrade(&service)),
                 Some(Refusal::NoRoom) => Some("insufficient resources on its node".to_owned()),
                 // Clients count the nodes of a job once.

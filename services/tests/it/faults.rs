@@ -119,7 +119,7 @@ fn reason_of_a_failure_is_named_and_the_task_starts_when_it_is_gone() {
     drop(listener);
     wait_until_it_runs(&cluster, "port");
     create("second", "--publish mode=host,published=9000,target=80", "busybox");
-    wait_for_task(&cluster, "second", &["failed", "port 9000/tcp of this node is used by service port"]);
+    wait_for_task(&cluster, "second", &["pending", "service port has port 9000/tcp on swarm1"]);
 
     // An engine that does not answer. Its containers run on.
     let before = engine.run("ps -q --filter name=fine");

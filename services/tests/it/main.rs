@@ -15,6 +15,7 @@
 //! | `encryption` | overlay networks that want encryption |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
 //! | `host` | names and the engine beside what a machine has: a name server, a firewall, settings of the engine, systemd |
+//! | `host_ports` | services that want the same port of a node, through an upgrade |
 //! | `three_hosts` | three hosts with Docker Engines, and the state of services |
 //! | `jobs` | services whose tasks end, while nodes vanish |
 //! | `attached` | containers that users start in overlay networks |
@@ -57,6 +58,7 @@ mod etcd;
 mod faults;
 mod guides;
 mod host;
+mod host_ports;
 mod jobs;
 mod keeping;
 mod mesh;

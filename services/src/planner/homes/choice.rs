@@ -184,7 +184,8 @@ impl<'a> Search<'a> {
         let obstacle = |node: NodeId| {
             let places = readings.iter().flat_map(|reading| &reading.copies).filter(|(other, _)| *other == node);
             let cause = self.obstacle(node, &Vec::from_iter(places.map(|(_, name)| name.clone())));
-            let cause = cause.or_else(|| (!(self.has_room)(node, slot)).then_some(Cause::Full));
+            let lack = if self.view.taken_port(self.service, node).is_some() { Cause::PortTaken } else { Cause::Full };
+            let cause = cause.or_else(|| (!(self.has_room)(node, slot)).then_some(lack));
             // A reader that runs needs no new place, unless it reads another disk than the writer did.
             cause.filter(|cause| *cause == Cause::Missing || !self.runs_on(slot, node))
         };

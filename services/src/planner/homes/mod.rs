@@ -168,6 +168,8 @@ pub(crate) enum Cause {
     Unreached,
     /// The node has no room for a further task.
     Full,
+    /// A task of another service has a host port of the task there.
+    PortTaken,
 }
 
 /// A copy: its node and its name.

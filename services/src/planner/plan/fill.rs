@@ -97,9 +97,10 @@ impl Planner<'_> {
         capacity.without(own.map(|task| &task.reserved))
     }
 
-    /// Whether a node has what another task of the service reserves.
+    /// Whether a node has what another task of the service reserves, and its ports.
     pub(super) fn has_room(&self, node: NodeId) -> bool {
-        self.service.reserved.is_none() || self.left(node, None).have(&self.service.reserved)
+        (self.service.reserved.is_none() || self.left(node, None).have(&self.service.reserved))
+            && self.has_free_ports(node)
     }
 
     /// Whether this node may begin a task in a slot. A task that stays with its volume needs no more than half of the nodes.
@@ -133,8 +134,8 @@ impl Planner<'_> {
             let all = view.tasks.count_live_on(node) + assigned.get(&node).copied().unwrap_or(0);
             (node, Load { failures: 0, of_service: 0, all, left })
         };
-        let mut loads: BTreeMap<_, _> =
-            view.nodes.keys().copied().filter(|node| view.may_start(service, *node)).map(load).collect();
+        let takes_task = |node: &NodeId| view.may_start(service, *node) && self.has_free_ports(*node);
+        let mut loads: BTreeMap<_, _> = view.nodes.keys().copied().filter(takes_task).map(load).collect();
         for task in view.tasks.of_service(&service.id).filter(|task| self.is_setback(task)) {
             loads.entry(task.node).and_modify(|load| load.failures += 1);
         }

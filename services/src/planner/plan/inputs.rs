@@ -7,6 +7,7 @@ use gossipd::record::{Availability, NodeId};
 use crate::model::cuts::Cuts;
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
+use crate::model::net::PublishedPort;
 use crate::model::past::Past;
 use crate::model::record::TaskRecord;
 use crate::model::resources::Resources;
@@ -44,6 +45,10 @@ pub(crate) struct Service {
     pub(crate) groups: BTreeMap<NodeId, Vec<String>>,
     /// What each task reserves.
     pub(crate) reserved: Resources,
+    /// The ports of its node that each task has.
+    pub(crate) host_ports: BTreeSet<PublishedPort>,
+    /// The host ports in the specs of other services, if this service has any.
+    pub(crate) rival_ports: BTreeSet<PublishedPort>,
     /// Tasks on one node, at most.
     pub(crate) per_node_max: Option<u32>,
     /// Slots that are updated at once. 0: all.
@@ -95,6 +100,8 @@ impl Service {
             eligible,
             groups: BTreeMap::new(),
             reserved: Resources::default(),
+            host_ports: BTreeSet::new(),
+            rival_ports: BTreeSet::new(),
             per_node_max: None,
             parallelism: 1,
             update_pause_ms: 0,
@@ -180,6 +187,7 @@ pub(crate) struct Task {
     /// The [`fingerprint`](crate::model::equality::fingerprint) of the spec that it runs.
     pub(crate) runs: Option<u64>,
     pub(crate) reserved: Resources,
+    pub(crate) host_ports: BTreeSet<PublishedPort>,
     pub(crate) data: Data,
 }
 
@@ -206,6 +214,7 @@ impl Task {
             has_container: record.container.is_some(),
             runs: record.runs,
             reserved: record.reserved.clone(),
+            host_ports: record.host_ports.clone(),
             data: record.data.clone(),
         }
     }

@@ -42,6 +42,8 @@
 //! 15. **A move of a volume** begins with claims on its target. Then the tasks on its source stop, but keep their slots. If the volume stays,
 //!     new tasks take their places, also on a drained node.
 //! 16. **The [history](mod@history) of a slot** has a limit in the whole cluster. The ended tasks on which another rule depends stay.
+//! 17. **A host port** that a task of another service has keeps a task from that node ([`ports`]). An update that brings such a port moves
+//!     the task, or waits.
 //!
 //! # Versions
 //! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
@@ -77,6 +79,7 @@ mod history;
 mod inputs;
 mod own_node;
 mod own_tasks;
+mod ports;
 mod refusals;
 mod runs;
 mod setbacks;
@@ -93,6 +96,7 @@ pub(crate) use self::fill::Assigned;
 pub(crate) use self::history::{History, history};
 pub(crate) use self::inputs::{Job, Node, Service, Task};
 pub(crate) use self::own_node::{Delay, EngineState, MoveStep, OwnNode, TaskFacts, VolumeAccess};
+pub(crate) use self::ports::are_ports_planned;
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
 pub(crate) use self::runs::past;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
@@ -279,6 +283,6 @@ impl<'a> Planner<'a> {
         } else {
             matches!(self.home(task.slot), Home::Reading(nodes) if !nodes.contains(&task.node))
         };
-        self.runs_to_its_end(task) || view.may_keep(service, task.node) && !is_astray
+        self.runs_to_its_end(task) || view.may_keep(service, task.node) && !is_astray && !self.leaves_for_port(task)
     }
 }

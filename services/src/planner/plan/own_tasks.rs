@@ -49,6 +49,9 @@ impl<'a> Planner<'a> {
         {
             return stop(task, Reason::Scaled);
         }
+        if task.state.has_begun() && self.yields_port(task) {
+            return stop(task, Reason::Outdated);
+        }
         match task.state {
             State::Claimed => self.next_of_claimed(task),
             State::Running => self.next_of_running(task),
@@ -73,8 +76,9 @@ impl<'a> Planner<'a> {
             return stop(task, Reason::ClaimLost);
         }
         let home = self.find_homes(Some(task)).remove(&task.slot);
-        // Its record names the data of its version, and the run that it would be.
-        if (service.has_data() || service.runs_once) && task.version < service.version
+        // Its record names the data and the ports of its version, and the run that it would be.
+        if (service.has_data() || service.runs_once || !self.has_free_ports(task.node))
+            && task.version < service.version
             || !service.cuts.spare(task.slot, task.cut)
             || home.as_ref().is_some_and(|home| !home.allows(task.node))
         {

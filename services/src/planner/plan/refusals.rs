@@ -14,7 +14,7 @@ pub(crate) enum Refusal {
     EarlierAgent,
     /// The node does not reach a shared volume of the service.
     Unreached,
-    /// The node has [`Service::per_node_max`] tasks.
+    /// The node has [`Service::per_node_max`] tasks, or a task of another service has a host port there.
     Full,
     /// What the task reserves is not free there.
     NoRoom,
@@ -40,7 +40,11 @@ impl Service {
 impl Planner<'_> {
     pub(super) fn refusal(&self, node: NodeId) -> Option<Refusal> {
         let tasks = u32::try_from(self.live.iter().filter(|task| task.node == node).count()).unwrap_or(u32::MAX);
-        self.view.refusal(self.service, node).or_else(|| self.service.refusal(tasks, &self.left(node, None)))
+        let of_ports = || (!self.has_free_ports(node)).then_some(Refusal::Full);
+        self.view
+            .refusal(self.service, node)
+            .or_else(of_ports)
+            .or_else(|| self.service.refusal(tasks, &self.left(node, None)))
     }
 }
 

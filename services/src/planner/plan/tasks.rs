@@ -31,7 +31,7 @@ impl FromIterator<Task> for OfService {
 }
 
 fn reserves(task: &Task) -> bool {
-    task.state.is_live() && !task.reserved.is_none()
+    task.state.is_live() && !(task.reserved.is_none() && task.host_ports.is_empty())
 }
 
 #[derive(Debug, Clone, Default)]
@@ -91,7 +91,7 @@ impl Tasks {
         self.with_data.values().flat_map(|service| &service.all).filter(|task| !task.data.is_none())
     }
 
-    /// The live tasks that reserve resources of a node.
+    /// The live tasks that reserve resources or ports of a node.
     pub(crate) fn reserving_on(&self, node: NodeId) -> impl Iterator<Item = &Task> {
         self.reserving.get(&node).into_iter().flatten().filter_map(|(service, place)| service.all.get(*place))
     }

@@ -62,6 +62,7 @@ fn with_task<T>(
         has_container: false,
         runs: None,
         reserved: Resources::default(),
+        host_ports: [].into(),
         data: Data::default(),
     };
     let service = Service::sample("s1", 5, mode, eligible.iter().copied().collect());

@@ -214,18 +214,23 @@ impl<'a> Planner<'a> {
         Place { slot: task.slot, node: (self.service.mode == Mode::Global).then_some(task.node) }
     }
 
-    /// Rule 4.
-    pub(super) fn may_update(&self, task: &Task) -> bool {
-        let (service, progress) = (self.service, self.progress());
-        if progress.has_failed && service.on_failure != OnFailure::Continue {
+    /// Whether an update goes on, and has reached the place of a task.
+    pub(super) fn is_turn_of(&self, task: &Task) -> bool {
+        let progress = self.progress();
+        if progress.has_failed && self.service.on_failure != OnFailure::Continue {
             return false;
         }
         let place = self.place_of(task);
-        let has_room = || service.reserved.is_none() || self.left(task.node, Some(task)).have(&service.reserved);
         // Its own slot may wait for a restart of the new version.
         Mutant::UpdatesAllAtOnce.is_active()
-            || progress.due.as_ref().is_none_or(|due| due.contains(&place))
-                && self.is_due(self.ended_at(place))
-                && has_room()
+            || progress.due.as_ref().is_none_or(|due| due.contains(&place)) && self.is_due(self.ended_at(place))
+    }
+
+    /// Rule 4.
+    pub(super) fn may_update(&self, task: &Task) -> bool {
+        let reserved = &self.service.reserved;
+        self.is_turn_of(task)
+            && (reserved.is_none() || self.left(task.node, Some(task)).have(reserved))
+            && self.has_free_ports(task.node)
     }
 }

@@ -353,11 +353,16 @@ impl Runner {
         self.own.has_room(document, self.decisions.capacity(self.own.me()))
     }
 
+    fn lacks_port(&self, document: &Document) -> bool {
+        !self.own.taken_ports(document).is_empty() && self.decisions.are_ports_planned()
+    }
+
     /// Carries out an action. A reason against it belongs into the planner, unless an earlier action of the same pass is that reason.
     async fn act(&mut self, document: Option<Arc<Document>>, action: Action) -> Result<()> {
         match (document, action) {
             // A claim of another service in the same pass may have taken the rest.
             (Some(document), Action::Claim { .. }) if !self.has_room(&document) => {}
+            (Some(document), Action::Claim { .. } | Action::Update { .. }) if self.lacks_port(&document) => {}
             (Some(document), Action::Claim { slot, rank, is_move }) => {
                 let record = TaskRecord::new(slot, (document.version, rank), State::Claimed);
                 self.own.create(&document, TaskRecord { is_move, ..record }).await?;
@@ -398,7 +403,9 @@ impl Runner {
                 let lingers =
                     document.as_ref().is_some_and(|document| is_moved(document) && document.spec.may_linger());
                 // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
-                if document.is_some_and(|document| document.spec.allows_two_on_node(document.is_rollback)) {
+                let has_ports = !own.record.host_ports.is_empty();
+                if !has_ports && document.is_some_and(|document| document.spec.allows_two_on_node(document.is_rollback))
+                {
                     self.own.set_state(&task, State::Shutdown, None);
                 }
                 self.steps.stop_after(&mut self.own, &task, lingers);

@@ -20,6 +20,7 @@ use crate::host::clock::{new_id, now_unix_ms};
 use crate::model::data::Data;
 use crate::model::document::{Document, Spec as _, login_name};
 use crate::model::mutants::Mutant;
+use crate::model::net::PublishedPort;
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, ServiceSpec};
@@ -141,8 +142,13 @@ impl OwnTasks {
             if let Some(present) = present.filter(|_| record.hostname.is_empty()) {
                 record.hostname = self.hostname(&tables, &task.name, present);
             }
-            let is_completed =
-                record.data != task.record.data && !record.data.is_none() || record.hostname != task.record.hostname;
+            let document = tables.services.with_id(&service.id).and_then(|present| spec_of(&tables, present, &record));
+            if let Some(document) = document.as_ref().filter(|_| record.state.is_live()) {
+                record.host_ports = document.spec.host_ports();
+            }
+            let is_completed = record.data != task.record.data && !record.data.is_none()
+                || record.hostname != task.record.hostname
+                || record.host_ports != task.record.host_ports;
             // The container of a task that was leaving may have ended.
             let is_unpublished = record.state == State::Running && is_completed || record.leaving.take().is_some();
             let address = task.addresses().next();
@@ -150,7 +156,6 @@ impl OwnTasks {
             let held = held.map(|(address, service)| {
                 Arc::new(self.access.local.addresses.hold(address, &service.spec.membership))
             });
-            let document = tables.services.with_id(&service.id).and_then(|present| spec_of(&tables, present, &record));
             let own = OwnTask { held, is_unpublished, document, ..OwnTask::new(record, service, address) };
             self.tasks.insert(task.name.clone(), own);
         }
@@ -242,6 +247,14 @@ impl OwnTasks {
         reserved.is_none() || capacity.without(own).have(reserved)
     }
 
+    /// The host ports of a service that live tasks of other services have here, each with that task.
+    pub(super) fn taken_ports<'a>(&'a self, document: &Document) -> Vec<(PublishedPort, &'a OwnTask)> {
+        let wanted = document.spec.host_ports();
+        let others = self.tasks.values().filter(|own| own.service.id != document.id);
+        let taken = |own: &'a OwnTask| Some((*own.record.host_ports.intersection(&wanted).next()?, own));
+        others.filter_map(taken).collect()
+    }
+
     /// The ended tasks that are no longer kept: those of services that are gone, and all but the last ones. `is_complete`: the tables
     /// have all services.
     pub(super) fn outdated(&self, is_complete: bool, histories: &BTreeMap<String, History>) -> Vec<String> {
@@ -275,6 +288,7 @@ impl OwnTasks {
         record.cut = document.cuts.last();
         record.image.clone_from(&document.spec.image);
         record.reserved = document.spec.reserved.clone();
+        record.host_ports = document.spec.host_ports();
         record.hostname = self.hostname(&self.access.tables.snapshot(), &name, document);
         record.data = self.data(&self.access.tables.snapshot(), &name, document).unwrap_or_default();
         let service = document.service();
@@ -395,6 +409,7 @@ impl OwnTasks {
             (self.data(&tables, id, document).unwrap_or_default(), self.hostname(&tables, id, document));
         if let Some(own) = self.tasks.get_mut(id) {
             (own.record.hostname, own.document) = (hostname, Some(Arc::clone(document)));
+            own.record.host_ports = document.spec.host_ports();
             own.record.engine = (!document.spec.restart.after_success).then(|| self.access.engine.process()).flatten();
             (own.record.runs, own.record.data) = (Some(tables.fingerprint(document)), data);
         }

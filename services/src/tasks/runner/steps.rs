@@ -1,6 +1,5 @@
 //! Steps: what takes time runs in a task of its own, and its result comes back through a channel.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
@@ -9,17 +8,16 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use futures_util::FutureExt as _;
 use gossipd::api::RegisterRequest;
-use gossipd::record::network::PublishMode;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::listing::Doubts;
-use super::own_tasks::{OwnTask, OwnTasks};
+use super::own_tasks::OwnTasks;
 use crate::blobs::NotArrived;
 use crate::blobs::exchange::has_sender;
 use crate::engine::Unanswered;
+use crate::engine::api::Engine;
 use crate::engine::containers::Listed;
-use crate::host::listeners;
 use crate::model::document::Document;
 use crate::model::protocol::Rules;
 use crate::model::service::{ENGINE_SOCKETS, MountKind, ServiceSpec};
@@ -370,8 +368,8 @@ struct Needs {
 
 impl Needs {
     fn of(own: &OwnTasks, id: &str, document: &Arc<Document>) -> Option<Self> {
-        let files =
-            check_ports(own, document).and_then(|()| TaskFiles::of(&own.access.tables.snapshot(), &document.spec));
+        let files = check_tasks_with_ports(own, document)
+            .and_then(|()| TaskFiles::of(&own.access.tables.snapshot(), &document.spec));
         Some(Self {
             place: place(own, id, document)?,
             document: Arc::clone(document),
@@ -394,6 +392,7 @@ impl Needs {
         task.ensure_image(&self.document.spec.image).await?;
         let expanded = Expanded::of(&self.document.content, &self.place.names).map_err(anyhow::Error::msg)?;
         let files = self.files.clone().map_err(anyhow::Error::msg)?;
+        check_listeners(&*task.access.engine, &self.document.spec).await?;
         let files = files.read(&task.access.blobs, &expanded.spec, &self.place.names).await?;
         Ok((expanded, files))
     }
@@ -421,25 +420,22 @@ fn check_paths(spec: &ServiceSpec) -> Result<()> {
     lacking.map_or(Ok(()), |path| bail!("bind source path does not exist: {path}. Create it there"))
 }
 
-/// A port with the mode `host` belongs to one program of the node.
-fn check_ports(own: &OwnTasks, document: &Document) -> Result<()> {
-    let wanted: Vec<_> = document.spec.published(PublishMode::Host).collect();
-    let in_use = if wanted.is_empty() { BTreeSet::new() } else { listeners::read().unwrap_or_default().ports };
-    let tables = own.access.tables.snapshot();
-    for port in wanted {
-        let has_begun = |own: &&OwnTask| own.record.state.has_begun();
-        let is_other = |own: &&OwnTask| own.service.id != document.id && has_begun(own);
-        let publishes = |own: &&OwnTask| {
-            let of_other = tables.services.find(&own.service.id);
-            of_other.is_some_and(|other| other.spec.published(PublishMode::Host).any(|published| published == port))
-        };
-        let (protocol, number) = port;
-        if let Some(other) = own.iter().map(|(_, own)| own).filter(is_other).find(publishes) {
-            bail!("port {number}/{protocol} of this node is used by service {}", other.service.name);
-        }
-        if in_use.contains(&port) {
-            bail!("port {number}/{protocol} of this node is used by another process");
-        }
+/// A port with the mode `host` belongs to one service of the node. Beside agents of gossipd 0.7.0, the planner does not see to that.
+fn check_tasks_with_ports(own: &OwnTasks, document: &Document) -> Result<()> {
+    if let Some(((protocol, number), other)) =
+        own.taken_ports(document).into_iter().find(|(_, other)| other.record.state.has_begun())
+    {
+        bail!("port {number}/{protocol} of this node is used by service {}", other.service.name);
+    }
+    Ok(())
+}
+
+/// Nor does a task take the port of another program.
+async fn check_listeners(engine: &dyn Engine, spec: &ServiceSpec) -> Result<()> {
+    if spec.has_host_port()
+        && let Some((protocol, number)) = engine.listening_ports().await.intersection(&spec.host_ports()).next()
+    {
+        bail!("port {number}/{protocol} of this node is used by another process");
     }
     Ok(())
 }

@@ -1,0 +1,152 @@
+//! Stories about services that want the same host port.
+
+use serde_json::{Value, json};
+
+use super::Shared;
+use super::operator::{Operator, VOLUME, spec};
+use super::story::{tell, wait};
+
+/// A service with a host port, which gives up after its second failure.
+fn with_port(port: u16, mut spec: Value) -> Value {
+    spec["EndpointSpec"] = json!({ "Ports": [{ "PublishedPort": port, "TargetPort": 80, "PublishMode": "host" }] });
+    spec["TaskTemplate"]["RestartPolicy"] = json!({ "MaxAttempts": 1 });
+    spec
+}
+
+fn on(machine: usize, mut spec: Value) -> Value {
+    spec["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.hostname==node{machine}")] });
+    spec
+}
+
+/// The machine and the port of each container of a service.
+fn ports(world: &Shared, service: &str) -> Vec<(usize, u16)> {
+    world.lock().programs(service).map(|(machine, program)| (machine, program.spec.ports[0].published)).collect()
+}
+
+async fn assert_no_failure(operator: &Operator, service: &str) {
+    let tasks = operator.ps(service).await;
+    assert!(tasks.iter().all(|task| !task.starts_with("failed")), "{tasks:?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn task_of_each_kind_is_pending_until_the_container_with_its_host_port_has_ended() {
+    for name in ["canary", "global", "job", VOLUME] {
+        tell([2, 1], async |world, first| {
+            // Its container takes two seconds to stop.
+            first.deploy(&on(1, with_port(443, spec("folder", 1, 1)))).await.unwrap();
+            world.place("folder").await;
+            let mut service = on(1, with_port(443, spec(name, 1, usize::from(name != "job"))));
+            if name == VOLUME {
+                // Only its data binds it to that node.
+                world.lock().write_by_hand(1, VOLUME, ["row".to_owned()]);
+                service["TaskTemplate"]["Placement"] = Value::Null;
+                wait(2).await;
+            }
+            first.deploy(&service).await.unwrap();
+            wait(70).await;
+            let tasks = first.ps(name).await;
+            assert!(tasks.len() == 1 && tasks[0].starts_with("pending: "), "{name}: {tasks:?}");
+            assert!(tasks[0].contains("service folder has port 443/tcp on node1"), "{name}: {tasks:?}");
+            assert_eq!(world.finding_with(0, "without a known reason"), None);
+
+            first.remove("folder").await.unwrap();
+            assert!(world.within(10, |world| world.places(name) == [1]).await, "{name}");
+            assert_eq!(world.places("folder"), [0; 0], "{name}");
+            assert_no_failure(&first, name).await;
+        });
+    }
+}
+
+#[test]
+fn services_that_are_created_at_once_take_the_nodes_where_their_host_port_is_free() {
+    tell([3, 1], async |world, first| {
+        let names = ["canary", "canary2", "canary3"];
+        let [one, two, three] = names.map(|name| with_port(443, spec(name, 1, 2)));
+        let written = tokio::join!(biased; first.deploy(&one), first.deploy(&two), first.deploy(&three));
+        assert_eq!(written, (Ok(()), Ok(()), Ok(())));
+        wait(20).await;
+        let mut places = names.map(|name| world.places(name)).concat();
+        places.sort_unstable();
+        assert_eq!((places, world.starts()), (vec![0, 1, 2], 3));
+        for name in names {
+            assert_no_failure(&first, name).await;
+        }
+    });
+}
+
+#[test]
+fn update_keeps_its_host_port_from_a_pending_service_and_does_not_wait_for_its_own_task() {
+    for (name, order) in [("canary", "stop-first"), ("canary", "start-first"), ("global", "stop-first")] {
+        tell([2, 1], async |world, first| {
+            first.deploy(&with_port(443, spec(name, 1, 2))).await.unwrap();
+            wait(2).await;
+            first.deploy(&with_port(443, spec("canary2", 1, 1))).await.unwrap();
+            let mut next = with_port(443, spec(name, 2, 2));
+            next["UpdateConfig"]["Order"] = order.into();
+            first.deploy(&next).await.unwrap();
+            wait(6).await;
+            assert_eq!(first.inspect(name).await["UpdateStatus"]["State"], "completed");
+            assert_eq!((world.places(name), world.starts()), (vec![0, 1], 4));
+        });
+    }
+}
+
+#[test]
+fn update_to_a_host_port_in_use_moves_its_task_or_else_keeps_it_and_says_why() {
+    for is_bound in [false, true] {
+        tell([2, 1], async |world, first| {
+            let service = |port| with_port(port, spec("canary", 1, 1));
+            let service = |port| if is_bound { on(1, service(port)) } else { service(port) };
+            first.deploy(&service(80)).await.unwrap();
+            let machine = world.place("canary").await;
+            first.deploy(&on(machine, with_port(443, spec("canary2", 1, 1)))).await.unwrap();
+            world.place("canary2").await;
+            first.deploy(&service(443)).await.unwrap();
+            wait(10).await;
+            if is_bound {
+                let reason = "running: its update waits: service canary2 has port 443/tcp on node1";
+                assert_eq!(
+                    (ports(world, "canary"), first.ps("canary").await),
+                    (vec![(1, 80)], vec![reason.to_owned()])
+                );
+                // The task that waits does not have the port of its spec.
+                first.force("canary2").await.unwrap();
+                wait(5).await;
+                assert_no_failure(&first, "canary2").await;
+                first.remove("canary2").await.unwrap();
+                wait(5).await;
+            }
+            assert_eq!(ports(world, "canary"), [(if is_bound { 1 } else { 1 - machine }, 443)]);
+            assert_no_failure(&first, "canary").await;
+        });
+    }
+}
+
+#[test]
+fn services_can_exchange_their_host_ports() {
+    tell([1, 1], async |world, first| {
+        for (of_canary, of_global) in [(80, 443), (443, 80)] {
+            first.deploy(&with_port(of_canary, spec("canary", 1, 1))).await.unwrap();
+            wait(2).await;
+            first.deploy(&with_port(of_global, spec("global", 1, 1))).await.unwrap();
+            wait(5).await;
+            assert_eq!([ports(world, "canary"), ports(world, "global")], [[(0, of_canary)], [(0, of_global)]]);
+        }
+        assert_eq!(world.starts(), 4);
+        assert_no_failure(&first, "canary").await;
+    });
+}
+
+#[test]
+fn beside_an_agent_that_ignores_host_ports_a_task_fails_at_a_port_in_use() {
+    tell([2, 1], async |world, first| {
+        world.set_agents(1, 7);
+        for name in ["canary", "canary2"] {
+            first.deploy(&on(0, with_port(443, spec(name, 1, 1)))).await.unwrap();
+            wait(2).await;
+        }
+        let tasks = first.ps("canary2").await;
+        assert!(tasks.contains(&"failed: port 443/tcp of this node is used by service canary".to_owned()), "{tasks:?}");
+    });
+}

@@ -1,0 +1,41 @@
+//! Services that want the same port of a node.
+
+use crate::cluster::{present_programs, wait_for};
+use crate::released_programs::released_programs;
+use crate::three_hosts::{on_three_machines, wait_for_replicas};
+
+#[test]
+fn task_of_the_released_version_keeps_its_container_and_its_port_and_another_service_waits_for_that_port() {
+    let Some(released) = released_programs() else { return };
+    on_three_machines(&released, |machines| {
+        let create = |name: &str| {
+            let options =
+                "--stop-signal KILL --constraint node.hostname==swarm2 --publish mode=host,published=8443,target=80";
+            format!("service create --detach --name {name} {options} small sleep 1000")
+        };
+        machines[0].swarm.docker(&create("old"));
+        wait_for_replicas(&machines[0].swarm, "old", "1/1");
+        let container = machines[1].containers("old");
+
+        for (step, programs) in [present_programs(), &released, present_programs()].into_iter().enumerate() {
+            machines.iter_mut().for_each(|machine| machine.install(programs));
+            let number = if step == 1 { 7 } else { 8 };
+            let members = format!("curl -s --unix-socket {} http://gossipd/v1/members", machines[1].host.socket());
+            wait_for("all agents", || {
+                let listed = machines[1].sh(&members);
+                let count = listed.matches(&format!(r#""services_agent":{number}"#)).count();
+                if count == 3 { Ok(()) } else { Err(listed) }
+            });
+            wait_for_replicas(&machines[0].swarm, "old", "1/1");
+            assert_eq!(machines[1].containers("old"), container, "step {step}");
+        }
+
+        machines[0].swarm.docker(&create("new"));
+        let tasks = machines[0].wait_for_text("gossipctl service ps new", "service old has port 8443/tcp on swarm2");
+        assert!(!tasks.contains("failed"), "{tasks}");
+        machines[0].swarm.docker("service rm old");
+        wait_for_replicas(&machines[0].swarm, "new", "1/1");
+        let tasks = machines[0].sh("gossipctl service ps new");
+        assert!(!tasks.contains("failed"), "{tasks}");
+    });
+}
