@@ -100,8 +100,8 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     /// Removes a container, whatever its state is, with its anonymous volumes.
     fn remove<'a>(&'a self, container: &'a str) -> Pending<'a, Result<()>>;
 
-    /// Whether the container with this id is known to have no process. The kernel tells, also while the engine does not answer.
-    fn has_no_process(&self, id: &str) -> bool;
+    /// The containers with these ids that are known to have no process. The kernel tells, also while the engine does not answer.
+    fn without_process(&self, ids: BTreeSet<String>) -> Pending<'_, BTreeSet<String>>;
 
     /// Stops the container with this id as the engine would, but without it. Returns when the container has no process.
     fn stop_processes<'a>(&'a self, id: &'a str, signal: Option<&'a str>, grace: Duration) -> Pending<'a, Result<()>>;
@@ -272,8 +272,8 @@ impl Engine for Docker {
         })
     }
 
-    fn has_no_process(&self, id: &str) -> bool {
-        processes::have_ended(id)
+    fn without_process(&self, ids: BTreeSet<String>) -> Pending<'_, BTreeSet<String>> {
+        Box::pin(processes::ended(ids))
     }
 
     fn stop_processes<'a>(&'a self, id: &'a str, signal: Option<&'a str>, grace: Duration) -> Pending<'a, Result<()>> {

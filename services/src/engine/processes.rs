@@ -1,46 +1,62 @@
-//! The processes of a container, as the kernel lists them. While the Docker Engine does not answer, they tell whether a task may still write.
+//! The processes of a container, as the kernel lists them. While the Docker Engine does not answer, they tell whether a task may still write or serve.
 //!
 //! Each runtime has the id of a container in the path of its control groups.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 /// Interval of looking whether processes have ended.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct Process {
+    container: String,
     pid: Pid,
     /// The process is the program of the container, which gets the stop signal.
     is_first: bool,
 }
 
-/// The processes of a container, by its whole id.
-fn of(container: &str) -> Result<Vec<Process>> {
+/// The processes of some containers, by their whole ids. It takes one walk through all processes.
+fn walk(containers: &BTreeSet<String>) -> Result<Vec<Process>> {
     let process = |entry: fs::DirEntry| {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
         let read =
             |name: &str| fs::read(entry.path().join(name)).ok().map(|text| String::from_utf8_lossy(&text).into_owned());
-        let status = read("cgroup").filter(|groups| groups.contains(container)).and_then(|_| read("status"))?;
+        let groups = read("cgroup")?;
+        let container = groups.split(|c: char| !c.is_ascii_hexdigit()).find_map(|word| containers.get(word))?.clone();
+        let status = read("status")?;
         let words =
             |key: &str| status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default().split_whitespace();
         // A process whose first thread has ended is shown as a zombie, too.
         let has_ended = words("State:").next() == Some("Z") && words("Threads:").next() == Some("1");
-        (!has_ended).then(|| Process { pid, is_first: words("NSpid:").nth(1) == Some("1") })
+        (!has_ended).then(|| Process { container, pid, is_first: words("NSpid:").nth(1) == Some("1") })
     };
-    // Each process has a path that contains a short text.
-    anyhow::ensure!(container.len() == 64, "{container:?} is no id of a container");
     Ok(fs::read_dir("/proc").context("cannot list the processes")?.flatten().filter_map(process).collect())
 }
 
-/// Whether a container is known to have no process.
-pub(crate) fn have_ended(container: &str) -> bool {
-    of(container).is_ok_and(|processes| processes.is_empty())
+/// The same, on another thread.
+async fn of(containers: BTreeSet<String>) -> Result<Vec<Process>> {
+    // No path has a part of an id.
+    if let Some(other) = containers.iter().find(|id| id.len() != 64) {
+        bail!("{other:?} is no id of a container");
+    }
+    spawn_blocking(move || walk(&containers)).await?
+}
+
+/// The containers among these that are known to have no process.
+pub(crate) async fn ended(mut containers: BTreeSet<String>) -> BTreeSet<String> {
+    let Ok(processes) = of(containers.clone()).await else { return BTreeSet::new() };
+    for process in processes {
+        containers.remove(&process.container);
+    }
+    containers
 }
 
 /// A signal as Docker names it: `SIGINT`, `INT` or `2`.
@@ -56,10 +72,11 @@ fn signal(name: &str) -> Option<Signal> {
 /// The processes cannot be listed.
 pub(crate) async fn stop(container: &str, stop_signal: Option<&str>, grace: Duration) -> Result<()> {
     let (begun, stop_signal) = (Instant::now(), stop_signal.and_then(signal).unwrap_or(Signal::SIGTERM));
+    let processes = || of([container.to_owned()].into());
     // An error means that the process has ended meanwhile.
-    of(container)?.iter().filter(|process| process.is_first).for_each(|process| _ = kill(process.pid, stop_signal));
+    processes().await?.iter().filter(|process| process.is_first).for_each(|process| _ = kill(process.pid, stop_signal));
     loop {
-        let left = of(container)?;
+        let left = processes().await?;
         if left.is_empty() {
             return Ok(());
         }
@@ -80,9 +97,10 @@ mod tests {
         assert_eq!(["", "SIG", "0", "RTMIN+3"].map(signal), [None; 4]);
     }
 
-    #[test]
-    fn only_a_whole_id_can_be_known_to_have_no_process() {
-        assert!(have_ended(&"5a".repeat(32)));
-        assert!(!have_ended("") && !have_ended("/"));
+    #[tokio::test]
+    async fn only_a_whole_id_can_be_known_to_have_no_process() {
+        for (id, count) in [("5a".repeat(32).as_str(), 1), ("", 0), ("/", 0), ("5a", 0)] {
+            assert_eq!(ended([id.to_owned()].into()).await.len(), count, "{id}");
+        }
     }
 }

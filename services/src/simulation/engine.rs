@@ -273,6 +273,10 @@ impl Socket {
         self.with(|engine| engine.ignored == Some(call))
     }
 
+    fn has_no_process(&self, id: &str) -> bool {
+        self.with(|engine| !engine.find(id).is_ok_and(|program| program.phase.lives()))
+    }
+
     async fn wait_for_end(&self, container: &str) {
         while !self.has_no_process(container) {
             sleep(INTERVAL).await;
@@ -506,8 +510,9 @@ impl Engine for Socket {
         Box::pin(async { self.with(|engine| !engine.has_closed_ports) })
     }
 
-    fn has_no_process(&self, id: &str) -> bool {
-        self.with(|engine| !engine.find(id).is_ok_and(|program| program.phase.lives()))
+    fn without_process(&self, mut ids: BTreeSet<String>) -> Pending<'_, BTreeSet<String>> {
+        ids.retain(|id| self.has_no_process(id));
+        Box::pin(async { ids })
     }
 
     fn stop_processes<'a>(&'a self, id: &'a str, _: Option<&'a str>, _: Duration) -> Pending<'a, Result<()>> {

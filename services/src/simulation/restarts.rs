@@ -5,7 +5,8 @@ use gossipd::record::Availability;
 use serde_json::{Value, json};
 
 use super::Shared;
-use super::engine::BROKEN_IMAGE;
+use super::engine::{BROKEN_IMAGE, Condition};
+use super::gossip::node_id;
 use super::life::Fault;
 use super::operator::spec;
 use super::story::{tell, wait};
@@ -92,6 +93,72 @@ fn task_that_ends_on_a_full_disk_starts_again_and_a_finding_names_the_disk_until
             assert!(world.within(5, |world| world.finding_with(home, "").is_none()).await);
         });
     }
+}
+
+/// The tasks of a machine that have an address in the tables of the first machine, for traffic or for a name.
+fn reachable_on(world: &Shared, machine: usize) -> usize {
+    let tables = world.lock().tables(0);
+    let tasks = tables.tasks_on(node_id(machine));
+    tasks.filter(|task| task.is_enabled || !task.addresses.is_empty() || task.record.leaving.is_some()).count()
+}
+
+#[test]
+#[ignore = "long"]
+fn task_whose_process_ends_without_its_engine_loses_its_address_at_once_and_its_slot_later() {
+    let conditions = [Condition::IsDead, Condition::Hangs];
+    for (name, condition) in ["web", "folder"].into_iter().flat_map(|name| conditions.map(|one| (name, one))) {
+        tell([2, 1], async |world, first| {
+            let mut service = spec(name, 1, 1);
+            first.deploy(&spec("global", 1, 0)).await.unwrap();
+            service["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.hostname==node1"] });
+            first.deploy(&service).await.unwrap();
+            wait(5).await;
+            first.update(name, |spec| spec["TaskTemplate"]["Placement"] = Value::Null).await.unwrap();
+            wait(3).await;
+
+            world.begin(1, Fault::Engine(condition));
+            assert!(!world.within(3, |world| reachable_on(world, 1) < 2).await, "the processes run on");
+            world.crash(1, name);
+            assert!(world.within(1, |world| reachable_on(world, 1) == 1).await, "{name} {condition:?}");
+            assert!(!world.within(4, |world| world.places(name) == [0] || reachable_on(world, 1) == 0).await);
+            assert!(world.within(20, |world| world.places(name) == [0]).await, "{name} {condition:?}");
+        });
+    }
+}
+
+#[test]
+fn task_that_crashes_during_a_late_list_of_its_engine_has_failed() {
+    tell([1, 1], async |world, first| {
+        let mut service = spec("canary", 1, 10);
+        service["TaskTemplate"]["RestartPolicy"] = json!({ "Delay": 3_600_000_000_000_u64 });
+        first.deploy(&service).await.unwrap();
+        wait(3).await;
+        world.begin(0, Fault::Engine(Condition::IsLate));
+        for slot in 1..=10 {
+            world.lock().machines[0].dockerd.end(1, |program| program.work().1 == slot);
+            wait(1).await;
+        }
+        world.end(0, Fault::Engine(Condition::IsLate));
+        wait(10).await;
+        let tasks = first.ps("canary").await;
+        assert_eq!(
+            (tasks.iter().filter(|task| task.starts_with("failed")).count(), world.starts()),
+            (10, 10),
+            "{tasks:?}"
+        );
+    });
+}
+
+#[test]
+fn tasks_run_again_on_their_node_after_a_short_restart_of_its_engine() {
+    tell([2, 1], async |world, first| {
+        first.deploy(&spec("global", 1, 0)).await.unwrap();
+        wait(3).await;
+        world.begin(1, Fault::EngineRestarts);
+        assert!(world.within(2, |world| reachable_on(world, 1) == 0).await);
+        world.end(1, Fault::EngineRestarts);
+        assert!(world.within(8, |world| world.places("global") == [0, 1] && reachable_on(world, 1) == 1).await);
+    });
 }
 
 #[test]

@@ -529,10 +529,15 @@ impl TaskContainer {
     async fn inspect(&self, container: &str) -> Result<(Container, bool)> {
         let mut was_away = false;
         loop {
-            match self.access.engine.inspect(container).await {
-                Err(_) if self.has_data && !self.access.engine.has_no_process(container) => sleep(EXIT_TIMEOUT).await,
-                found => return Ok((found?, was_away)),
+            let engine = &self.access.engine;
+            let found = engine.inspect(container).await;
+            if found.is_ok()
+                || !self.has_data
+                || !engine.without_process([container.to_owned()].into()).await.is_empty()
+            {
+                return Ok((found?, was_away));
             }
+            sleep(EXIT_TIMEOUT).await;
             was_away = true;
         }
     }

@@ -1,7 +1,7 @@
 //! The containers of this node's tasks, as the Docker Engine lists them. Compared with the tasks, some have ended, and some belong to no
 //! task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use gossipd_core::reserved::WORKER;
 use tokio::time::Instant;
 
 use super::listing::Doubts;
-use super::own_tasks::OwnTasks;
+use super::own_tasks::{OwnTask, OwnTasks};
 use super::steps::{ENGINE_GRACE, Steps};
 use super::worker_lease::WorkerLease;
 use crate::cluster::ListedTask;
@@ -37,6 +37,8 @@ pub(super) struct Containers {
     pub(super) is_listing: bool,
     /// The engine has not listed the containers since this process began.
     is_first_list: bool,
+    /// The agent has seen the process of the engine, so it would see those of containers. In a container of its own, it does not.
+    sees_processes: bool,
     /// Containers that belong to no task, and have not ended yet.
     pub(super) has_strays: bool,
     doubts: Doubts,
@@ -54,6 +56,7 @@ impl Containers {
             is_old: true,
             is_listing: false,
             is_first_list: true,
+            sees_processes: false,
             has_strays: false,
             doubts: Doubts::default(),
             last_error: LastError::default(),
@@ -96,18 +99,26 @@ impl Containers {
     }
 
     /// Asks for the containers if the last list is old.
-    pub(super) fn refresh(&mut self) {
-        if self.is_old {
-            self.list();
+    pub(super) fn refresh(&mut self, own: &OwnTasks) {
+        // Tasks that take traffic may end at any moment, and no event would tell.
+        let is_in_doubt = self.failed_since.is_some() && !self.is_engine_away() && !self.serving(own).is_empty();
+        if self.is_old || is_in_doubt {
+            self.list(own);
         }
     }
 
+    /// The ids of the containers that take traffic, if the kernel can tell their end.
+    fn serving(&self, own: &OwnTasks) -> BTreeSet<String> {
+        let serving = own.iter().map(|(_, task)| task).filter(|task| self.sees_processes && is_serving(task));
+        serving.filter_map(|task| task.record.container.clone()).collect()
+    }
+
     /// Asks for the containers of all tasks, unless the Docker Engine has not answered yet.
-    pub(super) fn list(&mut self) {
+    pub(super) fn list(&mut self, own: &OwnTasks) {
         if !std::mem::replace(&mut self.is_listing, true) {
-            self.is_old = false;
+            let is_repeated = !std::mem::take(&mut self.is_old) && self.failed_since.is_some();
             self.doubts.hear(&*self.steps.access.engine);
-            self.steps.list(self.doubts.clone());
+            self.steps.list(self.doubts.clone(), self.serving(own), is_repeated);
         }
     }
 
@@ -128,6 +139,7 @@ impl Containers {
         // Containers may have ended with the Docker Engine.
         let was_away = !self.are_known();
         if is_ready {
+            self.sees_processes |= was_away && own.access.engine.process().is_some();
             (self.failed_since, self.is_first_list) = (None, false);
             own.access.set_engine_away(false);
         } else if self.failed_since.get_or_insert(asked).elapsed() < ENGINE_GRACE {
@@ -175,7 +187,7 @@ impl Containers {
                 State::Running if !is_alive || container.is_some_and(|container| container.is_unhealthy()) => {
                     ended.push((id.clone(), container.is_some()));
                 }
-                // The last process was stopping it.
+                // The last process was stopping it, or it has lost its processes and was started again.
                 State::Running if task.address.is_none() => left.push(id.clone()),
                 // The last process has started it, or the engine may be doing so.
                 State::Starting if is_alive || phase == Some(Phase::Created) && own.has_data(id) => {
@@ -238,12 +250,34 @@ fn address(own: &OwnTasks, container: &Listed) -> Option<IpAddr> {
     }
 }
 
+fn is_serving(task: &OwnTask) -> bool {
+    task.record.state == State::Running && task.address.is_some()
+}
+
+/// Takes the tasks whose containers have lost their processes out of the mesh and of the names. They keep their slots until the engine
+/// says how they have ended, or is away.
+pub(super) async fn withdraw_vanished(own: &mut OwnTasks, containers: &BTreeSet<String>) {
+    let has_vanished = |task: &OwnTask| task.record.container.as_ref().is_some_and(|id| containers.contains(id));
+    for id in own.idle(|task| is_serving(task) && has_vanished(task)) {
+        own.set_vanished(&id);
+        // Tried again with the next poll.
+        let _ = own.publish(&id).await;
+    }
+}
+
 /// The engine is away. Tasks with data end with their processes, and all others now.
 async fn end_tasks_without_engine(own: &mut OwnTasks) -> Result<()> {
-    for id in own.idle(|own| own.record.state.is_live()) {
+    let live = own.idle(|own| own.record.state.is_live());
+    if live.is_empty() {
+        return Ok(());
+    }
+    let containers = live.iter().filter_map(|id| own.get(id)?.record.container.clone()).collect();
+    let ended = own.access.engine.without_process(containers).await;
+
+    for id in live {
         let container = own.get(&id).and_then(|own| own.record.container.as_deref());
         if !own.has_data(&id)
-            || container.is_none_or(|id| own.access.engine.has_no_process(id))
+            || container.is_none_or(|id| ended.contains(id))
             || Mutant::SilentEngineEndsWriters.is_active()
         {
             own.set_state(&id, State::Shutdown, Some("the Docker Engine does not answer".to_owned()));

@@ -244,7 +244,7 @@ impl Runner {
             if self.stop_all() {
                 self.own.forget_all();
             }
-            self.containers.list();
+            self.containers.list(&self.own);
             self.reporter.tell(&*self.own.access.daemon, Vec::new()).await;
         }
     }
@@ -275,7 +275,7 @@ impl Runner {
         if self.own.access.tables.snapshot().is_shutting_down() {
             return self.leave_mesh().await;
         }
-        self.containers.refresh();
+        self.containers.refresh(&self.own);
         self.volumes.refresh(&self.own, &self.steps);
         self.end_tasks_of_old_subnet(me, subnet).await?;
         if self.own.access.local.is_leaving() {
@@ -456,6 +456,7 @@ impl Runner {
         match done {
             Done::Task(id, event) => self.end_step(&id, event).await,
             Done::Listed { asked, containers } => self.containers.listed(&mut self.own, asked, containers).await,
+            Done::Vanished { containers } => containers::withdraw_vanished(&mut self.own, &containers).await,
             Done::ListedVolumes { asked, volumes } => self.volumes.listed(&self.own, &self.steps, asked, volumes),
             Done::Opened { id } => self.own.set_open(&id),
             Done::AtHome { volume, root } => self.volumes.start_on(&volume, &root),

@@ -342,6 +342,16 @@ impl OwnTasks {
         self.change(id, |own| own.is_unpublished |= std::mem::take(&mut own.record.is_closed));
     }
 
+    /// The container of a task has no process, so nothing answers at its address.
+    pub(super) fn set_vanished(&mut self, id: &str) {
+        self.change(id, |own| {
+            own.address = None;
+            own.held = None;
+            // The list that is under way may still have it as running.
+            own.changed = Instant::now();
+        });
+    }
+
     pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code, at_ms }: Exit) {
         // systemd may stop containers before their engine.
         let is_stopped = state == State::Complete && self.access.tables.snapshot().is_shutting_down();

@@ -1,7 +1,9 @@
 //! Steps: what takes time runs in a task of its own, and its result comes back through a channel.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +37,8 @@ use crate::writes::Writes;
 
 /// How long the Docker Engine may be silent until this node's tasks count as ended.
 pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
+/// Interval of looking for the processes of containers while the Docker Engine does not list them.
+const PROCESSES_INTERVAL: Duration = Duration::from_millis(400);
 /// How long one round of probes of a task's ports may take. Each poll starts a round.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a rollback that was not written.
@@ -76,6 +80,8 @@ pub(super) enum Done {
     NotRolledBack { service: String },
     /// The containers, as the Docker Engine has listed them.
     Listed { asked: Instant, containers: Result<(Vec<Listed>, Doubts)> },
+    /// The ids of containers that have lost their processes while the Docker Engine does not list them. The list goes on.
+    Vanished { containers: BTreeSet<String> },
     /// The engine's list of its volumes.
     ListedVolumes { asked: Instant, volumes: Result<Inventory> },
 }
@@ -309,10 +315,30 @@ impl Steps {
         self.spawn(async move { Some(Done::ListedVolumes { asked, volumes: engine.volumes(questions).await }) });
     }
 
-    /// Asks for the containers of all tasks.
-    pub(super) fn list(&self, doubts: Doubts) {
-        let (engine, asked) = (Arc::clone(&self.access.engine), Instant::now());
-        self.spawn(async move { Some(Done::Listed { asked, containers: doubts.list(&*engine).await }) });
+    /// Asks for the containers of all tasks. As long as there is no list, the kernel tells which of the `serving` containers have ended:
+    /// an engine that stops closes its socket first. `waits`: the request follows a pause, as the last request has just failed.
+    pub(super) fn list(&self, doubts: Doubts, mut serving: BTreeSet<String>, waits: bool) {
+        let (engine, results) = (Arc::clone(&self.access.engine), self.results.clone());
+        self.spawn(async move {
+            if waits {
+                sleep(PROCESSES_INTERVAL).await;
+            }
+            let asked = Instant::now();
+            let mut listing = pin!(doubts.list(&*engine));
+            loop {
+                let listed = timeout(PROCESSES_INTERVAL, &mut listing).await.ok();
+                if !serving.is_empty() && !matches!(listed, Some(Ok(_))) {
+                    let containers = engine.without_process(serving.clone()).await;
+                    serving.retain(|id| !containers.contains(id));
+                    if !containers.is_empty() {
+                        let _ = results.send(Done::Vanished { containers }).await;
+                    }
+                }
+                if let Some(containers) = listed {
+                    return Some(Done::Listed { asked, containers });
+                }
+            }
+        });
     }
 
     /// Writes registers, one after the other.
