@@ -2,17 +2,21 @@
 //! host's `cat` from an empty image. Its input is a connection of the agent: when that ends, in whatever way, the engine removes the container.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::{Value, json};
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
+use tokio::time::sleep;
 
-use super::{Docker, TIMEOUT, read_status};
-use crate::model::json::{field, text};
+use super::{Docker, TIMEOUT, escape, read_status};
+use crate::model::json::{field, list, text};
 
 /// The name of the empty image.
 pub(super) const IMAGE: &str = "gossipd-move";
+/// Interval of looking whether the engine has removed such a container.
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The volume is in use until this connection is dropped.
 pub(crate) type VolumePin = BufReader<UnixStream>;
@@ -36,5 +40,14 @@ impl Docker {
         read_status(&mut input).await?;
         self.post(&format!("{container}/start"), &Value::Null).await?;
         Ok(input)
+    }
+
+    /// Returns when no such container uses a volume, also none of an earlier move.
+    pub(crate) async fn wait_until_unpinned(&self, name: &str) -> Result<()> {
+        let path = format!("/containers/json?all=1&filters={}", escape(&json!({ "volume": [name] }).to_string()));
+        while list(&self.get(&path).await?).iter().any(|container| field(container, "Image") == IMAGE) {
+            sleep(INTERVAL).await;
+        }
+        Ok(())
     }
 }

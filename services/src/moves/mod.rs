@@ -111,6 +111,7 @@ impl Session {
             Order::End(_) => bail!("the end of an archive has arrived without its beginning"),
             Order::Seal(seals) => self.seal(seals).await?,
             Order::Commit(stamps) => self.commit(stamps).await?,
+            Order::Release(volumes) => self.release(volumes).await?,
         }
         Ok(Report::Done)
     }

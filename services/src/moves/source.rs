@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::task::spawn_blocking;
 
-use super::{Session, stream};
+use super::{Session, keep_pins, stream};
 use crate::engine::api::Engine as _;
 use crate::engine::volumes::PlainVolume;
 use crate::host::archive::pack::{Survey, survey};
@@ -63,5 +63,14 @@ impl Session {
             );
         }
         self.hold()?.seal(seals).await
+    }
+
+    pub(super) async fn release(&mut self, names: Vec<String>) -> Result<()> {
+        self.hold = None;
+        keep_pins(self.tables.clone(), std::mem::take(&mut self.pins)).await;
+        for name in names {
+            self.docker.wait_until_unpinned(&name).await?;
+        }
+        Ok(())
     }
 }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use gossipd::record::Availability;
+use gossipd::record::{Availability, NodeId};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::advice::command_in;
 use super::engine::Condition;
+use super::gossip::node_id;
 use super::life::Fault;
 use super::operator::{VOLUME, spec};
 use super::story::{tell, wait};
@@ -124,6 +125,14 @@ impl Links {
                     world.disk_of(machine).write(&name, self.sent[&name].clone());
                 }
             }
+            Order::Release(_) => {
+                self.agents.get_mut(&machine).unwrap().1 = None;
+                let (_, tables) = self.world.lock().machines[machine].agent.clone().context("no agent answers")?;
+                keep_pins(tables, self.pins.remove(&machine).unwrap_or_default()).await;
+                while self.world.is_pinned(machine) {
+                    sleep(ORDER).await;
+                }
+            }
             other => bail!("{other:?} belongs to a copy"),
         }
         Ok(Report::Done)
@@ -149,12 +158,13 @@ impl Agents for Links {
         self.reach(to).await
     }
 
-    fn close(&mut self) {
-        self.agents.clear();
-        for (machine, pins) in std::mem::take(&mut self.pins) {
-            if let Some((_, tables)) = self.world.lock().machines[machine].agent.clone() {
-                tokio::spawn(keep_pins(tables, pins));
-            }
+    fn close(&mut self, node: NodeId) {
+        let machine = machine_of((node, ""));
+        self.agents.remove(&machine);
+        if let Some((pins, (_, tables))) =
+            self.pins.remove(&machine).zip(self.world.lock().machines[machine].agent.clone())
+        {
+            tokio::spawn(keep_pins(tables, pins));
         }
     }
 
@@ -164,6 +174,10 @@ impl Agents for Links {
 }
 
 impl Shared {
+    fn is_pinned(&self, machine: usize) -> bool {
+        self.lock().machines[machine].dockerd.pins.iter().any(|pin| pin.strong_count() > 0)
+    }
+
     /// Runs `gossipctl service volume move` on a manager. The command is killed after so many steps.
     pub(super) async fn move_volumes(&self, here: usize, args: &MoveArgs, steps_left: usize) -> Result<String, String> {
         let api = self.operator(here).ok_or("no agent")?.api;
@@ -178,7 +192,8 @@ impl Shared {
         self.lock().note(&format!("node{here}: {args:?}"));
         let moved =
             timeout(Duration::from_secs(400), moving::run((&*api.writes.daemon, &api.tables), &mut links, args)).await;
-        links.close();
+        let machines = self.lock().all();
+        machines.for_each(|machine| links.close(node_id(machine)));
         let printed = moved.unwrap().map(|lines| lines.join("\n")).map_err(|error| format!("{error:#}"));
         self.lock().note(&format!("{printed:?}"));
         printed
@@ -283,6 +298,23 @@ fn advice_ends_a_seal_whose_slot_no_longer_exists() {
         wait(5).await;
         assert_eq!((world.place("sharer").await, world.finding_with(0, "sealed")), (from, None));
         assert_eq!(first.ps("sharer").await, ["running: "]);
+    });
+}
+
+#[test]
+fn old_copy_is_free_when_the_command_returns_also_right_after_the_move_that_has_brought_it() {
+    tell([2, 1], async |world, first| {
+        first.deploy(&spec(VOLUME, 1, 1)).await.unwrap();
+        let home = world.place(VOLUME).await;
+        first.scale(VOLUME, 0).await.unwrap();
+        wait(5).await;
+        for from in [home, 1 - home] {
+            world.move_volumes(0, &between(from, 1 - from), usize::MAX).await.unwrap();
+            assert!(!world.is_pinned(from));
+            world.lock().disk_of(from).volumes.remove(VOLUME);
+            world.lock().machines[from].dockerd.happened.remove_volume(VOLUME);
+            wait(1).await;
+        }
     });
 }
 

@@ -339,6 +339,16 @@ fn files_of_each_kind_move_to_another_machine_and_back() {
         db.assert_next_task_has_the_row(machines, "a move back");
 
         machines[first].wait_for_text("gossipctl service volume ls", "given up");
+
+        // Without a task to wait for, the command ends right after its decision. A script removes the old copy with its next line.
+        machines[0].swarm.docker("service scale --detach db=0");
+        machines[0].wait_for_no_text(TASKS, "running");
+        machines[first].swarm.docker("volume rm data");
+        for (from, to) in [(home, first), (first, home)] {
+            let printed =
+                run(&machines[0], &format!("{} && {} volume rm data", moved(from, to), machines[from].swarm.command()));
+            assert!(printed.contains("succeeded") && !printed.contains("may still use"), "{printed}");
+        }
     });
 }
 

@@ -91,8 +91,8 @@ impl Agents for Links {
         Ok(())
     }
 
-    fn close(&mut self) {
-        self.open.clear();
+    fn close(&mut self, node: NodeId) {
+        self.open.remove(&node);
     }
 
     fn tell(&mut self, what: &str) {

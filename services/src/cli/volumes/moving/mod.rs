@@ -9,6 +9,7 @@
 //! | the source seals its copies | no task starts until the same command, or `use`, decides |
 //! | the target puts the data into its volumes | the same; a second run copies nothing |
 //! | the new copies are chosen, and the old copies given up | the tasks start on the target |
+//! | the source lets go of the old copies | it does so by itself |
 //!
 //! [`links`] has the connections to the agents, [`progress`] what people see meanwhile, and [`outcome`] what they read at the end.
 
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use gossipd::record::NodeId;
+use tokio::time::timeout;
 
 use self::plan::{Plan, slot_names};
 use self::progress::size;
@@ -30,8 +32,9 @@ use crate::args::MoveArgs;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
+use crate::model::placement::agent;
 use crate::model::volumes::move_seal::{MoveSeal, Slot};
-use crate::model::volumes::orders::{Content, Measure, Order, Report};
+use crate::model::volumes::orders::{Content, Measure, Order, RELEASE_AGENT_MIN, Report};
 
 /// How long the tasks may take to stop, beside their grace period, in seconds. A task that starts becomes healthy first.
 const STOP_WAIT_S: u64 = 300;
@@ -39,6 +42,8 @@ const STOP_WAIT_S: u64 = 300;
 const PREPARE_WAIT_S: u64 = 1_800;
 /// How long the news of an agent may take.
 const NEWS_WAIT: Duration = Duration::from_secs(15);
+/// How long the source may take to let go of the old copies.
+const RELEASE_WAIT: Duration = Duration::from_secs(30);
 
 /// A node of the move, and its name for people.
 pub(crate) type Node<'a> = (NodeId, &'a str);
@@ -52,8 +57,8 @@ pub(crate) trait Agents {
     /// Brings the data of a volume from the first node to the second.
     async fn copy(&mut self, nodes: [Node<'_>; 2], volume: &str, measure: Measure) -> Result<()>;
 
-    /// Ends the connections, and the holds with them.
-    fn close(&mut self);
+    /// Ends the connection to a node, and its hold with it.
+    fn close(&mut self, node: NodeId);
 
     /// Tells people what happens now.
     fn tell(&mut self, what: &str);
@@ -179,6 +184,18 @@ impl<'a, A: Agents> Move<'a, A> {
     }
 }
 
+/// Returns when the source has let go of the old copies, so that the next command can remove them. The move is done in any case.
+async fn release(shared: &SharedTables, agents: &mut impl Agents, source @ (node, name): Node<'_>, volumes: &[String]) {
+    let knows_order = shared.snapshot().members.get(node).is_some_and(|member| agent(member) >= RELEASE_AGENT_MIN);
+    if volumes.is_empty() || !knows_order {
+        return;
+    }
+    let released = timeout(RELEASE_WAIT, agents.ask(source, Order::Release(volumes.to_vec()))).await;
+    if !matches!(released, Ok(Ok(_))) {
+        agents.tell(&format!("a container of the move may still use the old copy on {name}"));
+    }
+}
+
 /// Moves volumes. Returns what the command prints at its end.
 ///
 /// # Errors
@@ -197,7 +214,11 @@ pub(crate) async fn run(
     }
     let given_up = write(daemon, &plan.left_copies(&shared.snapshot().volumes.machines)).await;
     // Only now: a further replica would take the old copy before it is given up.
-    agents.close();
+    agents.close(plan.to);
+    if given_up.is_ok() {
+        release(shared, agents, (plan.from, from), &names).await;
+    }
+    agents.close(plan.from);
     given_up.with_context(|| {
         format!("the data is on {to}, but the old copy is not given up: run the same command again")
     })?;
