@@ -9,7 +9,7 @@ use crate::cluster::pasts;
 use crate::dns::answer::answer;
 use crate::engine::mounts::Mounts;
 use crate::engine::settings::Settings;
-use crate::engine::unix_sockets;
+use crate::engine::{block_devices, unix_sockets};
 use crate::host::archive::entry::Entry;
 use crate::host::http::{Framing, Head};
 use crate::host::listeners::Listening;
@@ -52,6 +52,7 @@ pub fn parse_any(data: &[u8]) {
     let _ = Flow::parse(text);
     assert!(pasts::parse(text, 24).is_none_or(|past| past.runs.0.len() <= 401));
     Listening::parse(text);
+    assert!(block_devices::parse(text, str::to_owned).values().all(|system| text.contains(&system.uuid)));
     let mounts = Mounts::parse(text);
     mounts.export("/mnt/data");
     mounts.disk_at("/mnt/data".as_ref());

@@ -8,7 +8,7 @@
 //! | [`images`], [`network`] | fetching images; the one network of all containers |
 //! | [`guard`] | whether that network needs the agent's protection |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
-//! | [`mounts`], [`roots`] | the mounts of this machine; the folder and the disk behind a volume |
+//! | [`mounts`], [`block_devices`], [`roots`] | the mounts and the disks of this machine; the folder and the disk behind a volume |
 //! | [`pins`] | what keeps a volume from a prune |
 //! | [`versions`] | the versions of the API that the engine takes |
 //! | [`watcher`] | the one reader of the engine's events |
@@ -20,6 +20,7 @@
 
 mod activation;
 pub(crate) mod api;
+pub(crate) mod block_devices;
 pub(crate) mod containers;
 mod exports;
 pub(crate) mod guard;

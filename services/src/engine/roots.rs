@@ -3,14 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use anyhow::Result;
 use rustix::fs::{getxattr, removexattr, statvfs};
 
+use super::block_devices;
 use super::mounts::{Mount, Mounts};
 use crate::host::tools;
-use crate::model::volumes::root::{Disk, Root};
+use crate::model::volumes::root::{Attached, Disk, Root};
 use crate::model::volumes::root_stamp::ATTRIBUTE;
 
 /// Links to absent folders that are followed in one path, at most.
@@ -45,9 +47,10 @@ pub(super) fn remove_stamp(folder: &Path, mount: u64) -> Result<()> {
     Ok(())
 }
 
-fn uuid(mount: &Mount) -> Option<String> {
-    if matches!(&*mount.kind, "ext2" | "ext3" | "ext4") {
-        // Only these make the number from their UUID. XFS gives the number of its device. The halves are in the order of `stat -f`.
+/// See [`Disk::id`].
+fn id(mount: &Mount) -> Option<String> {
+    if block_devices::has_number(&mount.kind) {
+        // The halves are in the order of `stat -f`.
         let id = statvfs(&mount.at).ok()?.f_fsid.rotate_left(32);
         return (id != 0).then(|| format!("{id:x}"));
     }
@@ -64,12 +67,14 @@ fn uuid(mount: &Mount) -> Option<String> {
 pub(super) struct Roots {
     pub(super) mounts: Mounts,
     /// By the numbers of their devices.
-    uuids: BTreeMap<String, Option<String>>,
+    ids: BTreeMap<String, Option<String>>,
+    /// None: no folder has needed them yet.
+    attached: Option<Arc<Attached>>,
 }
 
 impl Roots {
     pub(super) fn new() -> Self {
-        Self { mounts: Mounts::read(), uuids: BTreeMap::new() }
+        Self { mounts: Mounts::read(), ids: BTreeMap::new(), attached: None }
     }
 
     /// `engine`: the engine's folder `volumes`. None: a file server has the folder, or its mount is unknown.
@@ -87,12 +92,14 @@ impl Roots {
         let text = path.to_str().filter(|path| self.mounts.export(path) == 0)?;
 
         let mount = self.mounts.disk_at(&path)?;
-        let uuid = self.uuids.entry(mount.device.clone()).or_insert_with(|| uuid(mount));
+        let id = self.ids.entry(mount.device.clone()).or_insert_with(|| id(mount));
+        let attached = Arc::clone(self.attached.get_or_insert_with(|| Arc::new(block_devices::attached())));
         let bound = if mount.root == Path::new("/") { String::new() } else { format!("[{}]", mount.root.display()) };
         let disk = Disk {
             point: mount.at.to_str()?.to_owned(),
             source: mount.source.clone(),
-            id: uuid.as_ref().map(|uuid| format!("{uuid}{bound}")),
+            id: id.as_ref().map(|id| format!("{id}{bound}")),
+            uuid: id.as_ref().and_then(|id| attached.file_systems.get(id)).map(|system| system.uuid.clone()),
             mount: self.mounts.id_at(&path)?,
             has_engine: resolve(engine, LINKS_MAX).is_some_and(|engine| engine.starts_with(&mount.at)),
         };
@@ -101,7 +108,7 @@ impl Roots {
         let stamp =
             getxattr(&path, ATTRIBUTE, value.as_flattened_mut()).ok().map(|_| value.map(u64::from_be_bytes).into());
         let is_in_memory = matches!(&*mount.kind, "tmpfs" | "ramfs");
-        Some(Root { path: text.to_owned(), disk, is_in_memory, has_files, stamp })
+        Some(Root { path: text.to_owned(), disk, is_in_memory, has_files, stamp, attached })
     }
 }
 

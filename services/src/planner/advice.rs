@@ -329,11 +329,17 @@ pub(crate) fn of_remark(machines: &Machines, service: &str, (slot, copy, remark)
         ),
         Remark::OtherDisk { now, before } => problem(
             format!(
-                "task {service}.{slot} has started on {name}, where volume {volume} is on the disk {now}, and was on {before}"
+                "task {service}.{slot} has started on {name}, where volume {volume} is on {now}, and was on {before}"
             ),
             format!(
                 "if that is intended: '{choose}'. Otherwise scale the service to 0, mount the former disk, and run the same command"
             ),
+        ),
+        Remark::Twin(disk) => problem(
+            format!(
+                "task {service}.{slot} has volume {volume} on {disk}, but {name} has a second disk with that UUID, such as a snapshot: the task may run on older data"
+            ),
+            "check that the right disk is mounted, and detach the other disk; in /etc/fstab, name disks by their paths in /dev/disk/by-id".to_owned(),
         ),
         Remark::ReadsApart { node, writer, label } => problem(
             format!(

@@ -158,8 +158,9 @@ fn task_starts_on_another_disk_with_a_finding_that_use_ends_with_either_disk() {
         with_database(&[Setting::OwnDisk], async |world, first| {
             let old = world.enlarge_disk(1).await;
             wait(10).await;
-            let finding = world.only_finding(0, "has started on node1, where volume volume is on the disk /dev/disk3");
-            assert!(finding.0.contains("and was on /dev/disk1"), "{finding:?}");
+            let finding =
+                world.only_finding(0, "has started on node1, where volume volume is on the disk with UUID=1-2");
+            assert!(finding.0.contains("and was on the disk with UUID=1-1"), "{finding:?}");
             if !is_intended {
                 first.scale(VOLUME, 0).await.unwrap();
                 world.calm().await;

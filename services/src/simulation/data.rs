@@ -45,6 +45,7 @@ impl Disk {
             point: if *mount == 0 { "/".to_owned() } else { path.clone() },
             source: format!("/dev/disk{}", mount + self.renamings),
             id: Some(format!("{}-{mount}", self.mark)),
+            uuid: None,
             mount: mount * 1_000 + self.renamings,
             has_engine: *mount == 0,
         };

@@ -31,6 +31,21 @@ fn attributes(machine: &Machine<'_>, name: &str) -> String {
     run(machine, &format!("getfattr --recursive --match gossipd {name}.mnt"))
 }
 
+/// How advice names the file system in the image of a disk.
+fn uuid(machine: &Machine<'_>, name: &str) -> String {
+    format!("UUID={}", run(machine, &format!("blkid -p -s UUID -o value {name}.img")).trim())
+}
+
+/// Loop devices without a mount outlast the namespace of their host.
+struct Loops<'a>(&'a Machine<'a>);
+
+impl Drop for Loops<'_> {
+    fn drop(&mut self) {
+        let script = "for image in *.img; do losetup -nO NAME -j $image | xargs -r losetup -d; done";
+        let _ = self.0.host.namespace.sh(&format!("cd {}; {script}", self.0.host.dir.display()));
+    }
+}
+
 /// Scales a service to 0, changes the disks, and scales it to 1.
 fn change_disks(machine: &Machine<'_>, service: &str, script: &str) {
     machine.swarm.docker(&format!("service scale --detach {service}=0"));
@@ -75,9 +90,8 @@ fn task_waits_for_its_own_disk_and_names_another_disk_on_ext4_and_on_xfs() {
 
             change_disks(machine, name, &format!("umount {name}.mnt other.mnt; mount -o loop other.img {name}.mnt"));
             assert_reads("staging");
-            let finding = machine.wait_for_text(STATUS, &format!("where volume {name} is on the disk /dev/loop"));
-            let id = if name == "xfs" { "blkid -p -s UUID -o value other.img" } else { "stat -f -c %i ext4.mnt" };
-            assert!(finding.contains(&format!("({})", run(machine, id).trim())), "{finding}");
+            let finding = machine.wait_for_text(STATUS, &format!("where volume {name} is on the disk"));
+            assert!(finding.contains(&uuid(machine, "other")) && finding.contains(&uuid(machine, name)), "{finding}");
 
             change_disks(machine, name, &format!("umount {name}.mnt; mount -o loop {name}.img {name}.mnt"));
             let finding = machine.wait_for_text(STATUS, "the task has run on another disk since");
@@ -85,6 +99,55 @@ fn task_waits_for_its_own_disk_and_names_another_disk_on_ext4_and_on_xfs() {
             follow_advice(machine, &finding, "gossipctl service volume use");
             assert_reads("precious");
             machine.wait_for_no_text(STATUS, &format!("volume {name}"));
+        }
+    });
+}
+
+#[test]
+fn task_waits_at_an_empty_disk_with_the_device_of_its_own_and_a_snapshot_beside_that_is_a_finding() {
+    if let Some(reason) = unmet_requirement(&TOOLS) {
+        return skip(&reason);
+    }
+    on_three_machines(present_programs(), |machines| {
+        for (machine, name) in machines.iter().zip(["ext4", "xfs"]) {
+            let _loops = Loops(machine);
+            add_disk(machine, name, name);
+            run(machine, &format!("echo precious >{name}.mnt/data/row"));
+            let options = format!("--detach --stop-signal KILL --mount source={name},target=/data");
+            machine.swarm.docker(&format!("service create --name {name} {options} small sleep 1000"));
+            wait_for_replicas(&machine.swarm, name, "1/1");
+            let record = format!("cat {}/services-state/volumes.json", machine.host.dir.display());
+            machine.wait_for_text(&record, &uuid(machine, name).replace("UUID=", r#""uuid":""#));
+
+            // The data goes to another device, and its former device is formatted anew.
+            let device = run(machine, &format!("findmnt -no SOURCE {name}.mnt")).trim().to_owned();
+            let swap = format!(
+                "exec 3<{device}; umount {name}.mnt; cp {name}.img right.img; losetup -f right.img
+                 wipefs -qaf {device}; mkfs.{name} -q {device}; mount {device} {name}.mnt; mkdir {name}.mnt/data"
+            );
+            change_disks(machine, name, &swap);
+            let finding = machine.wait_for_text(STATUS, &format!("volume {name} is a new, empty folder"));
+            assert!(finding.contains(&uuid(machine, "right")) && !finding.contains("/dev/loop"), "{finding}");
+            assert_eq!(machine.containers(name), [""; 0]);
+
+            // A second path to the right disk is no twin.
+            let mount = format!("mount $(blkid -c /dev/null -lo device -t {}) {name}.mnt", uuid(machine, "right"));
+            run(machine, &format!("umount {name}.mnt; losetup -f right.img; cp right.img snapshot.img; {mount}"));
+            wait_for_replicas(&machine.swarm, name, "1/1");
+            machine.wait_for_no_text(STATUS, &format!("volume {name}"));
+            change_disks(machine, name, "losetup -f snapshot.img");
+            machine.wait_for_text(STATUS, "a second disk with that UUID");
+            run(machine, "losetup -d $(losetup -nO NAME -j snapshot.img)");
+            machine.wait_for_no_text(STATUS, &format!("volume {name}"));
+
+            // Without the former file system, this is a scratch disk.
+            let format = format!(
+                "device=$(findmnt -no SOURCE {name}.mnt); umount {name}.mnt
+                 losetup -nO NAME -j right.img | grep -vx $device | xargs losetup -d
+                 wipefs -qaf $device; mkfs.{name} -q $device; mount $device {name}.mnt; mkdir {name}.mnt/data"
+            );
+            change_disks(machine, name, &format);
+            wait_for_replicas(&machine.swarm, name, "1/1");
         }
     });
 }

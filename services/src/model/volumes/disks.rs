@@ -21,7 +21,7 @@ pub(crate) enum Absence {
     NotMounted,
     /// The folder is on a disk that the home has left at this time.
     Left { since_ms: u64 },
-    /// The folder is on another mount, and is empty or has an earlier stamp.
+    /// The folder is on another disk, and is empty or has an earlier stamp.
     Doubtful(Doubt),
 }
 
@@ -33,6 +33,9 @@ pub(crate) struct Folder {
     pub(crate) disk: Disk,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) had_files: bool,
+    /// See [`FileSystem::has_twin`](super::root::FileSystem::has_twin). Nothing tells which of the two disks has the later data.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) has_twin: bool,
 }
 
 /// A further disk that has been behind the name of a home.
@@ -67,16 +70,15 @@ impl Disks {
             return stamp?.obstacle(root).map(Absence::Doubtful);
         };
         let left_ms = self.others.iter().find(|other| Some(&other.id) == root.disk.id.as_ref());
+        // Otherwise the disk was formatted anew, as the scratch disk of a cloud is at each boot. The device alone does not tell that.
+        let is_elsewhere = root.disk.mount != disk.mount || root.attached.may_have(disk);
         match left_ms.and_then(|other| other.left_ms) {
             _ if Mutant::IgnoresMounts.is_active() => None,
             // Files prove nothing here: a cron job has made them, or they are from before the disk.
             _ if root.is_below_unused(&disk.point) => Some(Absence::NotMounted),
             // Only an operator empties the folder on its disk, or mounts a tmpfs there.
             _ if disk.is(&root.disk) || root.is_in_memory => None,
-            // On the same mount, the disk was formatted anew, as the scratch disk of a cloud is at each boot.
-            _ if root.disk.mount != disk.mount && *had_files && !root.has_files => {
-                Some(Absence::Doubtful(Doubt::Empty))
-            }
+            _ if is_elsewhere && *had_files && !root.has_files => Some(Absence::Doubtful(Doubt::Empty)),
             // The task would lose what it has written since.
             Some(since_ms) => Some(Absence::Left { since_ms }),
             // The home has left this disk before the upgrade.
@@ -104,6 +106,15 @@ impl Disks {
             _ if root.is_in_memory => {}
             true => self.record(root),
             false => self.note_other(&root.disk),
+        }
+    }
+
+    /// Completes a record of gossipd 0.7.0 whose disk is attached, but not mounted.
+    pub(super) fn find_uuid(&mut self, root: &Root) {
+        if let Some(Folder { disk, .. }) = &mut self.folder
+            && let Some(system) = root.attached.find(disk)
+        {
+            disk.uuid = Some(system.uuid.clone());
         }
     }
 
@@ -141,11 +152,14 @@ impl Disks {
     }
 
     fn record(&mut self, root: &Root) {
-        // The UUID may be unknown for a moment.
-        let id = root.disk.id.clone().or_else(|| self.folder.take()?.disk.id);
+        // The UUID may be unknown for a moment, and so may the other disks.
+        let before = self.folder.take().unwrap_or_default();
+        let id = root.disk.id.clone().or(before.disk.id);
         self.others.retain(|other| Some(&other.id) != id.as_ref());
-        let disk = Disk { id, ..root.disk.clone() };
-        self.folder = Some(Folder { path: root.path.clone(), disk, had_files: root.has_files });
+        let disk = Disk { id, uuid: root.disk.uuid.clone().or(before.disk.uuid), ..root.disk.clone() };
+        let has_twin =
+            root.attached.find(&disk).map_or(root.attached.is_unknown && before.has_twin, |own| own.has_twin);
+        self.folder = Some(Folder { path: root.path.clone(), disk, had_files: root.has_files, has_twin });
     }
 
     fn note_other(&mut self, disk: &Disk) {

@@ -81,7 +81,10 @@ impl Machine {
     /// Takes the list of the engine. `is_coming`: whether a task is about to create a volume that the list lacks.
     pub(crate) fn set_listed(&mut self, inventory: &Inventory, is_coming: impl Fn(&str) -> bool, stamp: u64) {
         let before = std::mem::replace(&mut self.folder, inventory.folder);
-        for (name, volume) in std::mem::take(&mut self.volumes) {
+        for (name, mut volume) in std::mem::take(&mut self.volumes) {
+            if let Some(root) = inventory.roots.get(&name) {
+                volume.disks.find_uuid(root);
+            }
             let folder = volume.missing.map_or(before, |missing| missing.folder);
             let is_used = !volume.uses.is_empty();
             // Volumes without uses are kept for the last folder only: some machines get a new disk with each boot.
@@ -161,6 +164,11 @@ impl Volume {
     /// Whether the agent records the disk of this volume.
     pub(crate) const fn is_watched(&self) -> bool {
         !self.uses.is_empty() && self.export == 0
+    }
+
+    /// Whether a second disk has the UUID of its file system.
+    pub(crate) fn has_twin(&self) -> bool {
+        self.missing.is_none() && self.disks.folder.as_ref().is_some_and(|folder| folder.has_twin)
     }
 
     fn see_root(mut self, root: Option<&Root>) -> Self {

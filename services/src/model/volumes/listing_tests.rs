@@ -7,6 +7,7 @@
 //! | steps | `list`, `start` | the engine lists its volumes; a task starts after that, unless it waits |
 //! | | `files`, `use`, `back` | the agent finds files; an operator accepts the folder; 0.6.0 stores the record again |
 //! | both | `A`, `B`, `C` | a disk at `/mnt`, above the folder. Its device is `sdb`, or else `sdc`. `nameless`: it has no UUID |
+//! | | `+A`, `++A`, `hang` | the file system `A` is attached, mounted or not; two disks have it; a disk does not answer |
 //! | | `elsewhere`, `memory` | the folder is not below `/mnt`; it is on a tmpfs |
 //! | | `stamp`, `earlier` | the folder has the stamp of the record, or an earlier stamp |
 //! | | `absent`, `late`, `coming` | the list lacks the volume; the engine's folder has it; a task is about to create it |
@@ -16,7 +17,7 @@ use super::*;
 use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::volumes::disks::Disks;
 use crate::model::volumes::machine::{Usage, Writing};
-use crate::model::volumes::root::Disk;
+use crate::model::volumes::root::{Attached, Disk, FileSystem};
 use crate::model::volumes::root_stamp::{Doubt, RootStamp};
 
 const NAME: &str = "data";
@@ -32,7 +33,10 @@ fn root(words: &[&str]) -> Root {
     };
     let id = (!has("nameless")).then(|| own.unwrap_or("root").to_owned());
     let count = [("stamp", COUNT), ("earlier", COUNT - 1)].into_iter().find(|(word, _)| has(word));
+    let system = FileSystem { uuid: "uuid-A".to_owned(), has_twin: has("++A") };
+    let file_systems = (has("+A") || has("++A")).then(|| ("A".to_owned(), system)).into_iter().collect();
     Root {
+        attached: Attached { file_systems, is_unknown: has("hang") }.into(),
         path: if has("elsewhere") { "/mnt2/data" } else { "/mnt/data" }.to_owned(),
         disk: Disk { point: point.to_owned(), id, mount, ..Disk::default() },
         is_in_memory: has("memory"),
@@ -110,6 +114,7 @@ fn describe(machine: &Machine) -> String {
         Some((true, None)) => "namesake",
         Some((false, None)) => "missing",
         None if volume.uses.is_empty() => "unused",
+        None if volume.has_twin() => "home, twin",
         None => match (&volume.disks.replaced, volume.doubt) {
             (Some(disk), _) => return format!("home, was {}", disk.id.as_ref().unwrap()),
             (None, Some(doubt)) => return format!("home, {doubt:?}").to_lowercase(),
@@ -141,6 +146,14 @@ fn wrong_rows() -> Vec<String> {
 fn steps_of_each_row_give_the_state_of_its_volume() {
     let wrong = wrong_rows();
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn record_without_a_uuid_gets_it_while_the_task_waits_for_its_disk() {
+    let mut machine = first(&["home", "A"]);
+    take_step(&mut machine, "list", &["B", "empty", "+A"]);
+    let disk = &machine.volumes[NAME].disks.folder.as_ref().unwrap().disk;
+    assert_eq!((disk.id.as_deref(), disk.uuid.as_deref()), (Some("A"), Some("uuid-A")));
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub(crate) enum Remark {
     Doubtful(Doubt),
     /// The task has started on its home, which is on another disk than before.
     OtherDisk { now: Disk, before: Disk },
+    /// The task runs on one of two disks with this file system.
+    Twin(Disk),
     /// The task runs on `node`, and does not read the copy, which `writer` writes.
     ReadsApart { node: NodeId, writer: String, label: String },
 }
@@ -37,6 +39,11 @@ fn of_last_start(Volume { doubt, disks, .. }: &Volume) -> Option<Remark> {
     let changed =
         changed.map(|(folder, before)| Remark::OtherDisk { now: folder.disk.clone(), before: before.clone() });
     changed.or(doubt.map(Remark::Doubtful))
+}
+
+fn of_twin(volume: &Volume) -> Option<Remark> {
+    let folder = volume.disks.folder.as_ref()?;
+    volume.has_twin().then(|| Remark::Twin(folder.disk.clone()))
 }
 
 impl Search<'_> {
@@ -50,8 +57,10 @@ impl Search<'_> {
         for task in own.filter(|task| task.state.has_begun() && self.view.is_up(task.node)) {
             remarks.extend(self.lost_copy(task).map(|copy| (task.slot, copy, Remark::NotOwn)));
             for name in &task.data.volumes {
-                let remark = self.machines().volume(task.node, name).and_then(of_last_start);
-                remarks.extend(remark.map(|remark| (task.slot, (task.node, name.clone()), remark)));
+                let Some(volume) = self.machines().volume(task.node, name) else { continue };
+                for remark in of_last_start(volume).into_iter().chain(of_twin(volume)) {
+                    remarks.push((task.slot, (task.node, name.clone()), remark));
+                }
             }
             // A task whose update waits for the volume does not read it yet.
             let is_apart = |reading: &Reading| {

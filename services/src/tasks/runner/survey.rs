@@ -14,7 +14,7 @@ use crate::model::volumes::state::{Backing, OnDisk};
 
 /// Interval of lists and walks while the engine tells of no change.
 const CALM_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval of lists while a decision may depend on a volume that is empty, missing or not mounted. No event tells when that ends.
+/// Interval of lists while a decision may depend on a volume that is empty, missing or not mounted, or while a disk has a twin. No event tells when that ends.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval of lists while a task is about to create a volume, or the engine does not answer. Also that of looking for new questions, and
 /// the least time between two walks.
@@ -60,6 +60,7 @@ impl Survey {
             || machine.volumes.iter().any(|(name, volume)| match volume.on_disk() {
                 OnDisk::Missing { folder, .. } => folder == machine.folder,
                 OnDisk::Unmounted => true,
+                _ if volume.has_twin() => true,
                 OnDisk::Empty => {
                     questions.changes.contains(name) && !tables.volumes.machines.classify(me, name, volume).is_blank()
                 }
