@@ -14,7 +14,7 @@ use crate::host::archive::entry::Entry;
 use crate::host::http::{Framing, Head};
 use crate::host::listeners::Listening;
 use crate::host::resolv_conf::{NameServer, ResolvConf};
-use crate::mesh::flow::Flow;
+use crate::mesh::flow;
 use crate::model::document::Spec as _;
 use crate::model::service::ServiceSpec;
 use crate::model::stored;
@@ -45,11 +45,11 @@ pub fn parse_any(data: &[u8]) {
     if let Some(Ok(head)) = at_once(Head::read(&mut rest)) {
         assert!(at_once(head.read_body(&mut rest, 100)).is_some_and(|body| body.unwrap_or_default().len() <= 100));
     }
+    assert!(flow::parse_part(data).unwrap_or_default().0.len() <= data.len());
     let Ok(text) = std::str::from_utf8(data) else { return };
     let spec = serde_json::from_str(text).unwrap_or_default();
     let (present, findings) = stored::service(&spec);
     assert!(findings.check().is_err() || stored::stored(&present) == present);
-    let _ = Flow::parse(text);
     assert!(pasts::parse(text, 24).is_none_or(|past| past.runs.0.len() <= 401));
     Listening::parse(text);
     assert!(block_devices::parse(text, str::to_owned).values().all(|system| text.contains(&system.uuid)));

@@ -1,19 +1,20 @@
 //! What the kernel has of the configuration, and the steps that change the difference.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Error, Result};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::config::{self, NetworkConfig, Place, SECURE, TUNNEL};
-use super::flows::Flows;
-use super::lost_tasks::LostTasks;
 use super::other_firewalls::OtherFirewalls;
 use super::return_path::{self, ReturnPaths};
 use super::ruleset::{self, Ruleset, Written};
+use super::sweeps::Sweeps;
 use super::underlay::{Daemon, Underlay};
 use super::veths::{self, Veths};
+use super::worker::Progress;
 use super::{CHECK_INTERVAL, RETRY, iptables, links, netlink, notices, separation, wireguard};
 use crate::host::local::Local;
 use crate::host::names_link;
@@ -27,10 +28,9 @@ pub(super) struct Kernel {
     vxlan_id: u32,
     local: Local,
     /// The last applied configuration.
-    applied: Option<NetworkConfig>,
+    applied: Option<Arc<NetworkConfig>>,
     ruleset: Ruleset,
-    flows: Flows,
-    lost_tasks: LostTasks,
+    sweeps: Sweeps,
     veths: watch::Receiver<Veths>,
     /// The interfaces of this machine when all ports of the bridge last had the mode hairpin.
     with_hairpin: Option<(BTreeSet<String>, Veths)>,
@@ -52,8 +52,7 @@ impl Kernel {
             local,
             applied: None,
             ruleset: Ruleset::default(),
-            flows: Flows::default(),
-            lost_tasks: LostTasks::default(),
+            sweeps: Sweeps::new(),
             veths,
             with_hairpin: None,
             hardware: String::new(),
@@ -64,13 +63,22 @@ impl Kernel {
         }
     }
 
-    pub(super) const fn applied(&self) -> Option<&NetworkConfig> {
-        self.applied.as_ref()
+    pub(super) fn applied(&self) -> Option<&NetworkConfig> {
+        self.applied.as_deref()
     }
 
-    /// Waits until the interfaces of containers change. Fails if this node has no engine.
-    pub(super) async fn veths_changed(&mut self) -> Result<(), watch::error::RecvError> {
-        self.veths.changed().await
+    /// Returns when a worker has a result, or the interfaces of containers change: whether a pass is due. The future may be dropped.
+    pub(super) async fn next(&mut self) -> bool {
+        tokio::select! {
+            // Fails if this node has no engine.
+            Ok(()) = self.veths.changed() => true,
+            () = self.sweeps.next() => false,
+        }
+    }
+
+    /// That of the workers for which a [confirmation](super::confirmations) waits.
+    pub(super) fn progress(&self) -> Vec<Progress> {
+        vec![self.sweeps.progress()]
     }
 
     pub(super) fn is_comparison_due(&self) -> bool {
@@ -115,7 +123,7 @@ impl Kernel {
             // The next pass reports an error.
             let _ = iptables::accept_packets(subnet, config);
         }
-        self.lost_tasks.is_due()
+        self.sweeps.is_due()
             || self.other_firewalls.is_due()
             || !forwards_packets()
             || netlink::generation() != self.generation
@@ -149,7 +157,7 @@ impl Kernel {
         let is_lost = is_changed && self.ruleset.request_check();
         let is_whole = is_lost || is_due && self.ruleset.needs_check();
         let bridge = separation::bridge(&config.separation, &self.veths.borrow_and_update(), &self.hardware);
-        let before = if is_whole { None } else { self.applied.as_ref() };
+        let before = if is_whole { None } else { self.applied.as_deref() };
         let others = vec![return_path::table(&config), bridge];
         // Without the bridge, `nft` refuses the tables. The first error names the cause.
         let written = match self.ruleset.write(before, &config, others) {
@@ -157,7 +165,7 @@ impl Kernel {
             Err(error) => return done.and(Err(error)),
         };
         if written == Written::Whole {
-            self.flows.reset();
+            self.sweeps.reset();
         }
         if written != Written::Nothing {
             // Then no other program has changed anything, and there is no reason to look.
@@ -166,10 +174,10 @@ impl Kernel {
                 generation = with_own;
             }
         }
-        if is_lost || self.applied.as_ref() != Some(&config) {
+        if is_lost || self.applied() != Some(&config) {
             self.set_applied(config, is_lost);
         }
-        self.lost_tasks.end_connections();
+        self.sweeps.end_connections();
         self.generation = generation;
         if is_due || is_changed || self.other_firewalls.is_due() {
             self.other_firewalls.look(is_changed);
@@ -198,10 +206,9 @@ impl Kernel {
 
     /// Ends the connections that the rules of a new configuration have left behind. `was_lost`: the table was gone, so packets went elsewhere.
     fn set_applied(&mut self, config: NetworkConfig, was_lost: bool) {
-        let before = self.applied.as_ref().filter(|_| !was_lost);
-        self.lost_tasks.update(before, &config);
-        self.flows.forget_stale(before, &config);
-        notices::log(self.applied.as_ref(), &config);
+        let config = Arc::new(config);
+        self.sweeps.update(self.applied.as_deref().filter(|_| !was_lost), &config);
+        notices::log(self.applied(), &config);
         self.applied = Some(config);
     }
 }

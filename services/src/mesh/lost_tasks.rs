@@ -11,8 +11,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::config::NetworkConfig;
-use super::firewall::MARK;
-use crate::host::tools::run_line;
 use crate::model::net::only_v4;
 
 /// How long open connections wait for a silent machine. After that, the next packet of a client gets a reset.
@@ -23,32 +21,20 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(super) struct LostTasks(BTreeMap<IpAddr, Instant>);
 
 impl LostTasks {
-    /// Follows another configuration. `before`: none if the agent does not know what the kernel had.
-    pub(super) fn update(&mut self, before: Option<&NetworkConfig>, after: &NetworkConfig) {
-        for address in self.note(before, after, Instant::now()) {
-            forget(address, " -p tcp --state SYN_SENT");
-        }
-    }
-
-    /// Ends the connections that have waited long enough.
-    pub(super) fn end_connections(&mut self) {
-        self.take_due(Instant::now()).into_iter().for_each(|address| forget(address, ""));
-    }
-
-    /// Whether [`LostTasks::end_connections`] has work.
+    /// Whether [`LostTasks::take_due`] has an address.
     pub(super) fn is_due(&self) -> bool {
         self.0.values().any(|due| *due <= Instant::now())
     }
 
-    /// Returns the silent or lost tasks that got new connections until now.
-    fn note(&mut self, before: Option<&NetworkConfig>, after: &NetworkConfig, now: Instant) -> BTreeSet<IpAddr> {
-        let lost: BTreeSet<_> = after.lost.iter().map(SocketAddr::ip).collect();
-        let has_node = |address: &IpAddr| {
-            after.nodes.contains(address)
-                || only_v4(*address).is_some_and(|v4| after.subnets().any(|subnet| subnet.contains(v4)))
-        };
-        // A task that is no longer lost is back, unless its node was removed.
-        self.0.retain(|address, _| lost.contains(address) || !has_node(address));
+    /// Follows another configuration. Returns the silent or lost tasks that got new connections until now. `before`: none if the agent does not
+    /// know what the kernel had.
+    pub(super) fn note(
+        &mut self,
+        before: Option<&NetworkConfig>,
+        after: &NetworkConfig,
+        now: Instant,
+    ) -> BTreeSet<IpAddr> {
+        self.0.retain(|address, _| is_lost(after, *address));
         if after.lost.is_empty() && after.silent.is_empty() {
             return BTreeSet::new();
         }
@@ -61,7 +47,8 @@ impl LostTasks {
         after.lost.union(&after.silent).filter(|task| in_use.contains(*task)).map(SocketAddr::ip).collect()
     }
 
-    fn take_due(&mut self, now: Instant) -> Vec<IpAddr> {
+    /// The tasks whose open connections have waited long enough.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<IpAddr> {
         let due = self.0.iter().filter(|(_, due)| **due <= now).map(|(address, _)| *address).collect();
         self.0.retain(|_, due| *due > now);
         due
@@ -73,10 +60,22 @@ fn backends(config: &NetworkConfig) -> BTreeSet<SocketAddr> {
     config.published.values().chain(config.services.values()).flat_map(|backends| &backends.all).copied().collect()
 }
 
-/// Deletes the connections that the mesh has led to an address.
-fn forget(address: IpAddr, condition: &str) {
-    // Fails if there is no such connection.
-    let _ = run_line(&format!("conntrack -D{condition} --dst-nat {address} --mark {MARK}/{MARK}"));
+fn has_address(tasks: &BTreeSet<SocketAddr>, address: IpAddr) -> bool {
+    tasks.range(SocketAddr::new(address, 0)..).next().is_some_and(|task| task.ip() == address)
+}
+
+/// Whether a task that was lost still is. Otherwise it is back, unless its node was removed.
+pub(super) fn is_lost(config: &NetworkConfig, address: IpAddr) -> bool {
+    let has_node = || {
+        config.nodes.contains(&address)
+            || only_v4(address).is_some_and(|v4| config.subnets().any(|subnet| subnet.contains(v4)))
+    };
+    has_address(&config.lost, address) || !has_node()
+}
+
+/// The same for a task that was silent or lost.
+pub(super) fn is_silent(config: &NetworkConfig, address: IpAddr) -> bool {
+    has_address(&config.silent, address) || is_lost(config, address)
 }
 
 #[cfg(test)]

@@ -18,7 +18,8 @@
 //! | [`unpublished`] | closes the other ports of containers |
 //! | [`names`] | the way to the name server of containers |
 //! | [`secure_link`] | encryption for overlay networks that want it |
-//! | [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
+//! | [`sweeps`], [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
+//! | [`worker`], [`confirmations`] | work on other threads; when gossipd learns that a change is applied |
 //! | [`return_path`] | replies to clients that have asked another node |
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
 //! | [`task_changes`], [`transaction`] | tasks that start and end, written without `nft` |
@@ -45,6 +46,7 @@
 mod addresses;
 mod computed;
 mod config;
+mod confirmations;
 mod containers;
 mod firewall;
 pub(crate) mod flow;
@@ -66,6 +68,7 @@ mod secure_link;
 mod separation;
 mod silent_nodes;
 mod surroundings;
+mod sweeps;
 mod table;
 mod targets;
 mod task_changes;
@@ -76,6 +79,7 @@ mod veths;
 mod vxlan;
 mod wanted;
 mod wireguard;
+mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -92,6 +96,7 @@ use tokio::time::{Instant, sleep_until};
 
 use self::computed::{Computed, Own};
 use self::config::{NetworkConfig, TUNNEL};
+use self::confirmations::Confirmations;
 use self::kernel::Kernel;
 use self::probes::Probes;
 use self::secure_link::SecureLink;
@@ -100,6 +105,7 @@ use self::surroundings::Surroundings;
 use self::underlay::Daemon;
 use self::veths::Veths;
 use self::wanted::Settings;
+use self::worker::Progress;
 use crate::args::AgentArgs;
 use crate::cluster::report::Reporter;
 use crate::cluster::stamps::Stamp;
@@ -150,6 +156,7 @@ struct Agent {
     computed: Computed,
     /// None: the last pass has not put all into force.
     in_force: Option<InForce>,
+    confirmations: Confirmations,
     probes: Probes,
     /// See [`NetworkConfig::keeps_former_names_address`]. The firewall is read at the start.
     keeps_former_names_address: bool,
@@ -194,6 +201,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
     let mut agent = Agent::new(shared, args);
     let mut end = std::pin::pin!(end);
     let mut last_error = LastError::default();
+    let mut confirmation_error = LastError::default();
     let mut due = Instant::now() + CHECK_INTERVAL;
     let mut poll_due = Instant::now() + POLL_INTERVAL;
     // When the changes of the tables are looked at, and the time and the tables of the last look.
@@ -202,7 +210,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
     loop {
         if news_due.take_if(|at| *at <= Instant::now()).is_some() {
             looked = (Instant::now(), changes.borrow_and_update().stamps.latest);
-            if !agent.follow_news().await {
+            if !agent.follow_news() {
                 due = Instant::now();
             }
         }
@@ -221,6 +229,9 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
             let soon = agent.silent_nodes.changes().chain(&agent.claim_due).chain(&agent.sync_due);
             due = soon.copied().filter(|at| *at > Instant::now()).fold(due, Instant::min);
         }
+        if confirmation_error.record(&agent.confirm().await) {
+            due = due.min(Instant::now() + RETRY);
+        }
         agent.report().await;
 
         tokio::select! {
@@ -237,7 +248,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
                     due = Instant::now();
                 }
             }
-            Ok(()) = agent.kernel.veths_changed() => due = Instant::now(),
+            needs_pass = agent.kernel.next() => if needs_pass { due = Instant::now() },
             Ok(()) = guard_changes.changed() => due = Instant::now(),
             ended = &mut end => return ended,
         }
@@ -283,6 +294,7 @@ impl Agent {
             kernel: Kernel::new(args.vxlan_id, shared.local.clone(), veths),
             computed: Computed::default(),
             in_force: None,
+            confirmations: Confirmations::default(),
             probes: Probes::default(),
             keeps_former_names_address: shared.docker.is_some() && names::is_former_address_named(),
             has_guarded_ports: shared.docker.is_some() && unpublished::is_in_kernel(),
@@ -303,8 +315,8 @@ impl Agent {
             || has_other_listeners
     }
 
-    /// Applies news without a whole pass, if it concerns only tasks of other nodes. Returns whether it has done so, and has told gossipd.
-    async fn follow_news(&mut self) -> bool {
+    /// Applies news without a whole pass, if it concerns only tasks of other nodes. Returns whether it has done so.
+    fn follow_news(&mut self) -> bool {
         let Some(in_force) = self.in_force.take() else { return false };
         let tables = self.shared.tables.snapshot();
         let (revision, read) = (tables.network.revision(), tables.stamps.latest);
@@ -324,7 +336,21 @@ impl Agent {
             self.problem = self.problem_after(None);
         }
         self.in_force = Some(InForce { read, ..in_force });
-        self.shared.client.report_applied_by_agent(revision, AGENT_NUMBER).await.is_ok()
+        self.confirmations.add(revision, self.progress());
+        true
+    }
+
+    /// That of the workers for which a confirmation waits.
+    fn progress(&self) -> Vec<Progress> {
+        self.kernel.progress()
+    }
+
+    /// Other nodes that wait for a change learn that new connections follow it.
+    async fn confirm(&mut self) -> Result<()> {
+        if let Some(revision) = self.confirmations.take_due(&self.progress()) {
+            self.shared.client.report_applied_by_agent(revision, AGENT_NUMBER).await?;
+        }
+        Ok(())
     }
 
     /// The configuration that is in force, with the present tasks of other nodes. None: that needs a whole pass.
@@ -394,8 +420,7 @@ impl Agent {
                 if let Some(guard) = guard {
                     guard.is_in_force.send_replace(self.kernel.applied().is_some_and(|applied| applied.guards_ports));
                 }
-                // Other nodes that wait for a change now learn that new connections follow it.
-                self.shared.client.report_applied_by_agent(revision, AGENT_NUMBER).await?;
+                self.confirmations.add(revision, self.progress());
                 self.in_force = failed.is_none().then_some(InForce { read, me });
                 failed.map_or(Ok(()), Err)
             }

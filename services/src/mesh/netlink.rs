@@ -1,4 +1,4 @@
-//! The agent talks to nftables without a program: that costs some microseconds, where `nft` takes milliseconds.
+//! The agent talks to netfilter without a program: that costs some microseconds, where `nft` takes milliseconds.
 
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
@@ -18,13 +18,15 @@ const GET_ELEMENT: u16 = of_nftables(13);
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 /// `NLMSG_ERROR`
-const ERROR: u16 = 2;
+pub(super) const ERROR: u16 = 2;
 /// `NFPROTO_INET`
 pub(super) const INET: u8 = 1;
 /// `NLA_F_NESTED`
 const NESTED: u16 = 1 << 15;
+/// `NLA_TYPE_MASK`
+const TYPE_MASK: u16 = 0x3fff;
 /// The header of a netlink message, and that of netfilter.
-const HEADERS_BYTES: usize = 20;
+pub(super) const HEADERS_BYTES: usize = 20;
 /// `NLM_F_REQUEST`
 const REQUEST: u16 = 1;
 
@@ -90,14 +92,36 @@ pub(super) fn text(kind: u16, value: &str) -> Vec<u8> {
     attribute(kind, &[value.as_bytes(), &[0]].concat())
 }
 
+/// The value of the first attribute of a kind.
+pub(super) fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
+    loop {
+        let [a, b, c, d] = *attributes.first_chunk()?;
+        let length = usize::from(u16::from_ne_bytes([a, b]));
+        let value = attributes.get(4..length)?;
+        if u16::from_ne_bytes([c, d]) & TYPE_MASK == wanted {
+            return Some(value);
+        }
+        attributes = attributes.get(length.next_multiple_of(4)..)?;
+    }
+}
+
+pub(super) fn bytes<const N: usize>(attributes: &[u8], wanted: u16) -> Option<[u8; N]> {
+    find(attributes, wanted)?.try_into().ok()
+}
+
 fn ask(kind: u16, family: u8, attributes: &[u8]) -> Result<Vec<u8>> {
     answer(&sent(&message(kind, 0, family, attributes))?)
 }
 
-/// Returns the socket. The kernel has handled the messages by then.
-fn sent(messages: &[u8]) -> Result<OwnedFd> {
+pub(super) fn socket() -> Result<OwnedFd> {
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(NETFILTER))?;
     connect(&socket, &SocketAddrNetlink::new(0, 0))?;
+    Ok(socket)
+}
+
+/// Returns the socket. The kernel has handled the messages by then.
+pub(super) fn sent(messages: &[u8]) -> Result<OwnedFd> {
+    let socket = socket()?;
     send(&socket, messages, SendFlags::empty())?;
     Ok(socket)
 }

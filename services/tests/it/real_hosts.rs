@@ -375,13 +375,14 @@ fn receive_through_a_gap(cluster: &mut Cluster, dir: &Path) {
     send("before");
 
     second.namespace.sh("ip link set eth1 down").unwrap();
-    // The agent logs a change after it has deleted connections.
     let address = format!("{}.2:80", second.subnet());
     wait_for("the verdict", || {
         let log = fs::read_to_string(first.log("agent.log")).unwrap();
         let last = log.lines().rfind(|line| line.contains("port 8080/tcp goes to")).unwrap();
         if last.contains(&address) { Err(last.to_owned()) } else { Ok(()) }
     });
+    // The agent confirms a later change after it has deleted connections.
+    register(first, "--label gap=true");
     // The gap may take any time now.
     first.agent = None;
     let connection = "conntrack -L -p tcp --orig-port-dst 8090 2>&1 | grep ESTABLISHED";
