@@ -268,7 +268,7 @@ impl OwnAttached {
 
     /// Gives the containers their routes and name servers. What fails is tried again with the next look, and holds up nothing else.
     async fn set_up_namespaces(&self, subnet: Subnet, destinations: &[String], last: &mut Pass) -> Result<()> {
-        last.name_servers.retain(last.running.iter().map(|container| &container.container));
+        last.name_servers.retain(&Vec::from_iter(last.running.iter().map(|one| &one.container))).await;
         let mut done = Ok(());
         for one in &mut last.running {
             let is_due = one.set_up.is_none_or(|at| at.elapsed() >= namespace::INTERVAL);

@@ -97,10 +97,16 @@ fn key(container: &Container) -> Option<(String, PathBuf)> {
 
 impl NameServers {
     /// Ends the servers of all other containers.
-    pub(super) fn retain<'a>(&mut self, containers: impl Iterator<Item = &'a Container>) {
-        let keys: Vec<_> = containers.filter_map(key).collect();
-        self.running.retain(|key, _| keys.contains(key));
+    pub(super) async fn retain(&mut self, containers: &[&Container]) {
+        let keys: Vec<_> = containers.iter().copied().filter_map(key).collect();
+        let (kept, ended): (_, BTreeMap<_, _>) =
+            std::mem::take(&mut self.running).into_iter().partition(|(key, _)| keys.contains(key));
+        self.running = kept;
         self.local_names.forget();
+        if !ended.is_empty() {
+            // The end of a server runs programs, and this thread follows gossipd.
+            let _ = spawn_blocking(move || drop(ended)).await;
+        }
     }
 
     /// Gives a container its server, if it needs one, and tells the server the present names. `renews`: [`INTERVAL`] is over.

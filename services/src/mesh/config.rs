@@ -179,6 +179,11 @@ impl NetworkConfig {
         }
     }
 
+    /// Whether the devices of this node stay as they are, and with them its rules among those of `iptables`.
+    pub(super) fn has_devices_of(&self, other: &Self) -> bool {
+        self.own == other.own && self.tunnels() == other.tunnels()
+    }
+
     /// Whether links and routes stay as they are. A task that starts or stops changes none.
     pub(super) fn has_links_of(&self, other: &Self) -> bool {
         self.own == other.own

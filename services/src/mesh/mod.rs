@@ -11,6 +11,7 @@
 //! | [`computed`], [`targets`] | the parts of it that the next pass need not compute again |
 //! | [`surroundings`], [`silent_nodes`] | what gossipd does not tell: this machine, and machines without a daemon |
 //! | [`kernel`] | compares the configuration with the kernel, through the modules below |
+//! | [`upkeep`] | all of that beside the tables, on other threads |
 //! | [`links`], [`vxlan`], [`wireguard`], [`underlay`] | bridge, tunnel devices, routes |
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
 //! | [`containers`], [`addresses`] | the containers of all nodes, by network |
@@ -75,6 +76,7 @@ mod task_changes;
 mod transaction;
 mod underlay;
 mod unpublished;
+mod upkeep;
 mod veths;
 mod vxlan;
 mod wanted;
@@ -249,6 +251,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
                 }
             }
             needs_pass = agent.kernel.next() => if needs_pass { due = Instant::now() },
+            needs_pass = agent.surroundings.next() => if needs_pass { due = Instant::now() },
             Ok(()) = guard_changes.changed() => due = Instant::now(),
             ended = &mut end => return ended,
         }
@@ -287,7 +290,7 @@ impl Agent {
             tokio::spawn(veths::follow(docker.clone(), shared.tables.clone(), found));
         }
         Self {
-            surroundings: Surroundings::default(),
+            surroundings: Surroundings::new(),
             silent_nodes: SilentNodes::default(),
             secure_link: SecureLink::new(args.encrypted),
             keys: wireguard::Keys::default(),
@@ -309,10 +312,8 @@ impl Agent {
 
     /// Whether something has changed that the event stream does not tell.
     fn needs_pass(&mut self) -> bool {
-        let has_other_listeners = self.surroundings.has_other_listeners(|| self.shared.listeners_matter());
-        self.kernel.needs_look()
-            || self.kernel.applied().is_some_and(NetworkConfig::waits_for_answers)
-            || has_other_listeners
+        self.surroundings.watch_listeners(|| self.shared.listeners_matter());
+        self.kernel.needs_look() || self.kernel.applied().is_some_and(NetworkConfig::waits_for_answers)
     }
 
     /// Applies news without a whole pass, if it concerns only tasks of other nodes. Returns whether it has done so.
@@ -342,7 +343,7 @@ impl Agent {
 
     /// That of the workers for which a confirmation waits.
     fn progress(&self) -> Vec<Progress> {
-        self.kernel.progress()
+        [self.kernel.progress(), vec![self.surroundings.progress()]].concat()
     }
 
     /// Other nodes that wait for a change learn that new connections follow it.
@@ -356,7 +357,6 @@ impl Agent {
     /// The configuration that is in force, with the present tasks of other nodes. None: that needs a whole pass.
     fn with_other_tasks(&mut self, tables: &Tables, InForce { read, me }: InForce) -> Option<NetworkConfig> {
         if self.surroundings.note_ports(tables) {
-            self.surroundings.read_listeners();
             return None;
         }
         let own = own(me, &self.args, &self.secure_link, &self.surroundings, &self.silent_nodes);
@@ -379,7 +379,7 @@ impl Agent {
             .map(|cluster| Daemon { advertised: cluster.advertise_addr.ip(), listening: cluster.listen_addr.ip() });
         self.silent_nodes.ask(&self.shared.tables.snapshot().members).await;
         if self.kernel.is_comparison_due() {
-            self.surroundings.read_routes(self.args.default_addr_pool);
+            self.surroundings.read_routes(self.args.default_addr_pool, self.kernel.needs_links()).await;
         }
         self.keys.refresh(self.kernel.is_comparison_due());
         self.secure_link.update(&self.shared.tables, &mut self.keys);
@@ -390,8 +390,12 @@ impl Agent {
             return Ok(());
         }
         // For a name server of the machine, the first pass and `needs_pass` read the sockets often enough.
-        if self.surroundings.note_ports(&tables) || self.kernel.applied().is_none() && self.shared.listeners_matter() {
-            self.surroundings.read_listeners();
+        let is_first = self.kernel.applied().is_none() && self.shared.listeners_matter();
+        if is_first {
+            self.surroundings.order_listeners();
+        }
+        if self.surroundings.note_ports(&tables) || is_first {
+            self.surroundings.finish_listeners().await;
         }
         let step = self.step(&tables, me, &labels);
         let revision = tables.network.revision();
@@ -415,7 +419,7 @@ impl Agent {
                 config.guards_ports =
                     guard.and_then(|guard| *guard.is_needed.borrow()).unwrap_or(self.has_guarded_ports);
                 let services = config.services.keys().copied().collect();
-                let failed = self.kernel.apply(*config, daemon)?;
+                let failed = self.kernel.apply(*config, daemon).await?;
                 self.shared.local.set_in_force(services);
                 if let Some(guard) = guard {
                     guard.is_in_force.send_replace(self.kernel.applied().is_some_and(|applied| applied.guards_ports));

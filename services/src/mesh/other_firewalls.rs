@@ -6,10 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::time::Duration;
 
 use serde_json::Value;
-use tokio::time::Instant;
 
 use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNEL, TUNNELS};
 use super::names;
@@ -23,8 +21,6 @@ pub(super) const COUNTERS: [&str; 8] =
     ["entered", "passed", "arrived", "admitted", "wrapped", "unwrapped", "asked", "delivered"];
 /// Packets that have to be dropped, and none of them passed.
 const DROPPED_MIN: u64 = 3;
-/// How long packets are counted after a change of the firewall.
-const COUNTING: Duration = Duration::from_secs(5);
 
 /// What a list of nftables has of one kind.
 fn objects<'a>(listed: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
@@ -115,13 +111,11 @@ pub(super) fn add_counters(config: &NetworkConfig, table: &mut Table) {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct OtherFirewalls {
     /// Packets before and after the chains of other programs, at the last look.
     counted: BTreeMap<Way, [u64; 2]>,
     found: BTreeMap<Way, Firewall>,
-    /// When to look after a change of the firewall.
-    due: Option<Instant>,
 }
 
 impl OtherFirewalls {
@@ -131,11 +125,10 @@ impl OtherFirewalls {
         for way in Way::ALL {
             self.count(way, &counters, is_changed, || list("chains"));
         }
-        self.due = is_changed.then(|| Instant::now() + COUNTING);
     }
 
-    pub(super) fn is_due(&self) -> bool {
-        self.due.is_some_and(|due| due <= Instant::now())
+    pub(super) fn has_found_same(&self, other: &Self) -> bool {
+        self.found == other.found
     }
 
     fn count(&mut self, way: Way, counters: &Value, is_changed: bool, chains: impl Fn() -> Value) {

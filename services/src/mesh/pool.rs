@@ -12,7 +12,7 @@ use crate::model::problem::{Kind, Problem};
 const WIDE_PREFIX: u8 = 8;
 
 /// The routes of other programs that overlap the pool.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Overlaps(Vec<Cidr>);
 
 impl Overlaps {

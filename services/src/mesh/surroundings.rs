@@ -1,4 +1,4 @@
-//! What this machine has beside the mesh: its addresses, its routes, and the sockets of its processes.
+//! What this machine has beside the mesh: its addresses, its routes, and the sockets of its processes. [Workers](Worker) read them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::links;
 use super::pool::Overlaps;
+use super::worker::{Progress, Worker};
 use crate::cluster::Tables;
 use crate::cluster::stamps::Stamp;
 use crate::host::listeners::{self, Listening};
@@ -15,57 +16,114 @@ use crate::model::net::{Pool, PublishedPort};
 /// Interval of looking for processes that listen on a published port, or on port 53.
 const LISTENING_INTERVAL: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Default)]
 pub(super) struct Surroundings {
     /// See [`links::host_addresses`].
     pub(super) addresses: String,
     pub(super) overlaps: Overlaps,
     /// Where processes of this machine listen.
     pub(super) listening: Listening,
-    /// When [`Self::has_other_listeners`] has last looked.
+    /// When [`Self::watch_listeners`] has last looked.
     looked: Option<Instant>,
     /// The published ports, and since when the former ports have no task. A port stays for [`LISTENING_INTERVAL`], as its task may restart.
     ports: BTreeMap<PublishedPort, Option<Instant>>,
     /// See [`Tables::own_stamp`].
     own: Option<Stamp>,
+    /// A port is newer than the list of the sockets.
+    has_new_port: bool,
+    sockets: Worker<(), Option<Listening>>,
+    /// Its result: [`Self::addresses`] and [`Self::overlaps`].
+    routes: Worker<Pool, Option<(String, Overlaps)>>,
 }
 
 impl Surroundings {
-    /// If `ip` fails, the comparison of the links reports it.
-    pub(super) fn read_routes(&mut self, pool: Pool) {
-        if let (Ok(addresses), Ok(routes)) = (links::host_addresses(), links::foreign_routes()) {
-            (self.addresses, self.overlaps) = (addresses, Overlaps::find(pool, routes));
+    pub(super) fn new() -> Self {
+        // If `ip` fails, the comparison of the links reports it.
+        let read_routes =
+            |pool| Some((links::host_addresses().ok()?, Overlaps::find(pool, links::foreign_routes().ok()?)));
+        Self {
+            addresses: String::new(),
+            overlaps: Overlaps::default(),
+            listening: Listening::default(),
+            looked: None,
+            ports: BTreeMap::new(),
+            own: None,
+            has_new_port: false,
+            sockets: Worker::new(|()| listeners::read()),
+            routes: Worker::new(read_routes),
         }
     }
 
-    /// Takes the tables of a pass. Returns whether they need a present list of the sockets: a port is new, or a process of this node may have
-    /// come or gone with its endpoint.
+    /// `waits`: the pass may choose a subnet, which has to avoid the routes.
+    pub(super) async fn read_routes(&mut self, pool: Pool, waits: bool) {
+        self.routes.order(pool);
+        if waits {
+            let found = self.routes.finish().await.flatten();
+            self.take_routes(found);
+        }
+    }
+
+    /// Takes the tables of a pass, and orders a list of the sockets if they need it: a port is new, or a process of this node may have
+    /// come or gone with its endpoint. Returns whether the rules have to [wait](Self::finish_listeners) for that list, as they would take
+    /// the traffic of another program.
     pub(super) fn note_ports(&mut self, tables: &Tables) -> bool {
         let now = Instant::now();
         self.ports.retain(|_, unused_since| now - *unused_since.get_or_insert(now) < LISTENING_INTERVAL);
         let has_own_news = std::mem::replace(&mut self.own, tables.own_stamp()) != self.own;
         let mut needs_list = false;
         for port in tables.index.ports() {
-            needs_list |= self.ports.insert(port, None).is_none() || has_own_news;
+            let is_new = self.ports.insert(port, None).is_none();
+            self.has_new_port |= is_new;
+            needs_list |= is_new || has_own_news;
         }
-        needs_list
+        if needs_list {
+            self.order_listeners();
+        }
+        self.has_new_port
     }
 
-    /// Without a list, the ports of other processes stay theirs.
-    pub(super) fn read_listeners(&mut self) {
-        if let Some(listening) = listeners::read() {
-            self.listening = listening;
+    pub(super) fn order_listeners(&mut self) {
+        self.sockets.order(());
+    }
+
+    pub(super) async fn finish_listeners(&mut self) {
+        let found = self.sockets.finish().await.flatten();
+        self.take_listeners(found);
+        self.has_new_port = false;
+    }
+
+    /// Orders a list of the sockets every [`LISTENING_INTERVAL`], if the sockets `matter`.
+    pub(super) fn watch_listeners(&mut self, matter: impl FnOnce() -> bool) {
+        if self.looked.is_none_or(|at| at.elapsed() >= LISTENING_INTERVAL) {
+            self.looked = Some(Instant::now());
+            if matter() {
+                self.order_listeners();
+            }
         }
     }
 
-    /// Reads the sockets, and returns whether they have changed. Looks every [`LISTENING_INTERVAL`] at most, as the list takes milliseconds, and only if the sockets
-    /// `matter`.
-    pub(super) fn has_other_listeners(&mut self, matter: impl FnOnce() -> bool) -> bool {
-        if self.looked.is_some_and(|at| at.elapsed() < LISTENING_INTERVAL) {
-            return false;
+    /// Returns when a worker has a result: whether that is news. The future may be dropped.
+    pub(super) async fn next(&mut self) -> bool {
+        tokio::select! {
+            found = self.sockets.next() => self.take_listeners(found),
+            found = self.routes.next() => self.take_routes(found),
         }
-        self.looked = Some(Instant::now());
-        let changed = matter().then(listeners::read).flatten().filter(|found| *found != self.listening);
-        changed.map(|found| self.listening = found).is_some()
+    }
+
+    /// A port may become free, or another program's, with an endpoint of this node.
+    pub(super) fn progress(&self) -> Progress {
+        self.sockets.progress()
+    }
+
+    /// Returns whether they have changed. Without a list, the ports of other processes stay theirs.
+    fn take_listeners(&mut self, found: Option<Listening>) -> bool {
+        found.is_some_and(|found| std::mem::replace(&mut self.listening, found) != self.listening)
+    }
+
+    fn take_routes(&mut self, found: Option<(String, Overlaps)>) -> bool {
+        let Some((addresses, overlaps)) = found else { return false };
+        let is_news = addresses != self.addresses || overlaps != self.overlaps;
+        self.addresses = addresses;
+        self.overlaps = overlaps;
+        is_news
     }
 }

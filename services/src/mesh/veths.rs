@@ -8,12 +8,13 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::Value;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::config::BRIDGE;
 use crate::cluster::SharedTables;
 use crate::engine::Docker;
-use crate::host::tools::rows;
+use crate::host::tools;
 use crate::model::json::field;
 use crate::model::net::only_v4;
 use crate::model::network::DOCKER_NETWORK;
@@ -36,9 +37,14 @@ fn number(row: &Value, key: &str) -> Option<u64> {
     row.get(key)?.as_u64()
 }
 
+/// The output of a program. Each container needs one, and the rules are written on this thread.
+async fn rows(line: String) -> Result<Vec<Value>> {
+    spawn_blocking(move || tools::rows(&line)).await?
+}
+
 /// Finds the containers of new interfaces. Returns whether each one has a container now.
 async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
-    let links = rows(&format!("ip -j link show master {BRIDGE}"))?;
+    let links = rows(format!("ip -j link show master {BRIDGE}")).await?;
     let ends = links.iter().filter_map(|link| {
         Some((field(link, "ifname").as_str()?.to_owned(), [number(link, "ifindex")?, number(link, "link_index")?]))
     });
@@ -53,7 +59,7 @@ async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
         };
         let pid @ 1.. = docker.container(id).await?.state.pid else { continue };
         // The container may have ended.
-        let inside = rows(&format!("nsenter --target {pid} --net ip -j link show")).unwrap_or_default();
+        let inside = rows(format!("nsenter --target {pid} --net ip -j link show")).await.unwrap_or_default();
         let is_inside = |[outer, inner]: [u64; 2]| {
             inside
                 .iter()

@@ -43,6 +43,17 @@ impl<Order: Send + 'static, Done: Send + 'static> Worker<Order, Done> {
         }
     }
 
+    /// Waits for all orders. Returns the last result.
+    pub(super) async fn finish(&mut self) -> Option<Done> {
+        let mut last = None;
+        while let Some(joined) = self.running.join_next().await {
+            self.finished += 1;
+            self.begin();
+            last = joined.ok();
+        }
+        last
+    }
+
     pub(super) fn progress(&self) -> Progress {
         let open = self.running.len() + usize::from(self.waiting.is_some());
         Progress { finished: self.finished, ordered: self.finished + open }

@@ -6,6 +6,7 @@
 //! | `mesh` | published ports while hosts, daemons, agents and tasks end |
 //! | `real_hosts` | the mesh beside old tools, systemd-networkd, firewalls and a NAT |
 //! | `costs` | the programs and requests that a restart and a health check cause |
+//! | `busy_host` | the mesh while its programs take long |
 //! | `near` | the nearest tasks of a service first |
 //! | `docker` | containers, beside the firewall rules of Docker and ufw |
 //! | `article` | the stock Docker client runs the commands of a tutorial about Swarm mode |
@@ -47,6 +48,7 @@ mod article;
 mod attached;
 mod autoscaling;
 mod beside_swarm;
+mod busy_host;
 mod cluster;
 mod costs;
 mod disks;

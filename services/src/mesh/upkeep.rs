@@ -1,0 +1,211 @@
+//! What the mesh has in the kernel beside its tables: links and routes, the rules among those of `iptables`, the ports of the bridge. And the
+//! look at other firewalls.
+//!
+//! Each part runs programs that read all rules or all interfaces of the machine, so each has a [`Worker`]. A pass waits only for a part
+//! without which its new rules would lead nowhere.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Error, Result, anyhow};
+use tokio::time::Instant;
+
+use super::config::{NetworkConfig, Place, SECURE, TUNNEL};
+use super::other_firewalls::OtherFirewalls;
+use super::return_path::ReturnPaths;
+use super::underlay::{Daemon, Underlay};
+use super::worker::{Progress, Worker};
+use super::{iptables, links, wireguard};
+use crate::host::local::Local;
+use crate::host::tools::{batch, run_line};
+use crate::model::problem::Problem;
+
+/// The setting with which this machine forwards packets.
+const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
+/// How long packets are counted after a change of the firewall.
+const COUNTING: Duration = Duration::from_secs(5);
+
+/// In the order in which their errors are told.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Iptables,
+    Links,
+    Hairpin,
+}
+
+enum Done {
+    Iptables(Result<()>),
+    /// With the hardware address of the bridge.
+    Links(Result<()>, String),
+    Hairpin(Result<()>),
+    Counted(OtherFirewalls),
+}
+
+pub(super) struct Upkeep {
+    iptables: Worker<Arc<NetworkConfig>, Done>,
+    links: Worker<(Arc<NetworkConfig>, Option<Daemon>), Done>,
+    hairpin: Worker<(), Done>,
+    /// The order: whether the firewall has changed.
+    counters: Worker<bool, Done>,
+    /// When to count again after a change of the firewall.
+    counting_due: Option<Instant>,
+    other_firewalls: OtherFirewalls,
+    /// The hardware address of the bridge.
+    pub(super) hardware: String,
+    errors: BTreeMap<Part, String>,
+}
+
+/// What the worker for links knows.
+struct Links {
+    vxlan_id: u32,
+    local: Local,
+    hardware: String,
+}
+
+impl Upkeep {
+    pub(super) fn new(vxlan_id: u32, local: Local) -> Self {
+        let mut own = Links { vxlan_id, local, hardware: String::new() };
+        let mut other_firewalls = OtherFirewalls::default();
+        Self {
+            iptables: Worker::new(|config: Arc<NetworkConfig>| {
+                let accept = || config.subnet().map_or(Ok(()), |subnet| iptables::accept_packets(subnet, &config));
+                Done::Iptables(forward_packets().and(accept()))
+            }),
+            links: Worker::new(move |(config, daemon): (Arc<NetworkConfig>, _)| {
+                let done = config.own.map_or(Ok(()), |place| own.apply(&config, place, daemon));
+                Done::Links(done, own.hardware.clone())
+            }),
+            hairpin: Worker::new(|()| Done::Hairpin(links::allow_hairpin())),
+            counters: Worker::new(move |is_changed| {
+                other_firewalls.look(is_changed);
+                Done::Counted(other_firewalls.clone())
+            }),
+            counting_due: None,
+            other_firewalls: OtherFirewalls::default(),
+            hardware: String::new(),
+            errors: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn order_iptables(&mut self, config: &Arc<NetworkConfig>) {
+        self.iptables.order(Arc::clone(config));
+    }
+
+    pub(super) async fn finish_iptables(&mut self) {
+        if let Some(done) = self.iptables.finish().await {
+            self.take(done);
+        }
+    }
+
+    pub(super) fn order_links(&mut self, config: &Arc<NetworkConfig>, daemon: Option<Daemon>) {
+        self.links.order((Arc::clone(config), daemon));
+    }
+
+    pub(super) async fn finish_links(&mut self) {
+        if let Some(done) = self.links.finish().await {
+            self.take(done);
+        }
+    }
+
+    pub(super) fn order_hairpin(&mut self) {
+        self.hairpin.order(());
+    }
+
+    /// See [`OtherFirewalls::look`].
+    pub(super) fn order_counting(&mut self, is_changed: bool) {
+        let is_changed = is_changed || self.counters.waiting == Some(true);
+        self.counting_due = is_changed.then(|| Instant::now() + COUNTING);
+        self.counters.order(is_changed);
+    }
+
+    pub(super) fn is_counting_due(&self) -> bool {
+        self.counting_due.is_some_and(|due| due <= Instant::now())
+    }
+
+    /// Returns when a worker has a result: whether that changes a table, an error or a finding. The future may be dropped.
+    pub(super) async fn next(&mut self) -> bool {
+        let done = tokio::select! {
+            done = self.iptables.next() => done,
+            done = self.links.next() => done,
+            done = self.hairpin.next() => done,
+            done = self.counters.next() => done,
+        };
+        self.take(done)
+    }
+
+    /// A new task cannot reach itself before its port of the bridge has the mode hairpin.
+    pub(super) fn progress(&self) -> Progress {
+        self.hairpin.progress()
+    }
+
+    /// The first error among the last results.
+    pub(super) fn error(&self) -> Option<Error> {
+        self.errors.values().next().map(|error| anyhow!("{error}"))
+    }
+
+    /// See [`OtherFirewalls::finding`].
+    pub(super) fn finding(&self, config: &NetworkConfig) -> Option<Problem> {
+        self.other_firewalls.finding(config)
+    }
+
+    /// Returns whether the result is news.
+    fn take(&mut self, done: Done) -> bool {
+        match done {
+            Done::Iptables(result) => self.note(Part::Iptables, result),
+            Done::Hairpin(result) => self.note(Part::Hairpin, result),
+            Done::Links(result, hardware) => {
+                let is_other_bridge = std::mem::replace(&mut self.hardware, hardware) != self.hardware;
+                self.note(Part::Links, result) || is_other_bridge
+            }
+            Done::Counted(counted) => {
+                !std::mem::replace(&mut self.other_firewalls, counted).has_found_same(&self.other_firewalls)
+            }
+        }
+    }
+
+    /// Returns whether the part has begun or ended to fail.
+    fn note(&mut self, part: Part, result: Result<()>) -> bool {
+        match result {
+            Ok(()) => self.errors.remove(&part).is_some(),
+            Err(error) => self.errors.insert(part, format!("{error:#}")).is_none(),
+        }
+    }
+}
+
+impl Links {
+    /// Sets up links and routes. A step that fails holds back no other step.
+    fn apply(&mut self, config: &NetworkConfig, own: Place, daemon: Option<Daemon>) -> Result<()> {
+        let mut done = links::ensure_bridge(own.subnet, &self.hardware).map(|hardware| self.hardware = hardware);
+        let underlay = Underlay::find(own.address, daemon);
+        let tunnels = underlay.and_then(|found| links::ensure_tunnels(config, self.vxlan_id, own.subnet, found));
+        done = done.and(tunnels.map(|mtu| self.local.set_tunnel_mtu(mtu)));
+        if config.is_encrypted {
+            done = done.and(wireguard::set_peers(config, TUNNEL));
+        } else if config.has_secure_link {
+            done = done.and(wireguard::set_peers(config, SECURE));
+        }
+        for link in config.tunnels() {
+            done = done.and(links::ensure_entries(config, link));
+        }
+        done.and(ReturnPaths::read(config).and_then(|present| batch("ip", &present.change(config))))
+    }
+}
+
+/// Whether this machine forwards packets. The reload of a firewall may end that.
+pub(super) fn forwards_packets() -> bool {
+    std::fs::read_to_string(FORWARDING).is_ok_and(|value| value.trim() == "1")
+}
+
+/// Lets this machine forward packets, as Docker does.
+fn forward_packets() -> Result<()> {
+    if forwards_packets() {
+        return Ok(());
+    }
+    // Else this machine would forward packets between all its networks.
+    if run_line("iptables -w -P FORWARD DROP").is_err() {
+        tracing::warn!("this machine now forwards packets between its networks, as there is no iptables to stop it");
+    }
+    tracing::info!("sysctl net.ipv4.ip_forward=1");
+    std::fs::write(FORWARDING, "1").with_context(|| format!("cannot write {FORWARDING}"))
+}
