@@ -23,7 +23,7 @@
 //! | [`worker`], [`confirmations`] | work on other threads; when gossipd learns that a change is applied |
 //! | [`return_path`] | replies to clients that have asked another node |
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
-//! | [`task_changes`], [`transaction`] | tasks that start and end, written without `nft` |
+//! | [`task_changes`], [`transaction`], [`nf_tables`] | tasks that start and end, written without `nft` |
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
 //! | [`other_firewalls`] | finds firewalls of other programs that drop packets of the mesh |
 //! | [`pool`] | the address pool beside other networks and other pools |
@@ -59,6 +59,7 @@ mod links;
 mod lost_tasks;
 mod names;
 mod netlink;
+mod nf_tables;
 mod notices;
 mod other_firewalls;
 mod pool;
