@@ -2,9 +2,11 @@
 //!
 //! `tests/sequences` has the recorded sequences, their format, and the script that plays them on real engines. The commands here are those of
 //! that script. With `GOSSIPD_SEQUENCES=FILE`, the test plays another recording, and writes what it sees to `FILE.simulated`.
+//! A global service has three machines, and a [client](super::client) waits after each of its writes.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::future::pending;
 
 use serde_json::{Value, json};
 
@@ -93,7 +95,9 @@ impl Player<'_> {
             "kill" => {
                 let is_alike = |(_, release): &(&String, &String)| self.running.values().all(|other| other == *release);
                 if let Some((victim, _)) = self.running.first_key_value().filter(is_alike) {
-                    self.world.lock().machines[0].dockerd.end(137, |program| program.name == *victim);
+                    for machine in &mut self.world.lock().machines {
+                        machine.dockerd.end(137, |program| program.name == *victim);
+                    }
                 }
             }
             _ => {
@@ -112,8 +116,7 @@ impl Player<'_> {
         (state, running.collect())
     }
 
-    /// What a user sees when nothing changes any more.
-    async fn settle(&mut self) -> String {
+    async fn wait_for_quiet(&self) -> (String, BTreeMap<String, String>) {
         let mut seen = self.look().await;
         let mut quiet_s = 0;
         for _ in 0..SETTLE_MAX_S {
@@ -125,7 +128,33 @@ impl Player<'_> {
                 break;
             }
         }
-        let (state, running) = seen;
+        seen
+    }
+
+    /// What a user sees when nothing changes any more. `has_written`: the command has written the service.
+    async fn settle(&mut self, has_written: bool) -> String {
+        let mut returned = None;
+        let client = async {
+            returned = Some((self.operator.wait_as_client(NAME).await, self.look().await.1));
+            pending().await
+        };
+        let (state, running) = tokio::select! {
+            biased;
+            never = client, if has_written && self.replicas == 0 => never,
+            seen = self.wait_for_quiet() => seen,
+        };
+        let client = match returned {
+            _ if self.replicas > 0 => "",
+            None if has_written => " client=waits",
+            None => " client=none",
+            Some((0, left)) if left != running => " client=early",
+            Some((0, _)) => " client=0",
+            Some(_) => " client=1",
+        };
+        // Also where the results of the Swarm vary.
+        assert_ne!(client, " client=early");
+        assert!(!state.ends_with("paused") || ["", " client=none", " client=1"].contains(&client), "{state}{client}");
+
         let kept = running.keys().filter(|name| self.running.contains_key(*name)).count();
         let mut releases = Vec::from_iter(running.values().cloned());
         releases.sort();
@@ -135,7 +164,7 @@ impl Player<'_> {
         let service = self.operator.inspect(NAME).await;
         let [spec, previous] = ["Spec", "PreviousSpec"]
             .map(|key| service[key]["TaskTemplate"]["ContainerSpec"]["Env"][0].as_str().map_or("none", release));
-        format!("state={state} spec={spec} previous={previous} running={releases} kept={kept}")
+        format!("state={state} spec={spec} previous={previous} running={releases} kept={kept}{client}")
     }
 }
 
@@ -148,13 +177,15 @@ fn play(sequence: &str) -> String {
     let (head, steps) = sequence.split_once('\n').unwrap();
     let ["##", _, replicas, action, order] = Vec::from_iter(head.split(' '))[..] else { panic!("{head}") };
     let mut lines = vec![head.to_owned()];
-    tell([1, 1], async |world, operator| {
+    tell([if replicas == "0" { 3 } else { 1 }, 1], async |world, operator| {
         let replicas = replicas.parse().unwrap();
         let mut player =
             Player { world, operator, replicas, action, order, release: "good0".to_owned(), running: BTreeMap::new() };
         for (step, command) in steps.lines().filter_map(|line| line.split(' ').next()).enumerate() {
-            let refused = if player.run(command, step).await { "no" } else { "yes" };
-            lines.push(format!("{command} refused={refused} {}", player.settle().await));
+            let is_accepted = player.run(command, step).await;
+            let refused = if is_accepted { "no" } else { "yes" };
+            lines
+                .push(format!("{command} refused={refused} {}", player.settle(is_accepted && command != "kill").await));
         }
     });
     lines.join("\n")

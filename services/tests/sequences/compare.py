@@ -80,7 +80,10 @@ def annotate(swarm_lines: list[str], own_lines: list[str], counts: Counter[str])
         words = [swarm.pop("command")]
         found = {}
         for key, value in swarm.items():
-            if value not in ("?", here[key]):
+            if key == "client" and "state" in found and value not in ("?", here[key]):
+                # The client acts on the state that it reads.
+                found[key] = found["state"]
+            elif value not in ("?", here[key]):
                 found[key] = cause(key, swarm, here, before) or consequence(key, here, earlier) or UNEXPLAINED
             words.append(f"{key}={value}>{here[key]}:{found[key]}" if key in found else f"{key}={value}")
         counts.update({*found.values(), "steps"})

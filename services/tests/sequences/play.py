@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
-"""Plays seeded sequences of commands on a cluster of one node, and records what a user sees after each command.
+"""Plays seeded sequences of commands on a cluster, and records what a user sees after each command.
 
-    play.py --api SOCKET --engine SOCKET --image IMAGE FIRST..END FILE
+    play.py --api SOCKET --engine SOCKET... --image IMAGE FIRST..END FILE
+
+With one engine, it plays the sequences of replicated services. With the engines of three nodes, it plays those of global services, through
+the program `docker`, and also records how that client has ended: with 0 or 1, `early` (with 0, and tasks were replaced later), or `waits`.
 
 The cluster is a Docker Swarm or gossipd. The image needs `sh` and `sleep`; name it by digest, so that no task pulls it. Each sequence has a
 service of its own, and many run side by side. If FILE already has a sequence, the values that differ from this run become `?`.
@@ -13,7 +16,9 @@ import copy
 import http.client
 import json
 import random
+import shlex
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -30,6 +35,7 @@ DELAY_S = 4
 # How long nothing may change until a command has had its effect, and how long that may take.
 QUIET_S = 9
 SETTLE_MAX_S = 70
+GLOBAL_NODES = 3
 # With their weights.
 COMMANDS = {
     "good": 3,
@@ -103,9 +109,9 @@ def ask(path: str, method: str, route: str, body: Json | None = None) -> Any:
 class Cluster:
     """All sequences share one look at the services and the containers in each second."""
 
-    def __init__(self, api: str, engine: str, image: str) -> None:
+    def __init__(self, api: str, engines: list[str], image: str) -> None:
         self.api = api
-        self.engine = engine
+        self.engines = engines
         self.image = image
         self.lock = threading.Lock()
         self.read_at = 0.0
@@ -117,14 +123,51 @@ class Cluster:
         with self.lock:
             if time.monotonic() - self.read_at >= 1:
                 self.services = {service["Spec"]["Name"]: service for service in ask(self.api, "GET", "/services")}
-                self.containers = ask(self.engine, "GET", "/containers/json")
+                self.containers = [
+                    {**one, "Engine": engine} for engine in self.engines for one in ask(engine, "GET", "/containers/json")
+                ]
                 self.read_at = time.monotonic()
             own = [one for one in self.containers if one["Labels"].get("com.docker.swarm.service.name") == name]
             return self.services.get(name), {one["Id"]: one["Labels"]["release"] for one in own}
 
+    def kill(self, container: str) -> None:
+        with self.lock:
+            engines = [one["Engine"] for one in self.containers if one["Id"] == container]
+        for engine in engines:
+            ask(engine, "POST", f"/containers/{container}/kill")
+
 
 def release(spec: Json | None) -> str:
     return str(spec["TaskTemplate"]["ContainerSpec"]["Labels"]["release"]) if spec else "none"
+
+
+def task_options(spec: Json) -> list[str]:
+    """What a release sets with the same options in `docker service create` and `update`."""
+    task = spec["TaskTemplate"]
+    program = shlex.join(task["ContainerSpec"]["Command"])
+    return ["--no-resolve-image", "--entrypoint", program, "--restart-delay", f"{task['RestartPolicy']['Delay']}ns"]
+
+
+def create_command(spec: Json) -> list[str]:
+    words = ["create", "--name", spec["Name"], "--mode", "global", "--container-label", f"release={release(spec)}"]
+    for kind in ("update", "rollback"):
+        config = spec[f"{kind.title()}Config"]
+        words += [f"--{kind}-delay", f"{config['Delay']}ns", f"--{kind}-monitor", f"{config['Monitor']}ns"]
+        words += [f"--{kind}-order", config["Order"], f"--{kind}-failure-action", config["FailureAction"]]
+    return [*words, *task_options(spec), spec["TaskTemplate"]["ContainerSpec"]["Image"]]
+
+
+def update_command(present: Json, spec: Json) -> list[str]:
+    def lists(task: Json) -> set[tuple[str, str]]:
+        configs = {("config", config["ConfigName"]) for config in task["ContainerSpec"].get("Configs", [])}
+        return configs | {("constraint", one) for one in task.get("Placement", {}).get("Constraints", [])}
+
+    old, new = present["TaskTemplate"], spec["TaskTemplate"]
+    words = ["update", "--image", new["ContainerSpec"]["Image"], "--container-label-add", f"release={release(spec)}"]
+    words += ["--force"] if new["ForceUpdate"] != old["ForceUpdate"] else []
+    words += [f"--{kind}-rm={name}" for kind, name in lists(old) - lists(new)]
+    words += [f"--{kind}-add={name}" for kind, name in lists(new) - lists(old)]
+    return [*words, *task_options(spec), spec["Name"]]
 
 
 class Player:
@@ -135,6 +178,24 @@ class Player:
         self.release = "good0"
         self.running: dict[str, str] = {}
         self.configs: list[str] = []
+        # The client of the last command, if the service is global.
+        self.client: subprocess.Popen[str] | None = None
+
+    def start_client(self, words: list[str]) -> None:
+        line = ["docker", "--host", f"unix://{self.cluster.api}", "service", words[0], "--quiet", *words[1:]]
+        self.client = subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+
+    def end_client(self, is_early: bool) -> str:
+        """How the client has ended."""
+        client, self.client = self.client, None
+        if client is None:
+            return "none"
+        code = client.poll()
+        client.kill()
+        _, error = client.communicate()
+        if code and "paused" not in error:
+            raise Refused(f"{client.args!r}: {error}")
+        return "waits" if code is None else "early" if code == 0 and is_early else str(code)
 
     def stack_file(self) -> Json:
         """The spec of the last release, as `docker stack deploy` sends it."""
@@ -189,13 +250,18 @@ class Player:
         if command == "kill":
             # Tasks of other releases would make the result depend on the choice.
             for container in list(self.running)[: len(set(self.running.values())) == 1]:
-                ask(self.cluster.engine, "POST", f"/containers/{container}/kill")
+                self.cluster.kill(container)
             return True
         service = ask(self.cluster.api, "GET", f"/services/{self.name}")
+        spec = self.next_spec(command, step, service["Spec"])
+        is_rollback = command == "rollback"
+        if not self.sequence.replicas and (service.get("PreviousSpec") or not is_rollback):
+            self.start_client(["rollback", self.name] if is_rollback else update_command(service["Spec"], spec))
+            return True
         route = f"/services/{self.name}/update?version={service['Version']['Index']}"
-        route += "&rollback=previous" if command == "rollback" else ""
+        route += "&rollback=previous" if is_rollback else ""
         try:
-            ask(self.cluster.api, "POST", route, self.next_spec(command, step, service["Spec"]))
+            ask(self.cluster.api, "POST", route, spec)
         except Refused as refusal:
             if "does not have a previous spec" not in str(refusal):
                 raise
@@ -206,17 +272,22 @@ class Player:
         """What a user sees when nothing changes any more."""
         begun = changed = time.monotonic()
         seen = None
+        # The containers at the end of the client.
+        left = None
         while True:
+            has_returned = self.client is not None and self.client.poll() is not None
             time.sleep(1)
             service, running = self.cluster.look(self.name)
             if service is None:
                 continue
+            if has_returned and left is None:
+                left = running
             state = (service.get("UpdateStatus") or {}).get("State", "none")
             if seen != (state, running):
                 seen = (state, running)
                 changed = time.monotonic()
             # A busy engine may take long to start a task.
-            wanted = service["Spec"]["Mode"].get("Replicated", {}).get("Replicas", 1)
+            wanted = service["Spec"]["Mode"].get("Replicated", {}).get("Replicas", GLOBAL_NODES)
             lacks_task = release(service["Spec"]).startswith("good") and len(running) != wanted
             is_going = state in ("updating", "rollback_started") or lacks_task
             is_quiet = time.monotonic() - changed >= QUIET_S and not is_going
@@ -226,10 +297,14 @@ class Player:
         kept = len(running.keys() & self.running.keys())
         self.running = running
         specs = f"spec={release(service['Spec'])} previous={release(service.get('PreviousSpec'))}"
-        return f"state={state} {specs} running={','.join(sorted(running.values())) or 'none'} kept={kept}"
+        line = f"state={state} {specs} running={','.join(sorted(running.values())) or 'none'} kept={kept}"
+        return line if self.sequence.replicas else f"{line} client={self.end_client(left not in (None, running))}"
 
     def play(self) -> list[str]:
-        ask(self.cluster.api, "POST", "/services/create", self.stack_file())
+        if self.sequence.replicas:
+            ask(self.cluster.api, "POST", "/services/create", self.stack_file())
+        else:
+            self.start_client(create_command(self.stack_file()))
         try:
             lines = [f"create refused=no {self.settle()}"]
             for step, command in enumerate(self.sequence.commands, 1):
@@ -237,6 +312,8 @@ class Player:
                 lines.append(f"{command} refused={refused} {self.settle()}")
             return lines
         finally:
+            if self.client:
+                self.client.kill()
             ask(self.cluster.api, "DELETE", f"/services/{self.name}")
             for config in self.configs:
                 ask(self.cluster.api, "DELETE", f"/configs/{config}")
@@ -256,12 +333,14 @@ def common(earlier: str, later: str) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--api", required=True, help="the socket for services")
-    parser.add_argument("--engine", required=True, help="the socket of the Docker Engine")
+    parser.add_argument("--engine", required=True, action="append", help="the socket of a node's Docker Engine")
     parser.add_argument("--image", required=True)
     parser.add_argument("--at-once", type=int, default=20, help="sequences that run side by side")
     parser.add_argument("seeds", help="FIRST..END, without END")
     parser.add_argument("file", type=Path)
     arguments = parser.parse_args()
+    if len(arguments.engine) not in (1, GLOBAL_NODES):
+        parser.error(f"name 1 or {GLOBAL_NODES} engines")
     cluster = Cluster(arguments.api, arguments.engine, arguments.image)
     first, end = map(int, arguments.seeds.split(".."))
     recorded = read(arguments.file)
@@ -276,6 +355,7 @@ def main() -> int:
             return None
 
     sequences = [generate(seed) for seed in range(first, end)]
+    sequences = [one for one in sequences if (one.replicas == 0) == (len(cluster.engines) == GLOBAL_NODES)]
     failures = 0
     with ThreadPoolExecutor(arguments.at_once) as pool:
         for sequence, lines in zip(sequences, pool.map(play, sequences), strict=True):
