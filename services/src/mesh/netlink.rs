@@ -12,6 +12,10 @@ const NFTABLES: u8 = 10;
 /// `NFT_MSG_NEWGEN` and `NFT_MSG_GETGEN`
 const NEW_GENERATION: u16 = of_nftables(15);
 const GET_GENERATION: u16 = of_nftables(16);
+/// `NFT_MSG_GETTABLE`, `NFTA_TABLE_NAME` and `NFTA_TABLE_HANDLE`
+const GET_TABLE: u16 = of_nftables(1);
+const TABLE_NAME: u16 = 1;
+const TABLE_HANDLE: u16 = 4;
 /// `NFT_MSG_GETSETELEM`
 const GET_ELEMENT: u16 = of_nftables(13);
 /// `NFNL_MSG_BATCH_BEGIN` and `NFNL_MSG_BATCH_END`
@@ -19,8 +23,9 @@ const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 /// `NLMSG_ERROR`
 pub(super) const ERROR: u16 = 2;
-/// `NFPROTO_INET`
+/// `NFPROTO_INET` and `NFPROTO_BRIDGE`
 pub(super) const INET: u8 = 1;
+const BRIDGE: u8 = 7;
 /// `NLA_F_NESTED`
 const NESTED: u16 = 1 << 15;
 /// `NLA_TYPE_MASK`
@@ -36,6 +41,20 @@ pub(super) fn generation() -> Option<u32> {
     let is_generation = answer.get(4..6)? == NEW_GENERATION.to_ne_bytes();
     // After both headers, and that of the first attribute.
     answer.get(24..28).filter(|_| is_generation)?.try_into().ok().map(u32::from_be_bytes)
+}
+
+/// The number that the kernel has given to a table, by its family and name as `nft` writes them. None: there is no such table.
+pub(super) fn table_number(table: &str) -> Option<u64> {
+    let (family, name) = match table.split_once(' ')? {
+        ("inet", name) => (INET, name),
+        ("bridge", name) => (BRIDGE, name),
+        _ => return None,
+    };
+    let answer = ask(GET_TABLE, family, &text(TABLE_NAME, name)).ok()?;
+    if answer.get(4..6)? == ERROR.to_ne_bytes() {
+        return None;
+    }
+    bytes(answer.get(HEADERS_BYTES..)?, TABLE_HANDLE).map(u64::from_be_bytes)
 }
 
 /// Whether a set in a table of the family `inet` is known to lack an address.

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use serde_json::Value;
 
 use super::config::NetworkConfig;
 use super::table::Table;
-use super::{firewall, task_changes};
-use crate::host::tools::field;
-use crate::host::tools::{run, run_line};
+use super::{firewall, netlink, task_changes};
+use crate::host::tools::run;
 
 /// What [`Ruleset::write`] has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,16 +29,6 @@ pub(super) struct Ruleset {
     numbers: BTreeMap<String, u64>,
 }
 
-/// The numbers that the kernel has given to present tables, by family and name.
-fn numbers() -> Option<BTreeMap<String, u64>> {
-    let listed: Value = serde_json::from_str(&run_line("nft -j list tables").ok()?).ok()?;
-    let tables = listed.get("nftables")?.as_array()?.iter().filter_map(|object| object.get("table"));
-    let number = |table| {
-        Some((format!("{} {}", field(table, "family")?, field(table, "name")?), table.get("handle")?.as_u64()?))
-    };
-    Some(tables.filter_map(number).collect())
-}
-
 /// Writes a change of tasks without a program. None: the kernel has not got the change, and `nft` has to write it.
 pub(super) fn write_tasks(before: &NetworkConfig, after: &NetworkConfig) -> Option<Written> {
     let transaction = task_changes::between(before, after)?;
@@ -50,7 +38,7 @@ pub(super) fn write_tasks(before: &NetworkConfig, after: &NetworkConfig) -> Opti
 impl Ruleset {
     /// The numbers of this agent's tables.
     fn own_numbers(&self) -> BTreeMap<String, u64> {
-        numbers().unwrap_or_default().into_iter().filter(|(name, _)| self.names.contains(name)).collect()
+        self.names.iter().filter_map(|name| Some((name.clone(), netlink::table_number(name)?))).collect()
     }
 
     /// Another program has changed nftables. Returns whether it has deleted or replaced a table of this agent.
@@ -98,5 +86,35 @@ impl Ruleset {
         };
         self.others = others;
         Ok(written)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sched::{CloneFlags, unshare};
+    use testkit::skip::skip;
+
+    use super::*;
+    use crate::host::tools::run_line;
+
+    #[test]
+    #[ignore = "needs root and nft"]
+    fn table_of_each_family_is_lost_when_another_program_deletes_or_replaces_it() {
+        // Only this thread and its programs enter the namespace.
+        if unshare(CloneFlags::CLONE_NEWNET).is_err() || run_line("nft list ruleset").is_err() {
+            return skip("needs root and nft");
+        }
+        for table in ["inet own", "bridge own"] {
+            let nft = |verb: &str| run_line(&format!("nft {verb} table {table}")).unwrap();
+            nft("add");
+            let mut ruleset = Ruleset { names: vec![table.to_owned()], ..Ruleset::default() };
+            ruleset.numbers = ruleset.own_numbers();
+            run_line("nft add table ip own").unwrap();
+            assert!(!ruleset.request_check(), "{table}");
+            for verb in ["delete", "add"] {
+                nft(verb);
+                assert!(ruleset.request_check(), "{table} {verb}");
+            }
+        }
     }
 }

@@ -7,10 +7,10 @@ use std::path::Path;
 use crate::cluster::{Cluster, Host, Running, present_programs, wait_for};
 use crate::real_hosts::{answer, with_tools};
 
-/// Starts an agent whose programs hang while the folder has the file `hold`. Each leaves a file with its name. `nft` hangs only at its counters.
+/// Starts an agent whose programs hang while the folder has the file `hold`. Each leaves a file with its name. `nft` hangs only at its lists.
 fn start_with_slow_programs(host: &mut Host, dir: &Path) {
     for program in ["ip", "bridge", "ss", "iptables", "iptables-save", "conntrack", "nft"] {
-        let slow = if program == "nft" { "*counters*" } else { "*" };
+        let slow = if program == "nft" { "*list*" } else { "*" };
         let script = format!(
             r#"#!/bin/sh
             PATH=${{PATH#*:}}
