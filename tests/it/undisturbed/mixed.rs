@@ -257,3 +257,53 @@ fn upgrade_and_downgrade_node_by_node_lose_no_write_and_show_no_node_as_down() {
     let lost: Vec<_> = written.iter().filter(|name| !found.contains(*name)).collect();
     assert!(lost.is_empty(), "{} of {} writes are lost: {lost:?}", lost.len(), written.len());
 }
+
+/// The network `host` has no claims, so only another network has endpoints in the format that released nodes did not write.
+#[test]
+#[ignore = "needs the released programs"]
+fn endpoints_with_claims_survive_the_way_back_and_both_versions_name_the_same_owner() {
+    let Some(released) = released_programs() else { return };
+    let new = |name: &&str| with_fixed_port(Node::new(name)).with_flags(&["--restart-grace", "60s"]);
+    let mut nodes: Vec<_> = ["one", "two"].iter().map(new).collect();
+    nodes.iter_mut().for_each(Node::start);
+    form_cluster(&nodes);
+
+    // The node with the higher id takes the address first, so only its claim makes it the owner.
+    let mut ids: Vec<_> = nodes.iter().map(|node| (node.id(), node)).collect();
+    ids.sort_by(|one, other| other.0.cmp(&one.0));
+    let [first, later] = [0, 1].map(|n| ids[n].1.name.clone());
+    for (_, node) in ids {
+        node.ctl(&["network", "attach", "--wait", "web"]).ok();
+        node.ctl(&[
+            "endpoint",
+            "add",
+            "--wait",
+            "--network",
+            "web",
+            "db",
+            "--task",
+            &node.name,
+            "--address",
+            "10.0.9.5/24",
+        ])
+        .ok();
+    }
+    let wait_for_owner = |nodes: &[Node], task: &str| {
+        wait_for("both endpoints, and the same owner on all nodes", || {
+            let owner = |node: &Node| {
+                let (all, network) = (endpoints(node), node.get("/v1/networks/web").json());
+                let id = &network["conflicts"][0]["endpoints"][0]["id"];
+                let owner = all.iter().find(|endpoint| json!(endpoint.id) == *id).filter(|_| all.len() == 2);
+                owner.and_then(|endpoint| endpoint.task.clone())
+            };
+            let owners: Vec<_> = nodes.iter().map(owner).collect();
+            if owners.iter().all(|owner| owner.as_deref() == Some(task)) { Ok(()) } else { Err(format!("{owners:?}")) }
+        });
+    };
+    wait_for_owner(&nodes, &first);
+
+    for n in 0..nodes.len() {
+        restart_with(&mut nodes, n, &released, n);
+        wait_for_owner(&nodes, &later);
+    }
+}
