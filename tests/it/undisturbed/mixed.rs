@@ -285,6 +285,8 @@ fn endpoints_with_claims_survive_the_way_back_and_both_versions_name_the_same_ow
             &node.name,
             "--address",
             "10.0.9.5/24",
+            "--port",
+            "80",
         ])
         .ok();
     }
