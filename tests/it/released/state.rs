@@ -73,7 +73,8 @@ impl Moved {
         let mut nodes = Vec::new();
         let mut addresses = Vec::new();
         for number in [1, 2] {
-            let node = Node::new(&format!("swarm{number}"));
+            // The records have the name of this profile.
+            let node = Node::new(&format!("swarm{number}")).with_profile("local");
             let port = free_port(node.ip);
             let old = format!("127.0.77.{number}");
             addresses.extend([(format!("{old}:7946"), format!("{}:{port}", node.ip)), (old, node.ip.to_string())]);
