@@ -119,7 +119,9 @@ impl World {
     }
 
     fn check_revival(&mut self, observer: HostId, revival: &Revival) {
-        if !self.oracle.endpoints.is_ambiguous(revival.table.0) {
+        // A start that repeats a generation looks like no start (`docs/limits.md`).
+        let owner = revival.table.0;
+        if !self.oracle.endpoints.is_ambiguous(owner) && !self.oracle.members.has_repeated(owner as usize) {
             let written = self.oracle.endpoints.last_written(revival.table, &revival.key, revival.hash);
             self.checks.revived(observer, revival, written);
         }

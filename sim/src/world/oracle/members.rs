@@ -154,6 +154,12 @@ impl MemberOracle {
         !identities.is_sorted_by(|earlier, later| earlier.generation < later.generation)
     }
 
+    /// Whether a member has had one generation twice in a row.
+    pub(in crate::world) fn has_repeated(&self, member: usize) -> bool {
+        let identities = self.nodes.get(member).map(|node| node.identities.as_slice()).unwrap_or_default();
+        !identities.is_sorted_by(|earlier, later| earlier.generation != later.generation)
+    }
+
     /// The highest known incarnation of a generation; none: it is not the latest generation.
     pub(in crate::world) fn incarnation(&self, member: usize, generation: u64) -> Option<u16> {
         let (latest, incarnation) = self.nodes.get(member)?.incarnation;
