@@ -1,13 +1,13 @@
 //! What the kernel has of the configuration, and the steps that change the difference.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Error, Result};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::config::{self, NetworkConfig};
+use super::config::{self, NetworkConfig, Remote};
 use super::ruleset::{self, Ruleset, Written};
 use super::sweeps::Sweeps;
 use super::underlay::Daemon;
@@ -18,6 +18,7 @@ use super::{CHECK_INTERVAL, RETRY, iptables, links, netlink, notices, return_pat
 use crate::host::local::Local;
 use crate::host::names_link;
 use crate::host::tools::run_line;
+use crate::model::net::Subnet;
 use crate::model::problem::Problem;
 
 pub(super) struct Kernel {
@@ -35,7 +36,7 @@ pub(super) struct Kernel {
     is_iptables_legacy: bool,
     /// When the configuration has to be compared with the kernel's configuration again.
     comparison_due: Instant,
-    /// The links may lack something that the configuration does not show, so the next pass waits for them.
+    /// `nft` has not taken the tables. They may lack the bridge, so the next pass waits for the links.
     needs_links: bool,
 }
 
@@ -78,14 +79,24 @@ impl Kernel {
         self.comparison_due <= Instant::now()
     }
 
-    pub(super) const fn needs_links(&self) -> bool {
-        self.needs_links
-    }
-
-    /// Makes the next pass read links and routes, and wait for them.
+    /// Orders links and routes with the next pass.
     pub(super) fn request_comparison(&mut self) {
         self.comparison_due = Instant::now();
-        self.needs_links = true;
+    }
+
+    /// The public key of the WireGuard device, at the last comparison.
+    pub(super) fn key(&self) -> Option<&str> {
+        self.upkeep.key.as_deref()
+    }
+
+    /// The subnets of these nodes to which no rule may lead yet. The first pass waits for all routes.
+    pub(super) fn unrouted(&self, remotes: &BTreeMap<Subnet, Remote>) -> BTreeSet<Subnet> {
+        self.applied.as_ref().map(|_| self.upkeep.routes.missing(remotes)).unwrap_or_default()
+    }
+
+    /// Whether the links do not follow the configuration yet. A pass is due when they do.
+    pub(super) const fn changes_links(&self) -> bool {
+        self.upkeep.changes_links()
     }
 
     /// What keeps clients from tasks although the configuration is in force.
@@ -115,12 +126,16 @@ impl Kernel {
         if config.own.is_none() {
             return Ok(None);
         }
-        let config = Arc::new(config);
+        let mut config = Arc::new(config);
         let is_due = self.is_comparison_due();
         // Read before the rules: a change that comes meanwhile leads to another pass.
         let mut generation = netlink::generation();
         let is_changed = generation != self.generation;
         let are_links_due = self.prepare(&config, daemon, is_due, is_changed).await;
+        // This node tells that it encrypts only when its routes have moved.
+        if config.secured != self.upkeep.routes.secured {
+            Arc::make_mut(&mut config).secured.clone_from(&self.upkeep.routes.secured);
+        }
 
         let is_lost = is_changed && self.ruleset.request_check();
         let is_whole = is_lost || is_due && self.ruleset.needs_check();
@@ -161,7 +176,7 @@ impl Kernel {
         Ok(error)
     }
 
-    /// Orders the [upkeep](super::upkeep) that is due, and waits for what the rules of a configuration need. Returns whether links were due.
+    /// Orders the [upkeep](super::upkeep) that is due, and waits for new devices of this node. Returns whether links were due.
     async fn prepare(
         &mut self,
         config: &Arc<NetworkConfig>,
@@ -170,24 +185,26 @@ impl Kernel {
         is_changed: bool,
     ) -> bool {
         let has_new_devices = self.applied().is_none_or(|before| !before.has_devices_of(config));
-        let has_new_links = self.needs_links || self.applied().is_none_or(|before| !before.has_links_of(config));
+        let lacks_devices = has_new_devices || self.needs_links;
+        let are_links_due = is_due || lacks_devices || !self.upkeep.has_ordered_links(config);
         if is_due || is_changed || has_new_devices || !forwards_packets() {
             self.upkeep.order_iptables(config);
         }
         if has_new_devices {
-            // Before packets come through them.
+            // Other nodes use a device as soon as it is up, and Docker or ufw would drop their packets.
             self.upkeep.finish_iptables().await;
         }
         if is_due {
             self.comparison_due = Instant::now() + CHECK_INTERVAL;
         }
-        if is_due || has_new_links {
+        if are_links_due {
             self.upkeep.order_links(config, daemon);
         }
-        if has_new_links {
+        if lacks_devices {
+            // The tables name the bridge and its hardware address, and lead into the tunnels.
             self.upkeep.finish_links().await;
         }
-        is_due || has_new_links
+        are_links_due
     }
 
     /// Writes a configuration that differs from the last one only in tasks of other nodes. Returns whether it has done so: else that

@@ -35,6 +35,11 @@
 //! Its tasks leave the table at once, and open connections to them end later ([`lost_tasks`]).
 //! A host that refuses connections has lost its gossipd only. Its tasks stay for some seconds ([`silent_nodes`]).
 //!
+//! # A busy machine
+//! Programs other than `nft -f` run on [workers](worker). A rule that needs one of them is left out until it has ended, and all other rules are
+//! written: a new port needs the list of the sockets, and the tasks of a new node need its route. No change is confirmed meanwhile.
+//! Only the first pass, and a pass that gives this node a device, wait for programs.
+//!
 //! # A restart of gossipd
 //! gossipd that has just started knows the tasks of its own node only. Until it has compared its lists with other nodes, this
 //! machine keeps the configuration that it has, for [`SYNC_PATIENCE`] at most. A node that hears no other node uses its own tasks, if it has any.
@@ -187,7 +192,8 @@ enum Step {
     Attach,
     /// Claim a subnet beside these, or publish other labels for it.
     Claim(BTreeMap<NodeId, Subnet>),
-    Apply(Box<NetworkConfig>),
+    /// `is_partial`: it leaves out ports or tasks that wait for a worker.
+    Apply { config: Box<NetworkConfig>, is_partial: bool },
 }
 
 /// Runs the agent until `end`, which interrupts no pass.
@@ -253,6 +259,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
             }
             needs_pass = agent.kernel.next() => if needs_pass { due = Instant::now() },
             needs_pass = agent.surroundings.next() => if needs_pass { due = Instant::now() },
+            needs_pass = agent.secure_link.next() => if needs_pass { due = Instant::now() },
             Ok(()) = guard_changes.changed() => due = Instant::now(),
             ended = &mut end => return ended,
         }
@@ -379,11 +386,7 @@ impl Agent {
         let daemon = cluster
             .map(|cluster| Daemon { advertised: cluster.advertise_addr.ip(), listening: cluster.listen_addr.ip() });
         self.silent_nodes.ask(&self.shared.tables.snapshot().members).await;
-        if self.kernel.is_comparison_due() {
-            self.surroundings.read_routes(self.args.default_addr_pool, self.kernel.needs_links()).await;
-        }
-        self.keys.refresh(self.kernel.is_comparison_due());
-        self.secure_link.update(&self.shared.tables, &mut self.keys);
+        self.look_at_machine().await;
         let labels = self.labels(me)?;
         let tables = self.shared.tables.snapshot();
         // The lists may be incomplete again. The next pass follows at once.
@@ -395,7 +398,9 @@ impl Agent {
         if is_first {
             self.surroundings.order_listeners();
         }
-        if self.surroundings.note_ports(&tables) || is_first {
+        self.surroundings.note_ports(&tables);
+        if is_first {
+            // All ports are unchecked, and to leave them out would close those that the last process has published.
             self.surroundings.finish_listeners().await;
         }
         let step = self.step(&tables, me, &labels);
@@ -415,7 +420,7 @@ impl Agent {
                 self.kernel.request_comparison();
                 self.claim_subnet(me, &subnets, labels).await
             }
-            Step::Apply(mut config) => {
+            Step::Apply { mut config, is_partial } => {
                 let guard = self.shared.docker.as_ref().map(|docker| &docker.guard);
                 config.guards_ports =
                     guard.and_then(|guard| *guard.is_needed.borrow()).unwrap_or(self.has_guarded_ports);
@@ -425,10 +430,26 @@ impl Agent {
                 if let Some(guard) = guard {
                     guard.is_in_force.send_replace(self.kernel.applied().is_some_and(|applied| applied.guards_ports));
                 }
-                self.confirmations.add(revision, self.progress());
-                self.in_force = failed.is_none().then_some(InForce { read, me });
+                if !is_partial && !self.kernel.changes_links() {
+                    self.confirmations.add(revision, self.progress());
+                    self.in_force = failed.is_none().then_some(InForce { read, me });
+                }
                 failed.map_or(Ok(()), Err)
             }
+        }
+    }
+
+    /// Brings the routes of other programs and the WireGuard device up to date. Only the first pass waits for lists.
+    async fn look_at_machine(&mut self) {
+        let is_first = self.kernel.applied().is_none();
+        if self.kernel.is_comparison_due() {
+            self.surroundings.read_routes(self.args.default_addr_pool, is_first).await;
+        }
+        self.keys.refresh(self.kernel.key());
+        self.secure_link.update(&self.shared.tables, &mut self.keys);
+        if is_first {
+            // Else the routes that the last process has moved into the device would leave it.
+            self.secure_link.read_answers().await;
         }
     }
 
@@ -442,15 +463,20 @@ impl Agent {
         if !subnets.contains_key(&me) || inputs.gateway(me).is_none_or(|gateway| gateway.labels != *labels) {
             return Step::Claim(subnets);
         }
-        self.secure_link.find_answers(&inputs.remotes(&subnets));
+        let remotes = inputs.remotes(&subnets);
+        self.secure_link.find_answers(&remotes);
         let settings = Settings {
             data_path_port: self.args.data_path_port,
             has_containers: self.shared.docker.is_some(),
             keeps_former_names_address: self.keeps_former_names_address,
             mtu_max: tables.overlays.all().filter_map(|network| network.spec.mtu).min(),
             secured: self.secure_link.answered.clone(),
+            unrouted: self.kernel.unrouted(&remotes),
+            unchecked: self.surroundings.unchecked_ports(),
         };
-        Step::Apply(Box::new(self.computed.whole(tables, &inputs, settings, &self.shared.local.addresses)))
+        let is_partial = !settings.unrouted.is_empty() || !settings.unchecked.is_empty();
+        let config = Box::new(self.computed.whole(tables, &inputs, settings, &self.shared.local.addresses));
+        Step::Apply { config, is_partial }
     }
 
     /// What the endpoint that claims this node's subnet says of the node.
@@ -514,8 +540,8 @@ impl Agent {
         let of_tunnels = {
             let tables = self.shared.tables.snapshot();
             if self.probes.is_due() {
-                self.probes
-                    .next_round(self.kernel.applied().filter(|_| tables.standing() == Standing::Current), &tables);
+                let can_test = tables.standing() == Standing::Current && !self.kernel.changes_links();
+                self.probes.next_round(self.kernel.applied().filter(|_| can_test), &tables);
             }
             self.probes.finding(self.args.data_path_port, &tables)
         };

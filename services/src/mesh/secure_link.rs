@@ -11,11 +11,11 @@ use gossipd_core::reserved::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, INNER_KEY_LABEL}
 
 use super::config::{Remote, SECURE};
 use super::wireguard;
+use super::worker::Worker;
 use crate::cluster::SharedTables;
 use crate::host::tools::LastError;
 use crate::model::net::Subnet;
 
-#[derive(Debug, Default)]
 pub(super) struct SecureLink {
     /// This machine could have the device.
     is_possible: bool,
@@ -23,6 +23,12 @@ pub(super) struct SecureLink {
     key: Option<String>,
     /// The subnets of nodes that have answered through it.
     pub(super) answered: BTreeSet<Subnet>,
+    /// The keys of the nodes that have not.
+    awaited: BTreeSet<String>,
+    /// Lists the keys that have answered.
+    handshakes: Worker<(), BTreeSet<String>>,
+    /// Its result, until a pass takes it.
+    heard: BTreeSet<String>,
     last_error: LastError,
 }
 
@@ -32,7 +38,15 @@ impl SecureLink {
         let is_possible = !is_encrypted && wireguard::is_possible();
         // An earlier process may have created the device.
         let key = if is_possible { wireguard::public_key(SECURE).ok() } else { None };
-        Self { is_possible, key, ..Self::default() }
+        Self {
+            is_possible,
+            key,
+            answered: BTreeSet::new(),
+            awaited: BTreeSet::new(),
+            handshakes: Worker::new(|()| wireguard::answered()),
+            heard: BTreeSet::new(),
+            last_error: LastError::default(),
+        }
     }
 
     pub(super) const fn exists(&self) -> bool {
@@ -62,14 +76,31 @@ impl SecureLink {
         flags.chain(self.key.clone().map(|key| (INNER_KEY_LABEL, key))).map(|(a, b)| (a.to_owned(), b)).collect()
     }
 
-    /// Looks which nodes have answered.
+    /// Waits for a list of the answers, if the device is there.
+    pub(super) async fn read_answers(&mut self) {
+        if self.exists() {
+            self.handshakes.order(());
+            self.heard = self.handshakes.finish().await.unwrap_or_default();
+        }
+    }
+
+    /// Returns when a list of the answers is there: whether a further node has answered. The future may be dropped.
+    pub(super) async fn next(&mut self) -> bool {
+        self.heard = self.handshakes.next().await;
+        !self.heard.is_disjoint(&self.awaited)
+    }
+
+    /// Notes which nodes have answered, and orders another list while one has not.
     pub(super) fn find_answers(&mut self, remotes: &BTreeMap<Subnet, Remote>) {
         let keys: Vec<_> =
             remotes.iter().filter_map(|(subnet, remote)| Some((*subnet, remote.inner_key.as_ref()?))).collect();
         self.answered.retain(|subnet| keys.iter().any(|(other, _)| other == subnet));
-        if self.answered.len() < keys.len() {
-            let answered = wireguard::answered();
-            self.answered.extend(keys.iter().filter(|(_, key)| answered.contains(*key)).map(|(subnet, _)| *subnet));
+        let heard = std::mem::take(&mut self.heard);
+        self.answered.extend(keys.iter().filter(|(_, key)| heard.contains(*key)).map(|(subnet, _)| *subnet));
+        let silent = keys.into_iter().filter(|(subnet, _)| !self.answered.contains(subnet));
+        self.awaited = silent.map(|(_, key)| key.clone()).collect();
+        if !self.awaited.is_empty() {
+            self.handshakes.order(());
         }
     }
 }

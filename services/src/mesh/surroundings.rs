@@ -1,6 +1,6 @@
 //! What this machine has beside the mesh: its addresses, its routes, and the sockets of its processes. [Workers](Worker) read them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -28,8 +28,8 @@ pub(super) struct Surroundings {
     ports: BTreeMap<PublishedPort, Option<Instant>>,
     /// See [`Tables::own_stamp`].
     own: Option<Stamp>,
-    /// A port is newer than the list of the sockets.
-    has_new_port: bool,
+    /// The ports that are newer than the list of the sockets, each with the number of the order that covers it.
+    unchecked: BTreeMap<PublishedPort, usize>,
     sockets: Worker<(), Option<Listening>>,
     /// Its result: [`Self::addresses`] and [`Self::overlaps`].
     routes: Worker<Pool, Option<(String, Overlaps)>>,
@@ -47,7 +47,7 @@ impl Surroundings {
             looked: None,
             ports: BTreeMap::new(),
             own: None,
-            has_new_port: false,
+            unchecked: BTreeMap::new(),
             sockets: Worker::new(|()| listeners::read()),
             routes: Worker::new(read_routes),
         }
@@ -63,22 +63,23 @@ impl Surroundings {
     }
 
     /// Takes the tables of a pass, and orders a list of the sockets if they need it: a port is new, or a process of this node may have
-    /// come or gone with its endpoint. Returns whether the rules have to [wait](Self::finish_listeners) for that list, as they would take
-    /// the traffic of another program.
+    /// come or gone with its endpoint. Returns whether a port is [unchecked](Self::unchecked_ports).
     pub(super) fn note_ports(&mut self, tables: &Tables) -> bool {
         let now = Instant::now();
         self.ports.retain(|_, unused_since| now - *unused_since.get_or_insert(now) < LISTENING_INTERVAL);
         let has_own_news = std::mem::replace(&mut self.own, tables.own_stamp()) != self.own;
-        let mut needs_list = false;
-        for port in tables.index.ports() {
-            let is_new = self.ports.insert(port, None).is_none();
-            self.has_new_port |= is_new;
-            needs_list |= is_new || has_own_news;
-        }
-        if needs_list {
+        let new: Vec<_> = tables.index.ports().filter(|port| self.ports.insert(*port, None).is_none()).collect();
+        if !new.is_empty() || has_own_news && tables.index.ports().next().is_some() {
             self.order_listeners();
         }
-        self.has_new_port
+        let order = self.progress().ordered;
+        self.unchecked.extend(new.into_iter().map(|port| (port, order)));
+        !self.unchecked.is_empty()
+    }
+
+    /// The ports that get no rule yet, as it might take the traffic of another program.
+    pub(super) fn unchecked_ports(&self) -> BTreeSet<PublishedPort> {
+        self.unchecked.keys().copied().collect()
     }
 
     pub(super) fn order_listeners(&mut self) {
@@ -88,7 +89,6 @@ impl Surroundings {
     pub(super) async fn finish_listeners(&mut self) {
         let found = self.sockets.finish().await.flatten();
         self.take_listeners(found);
-        self.has_new_port = false;
     }
 
     /// Orders a list of the sockets every [`LISTENING_INTERVAL`], if the sockets `matter`.
@@ -114,9 +114,12 @@ impl Surroundings {
         self.sockets.progress()
     }
 
-    /// Returns whether they have changed. Without a list, the ports of other processes stay theirs.
+    /// Returns whether they have changed, or a port is checked now. Without a list, the ports of other processes stay theirs.
     fn take_listeners(&mut self, found: Option<Listening>) -> bool {
-        found.is_some_and(|found| std::mem::replace(&mut self.listening, found) != self.listening)
+        let (finished, waiting) = (self.progress().finished, self.unchecked.len());
+        self.unchecked.retain(|_, order| *order > finished);
+        let is_changed = found.is_some_and(|found| std::mem::replace(&mut self.listening, found) != self.listening);
+        is_changed || self.unchecked.len() < waiting
     }
 
     fn take_routes(&mut self, found: Option<(String, Overlaps)>) -> bool {

@@ -11,7 +11,7 @@ use gossipd_core::traffic::Machine;
 use super::config::Backends;
 use crate::cluster::index::{Group, Index};
 use crate::cluster::stamps::Stamp;
-use crate::model::net::PublishedPort;
+use crate::model::net::{PublishedPort, Subnet};
 
 /// What follows from the endpoints of one port or service.
 #[derive(Debug, Default)]
@@ -33,6 +33,7 @@ pub(super) struct Basis {
     pub(super) all_traffic: Stamp,
     pub(super) machines: BTreeMap<NodeId, Machine>,
     pub(super) lost_ports: LostPorts,
+    pub(super) unrouted: BTreeSet<Subnet>,
 }
 
 #[derive(Debug, Default)]

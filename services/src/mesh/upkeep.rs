@@ -1,17 +1,18 @@
 //! What the mesh has in the kernel beside its tables: links and routes, the rules among those of `iptables`, the ports of the bridge. And the
 //! look at other firewalls.
 //!
-//! Each part runs programs that read all rules or all interfaces of the machine, so each has a [`Worker`]. A pass waits only for a part
-//! without which its new rules would lead nowhere.
+//! Each part runs programs that read all rules or all interfaces of the machine, so each has a [`Worker`]. A pass waits only for the
+//! devices of this node. Rules that need the route to another node come with a later pass ([`Routes`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result, anyhow};
 use tokio::time::Instant;
 
-use super::config::{NetworkConfig, Place, SECURE, TUNNEL};
+use super::config::{NetworkConfig, Place, Remote, SECURE, TUNNEL};
 use super::other_firewalls::OtherFirewalls;
 use super::return_path::ReturnPaths;
 use super::underlay::{Daemon, Underlay};
@@ -19,6 +20,7 @@ use super::worker::{Progress, Worker};
 use super::{iptables, links, wireguard};
 use crate::host::local::Local;
 use crate::host::tools::{batch, run_line};
+use crate::model::net::Subnet;
 use crate::model::problem::Problem;
 
 /// The setting with which this machine forwards packets.
@@ -36,10 +38,45 @@ enum Part {
 
 enum Done {
     Iptables(Result<()>),
-    /// With the hardware address of the bridge.
-    Links(Result<()>, String),
+    Links(Result<()>, Linked),
     Hairpin(Result<()>),
     Counted(OtherFirewalls),
+}
+
+/// The links after an order.
+struct Linked {
+    config: Arc<NetworkConfig>,
+    /// The hardware address of the bridge.
+    hardware: String,
+    /// The public key of the WireGuard device.
+    key: Option<String>,
+}
+
+/// The routes to other nodes on which rules can rely: they are set up, and no open order removes them.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Routes {
+    addresses: BTreeMap<Subnet, IpAddr>,
+    /// See [`NetworkConfig::secured`].
+    pub(super) secured: BTreeSet<Subnet>,
+}
+
+impl Routes {
+    fn of(config: &NetworkConfig) -> Self {
+        let addresses = config.remotes.iter().map(|(subnet, remote)| (*subnet, remote.address)).collect();
+        Self { addresses, secured: config.secured.clone() }
+    }
+
+    /// Keeps those that an order keeps.
+    fn retain(&mut self, order: &NetworkConfig) {
+        self.addresses.retain(|subnet, address| order.remotes.get(subnet).is_some_and(|to| to.address == *address));
+        self.secured.retain(|subnet| order.secured.contains(subnet));
+    }
+
+    /// The subnets of these nodes that have no route.
+    pub(super) fn missing(&self, remotes: &BTreeMap<Subnet, Remote>) -> BTreeSet<Subnet> {
+        let missing = remotes.iter().filter(|(subnet, remote)| self.addresses.get(subnet) != Some(&remote.address));
+        missing.map(|(subnet, _)| *subnet).collect()
+    }
 }
 
 pub(super) struct Upkeep {
@@ -53,6 +90,15 @@ pub(super) struct Upkeep {
     other_firewalls: OtherFirewalls,
     /// The hardware address of the bridge.
     pub(super) hardware: String,
+    /// The public key of the WireGuard device.
+    pub(super) key: Option<String>,
+    pub(super) routes: Routes,
+    /// The last order for the links.
+    ordered: Arc<NetworkConfig>,
+    /// The number of the last order that changes links, until it is carried out.
+    change: Option<usize>,
+    /// A pass has waited for news, but has computed its configuration before.
+    has_news: bool,
     errors: BTreeMap<Part, String>,
 }
 
@@ -74,7 +120,8 @@ impl Upkeep {
             }),
             links: Worker::new(move |(config, daemon): (Arc<NetworkConfig>, _)| {
                 let done = config.own.map_or(Ok(()), |place| own.apply(&config, place, daemon));
-                Done::Links(done, own.hardware.clone())
+                let key = wireguard_link(&config).and_then(|link| wireguard::public_key(link).ok());
+                Done::Links(done, Linked { config, hardware: own.hardware.clone(), key })
             }),
             hairpin: Worker::new(|()| Done::Hairpin(links::allow_hairpin())),
             counters: Worker::new(move |is_changed| {
@@ -84,6 +131,11 @@ impl Upkeep {
             counting_due: None,
             other_firewalls: OtherFirewalls::default(),
             hardware: String::new(),
+            key: None,
+            routes: Routes::default(),
+            ordered: Arc::default(),
+            change: None,
+            has_news: false,
             errors: BTreeMap::new(),
         }
     }
@@ -100,11 +152,25 @@ impl Upkeep {
 
     pub(super) fn order_links(&mut self, config: &Arc<NetworkConfig>, daemon: Option<Daemon>) {
         self.links.order((Arc::clone(config), daemon));
+        if !self.has_ordered_links(config) {
+            self.change = Some(self.links.progress().ordered);
+        }
+        self.routes.retain(config);
+        self.ordered = Arc::clone(config);
+    }
+
+    pub(super) fn has_ordered_links(&self, config: &NetworkConfig) -> bool {
+        self.ordered.has_links_of(config)
+    }
+
+    /// Whether an order that changes links is open. Its end is news.
+    pub(super) const fn changes_links(&self) -> bool {
+        self.change.is_some()
     }
 
     pub(super) async fn finish_links(&mut self) {
         if let Some(done) = self.links.finish().await {
-            self.take(done);
+            self.has_news |= self.take(done);
         }
     }
 
@@ -125,6 +191,9 @@ impl Upkeep {
 
     /// Returns when a worker has a result: whether that changes a table, an error or a finding. The future may be dropped.
     pub(super) async fn next(&mut self) -> bool {
+        if std::mem::take(&mut self.has_news) {
+            return true;
+        }
         let done = tokio::select! {
             done = self.iptables.next() => done,
             done = self.links.next() => done,
@@ -154,14 +223,24 @@ impl Upkeep {
         match done {
             Done::Iptables(result) => self.note(Part::Iptables, result),
             Done::Hairpin(result) => self.note(Part::Hairpin, result),
-            Done::Links(result, hardware) => {
-                let is_other_bridge = std::mem::replace(&mut self.hardware, hardware) != self.hardware;
-                self.note(Part::Links, result) || is_other_bridge
+            Done::Links(result, linked) => {
+                let is_news = self.take_links(linked);
+                self.note(Part::Links, result) || is_news
             }
             Done::Counted(counted) => {
                 !std::mem::replace(&mut self.other_firewalls, counted).has_found_same(&self.other_firewalls)
             }
         }
+    }
+
+    /// Returns whether they are news.
+    fn take_links(&mut self, Linked { config, hardware, key }: Linked) -> bool {
+        let mut routes = Routes::of(&config);
+        routes.retain(&self.ordered);
+        let has_ended = self.change.take_if(|order| *order <= self.links.progress().finished).is_some();
+        let is_news = has_ended || (&routes, &hardware, &key) != (&self.routes, &self.hardware, &self.key);
+        (self.routes, self.hardware, self.key) = (routes, hardware, key);
+        is_news
     }
 
     /// Returns whether the part has begun or ended to fail.
@@ -180,16 +259,19 @@ impl Links {
         let underlay = Underlay::find(own.address, daemon);
         let tunnels = underlay.and_then(|found| links::ensure_tunnels(config, self.vxlan_id, own.subnet, found));
         done = done.and(tunnels.map(|mtu| self.local.set_tunnel_mtu(mtu)));
-        if config.is_encrypted {
-            done = done.and(wireguard::set_peers(config, TUNNEL));
-        } else if config.has_secure_link {
-            done = done.and(wireguard::set_peers(config, SECURE));
+        if let Some(link) = wireguard_link(config) {
+            done = done.and(wireguard::set_peers(config, link));
         }
         for link in config.tunnels() {
             done = done.and(links::ensure_entries(config, link));
         }
         done.and(ReturnPaths::read(config).and_then(|present| batch("ip", &present.change(config))))
     }
+}
+
+/// The WireGuard device of a configuration.
+fn wireguard_link(config: &NetworkConfig) -> Option<&'static str> {
+    if config.is_encrypted { Some(TUNNEL) } else { config.has_secure_link.then_some(SECURE) }
 }
 
 /// Whether this machine forwards packets. The reload of a firewall may end that.

@@ -86,6 +86,10 @@ pub(crate) struct Settings {
     pub(crate) keeps_former_names_address: bool,
     pub(crate) mtu_max: Option<u64>,
     pub(crate) secured: BTreeSet<Subnet>,
+    /// Subnets whose tasks are left out: without a route into the tunnel, their packets would take the default route.
+    pub(crate) unrouted: BTreeSet<Subnet>,
+    /// Ports that are left out: another process may listen on them.
+    pub(crate) unchecked: BTreeSet<PublishedPort>,
 }
 
 /// What gossipd tells.
@@ -349,7 +353,15 @@ impl Inputs<'_> {
 
     /// The network configuration of this machine, without its separation. `targets`: those of the last call, which only save work.
     pub(super) fn config(&self, settings: Settings, targets: &mut Targets) -> NetworkConfig {
-        let Settings { data_path_port, has_containers, keeps_former_names_address, mtu_max, secured } = settings;
+        let Settings {
+            data_path_port,
+            has_containers,
+            keeps_former_names_address,
+            mtu_max,
+            secured,
+            unrouted,
+            unchecked,
+        } = settings;
         let subnets = self.subnets();
         let (own, others) = self.places(&subnets);
         let can_encrypt =
@@ -375,10 +387,13 @@ impl Inputs<'_> {
         };
         let nearness = nearness(self.members.iter());
         let lost_ports = self.lost_ports.clone();
-        let basis = Basis { me: self.me, all_traffic: self.all_traffic, machines: self.machines.clone(), lost_ports };
+        let mut routed = subnets.clone();
+        routed.retain(|_, subnet| !unrouted.contains(subnet));
+        let machines = self.machines.clone();
+        let basis = Basis { me: self.me, all_traffic: self.all_traffic, machines, lost_ports, unrouted };
         targets.refresh(basis, self.index);
-        let find = |group: &Group| self.target(group, &subnets, &nearness);
-        self.add_ports(&mut config, self.index.ports(), targets, &find);
+        let find = |group: &Group| self.target(group, &routed, &nearness);
+        self.add_ports(&mut config, self.index.ports().filter(|port| !unchecked.contains(port)), targets, &find);
         self.add_services(&mut config, targets, &find, &subnets);
         config
     }

@@ -54,9 +54,9 @@ pub(crate) fn is_possible() -> bool {
 pub(super) struct Keys(BTreeMap<&'static str, String>);
 
 impl Keys {
-    /// Forgets the keys of devices that are gone, or all keys.
-    pub(super) fn refresh(&mut self, forgets_all: bool) {
-        self.0.retain(|link, _| !forgets_all && veths::interfaces().contains(*link));
+    /// Forgets the keys of devices that are gone or replaced. `found`: the key at the last comparison of the links.
+    pub(super) fn refresh(&mut self, found: Option<&str>) {
+        self.0.retain(|link, key| found.is_none_or(|found| found == key) && veths::interfaces().contains(*link));
     }
 
     /// See [`ensure`].

@@ -4,25 +4,52 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::cluster::{Cluster, Host, Running, present_programs, wait_for};
+use crate::cluster::{Cluster, Host, Running, present_programs, unmet_requirement, wait_for};
+use crate::host::{SERVER, on_machines, replace_file};
+use crate::mesh::no_wireguard;
 use crate::real_hosts::{answer, with_tools};
+use crate::skip::skip;
 
-/// Starts an agent whose programs hang while the folder has the file `hold`. Each leaves a file with its name. `nft` hangs only at its lists.
-fn start_with_slow_programs(host: &mut Host, dir: &Path) {
-    for program in ["ip", "bridge", "ss", "iptables", "iptables-save", "conntrack", "nft"] {
-        let slow = if program == "nft" { "*list*" } else { "*" };
-        let script = format!(
-            r#"#!/bin/sh
-            PATH=${{PATH#*:}}
-            case "$*" in {slow}) while [ -e {0}/hold ]; do touch {0}/held-{program}; sleep 0.2; done ;; esac
-            exec {program} "$@""#,
-            dir.display()
-        );
+const PROGRAMS: [&str; 7] = ["ip", "bridge", "ss", "iptables", "iptables-save", "conntrack", "nft"];
+
+/// A script that hangs at the arguments `slow` while the folder has the file `hold`, and leaves a file with the program's name. `real` runs next.
+fn slow_program(dir: &Path, program: &str, slow: &str, real: &str) -> String {
+    format!(
+        r#"#!/bin/sh
+        case "$*" in {slow}) while [ -e {0}/hold ]; do touch {0}/held-{program}; sleep 0.2; done ;; esac
+        {real} "$@""#,
+        dir.display()
+    )
+}
+
+/// Makes a program [slow](slow_program) for all processes of a host.
+fn slow_down(host: &Host, program: &str, slow: &str) {
+    let copy = host.dir.join(program).display().to_string();
+    let path = host.namespace.sh(&format!("cp $(command -v {program}) {copy}; command -v {program}")).unwrap();
+    replace_file(host, path.trim(), &slow_program(&host.dir, program, slow, &format!("exec {copy}")));
+}
+
+#[track_caller]
+fn wait_until_held(dir: &Path, program: &str) {
+    wait_for(program, || fs::metadata(dir.join(format!("held-{program}"))).map_err(|error| error.to_string()));
+}
+
+#[track_caller]
+fn wait_for_targets(host: &Host, count: usize) {
+    wait_for("the rules", || if host.targets() == count { Ok(()) } else { Err(host.targets().to_string()) });
+}
+
+/// Starts an agent with [slow programs](slow_program). `nft` hangs only at its lists.
+fn start_with_slow_programs(host: &mut Host, dir: &Path, programs: &[&str]) {
+    for program in programs {
+        let slow = if *program == "nft" { "*list*" } else { "*" };
+        let script = slow_program(dir, program, slow, &format!("PATH=${{PATH#*:}}; exec {program}"));
         fs::write(dir.join(program), script).unwrap();
         fs::set_permissions(dir.join(program), fs::Permissions::from_mode(0o755)).unwrap();
     }
     let path = [("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()))];
-    let words = [&host.program("gossipctl-service"), "--socket", &host.socket(), "agent"];
+    let (program, socket) = (host.program("gossipctl-service"), host.socket());
+    let words = [&[&program, "--socket", &socket, "agent"], host.agent_flags].concat();
     host.agent = Some(Running::start(&host.namespace, &host.log("agent.log"), &words, &path));
 }
 
@@ -30,15 +57,13 @@ fn start_with_slow_programs(host: &mut Host, dir: &Path) {
 fn rules_follow_tasks_and_machines_while_all_other_programs_hang() {
     with_tools(&[], |dir| {
         let mut cluster = Cluster::new(dir, present_programs());
-        start_with_slow_programs(&mut cluster.hosts[0], dir);
+        start_with_slow_programs(&mut cluster.hosts[0], dir, &PROGRAMS);
         cluster.hosts[1..].iter_mut().for_each(Host::start_agent);
         cluster.hosts.iter_mut().for_each(Host::start_task);
         cluster.wait_for_targets(3);
         cluster.wait_for_agents();
         let [busy, second, third] = &cluster.hosts[..] else { unreachable!() };
-        let wait_for_targets = |count| {
-            wait_for("the rules", || if busy.targets() == count { Ok(()) } else { Err(busy.targets().to_string()) });
-        };
+        let wait_for_targets = |count| wait_for_targets(busy, count);
 
         // A further interface, a rule of another program, and the end of a task of this node.
         fs::write(dir.join("hold"), "").unwrap();
@@ -46,7 +71,7 @@ fn rules_follow_tasks_and_machines_while_all_other_programs_hang() {
         busy.ctl("endpoint disable task1");
         wait_for_targets(2);
         for program in ["bridge", "ss", "iptables-save", "nft"] {
-            wait_for(program, || fs::metadata(dir.join(format!("held-{program}"))).map_err(|error| error.to_string()));
+            wait_until_held(dir, program);
         }
 
         second.ctl("endpoint disable task2");
@@ -63,5 +88,95 @@ fn rules_follow_tasks_and_machines_while_all_other_programs_hang() {
         fs::remove_file(dir.join("hold")).unwrap();
         busy.ctl("endpoint enable --wait task1");
         assert_eq!(busy.targets(), 3);
+    });
+}
+
+#[test]
+fn new_port_and_new_node_wait_for_their_programs_and_other_tasks_do_not() {
+    with_tools(&[], |dir| {
+        let mut cluster = Cluster::new(dir, present_programs());
+        start_with_slow_programs(&mut cluster.hosts[0], dir, &PROGRAMS);
+        cluster.hosts[1].start_agent();
+        cluster.hosts[..2].iter_mut().for_each(Host::start_task);
+        let [busy, second, third] = &mut cluster.hosts[..] else { unreachable!() };
+        wait_for_targets(busy, 2);
+        let follows_second_task = || {
+            second.ctl("endpoint disable task2");
+            wait_for_targets(busy, 1);
+            second.ctl("endpoint enable task2");
+            wait_for_targets(busy, 2);
+        };
+        let publish = |host: &Host, task: &str, ports: &str| {
+            let address = format!("--address {}.3/24", host.subnet());
+            host.ctl(&format!("endpoint set --network ingress --service {task} --task {task} {address} {ports}"));
+        };
+        let has_port = || busy.namespace.sh("nft list table inet gossipd_services | grep -w 9099");
+
+        fs::write(dir.join("hold"), "").unwrap();
+        publish(second, "other", "--publish 9099:81");
+        wait_until_held(dir, "ss");
+        follows_second_task();
+        assert!(has_port().is_err(), "another process may listen on it");
+
+        third.start_agent();
+        publish(third, "web", &format!("--publish {}:80", crate::load::PORT));
+        wait_for_targets(second, 3);
+        wait_until_held(dir, "ip");
+        follows_second_task();
+        assert!(busy.namespace.sh(&format!("ip route | grep -F {}.0/24", third.subnet())).is_err());
+
+        // A confirmation covers what was left out.
+        fs::remove_file(dir.join("hold")).unwrap();
+        second.ctl("endpoint disable --wait task2");
+        has_port().unwrap();
+        let rules = busy.namespace.sh("nft list table inet gossipd_services").unwrap();
+        assert!(rules.contains(&format!("{}.3 . 80", third.subnet())), "{rules}");
+    });
+}
+
+#[test]
+fn rules_follow_tasks_while_the_key_of_encrypted_tunnels_is_read() {
+    if let Some(reason) = unmet_requirement(&["wg --version"]).or_else(no_wireguard) {
+        return skip(&reason);
+    }
+    with_tools(&[], |dir| {
+        let mut cluster = Cluster::of(dir, present_programs(), 2);
+        cluster.hosts.iter_mut().for_each(|host| host.agent_flags = &["--encrypted"]);
+        start_with_slow_programs(&mut cluster.hosts[0], dir, &["wg"]);
+        cluster.hosts[1].start_agent();
+        cluster.hosts.iter_mut().for_each(Host::start_task);
+        let [busy, second] = &cluster.hosts[..] else { unreachable!() };
+
+        // The next comparison with the kernel reads the key.
+        fs::write(dir.join("hold"), "").unwrap();
+        wait_until_held(dir, "wg");
+        second.ctl("endpoint disable task2");
+        wait_for_targets(busy, 1);
+        fs::remove_file(dir.join("hold")).unwrap();
+
+        // A new device has another key, which the other node has to learn.
+        busy.namespace.sh("ip link del gossipdtun0").unwrap();
+        assert!(answer(&cluster, 2).starts_with("task1"));
+    });
+}
+
+#[test]
+fn rules_follow_tasks_while_the_handshakes_of_an_encrypted_network_are_listed() {
+    if let Some(reason) = unmet_requirement(&["wg --version"]).or_else(no_wireguard) {
+        return skip(&reason);
+    }
+    let prepare = |cluster: &Cluster| slow_down(&cluster.hosts[0], "wg", "*latest-handshakes");
+    on_machines((2, present_programs()), prepare, |machines| {
+        let [busy, other] = machines else { unreachable!() };
+        wait_for("the first pass", || busy.host.namespace.sh("nft list table inet gossipd_services"));
+        fs::write(busy.host.dir.join("hold"), "").unwrap();
+        busy.swarm.docker("network create --driver overlay --opt encrypted secret");
+        wait_until_held(&busy.host.dir, "wg");
+        let options = "--constraint node.hostname==swarm2 --publish 8080:80";
+        busy.swarm.docker(&format!("service create --detach --name web {options} {SERVER}"));
+        wait_for_targets(busy.host, 1);
+
+        fs::remove_file(busy.host.dir.join("hold")).unwrap();
+        busy.wait_for_text("ip route show dev gossipdwg0", &format!("{}.0/24", other.host.subnet()));
     });
 }

@@ -15,14 +15,15 @@ use crate::skip::skip;
 use crate::three_hosts::{TOOLS, import_small, wait_for_replicas};
 
 /// A web server that ends at once when it is told to.
-const SERVER: &str = "small sh -c 'trap exit TERM; /bin/busybox httpd -p 80; /bin/busybox sleep 1000 & wait'";
+pub(crate) const SERVER: &str =
+    "small sh -c 'trap exit TERM; /bin/busybox httpd -p 80; /bin/busybox sleep 1000 & wait'";
 /// What the answer for a service has.
 const VIRTUAL: &str = "Address: 10.211.";
 /// What the answer for [`OUTSIDE`] has.
 const FAR: &str = "Address: 192.0.2.7";
 
 /// Starts so many hosts with engines and agents, after `prepare`. Their `resolv.conf` names a loopback address, as with systemd-resolved.
-fn on_machines<T>(
+pub(crate) fn on_machines<T>(
     (count, programs): (usize, &Path),
     prepare: impl FnOnce(&Cluster) -> T,
     test: impl FnOnce(&mut [Machine<'_>]),
@@ -44,7 +45,7 @@ fn on_machines<T>(
 }
 
 /// Gives one host another content of a file.
-fn replace_file(host: &Host, path: &str, text: &str) {
+pub(crate) fn replace_file(host: &Host, path: &str, text: &str) {
     let own = host.dir.join(path.replace('/', "-"));
     fs::write(&own, text).unwrap();
     host.namespace.sh(&format!("chmod 755 {0}; mount --bind {0} {path}", own.display())).unwrap();
