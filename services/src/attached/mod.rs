@@ -16,11 +16,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Error, Result};
+use anyhow::{Context as _, Error, Result, anyhow};
 use gossipd::api::EndpointsRequest;
 use gossipd::client::Client;
 use gossipd::record::NodeId;
 use gossipd_core::reserved::TASK_LABEL;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::report::Reporter;
@@ -208,10 +209,19 @@ impl OwnAttached {
 
     /// Keeps the endpoints of all containers until the program ends. `pools`: the addresses of tasks and of services.
     pub(crate) async fn keep_endpoints(&self, pools: [Pool; 2]) -> Infallible {
-        let (mut last, mut last_error) = (Pass::default(), LastError::default());
+        let last = Pass::default();
+        let (found, error) = (last.found.subscribe(), last.namespace_error.clone());
+        tokio::select! {
+            never = self.follow_containers(last) => never,
+            never = self.keep_namespaces(pools, found, error) => never,
+        }
+    }
+
+    async fn follow_containers(&self, mut last: Pass) -> Infallible {
+        let mut last_error = LastError::default();
         let (mut report, mut failed_since) = (Reporter::new(&[Kind::Attached]), None);
         loop {
-            let done = self.look(self.place().await, pools, &mut last).await;
+            let done = self.look(self.place().await, &mut last).await;
             failed_since = last_error.record(&done).then(|| failed_since.unwrap_or_else(Instant::now));
             // A container that ends in the middle of a look is no problem.
             let lasting = done.err().filter(|_| failed_since.is_some_and(|since| since.elapsed() >= POLL_INTERVAL));
@@ -222,7 +232,7 @@ impl OwnAttached {
     }
 
     /// Compares the containers with their endpoints.
-    async fn look(&self, (me, subnet): (NodeId, Subnet), pools: [Pool; 2], last: &mut Pass) -> Result<()> {
+    async fn look(&self, (me, subnet): (NodeId, Subnet), last: &mut Pass) -> Result<()> {
         let asked = Instant::now();
         match self.running(me, &last.running).await {
             Ok(running) => (last.running, last.failed_since) = (running, None),
@@ -237,7 +247,8 @@ impl OwnAttached {
         }
         // No step holds up the next one.
         let moved = self.move_to(subnet, last).await;
-        let set_up = self.set_up_namespaces(subnet, &self.destinations(pools), last).await;
+        last.found.send_replace(last.running.clone());
+        let set_up = last.namespace_error.borrow().as_ref().map_or(Ok(()), |error| Err(anyhow!("{error:#}")));
         published.and(moved).and(set_up)
     }
 
@@ -266,12 +277,36 @@ impl OwnAttached {
         done
     }
 
+    /// Sets up the containers of each look. That takes programs for each container, so the endpoints do not wait for it.
+    async fn keep_namespaces(
+        &self,
+        pools: [Pool; 2],
+        mut found: watch::Receiver<Vec<Running>>,
+        error: watch::Sender<Option<Error>>,
+    ) -> Infallible {
+        let mut name_servers = namespace::NameServers::default();
+        loop {
+            // The sender lives as long as this loop.
+            let _ = found.changed().await;
+            let (_, subnet) = self.place().await;
+            let running = found.borrow_and_update().clone();
+            let done = self.set_up_namespaces(subnet, &self.destinations(pools), &running, &mut name_servers).await;
+            error.send_replace(done.err());
+        }
+    }
+
     /// Gives the containers their routes and name servers. What fails is tried again with the next look, and holds up nothing else.
-    async fn set_up_namespaces(&self, subnet: Subnet, destinations: &[String], last: &mut Pass) -> Result<()> {
-        last.name_servers.retain(&Vec::from_iter(last.running.iter().map(|one| &one.container))).await;
+    async fn set_up_namespaces(
+        &self,
+        subnet: Subnet,
+        destinations: &[String],
+        running: &[Running],
+        name_servers: &mut namespace::NameServers,
+    ) -> Result<()> {
+        name_servers.retain(&Vec::from_iter(running.iter().map(|one| &one.container))).await;
         let mut done = Ok(());
-        for one in &mut last.running {
-            let is_due = one.set_up.is_none_or(|at| at.elapsed() >= namespace::INTERVAL);
+        for one in running {
+            let is_due = one.set_up.borrow().is_none_or(|at| at.elapsed() >= namespace::INTERVAL);
             let routed = if is_due {
                 let mtu = self.tables.snapshot().mtu(&one.attached.overlays.membership, &self.local);
                 namespace::set_up(&one.container, &one.attached, (subnet, mtu), destinations).await
@@ -280,9 +315,9 @@ impl OwnAttached {
             };
             let container = (&one.container, one.attached.address);
             match routed
-                .and(last.name_servers.keep((&self.docker, &self.tables, &self.local), container, subnet, is_due).await)
+                .and(name_servers.keep((&self.docker, &self.tables, &self.local), container, subnet, is_due).await)
             {
-                Ok(()) if is_due => one.set_up = Some(Instant::now()),
+                Ok(()) if is_due => _ = one.set_up.send_replace(Some(Instant::now())),
                 Ok(()) => {}
                 Err(error) => done = Err(one.failed(error)),
             }
@@ -365,7 +400,10 @@ struct Pass {
     running: Vec<Running>,
     /// They have lost their address, and get another one.
     moving: Vec<Running>,
-    name_servers: namespace::NameServers,
+    /// Hands [`Self::running`] to [`OwnAttached::keep_namespaces`].
+    found: watch::Sender<Vec<Running>>,
+    /// That of its last round.
+    namespace_error: watch::Sender<Option<Error>>,
     /// Since when the engine does not answer.
     failed_since: Option<Instant>,
 }
@@ -375,8 +413,8 @@ struct Pass {
 struct Running {
     attached: Attached,
     is_restarting: bool,
-    /// When its network namespace was set up.
-    set_up: Option<Instant>,
+    /// When its network namespace was set up. Clones share it.
+    set_up: watch::Sender<Option<Instant>>,
     /// As the engine describes it.
     container: Container,
 }
@@ -394,7 +432,12 @@ impl Running {
             address,
             overlays: container.overlays()?,
         };
-        Some(Self { attached, is_restarting: container.state.status == Phase::Restarting, set_up: None, container })
+        Some(Self {
+            attached,
+            is_restarting: container.state.status == Phase::Restarting,
+            set_up: watch::Sender::default(),
+            container,
+        })
     }
 
     fn failed(&self, error: Error) -> Error {

@@ -3,6 +3,8 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::thread;
 
 use anyhow::Result;
 use tokio::task::spawn_blocking;
@@ -29,9 +31,14 @@ pub(crate) fn expiring_protocols() -> String {
 }
 
 /// A program that keeps its socket, as nginx does, would go on asking the server before. Call it in the namespace.
+///
+/// It does not wait: `conntrack` walks through the connections of the whole machine, and other containers wait for their names.
 pub(crate) fn forget_queries() {
-    // Fails if there is none.
-    let _ = run_line(&format!("conntrack -D -p udp --orig-dst {ENGINE_SERVER} --orig-port-dst 53"));
+    let arguments = format!("-D -p udp --orig-dst {ENGINE_SERVER} --orig-port-dst 53");
+    let mut command = Command::new("conntrack");
+    command.args(arguments.split(' ')).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    // It fails if there is no such flow. The thread only reaps it, so it also runs if the agent ends now.
+    let _ = command.spawn().and_then(|mut child| thread::Builder::new().spawn(move || child.wait()));
 }
 
 /// Leads the queries of a container past Docker's name server, to the agent at the gateway. `is_first`: they went to Docker's until now.

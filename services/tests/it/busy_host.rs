@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use crate::cluster::{Cluster, Host, Running, present_programs, unmet_requirement, wait_for};
-use crate::host::{SERVER, on_machines, replace_file};
+use crate::host::{SERVER, VIRTUAL, create, finds, on_machines, replace_file};
 use crate::mesh::no_wireguard;
 use crate::real_hosts::{answer, with_tools};
 use crate::skip::skip;
@@ -178,5 +178,39 @@ fn rules_follow_tasks_while_the_handshakes_of_an_encrypted_network_are_listed() 
 
         fs::remove_file(busy.host.dir.join("hold")).unwrap();
         busy.wait_for_text("ip route show dev gossipdwg0", &format!("{}.0/24", other.host.subnet()));
+    });
+}
+
+#[test]
+fn names_follow_containers_while_programs_hang_in_other_containers() {
+    let prepare = |cluster: &Cluster| slow_down(&cluster.hosts[0], "conntrack", "-D*");
+    on_machines((1, present_programs()), prepare, |machines| {
+        let machine = &machines[0];
+        machine.swarm.docker("network create --driver overlay --attachable office");
+        machine.engine.run("network create local");
+        let web = create(machine, machine, "web", "");
+        let connect = |name: &str| {
+            machine.engine.run(&format!("run --detach --name {name} --network local {SERVER}"));
+            machine.swarm.docker(&format!("network connect office {name}"));
+        };
+
+        fs::write(machine.host.dir.join("hold"), "").unwrap();
+        connect("first");
+        wait_until_held(&machine.host.dir, "conntrack");
+        connect("second");
+        finds(machine, "second", "web", VIRTUAL);
+        finds(machine, &web, "first", "Address: 10.210.");
+
+        slow_down(machine.host, "ip", "'-batch -'");
+        connect("third");
+        wait_until_held(&machine.host.dir, "ip");
+        machine.engine.run("rm --force first");
+        let ask = format!("exec {web} /bin/busybox nslookup -type=a first 2>&1 || true");
+        wait_for("the end of the name", || {
+            let answer = machine.engine.run(&ask);
+            if answer.contains("Address: 10.210.") { Err(answer) } else { Ok(()) }
+        });
+        fs::remove_file(machine.host.dir.join("hold")).unwrap();
+        finds(machine, "third", "web", VIRTUAL);
     });
 }

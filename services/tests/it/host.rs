@@ -18,7 +18,7 @@ use crate::three_hosts::{TOOLS, import_small, wait_for_replicas};
 pub(crate) const SERVER: &str =
     "small sh -c 'trap exit TERM; /bin/busybox httpd -p 80; /bin/busybox sleep 1000 & wait'";
 /// What the answer for a service has.
-const VIRTUAL: &str = "Address: 10.211.";
+pub(crate) const VIRTUAL: &str = "Address: 10.211.";
 /// What the answer for [`OUTSIDE`] has.
 const FAR: &str = "Address: 192.0.2.7";
 
@@ -60,14 +60,14 @@ fn name_server(namespace: &Namespace, log: &Path, address: &str) -> Running {
 }
 
 /// Creates a service in the network `office`. Returns its container on this machine.
-fn create(manager: &Machine<'_>, machine: &Machine<'_>, name: &str, options: &str) -> String {
+pub(crate) fn create(manager: &Machine<'_>, machine: &Machine<'_>, name: &str, options: &str) -> String {
     manager.swarm.docker(&format!("service create --detach --name {name} --network office {options} {SERVER}"));
     wait_for("the container", || machine.containers(name).pop().ok_or_else(String::new))
 }
 
 /// Waits until the answer that a container gets for a name has a text.
 #[track_caller]
-fn finds(machine: &Machine<'_>, container: &str, name: &str, text: &str) {
+pub(crate) fn finds(machine: &Machine<'_>, container: &str, name: &str, text: &str) {
     wait_for(&format!("{text:?} for {name} in {container}"), || {
         let answer = machine.engine.run(&format!("exec {container} /bin/busybox nslookup -type=a {name} 2>&1 || true"));
         if answer.contains(text) { Ok(()) } else { Err(answer) }
