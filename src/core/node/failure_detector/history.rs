@@ -52,6 +52,8 @@ pub(super) struct History {
     records: BTreeMap<NodeId, Record>,
     /// The prober that has reached any target last. If two sides do not see each other, few members see both.
     last_prober: Option<NodeId>,
+    /// The prober before was another member, so many members have a path.
+    has_prober_changed: bool,
 }
 
 impl History {
@@ -118,6 +120,7 @@ impl History {
 
     /// `prober` has reached the member when this node did not.
     pub(super) fn reached_by(&mut self, id: NodeId, prober: NodeId, now: Instant) {
+        self.has_prober_changed = self.last_prober.is_some_and(|last| last != prober);
         let record = self.records.entry(id).or_default();
         (record.prober, record.is_doubted, self.last_prober) = (Some((prober, now)), true, Some(prober));
     }
@@ -127,8 +130,9 @@ impl History {
         self.get(id).prober.map(|(prober, _)| prober)
     }
 
-    pub(super) const fn last_prober(&self) -> Option<NodeId> {
-        self.last_prober
+    /// The prober that has reached any target last. If it is one of many, it deserves a place in the first round only.
+    pub(super) fn last_prober(&self, is_first_round: bool) -> Option<NodeId> {
+        self.last_prober.filter(|_| is_first_round || !self.has_prober_changed)
     }
 
     /// The member answered although an ICMP message said that its port is closed.

@@ -2,7 +2,7 @@
 //!
 //! | first | why |
 //! |---|---|
-//! | the prober that has reached this target last, and in the first round the prober that has reached any target last | few members may have a path |
+//! | the prober that has reached this target last, and the prober that has reached any target last | few members may have a path |
 //! | in a cluster over regions, the nearest members | their reports decide the round soonest. `far_probers` have other paths |
 //! | after a round without enough answers, members that this node has heard lately | on the small side of a partition, most members are out of reach |
 //! | random members | |
@@ -110,7 +110,7 @@ impl Detector {
         chosen.extend(random.into_iter().map(|identity| identity.id));
         chosen.sort_by_key(|id| !self.is_fit(members, *id));
 
-        let of_any = self.history.last_prober().filter(|_| probe.failed_rounds == 0);
+        let of_any = self.history.last_prober(probe.failed_rounds == 0);
         let likely = self
             .history
             .prober_of(target)
