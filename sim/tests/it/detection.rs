@@ -129,3 +129,12 @@ fn three_survivors_of_thirty_avoid_all_other_machines_within_three_seconds() {
     let took_ms = mean(&outcomes, |outcome| avoided_ms(outcome, 15_000, 3 * 27));
     assert!(took_ms <= 3_000, "{took_ms} ms");
 }
+
+#[test]
+#[ignore = "long"]
+fn with_lan_a_machine_that_pauses_again_and_again_is_down_only_once() {
+    let pauses = "{ kind = 'freeze', hosts = 'a-2', at_ms = 8_000, for_ms = 40_000, on_ms = 500, off_ms = 2_500 }";
+    for outcome in runs("lan", &one_region(7), pauses, 3) {
+        assert_eq!(outcome.figures["downs_per_pair_max"], 1, "seed {}", outcome.seed);
+    }
+}
